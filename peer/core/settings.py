@@ -329,7 +329,7 @@ class Brain:
 
 @record(kw_only=True)
 class Report:
-    """Where the reports go that `peer report --every` makes."""
+    """Where the reports go that are made by a schedule."""
 
     url: str = setting("", "address that gets each as JSON with the member `text`", an_address)
 

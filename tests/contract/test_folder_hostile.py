@@ -275,12 +275,17 @@ class TestSizes:
         (rig.root / "inbox").mkdir()
         for number in range(20_000):
             os.mknod(rig.root / "inbox" / f"{number * 7919 % 20_000:05}.page")
-        tracemalloc.start()
-        try:
-            assert rig.share.names("inbox", 100) == [f"{number:05}.page" for number in range(100)]
-            assert tracemalloc.get_traced_memory()[1] < 200_000
-        finally:
-            tracemalloc.stop()
+
+        def peak() -> int:
+            tracemalloc.start()
+            try:
+                assert rig.share.names("inbox", 100) == [f"{n:05}.page" for n in range(100)]
+                return tracemalloc.get_traced_memory()[1]
+            finally:
+                tracemalloc.stop()
+
+        # All threads count, and that of NATS takes 256 KB whenever a server of other tests speaks.
+        assert any(peak() < 200_000 for _ in range(20))
         assert len(rig.share.entries("inbox", 4096)) == 4096
         assert len(rig.share.names("inbox", 99_999)) == 20_000
 

@@ -20,7 +20,7 @@ def command(where: Where) -> None:
 
     These are files in a folder of yours: edit them. All agents of this peer are told IDENTITY.md
     and SOUL.md; GOALS.md is what it is after by itself, and each folder in skills a method for
-    `peer do --method`.
+    `peer do --method NAME TEXT`.
     """
     from peer.tasks import brain, queue
 
