@@ -44,7 +44,7 @@ def state_of(phi: float) -> str:
 
 def verdict(elapsed_ms: int, announced_ms: int, observed_ms: int) -> str:
     """The state that a suspicion leads to; that of whoever is not overdue needs no arithmetic."""
-    if elapsed_ms <= max(announced_ms, observed_ms):  # φ is 0.3 at most
+    if elapsed_ms <= announced_ms or elapsed_ms <= observed_ms:  # φ is 0.3 at most
         return "alive"
     return state_of(suspicion(elapsed_ms, announced_ms, observed_ms))
 

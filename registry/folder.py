@@ -139,10 +139,10 @@ class FolderShare:
                     # A server that waits for another client lets an open wait for half a minute.
                     self.moved()
                     seen = None if old is None else glimpse(root, path, bytes_max)
-                    self.moved()
                     if seen is not None and digest(seen) == old:
                         results.append(None)
                         continue
+                    self.moved()
                     *folders, name = names
                     try:
                         data = read_at(walk.to(folders), name, path, bytes_max)

@@ -181,9 +181,9 @@ def _compare_feed(peer: Context, seen: dict[str, Any] | None) -> None:
 
 def elapsed(row: Neighbour, now: Moment) -> int:
     """My own time since I first saw a neighbour's newest beat, ms; never below 0."""
-    if now.boot == row.seen_boot:
-        return max(now.monotonic_ms - row.seen_mono, 0)
-    return max(now.wall_ms - row.seen_wall, 0)
+    same_boot = now.boot == row.seen_boot
+    passed = now.monotonic_ms - row.seen_mono if same_boot else now.wall_ms - row.seen_wall
+    return passed if passed > 0 else 0
 
 
 def _look_for(

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 WORSE = {
     "unknown": 0, "halted": 0, "revoked": 0, "alive": 0, "late": 1, "suspect": 2, "dead": 3
 }  # fmt: skip
+_SILENT = frozenset(("suspect", "dead"))
 patience_looks = 3
 HELD_INTERVALS_MAX = 3
 
@@ -38,7 +39,7 @@ def judge_neighbours(peer: Context, authorization: Authorization, report: Report
     verdicts = {row.name: judge(peer, authorization, row, now) for row in watched}
     judged = _be_patient(peer, watched, verdicts)
     changed = [row for row in watched if judged[row.name] != row.state]
-    left = rows.keys() - set(names)
+    left = rows.keys() - verdicts.keys()
     gone = [rows[name] for name in sorted(left) if rows[name].state != "unknown"]
     if any(judged[row.name] == "dead" for row in changed):
         read_marker(peer)  # an empty mount point, where a drive was a moment ago, buries nobody
@@ -73,13 +74,12 @@ def judge(peer: Context, authorization: Authorization, row: Neighbour, now: Mome
 def _be_patient(peer: Context, rows: list[Neighbour], judged: dict[str, str]) -> dict[str, str]:
     """Hold back what is more likely my own fault: then nobody's state gets worse."""
     state = peer.home.state
-    silent = [row.name for row in rows if WORSE[judged[row.name]] >= WORSE["suspect"]]
+    silent = {row.name: row.state for row in rows if judged[row.name] in _SILENT}
     # Those whose silence was held back before do not make a second fault of mine.
     held = [name for name in (state.text("held") or "").split() if name in silent]
     if _unlooked_ms(peer) > HELD_INTERVALS_MAX * peer.next_beat_ms:
         held = []  # of another silence, long ago
-    shown = {row.name: row.state for row in rows}
-    fallen = [n for n in silent if n not in held and WORSE[shown[n]] < WORSE["suspect"]]
+    fallen = [n for n, shown in silent.items() if n not in held and shown not in _SILENT]
     # Looks are counted, not ticks: one that could not use the share has learned nothing.
     left = before = state.number("patience")
     left = max(left - 1, 0)

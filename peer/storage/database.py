@@ -47,6 +47,9 @@ next_item, next_page = _next.format("item", "item"), _next.format("page", "own_p
 
 _MEMORY = ":memory:"
 _SMALL_PAGES = "PRAGMA page_size = 1024"  # most tables of a home in memory hold next to none
+# KiB, taken as needed. With the usual 2,000 a thousand messages do not fit: they push out the
+# indices, and are written before the commit and again with it.
+_CACHE = "PRAGMA cache_size = -8000"
 _HELD_MAX = 200  # answers; those of a tick are some twenty
 _named = re.compile(r"\b(?:FROM|JOIN|INTO|UPDATE) (\w+)").findall
 
@@ -86,6 +89,7 @@ class Database:
             if path == _MEMORY:
                 self._connection.execute(_SMALL_PAGES)
             self._connection.execute("PRAGMA secure_delete = ON")  # what is erased is overwritten
+            self._connection.execute(_CACHE)
             self._connection.execute("PRAGMA journal_mode = WAL")
             self._connection.execute("PRAGMA synchronous = FULL")
             self._durable = True

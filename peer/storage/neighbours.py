@@ -47,6 +47,7 @@ class Neighbours:
         self._db = db
         self._stamp: Stamp | None = None
         self._rows: dict[str, Neighbour] = {}
+        self._noted: tuple[Stamp, int, Mapping[str, str]] | None = None
 
     def all(self) -> dict[str, Neighbour]:
         """Everybody whose heartbeat was ever seen, by name. Not to be changed."""
@@ -70,8 +71,10 @@ class Neighbours:
 
     def note(self, states: Mapping[str, str], now: int) -> None:
         """Remember for people how neighbours are; what is noted already is not written again."""
-        slot, known = now // SLOT_MS, self._letters()
-        changed = []
+        slot = now // SLOT_MS
+        if self._noted == (self._db.stamp("beats"), slot, states):
+            return
+        known, changed = self._letters(), []
         for name, state in states.items():
             if (letter := LETTERS.get(state)) is None:
                 continue
@@ -80,6 +83,7 @@ class Neighbours:
             if (slot, grown) != (last, letters):
                 changed.append((name, slot, grown))
         self._db.write_many("INSERT OR REPLACE INTO beats VALUES (?, ?, ?)", changed)
+        self._noted = (self._db.stamp("beats"), slot, dict(states))
 
     def beats(self, now: int) -> dict[str, str]:
         """Name → `SLOTS` letters, of which the last one is for now."""

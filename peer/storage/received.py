@@ -191,9 +191,9 @@ class Received:
                 stream.audience,
                 item.head.kind,
                 item.head.thread or item.head.re or item.id,
-                item.head.auto,
+                int(item.head.auto),  # sqlite3 looks for an adapter for each bool
                 item.head.depth,
-                item.body is not None,
+                int(item.body is not None),
                 item.data,
                 stream.epoch,
                 stream.n,

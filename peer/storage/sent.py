@@ -92,7 +92,7 @@ class Sent:
                     audience,
                     item.head.kind,
                     item.head.thread or item.id,
-                    item.head.auto,
+                    int(item.head.auto),  # sqlite3 looks for an adapter for each bool
                     item.head.depth,
                     item.data,
                     *where,
