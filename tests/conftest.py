@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, settings
 
 PACKAGES = ("peer", "protocol", "registry")
@@ -88,6 +89,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
             if name.startswith(("PEER_", "XDG_", "SOMA_")) or name in {"NO_COLOR", "FORCE_COLOR"}:
                 patch.delenv(name)
         patch.setenv("HOME", str(home))
+        patch.setenv("HF_HUB_CACHE", HF_HUB_CACHE)  # the model that make has fetched; only read
         patch.setenv("PATH", str(tools), prepend=os.pathsep)
         patch.setenv("COLUMNS", "100")
         # How full the disk of this machine is changes nothing, but in the tests of that.

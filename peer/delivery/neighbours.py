@@ -183,7 +183,7 @@ def elapsed(row: Neighbour, now: Moment) -> int:
     """My own time since I first saw a neighbour's newest beat, ms; never below 0."""
     same_boot = now.boot == row.seen_boot
     passed = now.monotonic_ms - row.seen_mono if same_boot else now.wall_ms - row.seen_wall
-    return passed if passed > 0 else 0
+    return passed if passed > 0 else 0  # noqa: FURB136 - a call less for each of 1,000 peers
 
 
 def _look_for(

@@ -93,7 +93,8 @@ def test_what_cannot_be_asked_is_a_usage_error(peer: Typist) -> None:
 @pytest.mark.skipif(not embedding.missing(), reason="the extra `embed` is here")
 def test_without_the_extra_it_says_how_to_get_it(peer: Typist) -> None:
     said = peer("recall", "--as", "core", "copper", "--hybrid", code=1)
-    assert "pip install 'soma-network[embed]'" in said.err
+    unfetched = embedding.MODEL in embedding.missing()
+    assert (embedding.__name__ if unfetched else "pip install 'soma-network[embed]'") in said.err
 
 
 @pytest.mark.skipif(bool(embedding.missing()), reason="needs the extra `embed`")

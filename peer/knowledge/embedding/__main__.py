@@ -1,0 +1,20 @@
+"""Fetches the model from Hugging Face, once: `python -m peer.knowledge.embedding`."""
+
+from __future__ import annotations
+
+import sys
+
+from peer.core.version import how_to_install
+from peer.knowledge.embedding import FILES, MODEL, REVISION, folder
+
+if __name__ == "__main__":
+    try:
+        from huggingface_hub import hf_hub_download
+
+        for name in FILES:
+            hf_hub_download(MODEL, name, revision=REVISION)
+    except ImportError:
+        sys.exit(f"the extra `embed` is missing; run `{how_to_install('embed')}`")
+    except OSError as error:
+        sys.exit(f"{MODEL} could not be fetched ({error}); try again, or copy it to {folder()}")
+    sys.stdout.write(f"the model is in {folder()}\n")
