@@ -1,4 +1,4 @@
-// A small peer, written from SPEC.md and sample_network/ alone. Node 18 or newer, no packages.
+// A small peer, written from SPEC.md and sample_network/ alone. Node 20 or newer, no packages.
 //
 //   node peer.mjs HOME join FOLDER NAME ROOT   ask to be admitted; ROOT is the root's fingerprint
 //   node peer.mjs HOME send TO TEXT [RE]       keep a note for a member or `all`, then tick
@@ -7,7 +7,7 @@
 // Each prints one JSON document. It shows that the specification is enough, and is not for real work:
 // one process at a time; no attachments, encryption, expiry, erasure, repair, votes, links or tasks;
 // it checks only the forms that it uses, and neither misses nor puts back steward documents.
-// It stops where stewards delegate, revoke, or set a policy, and takes a pause for a halt.
+// It stops where stewards delegate or set a policy, and takes a pause for a halt.
 import crypto from "node:crypto";
 import fs from "node:fs";
 import path from "node:path";
@@ -158,6 +158,8 @@ const roster = () => inForce("roster").find((document) => scopeOf(document) === 
 const members = () => roster()?.signed.members ?? [];
 
 function stateOf(name, key) {
+  const revoked = held("revocation").some(({ signed }) => signed.key === key && covers(signed.scope, address(name)));
+  if (revoked) return "compromised"; // AUTH-19
   const entry = members().find((member) => member.name === name)?.keys.find((held) => held.key === key);
   return entry && (entry.state ?? "active");
 }
@@ -207,7 +209,7 @@ function readStewards() {
     if (/^[0-9a-f]{16}\.json$/.test(name)) take(`orders/${name}`, "order", name.slice(0, 16));
   }
   const ruled = inForce("charter").some(({ signed }) => signed.policy?.length || signed.budgets?.length);
-  must(!ruled && !held("delegation").length && !held("revocation").length, "the stewards ask more than this peer can do");
+  must(!ruled && !held("delegation").length, "the stewards ask more than this peer can do");
 }
 
 const held = (type) => Object.values(home.documents).filter(({ signed }) => signed.type === `soma/${type}/1`);

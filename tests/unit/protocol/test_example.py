@@ -22,7 +22,7 @@ SEED = b"\x01" * 32
 def example(root: Path) -> dict[str, str]:
     """The lines of the example by their names."""
     text = (root / "SPEC.md").read_text(encoding="utf-8")
-    section = re.search(r"^## \d+\. An example$(.*?)^## ", text, re.DOTALL | re.MULTILINE)
+    section = re.search(r"^## \d+\. An example$(.*)", text, re.DOTALL | re.MULTILINE)
     assert section is not None
     return dict(re.findall(r"^    (\S+(?: \S+)?) {2,}(.+)$", section[1], re.MULTILINE))
 
