@@ -94,7 +94,8 @@ def test_the_wheel_holds_the_three_packages_and_all_their_files(root: Path, whee
         file.relative_to(root).as_posix()
         for package in PACKAGES
         for file in (root / package).rglob("*")
-        if file.suffix in {".py", ".sql", ".json"}
+        if file.is_file()
+        and "__pycache__" not in file.parts
         and not any(part.startswith(".") for part in file.relative_to(root).parts)
     }
     assert not sorted(here - packed)
