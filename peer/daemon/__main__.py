@@ -21,6 +21,7 @@ from peer.daemon.assembly import live
 from peer.daemon.outages import note_death
 from peer.daemon.signs import Signs, pipes
 from peer.daemon.supervisor import RENEW
+from peer.daemon.upgrade import is_replaced
 from peer.daemon.waiting import EventWaiter
 from peer.health.default_checks import look_after
 from peer.storage.paths import read_identity
@@ -50,7 +51,8 @@ def main(job: str) -> int:
         if given.get("died"):
             note_death(peer, given["died"])
         signs.watch(share)
-        return RENEW if live(peer, share, waiter, signs.stopped, signs.tell) else 0
+        anew = live(peer, share, waiter, lambda: signs.stopped() or is_replaced(), signs.tell)
+        return RENEW if anew or is_replaced() else 0
     except SomaError as error:
         signs.tell("fault", error=str(error), code=error.exit_code)
         return error.exit_code

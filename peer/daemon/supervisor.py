@@ -19,6 +19,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
 from peer.core.clock import Clock
+from peer.daemon.upgrade import is_replaced
 
 RENEW = 75  # a resident's exit code: begin me anew, at once
 PAUSE_MS, PAUSE_MS_MAX = 1_000, 300_000
@@ -87,11 +88,13 @@ class Supervisor:
         self._patience = patience or Patience()
         self._events: SimpleQueue[Event] = SimpleQueue()
         self._stops = 0
+        self.outdated = False  # it stopped by itself: the installation has changed
         self._ordered_ms: int | None = None
 
     def stop(self) -> None:
         """End after the current items; a second time: at once. Safe in a signal handler."""
-        self._stops += 1
+        self._stops += 0 if self.outdated else 1
+        self.outdated = False
         self._events.put((None, 0, None))
 
     def run(self) -> int:
@@ -108,6 +111,8 @@ class Supervisor:
     def _keep(self) -> None:
         last = self._clock.monotonic_ms()
         while any(resident.code is None for resident in self._residents):
+            if is_replaced() and not self._stops:
+                self._stops, self.outdated = 1, True
             for resident in self._residents:
                 self._turn(resident)
             event = self._wait()

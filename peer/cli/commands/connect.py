@@ -64,6 +64,9 @@ def command(
         _print(where, agent)
         return
     chosen = [one for one in AGENTS if one.name == agent] if agent else plug.installed()
+    if remove and not chosen:
+        output.done(where, [], lambda: ["no agent is connected here; nothing to do"])
+        return
     if not chosen:
         names = ", ".join(one.name for one in AGENTS)
         raise NotFoundError(f"no agent that is known was found here; name one: {names}")

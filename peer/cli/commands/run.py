@@ -60,6 +60,7 @@ def command(
     from peer.core import lock
     from peer.core.clock import SystemClock, pause
     from peer.daemon.supervisor import Job, Supervisor
+    from peer.daemon.upgrade import start_again
 
     environment = {**os.environ, **_typed(cron, poll, watch)}
     faults: list[HomeError] = []
@@ -92,7 +93,11 @@ def command(
             locks.enter_context(
                 kept(["--home", where.home, "--network", person.share, "--as", person.address])
             )
-        raise click.exceptions.Exit(supervisor.run())
+        code = supervisor.run()
+    if supervisor.outdated:
+        output.aside("peer: the installation has changed; starting again as soon as it is complete")
+        start_again(stopped=lambda: not supervisor.outdated)
+    raise click.exceptions.Exit(code)
 
 
 def _labels(found: Found) -> dict[str, str]:
