@@ -49,6 +49,7 @@ def test_every_kind_of_file_is_struck_in_every_way() -> None:
     assert account.failures == []
 
 
+@pytest.mark.slow
 def test_the_network_has_every_kind_of_file() -> None:
     worlds = [fresh(number) for number in range(BASES)]
     for world in worlds:

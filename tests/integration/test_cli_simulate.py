@@ -40,6 +40,7 @@ def test_it_needs_no_home_and_makes_none(peer: Typist) -> None:
     assert not list(peer.base.iterdir())
 
 
+@pytest.mark.slow
 def test_json_is_one_document_and_the_same_each_time(peer: Typist) -> None:
     first = peer(*SMALL, "--faults", "all=30", "--json")
     assert first.err == ""
@@ -55,6 +56,7 @@ def test_json_is_one_document_and_the_same_each_time(peer: Typist) -> None:
     assert other.json["digest"] != value["digest"]
 
 
+@pytest.mark.slow
 def test_only_what_is_named_strikes(peer: Typist) -> None:
     some = peer(*SMALL, "--faults", "kill=200,torn=200", "--json").json
     assert {strike["fault"] for strike in some["strikes"]} == {"kill", "torn"}

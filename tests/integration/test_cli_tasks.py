@@ -297,14 +297,17 @@ def test_whoever_waits_too_short_is_told_and_the_task_goes_on(peer: Typist) -> N
 
 
 def test_whoever_stops_waiting_is_told_that_the_task_goes_on(peer: Typist) -> None:
+    begun, may_end = peer.base / "begun", peer.base / "may-end"
+    agent(peer, "clerk", f"touch {begun}; until [ -e {may_end} ]; do sleep 0.1; done; echo done")
     waiting = subprocess.Popen(
-        peer.command("do", "--wait", "sleep 4 seconds"), env=peer.environment, cwd=peer.base,
+        peer.command("do", "--wait", "count the copper"), env=peer.environment, cwd=peer.base,
         stderr=subprocess.PIPE, text=True,
     )  # fmt: skip
-    until(lambda: peer("tasks", "--json").json)
+    until(begun.exists)
     waiting.send_signal(signal.SIGINT)
     _, said = waiting.communicate(timeout=SECONDS)
     (task,) = peer("tasks", "--json").json
+    may_end.touch()
     assert waiting.returncode == 130
     assert f"{task['id'][:8]} goes on; `peer task watch {task['id'][:8]}" in said
     until(lambda: state(peer, task["id"]) == "done")

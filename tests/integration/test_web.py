@@ -253,7 +253,11 @@ def test_programs_get_what_the_commands_print(typist: Typist, kay: Visitor, core
     inbox = typist("inbox", "--as", "kay", "--json").json
     assert [one["text"] for one in inbox] == ["hello"]
     assert kay.json("inbox?all") == inbox
-    assert kay.json("peers") == typist("peers", "--as", "kay", "--json").json
+    served, printed = kay.json("peers"), typist("peers", "--as", "kay", "--json").json
+    for earlier, later in zip(served, printed, strict=True):
+        for growing in ("last_seen_s", "phi"):
+            assert earlier.pop(growing) <= later.pop(growing)
+        assert earlier == later
     assert kay.json("status").keys() == typist("status", "--as", "kay", "--json").json.keys()
     assert kay.client.get("/api/messages/aaaaaaaa").status_code == 404
     assert set(kay.json("beats")) == {"core", "librarian", "scout"}

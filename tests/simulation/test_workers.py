@@ -31,5 +31,6 @@ def test_a_death_at_any_commit_leaves_each_task_done_once() -> None:
             return
 
 
+@pytest.mark.slow
 def test_a_seed_tells_the_same_story_twice() -> None:
     assert play(1).story == play(1).story
