@@ -6,8 +6,9 @@ import os
 import signal
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from threading import Event
 
 import pytest
 
@@ -41,15 +42,17 @@ def ended(peer: Peer, text: str, **options: str | bool) -> Task:
     return peer.do(text, options=Options(**options), wait=SECONDS)  # type: ignore[arg-type]
 
 
-def kill(*words: str) -> None:
-    """SIGKILL for every process whose command has all of these words."""
-    for entry in Path("/proc").iterdir():
-        try:
-            said = (entry / "cmdline").read_bytes().decode(errors="replace")
-        except OSError:
-            continue
-        if all(word in said for word in words):
-            os.kill(int(entry.name), signal.SIGKILL)
+def kill(account: Account) -> None:
+    """SIGKILL for the worker of this account and all that it started, and for nobody else."""
+    mine, found = f"PEER_HOME={account.home}".encode(), []
+    for entry in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if mine in (entry / "environ").read_bytes().split(b"\0"):
+                found.append(int(entry.name))
+    for number in (signal.SIGSTOP, signal.SIGKILL):  # none of them sees another one die
+        for pid in {*found} - {os.getpid()}:
+            with suppress(OSError):
+                os.kill(pid, number)
 
 
 @both
@@ -71,22 +74,21 @@ def test_it_does_a_task_in_a_folder_of_its_own(account: Account, agent: str) -> 
 def test_killed_in_the_middle_of_a_turn_it_goes_on_where_it_was(
     account: Account, agent: str
 ) -> None:
-    heard: list[Asked] = []
+    heard, killed = list[Asked](), Event()
 
     def mind(asked: Asked) -> Answer:
         heard.append(asked)
         if len(heard) == 1:
             return shell(agent, "echo one >> steps")
         if len(heard) == 2:
-            kill("work", str(account.home))
-            kill(f"/{agent}")
+            kill(account)
+            killed.set()
             return "nobody hears this"
         return "Both steps are done."
 
     with core(account, mind) as peer:
         task = peer.do("Do two steps.", options=Options(engine=agent))
-        while len(heard) < 2:
-            time.sleep(0.1)
+        assert killed.wait(SECONDS)
         account("tick", "--as", "core")  # as its schedule does
         task = peer.wait_for(task, SECONDS)
     assert task.result == "Both steps are done."
