@@ -4,8 +4,8 @@ It reads what it is told from stdin, talks with a model over HTTP until that cal
 and prints what happens as lines of JSON (`Heard`). Its tools are those of `peer mcp`.
 
 Rules: a reply is in the log of its session before any of its tools runs, a call is there before it
-begins and when it is done. Whoever goes on after a crash replays what is done, repeats what only
-looked, and tells the model where nobody knows whether something happened.
+begins and when it is done. Whoever goes on after a crash replays what is done, repeats what does no
+harm twice, and tells the model where nobody knows whether something happened.
 """
 
 from __future__ import annotations
@@ -18,23 +18,35 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 
 from peer.core.settings import Api
+from peer.core.version import how_to_install
 from peer.worker.post import FaultError, called, secret
 from protocol.records import record
 
 Json = dict[str, Any]
 turns_max, tokens_max = 100, 16_000
 _THINKS_S = 600  # a reply may take long
-_ONLY_LOOK = ("recall", "read_notes", "read_skill", "finish")
+_REPEATABLE = ("recall", "read_notes", "read_skill", "finish", "add_task")
 _UNKNOWN = "Interrupted: nobody knows whether this happened. Look first, before you repeat it."
 
 
 @record
 class Call:
-    """A tool that the model wants."""
+    """A tool that the model wants; `given` is None where its arguments are no JSON."""
 
     id: str
     name: str
-    given: Json
+    given: Json | None
+
+
+@record
+class Reply:
+    """What a model said: as a message, in words, and the tools that it wants; tokens in and out."""
+
+    message: Json
+    text: str
+    calls: list[Call]
+    tokens: list[int]
+    is_cut: bool
 
 
 class Shape(Protocol):
@@ -43,8 +55,8 @@ class Shape(Protocol):
     def ask(self, api: Api, key: str, model: str, messages: list[Json], tools: list[Any]) -> Json:
         """The reply of the model, as it came; FaultError."""
 
-    def reply(self, came: Json) -> tuple[Json, str, list[Call], tuple[int, int]]:
-        """Its message, text, calls, and how many tokens went in and out."""
+    def reply(self, came: Json) -> Reply:
+        """What it says."""
 
     def results(self, results: Mapping[str, str]) -> list[Json]:
         """What tools said, by the ids of their calls, as messages."""
@@ -63,7 +75,7 @@ class Anthropic:
         headers = {"x-api-key": key, "anthropic-version": "2023-06-01"}
         return called(f"{api.url.rstrip('/')}/v1/messages", said, headers, _THINKS_S)
 
-    def reply(self, came: Json) -> tuple[Json, str, list[Call], tuple[int, int]]:
+    def reply(self, came: Json) -> Reply:
         """See `Shape.reply`."""
         parts, used = came["content"], came.get("usage") or {}
         text = "\n".join(part["text"] for part in parts if part["type"] == "text")
@@ -72,8 +84,9 @@ class Anthropic:
             for part in parts
             if part["type"] == "tool_use"
         ]
-        counts = int(used.get("input_tokens") or 0), int(used.get("output_tokens") or 0)
-        return {"role": "assistant", "content": parts}, text, calls, counts
+        counts = [int(used.get(f"{name}_tokens") or 0) for name in ("input", "output")]
+        message = {"role": "assistant", "content": parts or "…"}  # an empty one is refused later
+        return Reply(message, text, calls, counts, came.get("stop_reason") == "max_tokens")
 
     def results(self, results: Mapping[str, str]) -> list[Json]:
         """See `Shape.results`."""
@@ -95,21 +108,30 @@ class OpenAI:
         headers = {"Authorization": f"Bearer {key}"}
         return called(f"{api.url.rstrip('/')}/chat/completions", said, headers, _THINKS_S)
 
-    def reply(self, came: Json) -> tuple[Json, str, list[Call], tuple[int, int]]:
+    def reply(self, came: Json) -> Reply:
         """See `Shape.reply`."""
         message, used = came["choices"][0]["message"], came.get("usage") or {}
         calls = [
-            Call(one["id"], one["function"]["name"], json.loads(one["function"]["arguments"]))
+            Call(one["id"], one["function"]["name"], _arguments(one["function"]["arguments"]))
             for one in message.get("tool_calls") or ()
         ]
-        counts = int(used.get("prompt_tokens") or 0), int(used.get("completion_tokens") or 0)
-        return message, message.get("content") or "", calls, counts
+        counts = [int(used.get(f"{name}_tokens") or 0) for name in ("prompt", "completion")]
+        is_cut = came["choices"][0].get("finish_reason") == "length"
+        return Reply(message, str(message.get("content") or ""), calls, counts, is_cut)
 
     def results(self, results: Mapping[str, str]) -> list[Json]:
         """See `Shape.results`."""
         return [
             {"role": "tool", "tool_call_id": id_, "content": text} for id_, text in results.items()
         ]
+
+
+def _arguments(text: str) -> Json | None:
+    try:
+        found: Json = json.loads(text or "{}")
+    except ValueError:
+        return None
+    return found
 
 
 def _function(tool: Any) -> Json:
@@ -127,7 +149,9 @@ class Log:
     def __init__(self, path: str) -> None:
         self._path = path
         self.messages: list[Json] = []
-        self.begun: dict[str, str] = {}  # call → tool
+        # Of the last reply alone, until it is answered: some models use an id again and again.
+        self.calls: list[Call] = []
+        self.begun: set[str] = set()
         self.done: dict[str, str] = {}  # call → what it said
         self.tokens = [0, 0]
         for entry in self._entries():
@@ -143,14 +167,16 @@ class Log:
             yield from map(json.loads, whole[:end].splitlines())
 
     def _take(self, entry: Json) -> None:
-        match entry:
-            case {"message": message, "tokens": [came, went]}:
-                self.messages.append(message)
-                self.tokens = [self.tokens[0] + came, self.tokens[1] + went]
-            case {"begun": call, "tool": tool}:
-                self.begun[call] = tool
-            case {"done": call, "said": said}:
-                self.done[call] = said
+        if "messages" in entry:
+            self.messages += entry["messages"]
+            self.calls = [Call(*one) for one in entry.get("calls", ())]
+            self.begun, self.done = set(), {}
+        if "tokens" in entry:
+            self.tokens = [sum(both) for both in zip(self.tokens, entry["tokens"], strict=True)]
+        if "begun" in entry:
+            self.begun.add(entry["begun"])
+        if "done" in entry:
+            self.done[entry["done"]] = entry["said"]
 
     def add(self, **entry: Any) -> None:
         """Durable before anything follows from it."""
@@ -171,53 +197,51 @@ class Agent:
 
     async def run(self, prompt: str) -> Json:
         """Talk until the model calls nothing more; what to print at the end."""
-        await self._go_on()
-        self._log.add(message={"role": "user", "content": prompt}, tokens=[0, 0])
+        log, left, paid = self._log, self._job["micros"], self._used()["micros"]
+        await self._call()  # what a crash left
+        log.add(messages=[{"role": "user", "content": prompt}])
+        tell(session=self._job["session"], **self._used())
+        key, model = secret(self._api.key), self._job["model"] or self._api.model
         for _ in range(turns_max):
-            key = secret(self._api.key)
-            model = self._job["model"] or self._api.model
             try:
-                came = self._shape.ask(self._api, key, model, self._log.messages, self._tools)
-                message, text, calls, tokens = self._shape.reply(came)
+                came = self._shape.ask(self._api, key, model, log.messages, self._tools)
+                reply = self._shape.reply(came)
             except FaultError as error:
                 return {"fault": str(error)}
-            except (KeyError, TypeError, ValueError, IndexError):
-                return {"fault": "the model answered in another form than its address promises"}
-            self._log.add(message=message, tokens=[*tokens])
-            tell(text=text, **self._used())
+            except (LookupError, TypeError, ValueError, AttributeError):
+                return {"fault": f"api.url does not answer in the api.shape {self._api.shape}"}
+            if reply.is_cut:
+                log.add(tokens=reply.tokens)
+                return {"fault": "its reply was too long, and was cut off", **self._used()}
+            calls = [(one.id, one.name, one.given) for one in reply.calls]
+            log.add(messages=[reply.message], calls=calls, tokens=reply.tokens)
             if not calls:
-                return {"answer": text}
-            if self._job["micros"] and self._used()["micros"] >= self._job["micros"]:
+                return {"answer": reply.text, "text": reply.text, **self._used()}
+            tell(text=reply.text, **self._used())
+            if left and self._used()["micros"] - paid >= left:
                 return {"fault": "its budget is used up"}
-            await self._call(calls)
+            await self._call()
         return {"fault": f"it called tools {turns_max} times, and came to no end"}
 
-    async def _go_on(self) -> None:
-        """Give the model what its last tools said, before it hears anything else."""
-        last = self._log.messages[-1] if self._log.messages else {}
-        if last.get("role") == "assistant":
-            _, _, calls, _ = self._shape.reply(_as_reply(last))
-            if calls:
-                await self._call(calls)
-
-    async def _call(self, calls: list[Call]) -> None:
-        said = {}
-        for one in calls:
-            was_cut = one.id in self._log.begun and one.id not in self._log.done
-            if was_cut and one.name not in _ONLY_LOOK:
-                self._log.add(done=one.id, said=_UNKNOWN)
-            if one.id not in self._log.done:
-                self._log.add(begun=one.id, tool=one.name)
-                tell(text=f"> {one.name} {json.dumps(one.given)[:200]}", calls=1)
-                self._log.add(done=one.id, said=await self._said(one))
-                tell(calls=-1)
-            said[one.id] = self._log.done[one.id]
-        for message in self._shape.results(said):
-            self._log.add(message=message, tokens=[0, 0])
+    async def _call(self) -> None:
+        """Run the tools of the last reply that are not done, and answer it with all at once."""
+        log = self._log
+        for one in [one for one in log.calls if one.id not in log.done]:
+            if one.id in log.begun and one.name not in _REPEATABLE:
+                log.add(done=one.id, said=_UNKNOWN)
+                continue
+            log.add(begun=one.id)
+            tell(text=f"> {one.name} {json.dumps(one.given)[:200]}", calls=1)
+            log.add(done=one.id, said=await self._said(one))
+            tell(calls=-1)
+        if log.calls:
+            log.add(messages=self._shape.results(log.done))
 
     async def _said(self, call: Call) -> str:
         if call.name not in [one.name for one in self._tools]:
             return f"There is no tool {call.name}."
+        if not isinstance(call.given, dict):
+            return "Its arguments are no JSON object."
         result = await self._client.call_tool(call.name, call.given)
         return "\n".join(getattr(part, "text", "") for part in result.content)
 
@@ -226,11 +250,6 @@ class Agent:
         came, went = self._log.tokens
         low, high = (float(part) for part in self._api.price.split("/"))
         return {"tokens": came + went, "micros": round(came * low + went * high)}
-
-
-def _as_reply(message: Json) -> Json:
-    """A message that was kept, as it came."""
-    return {"content": message["content"], "choices": [{"message": message}]}
 
 
 def tell(**heard: Any) -> None:
@@ -243,8 +262,11 @@ async def _main(job: Json, prompt: str) -> Json:
     api = Api(**job["api"])
     if not job["tools"]:
         return await Agent(job, api, None, []).run(prompt)
-    from mcp import Client, StdioServerParameters
-    from mcp.client.stdio import stdio_client
+    try:
+        from mcp import Client, StdioServerParameters
+        from mcp.client.stdio import stdio_client
+    except ImportError:
+        return {"fault": f"its tools need the MCP SDK: {how_to_install('mcp')}"}
 
     program, *words = job["server"]
     server = StdioServerParameters(command=program, args=words, env=dict(os.environ))

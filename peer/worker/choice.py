@@ -72,12 +72,14 @@ def expected(peer: Context, options: Options) -> str:
     """
     named = [name for name, _ in wanted(peer, options)]
     for name in named if options.engine else ():
-        if name not in names(peer):
+        if name not in (*names(peer), API):
             raise UsageError(
                 f"no agent is called {name[:40]!r}; there are {', '.join(names(peer))}, and `peer"
                 " config set engines.NAME COMMAND` adds one"
             )
     here = [name for name in named if is_here(peer, name)]
+    if not here and API in named:
+        raise HumanNeededError(f"the agent api is off; {Api.install}")
     if not here:
         raise HumanNeededError(
             f"no agent that could do this is installed ({', '.join(dict.fromkeys(named))});"

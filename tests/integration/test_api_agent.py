@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -42,7 +45,7 @@ def model(mind: Mind) -> Iterator[tuple[str, list[Json]]]:
             """Nobody reads it."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield f"http://127.0.0.1:{server.server_port}", asked
         server.shutdown()
 
@@ -95,8 +98,8 @@ def test_a_model_does_a_task_with_its_tools_and_is_paid(
 
 
 def test_nothing_is_paid_before_a_person_says_so(typist: Typist) -> None:
-    said = typist("do", "--as", "core", "--engine", "api", "what is it?", code=2).err
-    assert "no agent is called 'api'" in said
+    said = typist("do", "--as", "core", "--engine", "api", "what is it?", code=6).err
+    assert "`peer config set api.paid yes" in said
 
 
 def test_a_limit_lets_it_rest(typist: Typist) -> None:
@@ -109,33 +112,82 @@ def test_a_limit_lets_it_rest(typist: Typist) -> None:
         )
 
 
-def test_what_was_cut_is_repeated_where_it_only_looks_and_else_told(tmp_path: Path) -> None:
-    """A crash in the middle of a tool, and a last line that was never whole."""
-    log = api_agent.Log(str(tmp_path / "log"))
-    calls = [
-        {"type": "tool_use", "id": id_, "name": name, "input": {}}
-        for id_, name in (("a", "recall"), ("b", "send_message"), ("c", "add_task"))
-    ]
-    log.add(message={"role": "user", "content": "go"}, tokens=[0, 0])
-    log.add(message={"role": "assistant", "content": calls}, tokens=[5, 5])
-    for id_, name in (("a", "recall"), ("b", "send_message")):
-        log.add(begun=id_, tool=name)
-    with (tmp_path / "log").open("ab") as file:
-        file.write(b'{"done": "b", "sa')
+class KilledError(BaseException):
+    """The process is gone."""
 
-    ran: list[str] = []
 
-    class Client:
-        async def call_tool(self, name: str, given: Json) -> Any:
-            ran.append(name)
-            return type("Result", (), {"content": []})
+class Night:
+    """A model that wants three tools twice, with the same ids; it dies at the `step`th step."""
 
-    tools = [type("Tool", (), {"name": one["name"]}) for one in calls]
-    job = {"log": str(tmp_path / "log"), "model": "", "micros": 0}
-    agent = api_agent.Agent(job, Api(), Client(), tools)
-    import asyncio
+    TOOLS = ("recall", "send_message", "add_task")
 
-    asyncio.run(agent._go_on())
-    assert ran == ["recall", "add_task"]
-    told = api_agent.Log(str(tmp_path / "log")).messages[-1]["content"]
-    assert "nobody knows whether this happened" in str(told[1])
+    def __init__(self, log: Path, shape: str, step: int) -> None:
+        self.log, self.shape, self.steps = log, shape, step
+        self.ran: list[str] = []
+        self.told: list[str] = []
+
+    def step(self) -> None:
+        self.steps -= 1
+        if self.steps == 0:
+            with self.log.open("ab") as file:
+                file.write(b'{"done": "recall", "sa')
+            raise KilledError
+
+    def called(self, url: str, body: Json, *more: object) -> Json:
+        """As strict as the real ones: each call is answered once."""
+        messages = body["messages"]
+        lists = [one["content"] for one in messages if isinstance(one["content"], list)]
+        parts = [*messages, *(part for one in lists for part in one)]
+        self.told = [one["content"] for one in parts if {"tool_call_id", "tool_use_id"} & {*one}]
+        turn = min(sum(one["role"] == "assistant" for one in messages), 2)
+        assert len(self.told) == 3 * turn
+        self.step()
+        wanted, given = self.TOOLS * (turn < 2), {"turn": turn}
+        uses = [{"type": "tool_use", "id": one, "name": one, "input": given} for one in wanted]
+        calls = [
+            {"id": one, "function": {"name": one, "arguments": json.dumps(given)}} for one in wanted
+        ]
+        message = {"role": "assistant", "content": "done", "tool_calls": calls}
+        content = [{"type": "text", "text": "done"}, *uses]
+        return {"content": content, "choices": [{"message": message}]}
+
+    async def call_tool(self, name: str, given: Json) -> Any:
+        self.ran.append(f"{name} {given['turn']}")
+        self.step()
+        return SimpleNamespace(content=[SimpleNamespace(text=self.ran[-1])])
+
+    def run(self) -> Json:
+        tools = [SimpleNamespace(name=one, description="", input_schema={}) for one in self.TOOLS]
+        job = {"log": str(self.log), "model": "", "micros": 0, "session": "api-0"}
+        return asyncio.run(api_agent.Agent(job, Api(shape=self.shape), self, tools).run("go"))
+
+
+@pytest.mark.parametrize("shape", ["anthropic", "openai"])
+def test_killed_after_any_write_call_or_reply_it_goes_on_and_sends_nothing_twice(
+    tmp_path: Path, shape: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    every = [f"{name} {turn}" for turn in (0, 1) for name in Night.TOOLS]
+    for step in count(1):
+        night = Night(tmp_path / str(step), shape, step)
+        monkeypatch.setattr(api_agent, "called", night.called)
+        monkeypatch.setattr("os.fsync", lambda _, night=night: night.step())
+        try:
+            night.run()
+            break
+        except KilledError:
+            assert night.run()["answer"] == "done"
+        assert len(night.ran) <= len(every) + 1
+        for call, told in zip(every, night.told, strict=True):
+            is_sent = call.startswith("send")
+            assert told == call or (is_sent and "nobody knows whether" in told)
+            assert not is_sent or night.ran.count(call) <= 1
+    assert (step, night.ran) == (28, every)
+
+
+def test_of_a_reply_that_was_cut_off_no_tool_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    night, cut = Night(tmp_path / "log", "anthropic", -1), {"stop_reason": "max_tokens"}
+    monkeypatch.setattr(api_agent, "called", lambda *asked: night.called(*asked) | cut)
+    assert "cut off" in night.run()["fault"]
+    assert not night.ran

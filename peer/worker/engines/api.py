@@ -16,7 +16,7 @@ class Api:
 
     program = sys.executable
     install = "`peer config set api.paid yes` lets tasks cost money by the token"
-    login = ""
+    login = "peer config set api.key FILE"
     steers = False
 
     def __init__(self, api: settings.Api) -> None:
@@ -25,9 +25,9 @@ class Api:
     def command(self, turn: Turn) -> list[str]:
         """See `Engine.command`."""
         job = {
-            "log": os.path.join(os.path.dirname(turn.folder), f"api-{turn.session}.jsonl"),
+            "log": os.path.join(os.path.dirname(turn.folder), f"{turn.session}.jsonl"),
             "model": turn.model, "server": [*turn.server], "micros": turn.micros,
-            "tools": not turn.schema,
+            "tools": not turn.schema, "session": turn.session,
             "api": {name: getattr(self._api, name) for name in field_names(self._api)},
         }  # fmt: skip
         return [self.program, "-P", "-m", "peer.worker.api_agent", json.dumps(job)]
