@@ -18,6 +18,9 @@ Event = Literal[
 Level = Literal["light", "normal", "hard"]
 # How far an agent reaches: nothing but its answer, the files of its folder, or whatever my own may.
 Reach = Literal["answer", "folder", "own"]
+# An agent has begun, works, has ended its turn, waits for a limit or a halt to end, is gone, has
+# been silent for long, or has forgotten most of what it was told.
+Lifecycle = Literal["warm", "busy", "idle", "paused", "dead", "stuck", "compacted"]
 
 # What it waits for: tasks before it, a time, or a steward's yes.
 NEXT: Final[dict[tuple[State, Event], State]] = {

@@ -100,7 +100,8 @@ class Task(Shown):
     it. `who` does it, is to, or did: an agent, a peer, a squad, you, or nobody yet. `keeper`: the
     peer that wants it done; `heard`: when the peer that does it last said so. `more` is what only
     `Peer.task` tells: how it is to be done, `attempts`, `notes`, what was `made`, and the `folder`
-    with its files and log.
+    with its files and log. `lifecycle` is that of its agent on this machine until it is over: warm,
+    busy, idle, paused, dead, stuck or compacted.
     """
 
     id: str
@@ -113,6 +114,7 @@ class Task(Shown):
     who: str
     keeper: str | None
     heard: str | None
+    lifecycle: str | None
     priority: int
     labels: tuple[str, ...]
     added: str

@@ -36,7 +36,8 @@ def words(task: Task) -> str:
         return _waiting(task, begins)
     if task.state == "open":
         return _open(task)
-    who = f"{line(task.who)} is at it" if task.agent else "is being done"
+    doing = _DOING.get(task.lifecycle or "", "is at it")
+    who = f"{line(task.who)} {doing}" if task.agent else "is being done"
     if task.who == "you":
         who = "you are at it"
     elif task.heard:
@@ -57,6 +58,11 @@ def _open(task: Task) -> str:
     return f"begins as soon as {'a worker' if is_here else line(task.who)} is free"
 
 
+_DOING = {
+    "stuck": "seems stuck, and is ended if it stays silent",
+    "compacted": "had its context compacted, and was told the task again",
+    "dead": "died at it; the next tick lets it go on",
+}
 _WORDS = {
     "scheduled": "comes again and again, next at {begins}",
     "running": "{who}",
@@ -97,6 +103,8 @@ def rows(tasks: Sequence[Task]) -> list[str]:
 
 def _who(task: Task) -> str:
     """Who does a task; of another peer also how long it has been silent, where that is long."""
+    if task.lifecycle in (*_DOING, "paused"):
+        return f"{task.who}, {task.lifecycle}"
     silent = _ago(task.heard) if task.heard else 0
     return f"{task.who}, heard {age(silent)}" if silent > SILENT_S else task.who
 

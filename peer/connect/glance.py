@@ -15,11 +15,14 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 # When the last sync began, by whichever wrote that, is no more than a minute ago; and what stewards
-# have signed stops nobody up to a time that has not come (`governance.in_force.note_free`).
+# have signed stops nobody up to a time that has not come (`governance.in_force.note_free`). And
+# that a session is busy was noted within five minutes, or its worker tells of it (`hooks._became`).
 _FREE = """
 SELECT began,
     (SELECT max(value) FROM self WHERE name IN ('tick_began', 'hook_tick')) > now - 60000
     AND (SELECT value FROM self WHERE name = 'free_until') > now
+    AND (? OR NOT EXISTS (SELECT 1 FROM self WHERE name = 'session'
+        AND value NOT BETWEEN 'busy ' || (now - 300000) AND 'busy~'))
 FROM (SELECT CAST(strftime('%s', 'now') AS INTEGER) * 1000 AS now,
              (SELECT value FROM self WHERE name = 'tick_began') AS began)
 """
@@ -42,7 +45,7 @@ def goes_on(words: Sequence[str]) -> bool:
         if not os.path.exists(path):
             return False
         database = sqlite3.connect(path, timeout=1)
-        began, free = database.execute(_FREE).fetchone()
+        began, free = database.execute(_FREE, ("PEER_TASK" in os.environ,)).fetchone()
         database.close()
         free = free and not _signed_since(began, words[3], folder.rpartition(".")[2])
     except (OSError, ValueError, sqlite3.Error):

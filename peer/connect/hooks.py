@@ -11,10 +11,13 @@ import os
 import subprocess
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from peer.api.restart import NOTE
 from peer.core.rows import one_line
+from peer.storage.statistics import SESSION
+from protocol.errors import HomeError
 from protocol.records import record
 
 if TYPE_CHECKING:
@@ -40,7 +43,19 @@ class Answer:
 
 def answer(peer: Peer, event: str, said: Mapping[str, Any]) -> Answer:
     """What a client is told that calls the hook `event` with the JSON `said`."""
-    return EVENTS[event](peer, event, said)
+    found = EVENTS[event](peer, event, said)
+    is_over = EVENTS[event] is _end and found.value is None
+    if "PEER_TASK" not in os.environ:  # of that its worker tells
+        _became(peer, "warm" if event == "SessionStart" else "idle" if is_over else "busy")
+    return found
+
+
+def _became(peer: Peer, lifecycle: str) -> None:
+    """For the next heartbeat; written once a minute while it stays the same."""
+    said = f"{lifecycle} {peer.running.clock.wall_ms() // SYNC_MS * SYNC_MS}"
+    if peer.home.state.text(SESSION) != said:
+        with suppress(HomeError), peer.home.transaction(durable=False):
+            peer.home.state.put(SESSION, said)
 
 
 def _begin(peer: Peer, event: str, said: Mapping[str, Any]) -> Answer:

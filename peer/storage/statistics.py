@@ -13,6 +13,8 @@ from peer.storage.state import State
 
 _TOTAL = "total:"
 SILENT = "was not heard of"  # why a task was taken from its peer
+SESSION = "session"  # in a home's state: what the last hook said, and when
+_SESSION_MS = 15 * 60_000  # no hook tells that a window was closed
 
 
 def is_work_left(db: Database) -> bool:
@@ -36,9 +38,17 @@ def left_tasks(db: Database, since: int) -> list[tuple[int, str, int]]:
     )
 
 
-def is_busy(db: Database) -> bool:
-    """Whether a worker is at a task."""
-    return bool(db.held("SELECT 1 FROM task WHERE state = 'running' LIMIT 1"))
+def lifecycle(db: Database, state: State, now: int) -> str:
+    """That of the busiest session here: of tasks, or one that a person opened and hooks tell of."""
+    last = "(SELECT state FROM session WHERE session.task = task.n ORDER BY n DESC LIMIT 1)"
+    rows = db.held(
+        f"SELECT iif({last} = 'warm', 'warm', 'busy') FROM task"
+        " WHERE state = 'running' AND worker IS NULL UNION ALL"
+        f" SELECT 'paused' FROM task WHERE state = 'waiting' AND {last} = 'paused'"
+    )
+    word, _, at = (state.text(SESSION) or "idle 0").partition(" ")
+    found = [*(str(row[0]) for row in rows), word if 0 <= now - int(at) < _SESSION_MS else "idle"]
+    return min(found, key=("busy", "warm", "paused", "idle").index)
 
 
 def are_votes(db: Database) -> bool:

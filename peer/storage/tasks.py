@@ -15,7 +15,7 @@ from peer.storage.database import Database
 from peer.storage.task_options import Options
 from protocol import tasks
 from protocol.errors import NotFoundError, UsageError
-from protocol.tasks import Event, State
+from protocol.tasks import Event, Lifecycle, State
 
 Json = dict[str, Any]
 _SET_BACK_MS = 60_000  # by so much may two clocks of one machine's life differ
@@ -83,6 +83,7 @@ class Session(NamedTuple):
     tokens: int
     micros: int
     why: str
+    state: Lifecycle
 
 
 class Bill(NamedTuple):
@@ -111,7 +112,8 @@ _OVER = "state IN ('done', 'failed', 'cancelled')"  # in the words of the index 
 _LABELLED = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
 _ENDED = {"failed": "failed", "cancelled": "was stopped"}
 _SESSION = (
-    "SELECT n, task, attempt, engine, model, handle, began, ended, tokens, micros, why FROM session"
+    "SELECT n, task, attempt, engine, model, handle, began, ended, tokens, micros, why, state"
+    " FROM session"
 )
 
 
@@ -192,6 +194,12 @@ class Tasks:
             f"{_TASK} WHERE state IN ({marks}) AND {_LABELLED} ORDER BY n DESC LIMIT ?",
             *(label, label, limit),
         )
+        return [Task(*row) for row in rows]
+
+    def lately(self, since: int) -> list[Task]:
+        """What was done since then, and what is still to be done; the newest first."""
+        where = "(state = 'done' AND since >= ?) OR state IN ('waiting', 'open', 'running')"
+        rows = self._db.read(f"{_TASK} WHERE {where} ORDER BY n DESC", since)
         return [Task(*row) for row in rows]
 
     def counts(self, label: str = "") -> dict[str, int]:
@@ -479,6 +487,15 @@ class Tasks:
             *(handle, tokens, micros, session),
         )
 
+    def became(self, session: int, state: Lifecycle) -> None:
+        """What its last event made of an agent."""
+        self._db.write("UPDATE session SET state = ? WHERE n = ?", state, session)
+
+    def hurry(self, now: int) -> None:
+        """Whatever waits for a time waits for that no more."""
+        self._db.write("UPDATE task SET not_before = 0 WHERE state = 'waiting'")
+        self.ready(now)
+
     def end(self, session: int, why: str, at: int | None) -> None:
         """An agent ended; `why` is empty where it came to its end. None: it was interrupted."""
         self._db.write("UPDATE session SET ended = ?, why = ? WHERE n = ?", at, why, session)
@@ -497,12 +514,12 @@ class Tasks:
         rows = self._db.read(f"{_SESSION} WHERE task = ? ORDER BY n", task.n)
         return [Session(*row) for row in rows]
 
-    def spent(self, since: int) -> tuple[int, int]:
-        """(tokens, millionths of a dollar) of all sessions that began since then."""
+    def spent(self, since: int, *, guests: bool = True) -> tuple[int, int]:
+        """(tokens, millionths of a dollar) of sessions since then; `guests`: also for others."""
         rows = self._db.held(
             "SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
-            " WHERE began >= ?",
-            since,
+            f" WHERE began >= ? AND (? OR task NOT IN (SELECT n FROM task WHERE {_FOREIGN}))",
+            *(since, guests),
         )
         return rows[0][0], rows[0][1]
 

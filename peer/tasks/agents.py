@@ -7,12 +7,12 @@ import shutil
 from shlex import split
 from typing import Final
 
-from peer.core.context import Context
+from peer.core.context import DAY_MS, Context
 from peer.tasks.starting import path_of
 from protocol.tasks import Reach
 
-REST: Final = "rest:"  # before the name of an engine, in the home's state
-_CONTAINED: Final = ("claude", "codex")  # who stay in a folder where they are told so
+REST: Final = "rest:"  # before the name of an engine, in the home's state and its concerns
+_CONTAINED: Final = ("claude", "codex", "api")  # who stay in a folder where they are told so
 
 
 def resting(peer: Context, engine: str) -> tuple[int, str] | None:
@@ -20,6 +20,22 @@ def resting(peer: Context, engine: str) -> tuple[int, str] | None:
     said = peer.home.state.text(f"{REST}{engine}")
     until, _, why = (said or "0").partition(" ")
     return (int(until), why) if int(until) > peer.clock.wall_ms() else None
+
+
+def end_rest(peer: Context, engine: str) -> None:
+    """Whatever kept an engine from its work is over, or a person says so."""
+    if peer.home.state.text(f"{REST}{engine}") is not None:
+        with peer.home.transaction():
+            peer.home.state.forget(f"{REST}{engine}")
+            peer.home.concerns.resolve(f"{REST}{engine}", peer.clock.wall_ms())
+
+
+def end_old_rests(peer: Context) -> None:
+    """Nobody is told for ever of an engine that no task has asked for since its rest ended."""
+    for engine in [*peer.home.state.flags(REST)]:
+        until = int((peer.home.state.text(f"{REST}{engine}") or "0").partition(" ")[0])
+        if until + DAY_MS < peer.clock.wall_ms():
+            end_rest(peer, engine)
 
 
 def can_reach(peer: Context, engine: str, reach: Reach) -> bool:

@@ -6,13 +6,15 @@ from collections import Counter
 from collections.abc import Iterator
 
 from peer.core.context import DAY_MS, Context
+from peer.core.lock import is_held
 from peer.core.rows import Row, moment, one_line
 from peer.storage import statistics
 from peer.storage.tasks import Session, Task
 from peer.tasks.queue import PACKED, folder_of
+from peer.tasks.starting import slot_lock
 from protocol import canonical
 from protocol.records import field_names
-from protocol.tasks import OVER
+from protocol.tasks import OVER, Lifecycle
 
 named_max = 5  # tasks that are named one by one where a person has to do something
 
@@ -28,7 +30,7 @@ def row(peer: Context, task: Task) -> Row:
         "why": task.why, "result": task.result,
         "agent": f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else None,
         "who": _who(peer, task, sessions), "keeper": task.options.keeper or None,
-        "heard": _heard(peer, task),
+        "heard": _heard(peer, task), "lifecycle": _lifecycle(peer, task, sessions),
         "priority": task.priority, "labels": task.options.labels,
         "added": moment(task.added_at), "since": moment(task.since),
         "begins": moment(task.not_before) if timed else None,
@@ -36,6 +38,17 @@ def row(peer: Context, task: Task) -> Row:
         "held": bool(task.held), "tokens": sum(one.tokens for one in sessions),
         "cost": sum(one.micros for one in sessions) / 1_000_000,
     }  # fmt: skip
+
+
+def _lifecycle(peer: Context, task: Task, sessions: list[Session]) -> Lifecycle | None:
+    """Of the agent that is at a task here, or was last; dead once the kernel freed the lock."""
+    if not sessions or task.is_over or "@" in sessions[-1].engine:  # a peer, or a person
+        return None
+    last = sessions[-1]
+    if last.ended or last.why:
+        return last.state
+    is_at_it = task.slot is not None and last.attempt == task.attempt
+    return last.state if is_at_it and is_held(peer.folder, slot_lock(task.slot or 0)) else "dead"
 
 
 def _who(peer: Context, task: Task, sessions: list[Session]) -> str:

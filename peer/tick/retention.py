@@ -51,9 +51,11 @@ def retire(peer: Context, report: Report) -> None:
         return
     _tell_unheard(peer, past.until(day - unheard_days))
     if statistics.had_tasks(peer.home.db):
+        from peer.tasks.agents import end_old_rests
         from peer.tasks.queue import forget
 
         forget(peer)
+        end_old_rests(peer)
     try:
         if past.until(day - message_days) != NOTHING:
             _messages(peer, past, day, report)

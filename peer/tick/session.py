@@ -133,7 +133,7 @@ def _session(peer: Context, report: Report) -> None:
     if peer.settings.brain.every and watch.authorization.may_act:
         from peer.tasks.brain import wake  # few peers have one
 
-        wake(peer)
+        report.problems += filter(None, [wake(peer)])
     _write_results(peer, watch.authorization, report, done)
     peer.home.erasures.forget_orphans(peer.home.state.days_lived)
     peer.home.erasures.scrub()
@@ -300,7 +300,7 @@ def _write_results(
     discard(peer, done, report)
     if authorization.may_act:
         retire(peer, report)
-    lifecycle = "busy" if statistics.is_busy(peer.home.db) else "idle"
+    lifecycle = statistics.lifecycle(peer.home.db, peer.home.state, peer.clock.wall_ms())
     report.seq = beat(
         peer, "paused" if authorization.halted else lifecycle, halted=authorization.halted
     )

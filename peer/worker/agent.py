@@ -3,7 +3,7 @@
 Rules: what it hands in with its tool `finish` is the result, else what it says last. It speaks as
 the peer whose task it does; a person's mailbox lends its name to nobody, so there it speaks as the
 peer that its program is connected as. Sessions go on where they were: after a restart or a note,
-and when a result is returned.
+and when a result is returned. Its lifecycle follows from the events that it prints.
 """
 
 from __future__ import annotations
@@ -17,18 +17,20 @@ from peer.core.context import HOUR_MS, Context
 from peer.core.rows import one_line
 from peer.storage.tasks import Task
 from peer.tasks import brain, spending
+from peer.tasks.agents import end_rest
 from peer.tasks.queue import FILES
 from peer.tasks.rights import reach
 from peer.worker.attempt import Attempt, listen, speaker
 from peer.worker.brief import brief, notes_text, told
-from peer.worker.choice import Choice, choose
+from peer.worker.choice import API, Choice, choose
 from peer.worker.engines.engine import Heard, Turn
-from peer.worker.limits import rest, rest_ms, works
+from peer.worker.limits import rest, rest_ms
 from peer.worker.outcome import Outcome
-from protocol.tasks import THINK
+from protocol.tasks import THINK, Lifecycle
 
 _COMPACTED = "Your context was shortened. This is your task again; go on where you were."
-silent_ms_max = 30 * 60_000  # without a tool at work: then it is stuck
+_STUCK = "Nothing was heard of you for long. Go on, or say what keeps you from it."
+silent_ms_max = 30 * 60_000  # without a tool at work: after half of it it is stuck, then ended
 
 
 def do(one: Attempt) -> Outcome:
@@ -60,6 +62,9 @@ class _Conversation:
         self._heard_ms = one.peer.clock.monotonic_ms()
         before, known = choice.before, one.peer.home.tasks.sessions(one.task)
         self._session = (before and before.handle) or str(UUID(bytes=one.peer.entropy.draw(16)))
+        if choice.name == API:  # its log is found again, also where nobody heard of its beginning
+            self._session = f"{API}-{sum(bool(past.ended and past.why) for past in known)}"
+        self._state: Lifecycle = "idle"
         self._resumed = before is not None
         self._past = [past for past in known if past.handle == self._session]  # already on the bill
         with self._peer.home.transaction():
@@ -67,6 +72,7 @@ class _Conversation:
             self._row = self._peer.home.tasks.begin(
                 one.task, choice.name, choice.model, before and before.handle, now
             )
+            self._become("warm")
 
     def run(self) -> Outcome:
         """Turns until there is a result that nobody has more to say about."""
@@ -81,7 +87,19 @@ class _Conversation:
         with self._peer.home.transaction():
             ended = self._now() if outcome.rest_ms is None else None  # else it can go on later
             self._peer.home.tasks.end(self._row, outcome.fault, ended)
+            self._become("paused" if ended is None else "dead" if outcome.fault else "idle")
         return outcome
+
+    def _become(self, state: Lifecycle) -> None:
+        if state != self._state:
+            self._state = state
+            with self._peer.home.db.part():
+                self._peer.home.tasks.became(self._row, state)
+            if state in ("stuck", "compacted"):
+                self._one.say(f"--- {state}")
+
+    def _silent_ms(self) -> int:
+        return 0 if self._calls else self._peer.clock.monotonic_ms() - self._heard_ms
 
     def _turn(self, prompt: str) -> Outcome:
         one, engine = self._one, self._choice.engine
@@ -109,6 +127,10 @@ class _Conversation:
         def over() -> Outcome | None:
             if engine.steers and not self._last.ended:
                 self._tell(process.write)
+            if self._state != "stuck" and 2 * self._silent_ms() > silent_ms_max:
+                self._become("stuck")
+                if engine.steers:
+                    process.write(engine.said(_STUCK))
             return one.over() or self._too_much()
 
         process.write(engine.said(prompt), last=not engine.steers)
@@ -153,6 +175,8 @@ class _Conversation:
         """Keep what a line says: for whoever watches, and for the bill."""
         self._heard_ms = self._peer.clock.monotonic_ms()
         self._calls = max(self._calls + heard.calls, 0)
+        if heard.compacted or heard.ended or heard.text or heard.calls:
+            self._become("compacted" if heard.compacted else "idle" if heard.ended else "busy")
         if heard.text:
             self._one.say(heard.text)
         if heard.session or heard.tokens or heard.micros:
@@ -168,7 +192,7 @@ class _Conversation:
         """Why it cannot go on: it used up its budget, or has said nothing for long."""
         # What the last turn cost is known with its answer, which counts.
         why = None if self._last.ended else _spent(self._peer, self._one.task)
-        if not self._calls and self._peer.clock.monotonic_ms() - self._heard_ms > silent_ms_max:
+        if self._silent_ms() > silent_ms_max:
             why = Outcome(fault=f"it said nothing for {silent_ms_max // 60_000} minutes")
         return None if why is None else self._done(self._last.answer) or why
 
@@ -181,7 +205,7 @@ class _Conversation:
 
     def _outcome(self, answer: str, fault: str) -> Outcome:
         if (done := self._done("" if fault else answer)) is not None:
-            works(self._peer, self._choice.name)
+            end_rest(self._peer, self._choice.name)
             return done
         if (spent := _spent(self._peer, self._one.task)) is not None:
             return spent  # and the engine has noticed, too

@@ -11,17 +11,20 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from peer.core.context import HOUR_MS, Context
+from peer.core.rows import moment
 from peer.tasks.agents import REST
 
 _found = partial(re.compile, flags=re.IGNORECASE)
-_LIMIT = _found(r"usage limit|hit your limit|rate.?limit|quota|too many requests|\b429\b")
+_LIMIT = _found(
+    r"usage limit|hit your (?:\S+ )?limit|rate.?limit|quota|credit balance|too many requests"
+    r"|\b429\b"
+)
 _OUTAGE = _found(r"overloaded|\b5(?:00|02|03|04|29)\b|timed? ?out|connection|stream disconnected")
 _LOGIN = _found(r"log ?in|not authenticated|api key|\b40[13]\b|unauthorized|authentication")
 _AT_EPOCH = _found(r"\|(\d{10})\b")
 _IN = _found(r"in (?:(\d+) days?,? ?)?(?:(\d+) hours?,? ?)?(?:(\d+) minutes?)?")
-_AT = _found(r"(?:resets|again at|until)(?: at)? (\d{1,2})(?::(\d\d))? ?([ap]m)?")
+_AT = _found(r"(?:resets|again at|until)(?: at)? (\d{1,2})(?::([0-5]\d))? ?([ap]m)?")
 _LIMIT_MS, _OUTAGE_MS, _LOGIN_MS = HOUR_MS // 2, 5 * 60_000, 10 * 60_000
-_CONCERN = "login:"
 
 
 def rest_ms(fault: str, now_ms: int) -> int | None:
@@ -52,18 +55,15 @@ def _named(fault: str, now_ms: int) -> int | None:
 
 def rest(peer: Context, engine: str, fault: str, until_ms: int, login: str) -> None:
     """Let an engine rest, for every task; `login`: what a person types where that is missing."""
+    key, said, mend = f"{REST}{engine}", "", ""
+    if _LIMIT.search(fault):
+        said, at = f"{engine} has used up its limit", moment(until_ms)[:16].replace("T", " ")
+        mend = f"it is tried again at {at} UTC; with a higher limit at once:"
+        mend += f" `peer engines --retry --as {peer.name}`"
+    elif login and _LOGIN.search(fault):
+        login += f" --as {peer.name}" * login.startswith("peer ")  # stewards read it, too
+        said, mend = f"{engine} is not logged in", f"`{login}`; its tasks go on by themselves"
     with peer.home.transaction():
-        peer.home.state.put(f"{REST}{engine}", f"{until_ms} {fault}"[:500])
-        if login and _LOGIN.search(fault) and not _LIMIT.search(fault):
-            said, mend = f"{engine} is not logged in", f"`{login}`; its tasks go on by themselves"
-            peer.home.concerns.open(
-                f"{_CONCERN}{engine}", "human", said, mend, peer.clock.wall_ms()
-            )
-
-
-def works(peer: Context, engine: str) -> None:
-    """An engine did something: whatever kept it from that is over."""
-    if peer.home.state.text(f"{REST}{engine}") is not None:
-        with peer.home.transaction():
-            peer.home.state.forget(f"{REST}{engine}")
-            peer.home.concerns.resolve(f"{_CONCERN}{engine}", peer.clock.wall_ms())
+        peer.home.state.put(key, f"{until_ms} {fault}"[:500])
+        if said:
+            peer.home.concerns.renew(key, "human", said, mend, peer.clock.wall_ms())

@@ -36,10 +36,11 @@ class Asked:
 
 @dataclass(frozen=True)
 class Call:
-    """The model wants a tool to be run."""
+    """The model wants a tool to be run; `tokens`: how long it says the conversation is by now."""
 
     tool: str
     arguments: Json = field(default_factory=dict)
+    tokens: int = 1
 
 
 @dataclass(frozen=True)
@@ -134,7 +135,7 @@ def _messages(body: Json) -> Asked:
 
 def _message(answer: str | Call, model: str) -> Iterator[Json]:
     """Its answer, as events."""
-    usage = {"input_tokens": 1, "output_tokens": 1}
+    usage = {"input_tokens": getattr(answer, "tokens", 1), "output_tokens": 1}
     block: Json = {"type": "text", "text": ""}
     delta: Json = {"type": "text_delta", "text": answer}
     if isinstance(answer, Call):
@@ -177,7 +178,8 @@ def _response(answer: str | Call, model: str) -> Iterator[Json]:
         )
     else:
         item |= {"content": [{"type": "output_text", "text": answer, "annotations": []}]}
-    usage = {"input_tokens": 1, "output_tokens": 1, "total_tokens": 2}
+    tokens = getattr(answer, "tokens", 1)
+    usage = {"input_tokens": tokens, "output_tokens": 1, "total_tokens": tokens + 1}
     response = {"id": _id("resp"), "object": "response", "model": model, "usage": usage}
     yield {"type": "response.created", "response": response | {"output": []}}
     yield {"type": "response.output_item.done", "output_index": 0, "item": item}

@@ -144,6 +144,42 @@ def test_whoever_refuses_rests_and_another_one_takes_over(account: Account) -> N
 
 
 @both
+@pytest.mark.parametrize(("status", "mend"), [(401, " login`"), (429, "`peer engines --retry")])
+def test_a_lost_login_and_a_limit_are_told_with_the_command_that_helps(
+    account: Account, agent: str, status: int, mend: str
+) -> None:
+    answers: list[Answer] = [Refused(status)]
+    with core(account, lambda asked: answers[-1]) as peer:
+        task = peer.do("Do it.", options=Options(engine=agent))
+        while not (task := peer.task(task.id)).why:
+            time.sleep(0.2)
+        told = account("attention", "--as", "core").out
+        answers.append("Done.")
+        account("engines", "--retry", "--as", "core")
+        assert peer.wait_for(task, SECONDS).result == "Done."
+    assert task.lifecycle == "paused", task
+    assert mend in told
+
+
+@both
+def test_once_its_context_is_compacted_it_knows_its_task(account: Account, agent: str) -> None:
+    """Claude Code says so, and is told again; Codex keeps by itself what it was told."""
+    heard: list[Asked] = []
+
+    def mind(asked: Asked) -> Answer:
+        heard.append(asked)
+        if len(heard) < 4:
+            return Call("mcp__peer__read_notes", tokens=990_000 if len(heard) == 3 else 1)
+        if len(heard) == 4:
+            assert "summary" in asked.user.lower()
+            return "<summary>Something was begun.</summary>"
+        return "Seven." if "Count the sheep." in asked.user else "What was it?"
+
+    with core(account, mind) as peer:
+        assert ended(peer, "Count the sheep.", engine=agent).result == "Seven."
+
+
+@both
 def test_a_strangers_question_gets_no_shell_and_no_files(account: Account, agent: str) -> None:
     heard: list[Asked] = []
 

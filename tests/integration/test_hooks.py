@@ -180,3 +180,10 @@ def test_a_look_before_a_tool_loads_next_to_nothing(typed: Typist) -> None:
     ours = {name for name in loaded if name.startswith(("peer", "protocol", "registry"))}
     assert ours == {"peer", "peer.connect", "peer.connect.glance"}
     assert not loaded & {"click", "typing", "json", "subprocess"}
+
+
+def test_others_hear_how_a_session_is_that_a_person_opened(typed: Typist) -> None:
+    for event, lifecycle in (("SessionStart", "warm"), ("PreToolUse", "busy"), ("Stop", "idle")):
+        hook(typed, event)
+        typed("tick", "--as", "core")
+        assert f'"{lifecycle}"' in (typed.share / "peers/core/heartbeat.json").read_text()

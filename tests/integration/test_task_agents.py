@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 import time
@@ -13,15 +14,18 @@ from pathlib import Path
 
 import pytest
 
-from peer.core import settings, settings_editor
+from peer.api.overview import needs
+from peer.core import lock, settings, settings_editor
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
-from peer.tasks import queue, starting
+from peer.tasks import overview, queue, starting
 from peer.tick.monitored import monitored_tick
 from peer.worker import agent, attempt, process
 from peer.worker.loop import in_slot
 from peer.worker.methods import doing
 from peer.worker.process import Process
+from tests.integration.test_cli_run import eventually
+from tests.integration.typist import Typist
 from tests.network import DAY_MS, FolderNetwork
 
 MINUTE_MS = 60_000
@@ -74,7 +78,13 @@ class Shop:
         return self.peer.home.tasks.of(task.n)
 
     def concerns(self) -> list[str]:
-        return [one.text for one in self.peer.home.concerns.all() if one.key.startswith("login:")]
+        return [one.text for one in self.peer.home.concerns.all() if one.key.startswith("rest:")]
+
+    def heartbeat(self) -> str:
+        """The lifecycle that others are told with the next tick."""
+        self.network.tick("core")
+        said = (self.base / "share/peers/core/heartbeat.json").read_text()
+        return str(re.findall(r'"lifecycle": ?"(\w+)"', said)[0])
 
     def told(self) -> list[str]:
         return (self.base / "told").read_text().split("\0")[:-1]
@@ -242,3 +252,49 @@ def test_an_agent_whose_context_was_shortened_is_told_its_task_again(shop: Shop)
     shop.add("count the sheep")
     shop.work()
     assert "count the sheep" in (shop.base / "again").read_text()
+
+
+def test_events_and_their_absence_say_how_an_agent_is(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What its program prints, and when, the test says."""
+    task, seen, told = shop.add(review=True), list[str](), list[str]()
+    tool = '{"type": "assistant", "message": {"content": [{"type": "tool_use"}]}}'
+    result = '{"type": "user", "message": {"content": [{"type": "tool_result"}]}}'
+    compacted = '{"type": "system", "subtype": "compact_boundary"}'
+    events = [None, tool, None, result, None, None, compacted, '{"type": "result", "result": "7"}']
+
+    def lines(self: Process, idle_s: float) -> Iterator[str | None]:
+        for event, minutes in zip(events, (0, 0, 60, 0, 16, 1, 0, 0), strict=True):
+            shop.network.clock.go(minutes * MINUTE_MS)
+            yield event
+            assert overview.row(shop.peer, shop.now(task))["lifecycle"] == "dead", "no lock is held"
+            with lock.held(shop.peer.folder, starting.slot_lock(0)):
+                seen.append(overview.row(shop.peer, shop.now(task))["lifecycle"])
+            if len(seen) < 3:
+                assert shop.heartbeat() == seen[-1]
+
+    monkeypatch.setattr(Process, "lines", lines)
+    monkeypatch.setattr(Process, "write", lambda self, text, last=False: told.append(text))
+    monkeypatch.setattr(Process, "__init__", lambda *words: None)
+    monkeypatch.setattr(Process, "end", lambda self: 0)
+    shop.work()
+    assert seen == ["warm", "busy", "busy", "busy", "stuck", "stuck", "compacted", "idle"]
+    assert sum("Nothing was heard of you" in one for one in told) == 1
+    assert shop.heartbeat() == "idle"
+
+
+def test_a_limit_that_is_used_up_is_told_with_the_command_that_helps(
+    shop: Shop,
+) -> None:
+    (shop.base / "fault").write_text("You've hit your weekly limit · try again in 3 days")
+    task = shop.add()
+    shop.work()
+    assert overview.row(shop.peer, shop.now(task))["lifecycle"] == "paused" == shop.heartbeat()
+    [need] = [one for one in needs(shop.peer) if "claude has used up its limit" in one["text"]]
+    assert need["level"] == "human", "so stewards hear of it"
+    (shop.base / "fault").unlink()
+    starting.note_path(shop.peer)
+    Typist(shop.base)(*need["mend"].split("`")[1].split()[1:])
+    eventually(lambda: shop.now(task).state == "done")
+    assert shop.concerns() == []

@@ -18,15 +18,29 @@ Found = dict[str, Any]
 
 
 @click.command(epilog=output.examples("peer engines", "peer engines --as core --json"))
+@click.option("--retry", is_flag=True, help="Try now those that rest, and what waits for them")
 @common
-def command(where: Where) -> None:
+def command(where: Where, retry: bool) -> None:
     """Show which agents can do tasks here, who does light, normal and hard ones, and what to do.
 
     Another program becomes an agent by `peer config set engines.NAME COMMAND`.
     """
     peer = where.peer().running
+    if retry:
+        _retry(peer)
     value = {"engines": _engines(peer), "levels": _levels(peer)}
     output.answer(where, value, lambda: _lines(value))
+
+
+def _retry(peer: Context) -> None:
+    from peer.tasks.agents import REST, end_rest
+    from peer.tasks.starting import start_worker
+
+    for name in [*peer.home.state.flags(REST)]:
+        end_rest(peer, name)
+    with peer.home.transaction():
+        peer.home.tasks.hurry(peer.clock.wall_ms())
+    start_worker(peer)
 
 
 def _engines(peer: Context) -> list[Found]:
