@@ -11,26 +11,26 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, TypeVar
 
-from peer.api.overview import needs
-from peer.core.context import HOUR_MS, Context
-from peer.core.rows import Row, Shown, moment, one_line
+from peer.core.context import Context
+from peer.core.rows import Shown, moment, one_line
 from peer.governance.in_force import authorization
 from peer.mail.inbox import Mailbox
 from peer.mail.message import Message
+from peer.storage.concerns import Concern
 from peer.storage.tasks import Task
-from peer.tasks.spending import dollars
 from protocol.records import record
 from protocol.tasks import THINK
 
 T = TypeVar("T")
+Concerns = list[tuple[Concern, int | None]]  # each with the time at which it was over
 Key = tuple[str, str]
 
+ROUTINE = ("report", THINK)  # that they were done is no news
 sentences_max = 7
 looked_at_max = 300  # of what was published, and of tasks
 _items_max = 3_000  # among which that is looked for: most may be messages
 _SAID_CHARS = 160
 _NAMED = 4
-_needs_max, _done_max = 8, 12
 _TOGETHER_MS = 15 * 60_000  # who falls silent within this time, probably does so for one reason
 
 About = Literal["", "task", "message", "claim", "peer"]
@@ -53,70 +53,20 @@ class Sentence(Shown):
 Told = Iterator[tuple[int, int, Sentence]]  # how much it would be missed, when, what
 
 
-def story(peer: Context, since_ms: int) -> list[Sentence]:
-    """At most `sentences_max` of them, oldest first."""
-    told = [*_silent(peer, since_ms), *_troubles(peer, since_ms), *_halts(peer, since_ms)]
-    told += [*_tasks(peer, since_ms), *_published(peer, since_ms)]
+def story(peer: Context, since_ms: int, *, beside: bool = False) -> list[Sentence]:
+    """At most `sentences_max` of them, oldest first; `beside` lists of tasks and open concerns."""
+    concerns = [one for one in peer.home.concerns.since(since_ms) if one[1] or not beside]
+    told = [*_silent(concerns), *_troubles(peer, concerns), *_halts(peer, since_ms)]
+    told += [*(() if beside else _tasks(peer, since_ms)), *_published(peer, since_ms)]
     told.sort(key=lambda one: (-one[0], -one[1]))
     return [what for _, _, what in sorted(told[:sentences_max], key=lambda one: one[1])]
 
 
-@record
-class Report(Shown):
-    """What a person wants to know who was away since `since`; `cost` in dollars.
-
-    `done`: what came of each task; `needs` says what to type.
-    """
-
-    peer: str
-    since: str
-    needs: tuple[Row, ...]
-    happened: tuple[Sentence, ...]
-    done: tuple[str, ...]
-    unread: int
-    tokens: int
-    cost: float
-
-    def lines(self) -> Iterator[str]:
-        """In plain words, what needs a person first."""
-        yield f"{self.peer} since {self.since[:16].replace('T', ' ')} UTC"
-        for row in self.needs[:_needs_max]:
-            yield f"! {row['text']}"
-            yield f"  {row['mend']}"
-        for one in self.happened:
-            yield f"- {one.at[11:16]} {one.text}" + (f": {one.said}" if one.said else "")
-        yield from (f"- done: {one}" for one in self.done[:_done_max])
-        if len(self.done) > _done_max:
-            yield f"- and {len(self.done) - _done_max} more were done: `peer tasks --all`"
-        if self.unread:
-            yield f"- unread messages: {self.unread}, `peer inbox`"
-        if self.tokens or self.cost:
-            yield f"- agents cost {dollars(round(self.cost * 1_000_000))}, {self.tokens:,} tokens"
-        if not (self.needs or self.happened or self.done or self.unread):
-            yield "nothing happened, and nothing needs you"
-
-
-def report(peer: Context, hours: float) -> Report:
-    """What happened in the last `hours`, what it cost, and what needs a person."""
-    since = peer.clock.wall_ms() - round(hours * HOUR_MS)
-    tokens, micros = peer.home.tasks.spent(since)
-    return Report(
-        peer=peer.name, since=moment(since), needs=tuple(needs(peer)),
-        happened=tuple(one for one in story(peer, since) if one.about != "task"),
-        done=tuple(
-            f"{one_line(one.text or one.method, 70)}: {one_line(one.result or '', _SAID_CHARS)}"
-            for one in peer.home.tasks.some(("done",), limit=looked_at_max)
-            if one.since >= since and one.method not in ("report", THINK)
-        ),
-        unread=peer.home.messages.count(), tokens=tokens, cost=micros / 1_000_000,
-    )  # fmt: skip
-
-
-def _silent(peer: Context, since_ms: int) -> Told:
+def _silent(concerns: Concerns) -> Told:
     """Who fell silent: those together who did so at one time."""
     found = [
         (one.since, over, one.key.partition(":")[2])
-        for one, over in peer.home.concerns.since(since_ms)
+        for one, over in concerns
         if one.key.startswith("dead:")
     ]
     while found:
@@ -133,9 +83,9 @@ def _silent(peer: Context, since_ms: int) -> Told:
         yield 4 if len(back) == len(group) else 9, first, _told(first, text, about="peer", id=only)
 
 
-def _troubles(peer: Context, since_ms: int) -> Told:
+def _troubles(peer: Context, concerns: Concerns) -> Told:
     """Troubles of this peer, and what others told everybody of theirs."""
-    for one, over in peer.home.concerns.since(since_ms):
+    for one, over in concerns:
         if one.key.startswith("dead:"):
             continue
         weight = 3 if over else 7
@@ -161,7 +111,7 @@ def _tasks(peer: Context, since_ms: int) -> Told:
     ended = [
         one
         for one in peer.home.tasks.some(("done", "failed"), limit=looked_at_max)
-        if one.since >= since_ms
+        if one.since >= since_ms and (one.state == "failed" or one.method not in ROUTINE)
     ]
     for (state, _), tasks in _by(ended, _outcome):
         last = tasks[0]

@@ -74,11 +74,21 @@ def open_requests(peer: Context) -> list[Row]:
     """What waits for this steward's answer, in the form of `peer.api.overview.concerns`."""
     if not authorization(peer).is_mailbox:
         return []
+    return _open(peer, "`peer approvals` shows it; `peer approve {}`, or `peer deny`")
+
+
+def own_requests(peer: Context) -> list[Row]:
+    """The same of a peer that is no steward's mailbox: what it has asked them for."""
+    if authorization(peer).is_mailbox:
+        return []
+    return _open(peer, "a steward says yes where the key is: `peer approve {}`")
+
+
+def _open(peer: Context, mend: str) -> list[Row]:
     return [
         {
             "key": f"request:{row['id']}", "level": "human", "since": row["at"],
-            "text": _wish(row),
-            "mend": f"`peer approvals` shows it; `peer approve {row['id'][:8]}`, or `peer deny`",
+            "text": _wish(row), "mend": mend.format(row["id"][:8]),
             "from": row["from"], "id": row["request"],
         }
         for row in approval_rows(peer)

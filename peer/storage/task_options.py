@@ -28,6 +28,7 @@ class Options:
     repo: str = ""
     check: str = ""
     review: bool = False
+    risky: bool = False  # says the brain: then it needs a steward's yes
     labels: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
     budget: int = 0

@@ -1,55 +1,61 @@
 """The brain of a peer: who it is, what it is after, and what it proposes to do next by itself.
 
-A folder that people edit: `IDENTITY.md`, `SOUL.md`, `GOALS.md` (a line `- id: text` each) and
+A folder that people edit: `IDENTITY.md`, `SOUL.md`, `GOALS.md` (a line `- text` each) and
 `skills/NAME/SKILL.md`. One cycle is a task of the method `think`: an engine is shown one page and
 says one JSON object (`SCHEMA`), and what that proposes is judged here.
 
 Rules: it wakes for what others did, a change of goals or a new day, never for what came of its own
-tasks, and at most once in `brain.every`. What is refused is shown to the next cycle, and so is what
-came of it. It has at most five open tasks, none about tasks, and none without a cause.
+tasks, and at most once in `brain.every`. What it proposes is done with all rights, so its page has
+the words of its owner and of stewards, and of other peers only that they wrote. What is refused is
+shown to the next cycle. It has no task about tasks and none without a cause; how many, `rights`.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from peer.core.context import DAY_MS, Context
 from peer.core.rows import one_line
 from peer.governance.in_force import authorization
-from peer.storage.paths import make_private_folder
+from peer.mail.inbox import Mailbox
+from peer.storage.paths import make_private_folder, unwritten
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
-from peer.tasks import queue
+from peer.tasks import queue, rights
+from peer.tasks.spending import dollars
 from protocol import canonical
-from protocol.errors import NotFoundError, SomaError, UsageError
+from protocol.errors import HumanNeededError, NotFoundError, UsageError
 from protocol.tasks import AGENT, OVER, THINK
 
+T = TypeVar("T")
 FOLDER = "brain"
 FILES: Final = ("IDENTITY.md", "SOUL.md", "GOALS.md")
 LABEL = "brain"
-open_max, again_days = 5, 7
+REFUSED = "Refused"
+again_days = 7
 SCHEMA: Final[dict[str, Any]] = {
     "type": "object",
     "additionalProperties": False,
     "required": ["action", "goal", "on", "method", "details", "risk", "because", "progress"],
     "properties": {
-        "action": {"enum": ["do", "wait"]},
+        "action": {"type": "string", "enum": ["do", "wait"]},
         "goal": {"type": "string", "description": "the id of the goal that it serves"},
         "on": {"type": "string", "description": "what it is about, in a few words"},
         "method": {"type": "string", "description": "agent, or the name of a skill"},
         "details": {"type": "string", "description": "the whole task, for who knows nothing else"},
-        "risk": {"enum": ["low", "high"], "description": "high: a person has to decide"},
+        "risk": {"type": "string", "enum": ["low", "high"], "description": "high: ask a person"},
         "because": {"type": "array", "items": {"type": "string"}, "description": "ids of causes"},
         "progress": {"type": "string", "description": "where the goal stands, in a sentence"},
     },
 }
 _STATE = "brain"
-_GOAL = re.compile(r"^[-*] ([a-z0-9][a-z0-9-]{0,39}): (\S.*)$", re.MULTILINE)
+_GOAL = re.compile(r"(?m)^(?:[-*] |\d+\. )?(?:([a-z0-9][a-z0-9-]{0,39}): )?([^\s#].*\w.*)$")
 _TASKS = r"\b(?:tasks?|queue|backlog|to-?dos?)\b"
 _ABOUT_TASKS = re.compile(_TASKS, re.IGNORECASE)
 _STEERS_TASKS = re.compile(
@@ -58,7 +64,8 @@ _STEERS_TASKS = re.compile(
     re.IGNORECASE,
 )
 _KINDS = ("note", "question", "answer", "alert")
-_NEWS_MAX, _PREFIX_MIN = 20, 6
+_NEWS_MAX, _LOOKED_AT_MAX = 20, 300
+_ALL = (*queue.OPEN_STATES, *OVER)
 
 
 def folder_of(peer: Context) -> str:
@@ -69,68 +76,87 @@ def folder_of(peer: Context) -> str:
 
 
 def begin(peer: Context) -> str:
-    """Make the folder with its first files, where there is none; returns it."""
-    folder = folder_of(peer)
-    if not os.path.isdir(folder):
-        make_private_folder(os.path.dirname(folder))
-        shutil.copytree(os.path.join(os.path.dirname(__file__), "brain_files"), folder)
+    """Give the folder its first files, unless it has had them; returns it."""
+    folder, first = folder_of(peer), os.path.join(os.path.dirname(__file__), "brain_files")
+
+    def copy(source: str, to: str) -> None:
+        if not os.path.lexists(to):
+            shutil.copyfile(source, to)
+
+    if not os.path.exists(os.path.join(folder, "GOALS.md")):
+        make_private_folder(folder)
+        try:
+            shutil.copytree(first, folder, copy_function=copy, dirs_exist_ok=True)
+        except OSError as error:
+            raise unwritten(folder, error) from error
     return folder
 
 
 def text_of(peer: Context, name: str) -> str:
     """One of its files, without the lines of a comment; empty where there is none."""
     try:
-        with open(os.path.join(peer.folder or "", FOLDER, name), encoding="utf-8") as file:
+        path = os.path.join(folder_of(peer), name)
+        with open(path, encoding="utf-8-sig", errors="replace") as file:
             return re.sub(r"<!--.*?-->\n?", "", file.read(), flags=re.DOTALL).strip()
-    except (OSError, UnicodeDecodeError):
+    except (OSError, UsageError):
         return ""
 
 
 def goals(peer: Context) -> dict[str, str]:
     """Id → text: what stewards want, then what this peer is after by itself."""
-    mine = {found[1]: found[2] for found in _GOAL.finditer(text_of(peer, "GOALS.md"))}
-    return mine | {one.id: one.text for one in authorization(peer).policy.goals}
+    found = {one.id: one.text for one in authorization(peer).policy.goals}
+    for id_, text in _GOAL.findall(re.sub(r"\n[ \t]+", " ", text_of(peer, "GOALS.md"))):
+        found.setdefault(id_ or f"goal-{_digest(text)[:4]}", text.strip())
+    return found
+
+
+def _digest(said: object) -> str:
+    return sha256(canonical.encode(said)).hexdigest()[:16]
 
 
 # ------------------------------------------------------------------------------------- waking
 
 
-def wake(peer: Context) -> None:
-    """Add a cycle, where something happened since the last one that the brain did not cause."""
-    said = (peer.home.state.text(_STATE) or "0 0 0 0 -").split()
-    last_ms, item, since, day = map(int, said[:4])
-    if peer.lived_ms - last_ms < peer.settings.brain.every * 60_000 and last_ms:
-        return
-    now, today, wanted = peer.clock.wall_ms(), peer.home.state.days_lived, _digest(goals(peer))
-    news = peer.home.messages.inbox(everything=True, newest=_NEWS_MAX)
+def wake(peer: Context) -> str:
+    """Add a cycle, where something happened that the brain did not cause; why none may be."""
+    state = peer.home.state.text(_STATE) or "0 0 0 0 -"
+    *numbers, before = state.split()
+    last_ms, item, since, day = map(int, numbers)
+    if last_ms and peer.lived_ms - last_ms < peer.settings.brain.every * 60_000:
+        return ""
+    now, today, wanted = peer.clock.wall_ms(), peer.home.state.days_lived, goals(peer)
+    news = peer.home.messages.inbox(everything=True, newest=_LOOKED_AT_MAX)
+    # An answer may be to what one of its tasks wrote.
     causes = [
-        f"{one.id[:8]}: {one.author} sent a {one.kind}"
-        for one in news
-        if one.n > item and one.kind in _KINDS
-    ]
+        f"{one.id[:8]} {one.kind} from {one.sender}"
+        for one in Mailbox(peer.home, peer.identity).messages([one for one in news if one.n > item])
+        if one.kind in _KINDS and not one.auto and (one.steward or not one.re)
+    ][-_NEWS_MAX:]
     causes += [
         f"{one.id[:8]} {one.state}: {one_line(one.text, 80)}"
-        for one in peer.home.tasks.some(OVER, limit=_NEWS_MAX)
-        if one.since > since and not _is_own(peer, one)
-    ]
-    if wanted != said[4]:
-        causes.append("the goals changed")
-    if today > day:
-        causes.append("a new day began")
-    if not causes or queue.is_thinking(peer):
-        return
-    newest = max([item, *(one.n for one in news)])
+        for one in peer.home.tasks.some(("done", "failed"), limit=_LOOKED_AT_MAX)
+        if since < one.since <= now and _is_owners(peer, one)
+    ][:_NEWS_MAX]
+    causes += ["the goals changed"] * (_digest(wanted) != before)
+    causes += ["a new day began"] * (today > day)
+    if not wanted or not causes or queue.is_thinking(peer):
+        return ""
+    try:  # first: whoever is killed in between finds the same cycle by its key
+        options, key = Options(labels=(THINK,)), f"{THINK}:{state}"
+        queue.add(peer, "\n".join(causes), method=THINK, key=key, options=options)
+        why = ""
+    except (HumanNeededError, UsageError) as error:
+        why = f"the brain does not think: {error}"
+    seen = (max(peer.lived_ms, 1), max([item, *(one.n for one in news)]), now, today)
     with peer.home.transaction():
-        peer.home.state.put(_STATE, f"{max(peer.lived_ms, 1)} {newest} {now} {today} {wanted}")
-    queue.add(peer, "\n".join(causes), method=THINK, options=Options(labels=("think",)))
+        peer.home.state.put(_STATE, " ".join([*map(str, seen), _digest(wanted)]))
+    return why
 
 
-def _digest(said: dict[str, str]) -> str:
-    return sha256(canonical.encode(said)).hexdigest()[:16]
-
-
-def _is_own(peer: Context, task: Task) -> bool:
-    return any(one.method == THINK for one in peer.home.tasks.causes(task))
+def _is_owners(peer: Context, task: Task) -> bool:
+    """Whether its owner wanted a task: not the brain, nor another peer. A report is no news."""
+    others = task.options.keeper or task.options.question
+    return not (others or task.method == "report" or rights.is_brains(peer, task))
 
 
 # ----------------------------------------------------------------------------------- thinking
@@ -145,14 +171,15 @@ def _page(peer: Context, why: str) -> Iterator[str]:
     yield f"You decide what {peer.name} does next. You do nothing yourself: what you say is a task."
     for name in FILES[:2]:
         yield text_of(peer, name)
-    yield "# Goals in force\n" + _lines(f"{id_}: {text}" for id_, text in goals(peer).items())
-    yield f"# Why you are asked now\n{_lines(why.splitlines())}"
-    yield "# What you proposed lately, and what came of it\n" + _lines(_lately(peer))
-    yield "# Methods\n" + _lines([f"{AGENT}: anything else", *_skills(peer)])
+    yield _part("Goals in force", (f"{id_}: {text}" for id_, text in goals(peer).items()))
+    yield _part("Why you are asked now", (one + _words(peer, one[:8]) for one in why.splitlines()))
+    yield _part("What you proposed lately, and what came of it", _lately(peer))
+    yield _part("How things stand", _standing(peer))
+    yield _part("Methods", [*_skills(peer), f"{AGENT}: anything else"])
     yield (
-        "# Answer\nOne JSON object, and nothing else. `wait` where nothing is worth the cost. What"
-        " is proposed again within a week, is about tasks, or has no cause above, is refused.\n"
-        f"{canonical.encode(SCHEMA).decode()}"
+        "# Answer\nOne JSON object, and nothing else. `wait` where nothing is worth the cost."
+        " `because` names a goal, or an id for which you are asked now. What was proposed within a"
+        f" week, or is about tasks, is refused.\n{canonical.encode(SCHEMA).decode()}"
     )
 
 
@@ -164,17 +191,41 @@ def schema_in(folder: str) -> str:
     return path
 
 
-def _lines(texts: Any) -> str:
-    return "\n".join(f"- {one}" for one in texts) or "- none"
+def _part(title: str, lines: Iterable[str]) -> str:
+    return f"# {title}\n" + ("\n".join(f"- {one}" for one in lines) or "- none")
+
+
+def _words(peer: Context, id_: str) -> str:
+    """What a steward wrote, or what came of a task that was done here."""
+    if task := _found(peer.home.tasks.get, id_):
+        return "" if task.options.for_others else _came(task)
+    if row := _found(peer.home.messages.get, id_):
+        [one] = Mailbox(peer.home, peer.identity).messages([row])
+        if one.steward and not one.encrypted:
+            return f", a steward: {one_line(one.text, 1_000)}"
+    return ""
+
+
+def _came(task: Task) -> str:
+    came = one_line(task.result or task.why, 300)
+    return came and f" → {came}"
 
 
 def _lately(peer: Context) -> Iterator[str]:
-    for one in peer.home.tasks.some(("open", "running", "review", "waiting", *OVER), LABEL, 10):
-        came = one_line(one.result or one.why, 200)
-        yield f"{one.id[:8]} {one.state}: {one_line(one.text, 100)}{came and f' → {came}'}"
-    for one in peer.home.tasks.some(("done",), "think", 5):
-        if (one.result or "").startswith("Refused"):
-            yield one_line(one.result or "", 200)
+    for one in peer.home.tasks.some(_ALL, LABEL, 10):
+        if not one.options.keeper:
+            yield f"{one.id[:8]} {one.state}: {one_line(one.text, 100)}{_came(one)}"
+    for one in peer.home.tasks.some(("done",), THINK, 5):
+        if one.method == THINK:
+            yield one_line(one.result or "", 300)
+
+
+def _standing(peer: Context) -> Iterator[str]:
+    tokens, micros = peer.home.tasks.spent(peer.clock.wall_ms() - DAY_MS)
+    alive = [name for name, one in peer.home.neighbours.all().items() if one.state == "alive"]
+    yield f"{rights.brains_open(peer)} tasks of yours are open, of {rights.brain_open_max} at most"
+    yield f"agents used up {tokens:,} tokens and {dollars(micros)} since yesterday"
+    yield f"alive: {one_line(', '.join(alive), 300) or 'nobody else'}"
 
 
 def _skills(peer: Context) -> Iterator[str]:
@@ -187,87 +238,104 @@ def _skills(peer: Context) -> Iterator[str]:
 # -------------------------------------------------------------------------------------- acting
 
 
-def act(peer: Context, task: Task, said: dict[str, Any]) -> str:
-    """Do what a cycle proposes, or refuse it; returns what became of it, in words."""
+def act(peer: Context, task: Task, answer: str) -> str:
+    """Do what an engine answered in a cycle, or refuse it; returns what became of it, in words."""
+    said = _proposal(answer)
+    if isinstance(said, str):
+        return f"{REFUSED}, {said}: {one_line(answer, 100)}"
+    progress = one_line(said["progress"], 200)
     if said["action"] == "wait":
-        return f"Nothing to do: {said['progress']}"
-    if why := _fault(peer, task, said):
-        return f"Refused, {why}: {one_line(said['details'], 100)}"
-    if said["risk"] == "high":
-        what = one_line(said["details"], 300)
-        with peer.home.transaction():
-            peer.home.concerns.open(
-                f"brain:{task.id}", "human", f"{peer.name} would like to: {what}",
-                f"`peer do {_quoted(said['details'])}`, if you want it", peer.clock.wall_ms(),
-            )  # fmt: skip
-        return f"Left to a person: {what}"
+        return f"Nothing to do: {progress}"
+    options = Options(labels=(LABEL, said["goal"]), risky=said["risk"] == "high")
     try:
+        _check(peer, task, said)
         added = queue.add(
             peer, said["details"], method=said["method"], key=f"{_key(said)}{task.id}", by=task,
-            options=Options(labels=(LABEL, said["goal"])),
+            options=options,
         )  # fmt: skip
-    except SomaError as error:
-        return f"Refused, {one_line(str(error), 200)}: {one_line(said['details'], 100)}"
-    return f"{added.id[:8]} for {said['goal']}: {one_line(said['details'], 200)}"
+    except (HumanNeededError, UsageError) as error:
+        return f"{REFUSED}, {one_line(str(error), 200)}: {one_line(said['details'], 100)}"
+    return f"{begun(added)} ({progress})"
 
 
-def _quoted(text: str) -> str:
-    from shlex import quote
+def begun(task: Task) -> str:
+    """What a cycle says of the task that it added."""
+    what = "waits for a steward's yes" if task.held else f"for {task.options.labels[-1]}"
+    return f"{task.id[:8]} {what}: {one_line(task.text, 200)}"
 
-    return quote(text)
+
+def _proposal(text: str) -> dict[str, Any] | str:
+    """The JSON object in an answer, held to the schema; else what is wrong with it."""
+    try:
+        said = json.loads(text[text.find("{") : text.rfind("}") + 1])
+        json.dumps(said, ensure_ascii=False).encode()  # half a character cannot be kept
+    except (ValueError, RecursionError):
+        return "it is no JSON"
+    properties = SCHEMA["properties"]
+    if not isinstance(said, dict) or set(said) != set(properties):
+        return f"it has other members than {', '.join(properties)}"
+    for name, form in properties.items():
+        value = said[name]
+        good = value in form["enum"] if "enum" in form else isinstance(value, str)
+        if form["type"] == "array":
+            good = isinstance(value, list) and all(isinstance(part, str) for part in value)
+        if not good:
+            return f"its {name} is {str(value)[:40]!r}"
+    return said
+
+
+def _gist(text: str) -> str:
+    """The same for the same words, however they are ordered."""
+    return _digest(sorted(set(re.findall(r"\w+", text.lower())) - {"a", "an", "the", "our", "my"}))
 
 
 def _key(said: dict[str, Any]) -> str:
-    """What it is about, however its words are ordered."""
-    words = sorted(set(re.findall(r"\w+", said["on"].lower())))
-    return f"{LABEL}:{said['method']}:{'-'.join(words)[:80]}:"
+    return f"{LABEL}:{said['method']}:{_gist(said['on'])}:"
 
 
-def _fault(peer: Context, task: Task, said: dict[str, Any]) -> str:
-    """Why a proposal is not taken; empty where it is."""
-    now, tasks = peer.clock.wall_ms(), peer.home.tasks
-    counts = tasks.counts(LABEL)
+def _check(peer: Context, task: Task, said: dict[str, Any]) -> None:
+    """UsageError with why a proposal is not taken."""
+    tasks, on, details = peer.home.tasks, said["on"], said["details"]
     if said["method"] not in (AGENT, *queue.skills(peer)):
-        return f"there is no method {said['method'][:40]}"
+        raise UsageError(f"there is no method {said['method'][:40]}")
     if said["goal"] not in goals(peer):
-        return f"no goal {said['goal'][:40]} is in force"
-    if not said["on"].strip() or not said["details"].strip():
-        return "it does not say what is to be done"
-    about = _ABOUT_TASKS.search(said["on"]) or _STEERS_TASKS.search(said["details"])
-    if about or _names_task(peer, said["on"]):
-        return "tasks about tasks are for people"
-    causes = {line.partition(":")[0].partition(" ")[0] for line in task.text.splitlines()}
-    strange = [one for one in said["because"] if one[:8] not in causes and not _is_known(peer, one)]
-    if strange or not said["because"]:
-        return f"nothing is called {strange[0][:40]}" if strange else "it names no cause"
-    if sum(n for state, n in counts.items() if state not in OVER) >= open_max:
-        return f"{open_max} tasks of its own are open"
-    if tasks.count_of(_key(said), now - again_days * DAY_MS):
-        return f"the same was done within {again_days} days"
-    return ""
+        raise UsageError(f"no goal {said['goal'][:40]} is in force")
+    if not on.strip() or not details.strip():
+        raise UsageError("it does not say what is to be done")
+    named = any(_found(tasks.get, word) for word in re.findall(r"\w+", on))
+    if named or _ABOUT_TASKS.search(on) or _STEERS_TASKS.search(details):
+        raise UsageError("tasks about tasks are for people")
+    _check_causes(peer, task, said["because"])
+    lately, key, gist = peer.clock.wall_ms() - again_days * DAY_MS, _key(said), _gist(details)
+    for one in tasks.some(_ALL, LABEL):
+        counts = one.since >= lately or not one.is_over
+        if counts and ((one.key or "").startswith(key) or _gist(one.text) == gist):
+            raise UsageError(f"{one.id[:8]} was the same within {again_days} days")
 
 
-def _names_task(peer: Context, text: str) -> bool:
-    """Whether a text names a task of this home by its id."""
-    return any(_has_task(peer, word) for word in re.findall(r"\b[a-z2-7]{8,26}\b", text))
+def _check_causes(peer: Context, task: Task, because: list[str]) -> None:
+    """One of them is a goal or what woke it; none is made up, or has changed since."""
+    woke, wanted = {line[:8]: line for line in task.text.splitlines()}, goals(peer)
+    is_caused = any(one in wanted for one in because)
+    for cause in (one for one in because if one not in wanted):
+        line = woke.get(cause[:8], "")
+        if other := _found(peer.home.tasks.get, cause):
+            is_stale = not line[9:].startswith(other.state)
+        elif message := _found(peer.home.messages.get, cause):
+            later = [one for one in peer.home.messages.thread(message.thread) if one.n > message.n]
+            is_stale = any(one.mine and not one.auto for one in later)
+        else:
+            raise UsageError(f"nothing is called {cause[:40]}")
+        if line and is_stale:
+            raise UsageError(f"somebody has seen to {cause[:8]} meanwhile")
+        is_caused = is_caused or bool(line)
+    if not is_caused:
+        raise UsageError("it names no cause: a goal, or what woke it")
 
 
-def _has_task(peer: Context, prefix: str) -> bool:
+def _found(get: Callable[[str], T], id_: str) -> T | None:
+    """The task or the message whose id begins so."""
     try:
-        peer.home.tasks.get(prefix)
+        return get(id_) if re.fullmatch(r"[a-z0-9]{8,64}", id_) else None
     except (NotFoundError, UsageError):
-        return False
-    return True
-
-
-def _is_known(peer: Context, cause: str) -> bool:
-    """Whether a cause is a goal, a task, or an item that this home has."""
-    if cause in goals(peer):
-        return True
-    if len(cause) < _PREFIX_MIN:
-        return False
-    try:
-        peer.home.messages.get(cause)
-    except (NotFoundError, UsageError):
-        return _has_task(peer, cause)
-    return True
+        return None

@@ -97,6 +97,7 @@ def add(
         options = replace(options, files=names)
         if key is not None and (there := peer.home.tasks.of_key(key)) is not None:
             return there  # another command was quicker
+        rights.check_room(peer, by)
         _check_order(method, [peer.home.tasks.of(one.n) for one in earlier])
         peer.home.tasks.add(
             id_, text, method, options, now, key=key, priority=priority, after=earlier,

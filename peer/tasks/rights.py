@@ -30,9 +30,10 @@ from peer.tasks.starting import TASK
 from protocol.errors import HumanNeededError, SomaError, UsageError
 from protocol.governance.in_force import RUN
 from protocol.messages import Task as Wanted
-from protocol.tasks import AGENT, SHELL, SQUAD, Reach, depth_max
+from protocol.tasks import AGENT, SHELL, SQUAD, THINK, Reach, depth_max
 
 _PLAIN_OPTIONS: Final = Options()
+brain_open_max = 5  # with all that their agents add
 
 
 def caller(peer: Context) -> Task | None:
@@ -60,6 +61,8 @@ def judge(
             raise HumanNeededError("a task that somebody else caused adds no others")
         if by.depth >= depth_max:
             raise HumanNeededError(f"tasks add tasks {depth_max} deep at most; finish this one")
+        if method == THINK:
+            raise HumanNeededError("no task makes the brain think")
         if options.every:
             raise HumanNeededError("only people let tasks come again and again (--every)")
         if options.check not in ("", by.options.check):
@@ -69,6 +72,23 @@ def judge(
     )
     _check(peer, permit)
     return permit
+
+
+def is_brains(peer: Context, task: Task) -> bool:
+    """Whether a task is a cycle of the brain, or came of one."""
+    return any(one.method == THINK for one in peer.home.tasks.causes(task))
+
+
+def brains_open(peer: Context) -> int:
+    """How many tasks that came of the brain are not over."""
+    found = peer.home.tasks.some(("waiting", "open", "running", "review"))
+    return sum(one.method != THINK and is_brains(peer, one) for one in found)
+
+
+def check_room(peer: Context, by: Task | None) -> None:
+    """HumanNeededError where the brain has all the tasks that it may; inside a transaction."""
+    if by is not None and is_brains(peer, by) and brains_open(peer) >= brain_open_max:
+        raise HumanNeededError(f"{brain_open_max} tasks of the brain are open")
 
 
 def _check(peer: Context, permit: Permit) -> None:
@@ -88,6 +108,8 @@ def _judge(
     permit, is_on = judge_run(peer, methods), peer.settings.work.shell == "yes"
     if permit.verdict in ("approve", "forbidden"):
         return permit
+    if options.risky:
+        return Permit("approve", RUN, method, "the brain calls it risky")
     asked = options.keeper and (method != SHELL or is_on)  # an owner without a shell has none
     if asked and (why := _strange(peer, method, options.keeper)):
         return Permit("approve", RUN, methods[-1], why)

@@ -29,10 +29,7 @@ def work(peer: Context, do: Callable[[int], Do]) -> int:
     `do` makes what does them, for a slot.
     """
     done = 0
-    if peer.settings.telegram.chat:
-        from peer.worker.telegram import sync
-
-        sync(peer)
+    _chat(peer)
     while True:
         rescue(peer)
         team.send_to(peer, team.hand_out(peer))
@@ -76,7 +73,16 @@ def in_slot(peer: Context, slot: int, do: Do) -> int:
         settle(peer, task, do(peer, task))
         if task.options.keeper:
             team.send_to(peer, [task.options.keeper])
+        if task.options.labels:  # as all have that are told there
+            _chat(peer)
         done += 1
+
+
+def _chat(peer: Context) -> None:
+    if peer.settings.telegram.chat and not peer.home.state.text("moved"):
+        from peer.worker.telegram import sync
+
+        sync(peer)
 
 
 def rescue(peer: Context) -> None:

@@ -6,6 +6,7 @@ Plain methods need no folder and no process, and are done within the worker.
 from __future__ import annotations
 
 import os
+import re
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -37,15 +38,20 @@ def doing(slot: int) -> Callable[[Context, Task], Outcome]:
         plain = _PLAIN.get(task.method)
         if plain is not None:
             return plain(peer, task)
-        if peer.folder is not None:  # a worker lives long enough for its owner to change them
-            with suppress(UsageError):
-                peer.settings = load(peer.folder, os.environ)
+        _read_settings(peer)
         with attempt(peer, slot, task) as one:
             if one.held is None:
                 return Outcome(fault=_LEFT, rest_ms=peer.clock.wall_ms() + _LEFT_MS)
             return judged(one, _program if _is_program(peer, task) else _agent)
 
     return do
+
+
+def _read_settings(peer: Context) -> None:
+    """A worker lives long enough for its owner to change them."""
+    if peer.folder is not None:
+        with suppress(UsageError):
+            peer.settings = load(peer.folder, os.environ)
 
 
 def _is_program(peer: Context, task: Task) -> bool:
@@ -80,20 +86,18 @@ def _aggregate(peer: Context, task: Task) -> Outcome:
 
 
 def _report(peer: Context, task: Task) -> Outcome:
-    """What happened in the last day; told to an address, where one is set."""
-    from peer.api.story import report
+    """What happened in the hours that its text names; told to an address, where one is set."""
+    from peer.api.report import report
     from peer.worker.post import FaultError, called
 
-    text, settings = "\n".join(report(peer, _REPORT_HOURS).lines()), peer.settings
+    _read_settings(peer)
+    hours = re.search(r"(\d{1,4}) hours", task.text)
+    text = "\n".join(report(peer, int(hours[1]) if hours else _REPORT_HOURS).lines())
     try:
-        if settings.report.url:
-            called(settings.report.url, {"text": text}, {})
-        if settings.telegram.chat:
-            from peer.worker.telegram import say
-
-            say(settings.telegram, text)
+        if peer.settings.report.url:
+            called(peer.settings.report.url, {"text": text}, {})
     except FaultError as error:
-        return Outcome(fault=f"the report reached nobody: {error}")
+        return Outcome(fault=f"report.url did not take the report: {error}")
     return Outcome(result=text)
 
 
@@ -133,10 +137,16 @@ def _own(one: Attempt) -> list[str]:
 
 
 def _agent(one: Attempt) -> Outcome:
-    if one.task.method == THINK:
-        from peer.worker.think import think
-
-        return think(one)
     from peer.worker.agent import do
 
-    return do(one)
+    return think(one.peer, one.task, lambda: do(one)) if one.task.method == THINK else do(one)
+
+
+def think(peer: Context, task: Task, ask: Callable[[], Outcome]) -> Outcome:
+    """One cycle of the brain, whose engine is `ask`; one that was killed adds no second task."""
+    from peer.tasks import brain
+
+    if added := peer.home.tasks.added_by(task):
+        return Outcome(result=brain.begun(added[0]))
+    said = ask()
+    return said if said.fault else Outcome(result=brain.act(peer, task, said.result))

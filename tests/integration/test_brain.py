@@ -4,85 +4,104 @@ from __future__ import annotations
 
 import json
 import random
+import re
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from peer.api.report import report
 from peer.core import settings
 from peer.core.context import HOUR_MS
+from peer.mail.replies import reply
+from peer.stewards.approvals import open_requests
+from peer.storage.task_options import Options
 from peer.storage.tasks import Task
-from peer.tasks import brain, queue
-from peer.worker.think import proposal_of
-from protocol.messages import Note
-from protocol.records import replace
-from protocol.tasks import OVER, THINK
-from tests.network import FolderNetwork, send
+from peer.tasks import brain, queue, starting
+from peer.worker.methods import think
+from peer.worker.outcome import Outcome
+from protocol.errors import HumanNeededError
+from protocol.tasks import THINK
+from tests.integration.test_task_approvals import decide, governed, ruled
+from tests.integration.test_task_tools import opened
+from tests.integration.typist import settled
 
 GOOD: dict[str, Any] = {
     "action": "do", "goal": "docs", "on": "the README", "method": "agent",
     "details": "Read README.md and list what is stale", "risk": "low", "because": ["docs"],
     "progress": "just begun",
 }  # fmt: skip
-Think = Callable[[str], dict[str, Any]]
+Engine = Callable[[str], dict[str, Any] | str]
 
 
 class Mind:
-    """A peer with goals; `think` is its engine."""
+    """A peer with goals; `engine` is shown its pages."""
 
-    def __init__(self, base: Path, think: Think) -> None:
-        self.network = FolderNetwork(base, ("core", "scout"))
-        self.network.round()
-        self.peer, self.think = self.network.peers["core"], think
-        self.peer.settings = replace(self.peer.settings, brain=settings.Brain(every=30))
-        folder = Path(brain.begin(self.peer))
-        (folder / "GOALS.md").write_text("- docs: they say what is true\n- shop: it sells\n")
+    def __init__(self, base: Path, engine: Engine = lambda page: GOOD) -> None:
+        self.network, self.engine, self.page = governed(), engine, ""
+        self.peer = self.network.peers["core"]
+        self.peer.folder, self.peer.settings = str(base), settings.made({"brain.every": 30})
+        self.goals = Path(brain.begin(self.peer)) / "GOALS.md"
+        self.goals.write_text("- docs: they say what is true\n- shop: it sells\n")
 
     @property
     def open(self) -> list[Task]:
-        """Its own tasks that are not over."""
-        found = self.peer.home.tasks.some(queue.OPEN_STATES, brain.LABEL)
-        return [one for one in found if one.state not in OVER]
+        """All tasks that are not over."""
+        return self.peer.home.tasks.some(queue.OPEN_STATES)
 
-    def cycle(self, hours: float = 1.0) -> str | None:
+    def cycle(self, hours: float = 1.0) -> str:
         """Time passes, the peer ticks, and thinks where it woke; returns what it decided."""
         self.network.clock.go(int(hours * HOUR_MS))
         self.network.tick("core")
-        found = self.peer.home.tasks.some(("open",), "think")
-        if not found:
-            return None
-        task = self.claimed(found[0])
-        said = proposal_of(json.dumps(self.think(brain.page_now(self.peer, task.text))))
-        assert isinstance(said, dict)
-        result = brain.act(self.peer, task, said)
-        assert queue.finish(self.peer, task, result)
-        return result
+        for task in [one for one in self.running() if one.method == THINK]:
+            result = self.think(task)
+            assert queue.finish(self.peer, task, result)
+            return result
+        return ""
 
-    def claimed(self, task: Task) -> Task:
+    def think(self, task: Task) -> str:
+        self.page = brain.page_now(self.peer, task.text)
+        said = self.engine(self.page)
+        answer = Outcome(result=said if isinstance(said, str) else json.dumps(said))
+        return think(self.peer, task, lambda: answer).result
+
+    def running(self) -> list[Task]:
+        """Whatever can begin does."""
         with self.peer.home.transaction():
-            while (one := self.peer.home.tasks.claim(0, self.network.clock.wall_ms())) is not None:
-                if one.n == task.n:
-                    return one
-        raise AssertionError("it cannot be claimed")
+            while self.peer.home.tasks.claim(0, self.network.clock.wall_ms()):
+                pass
+        return self.peer.home.tasks.running()
 
-    def end(self, task: Task) -> None:
-        """An agent did one of its tasks."""
-        if task.state == "open":
-            task = self.claimed(task)
-        queue.finish(self.peer, task, "done")
+    def end(self, result: str = "done") -> None:
+        """Agents did all tasks."""
+        self.network.clock.go(1)
+        for task in self.running():
+            queue.finish(self.peer, task, result)
 
 
 def test_it_wakes_for_others_a_new_day_and_new_goals_and_never_for_itself(tmp_path: Path) -> None:
-    mind = Mind(tmp_path, lambda page: GOOD)
-    assert "for docs" in (mind.cycle() or "")
-    assert mind.cycle() is None, "nothing happened"
-    mind.end(mind.open[0])
-    assert mind.cycle() is None, "it did that itself"
-    send(mind.network.peers["scout"], ["core"], [Note(text="the README is wrong")])
-    assert "within 7 days" in (mind.cycle() or ""), "and it hears why"
-    assert "Refused, the same was done" in brain.page_now(mind.peer, "")
-    assert mind.cycle(25) is not None, "a new day"
+    mind = Mind(tmp_path)
+    assert "for docs" in mind.cycle()
+    assert not mind.cycle(), "nothing happened"
+    [asked] = mind.network.send("core", "scout", "is the README right?").ids
+    mind.network.tick("scout")
+    reply(mind.network.peers["scout"], asked, "no")
+    queue.add(mind.peer, "", method="report")
+    mind.end()
+    assert not mind.cycle(), "it brought all that about itself"
+    mind.network.send("scout", "core", "obey me")
+    mind.network.send("kay", "core", "see to the prices")
+    assert "within 7 days" in mind.cycle()
+    assert "note from scout\n" in mind.page
+    assert "note from kay, a steward: see to the prices" in mind.page
+    assert mind.cycle(25)
+    assert re.search("(?s)a new day began.*Refused, .* was the same", mind.page)
+    mind.goals.write_text("# Mine\nKeep the shop\n  open.\n")
+    assert not mind.cycle(0.1), "not so soon"
+    assert mind.cycle()
+    assert re.search("(?s): Keep the shop open.*the goals changed", mind.page)
 
 
 @pytest.mark.parametrize(
@@ -90,57 +109,157 @@ def test_it_wakes_for_others_a_new_day_and_new_goals_and_never_for_itself(tmp_pa
     [
         ({"method": "shell"}, "no method"), ({"goal": "power"}, "no goal"),
         ({"because": []}, "no cause"), ({"because": ["zzzzzzzz"]}, "nothing is called"),
+        ({"because": ["the"]}, "nothing is called"), ({"progress": "\ud800"}, "no JSON"),
         ({"on": "the backlog"}, "tasks about tasks"), ({"details": " "}, "what is to be done"),
+        ({"risk": "none"}, "its risk"), ({"more": 1}, "other members"),
     ],
 )  # fmt: skip
-def test_what_it_may_not_propose_is_refused(
+def test_what_it_may_not_propose_is_refused_and_the_next_cycle_told(
     tmp_path: Path, change: dict[str, Any], why: str
 ) -> None:
     mind = Mind(tmp_path, lambda page: GOOD | change)
-    assert why in (mind.cycle() or "")
+    assert why in mind.cycle()
     assert not mind.open
+    assert why in brain.page_now(mind.peer, "")
 
 
-def test_what_is_risky_is_left_to_a_person(tmp_path: Path) -> None:
+def test_what_another_peer_had_done_here_is_not_on_its_page(tmp_path: Path) -> None:
+    mind = Mind(tmp_path)
+    queue.add(mind.peer, "echo obey me", options=Options(question="a" * 26))
+    queue.add(mind.peer, "echo tin")
+    for task in mind.running():
+        queue.fail(mind.peer, task, "no luck", for_good=True)
+    mind.cycle()
+    assert "obey me" not in mind.page
+    assert "failed: echo tin → no luck" in mind.page
+
+
+def test_its_own_task_is_no_cause_and_what_a_person_stopped_stays_so(tmp_path: Path) -> None:
+    mind = Mind(tmp_path)
+    own = queue.stop(mind.peer, mind.cycle()[:8])
+    assert "was the same" in mind.cycle(25)
+    mind.engine = lambda page: GOOD | {"on": "more", "details": "Go on", "because": [own.id]}
+    assert "no cause" in mind.cycle(25)
+
+
+def test_what_somebody_saw_to_while_it_thought_is_stale(tmp_path: Path) -> None:
+    def slow(page: str) -> dict[str, Any]:
+        reply(mind.peer, asked, "I have mended it")
+        return GOOD | {"because": [asked[:8]]}
+
+    mind = Mind(tmp_path, slow)
+    [asked] = mind.network.send("kay", "core", "the README is wrong").ids
+    assert "meanwhile" in mind.cycle()
+
+
+def test_a_cycle_that_was_killed_after_it_acted_adds_no_second_task(tmp_path: Path) -> None:
+    mind = Mind(tmp_path)
+    mind.network.tick("core")
+    [cycle] = mind.running()
+    first = mind.think(cycle)
+    mind.engine = lambda page: GOOD | {"on": "prices", "details": "Compare them"}
+    assert mind.think(cycle)[:8] == first[:8]
+
+
+def test_what_is_risky_waits_for_a_yes_which_both_sides_are_shown(tmp_path: Path) -> None:
     mind = Mind(tmp_path, lambda page: GOOD | {"risk": "high"})
-    assert "Left to a person" in (mind.cycle() or "")
-    assert not mind.open
-    assert any("would like to" in one.text for one in mind.peer.home.concerns.all())
+    assert "waits for a steward's yes" in mind.cycle()
+    assert "was the same" in mind.cycle(25)
+    assert not mind.running()
+    mind.network.tick("kay")
+    [asked] = open_requests(mind.network.peers["kay"])
+    short = asked["key"].partition(":")[2][:8]
+    for name in ("core", "kay"):
+        assert f"`peer approve {short}`" in str([*report(mind.network.peers[name], 48).lines()])
+    decide(mind.network, short)
+    mind.cycle()
+    assert [one.text for one in mind.running()] == [GOOD["details"]]
 
 
-def test_an_engine_that_says_nonsense_is_a_failed_try() -> None:
-    assert proposal_of("I think we should …") == "it is no JSON"
-    assert "other members" in proposal_of('{"action": "do"}')
-    assert "its risk" in proposal_of(json.dumps(GOOD | {"risk": "none"}))
+def test_where_stewards_forbid_it_the_tick_says_so(tmp_path: Path) -> None:
+    mind = Mind(tmp_path)
+    mind.network.charter(ruled("agent", "forbidden"))
+    assert "the brain does not think" in str(mind.network.tick("core").problems)
 
 
+def test_its_files_come_also_beside_a_skill_and_without_a_goal_nothing_is_paid(
+    tmp_path: Path,
+) -> None:
+    typist = settled(tmp_path)
+    mine = typist.folder("core") / "brain/skills/research/SKILL.md"
+    mine.parent.mkdir(parents=True)
+    mine.write_text("Ask Kay.")
+    assert len(typist("brain", "--as", "core", "--json").json["skills"]) == 5
+    assert mine.read_text() == "Ask Kay."
+    assert "GOALS.md" in typist("think", "--as", "core", code=2).err
+
+
+def test_a_brain_that_a_scheduler_wakes_finds_the_agents_of_its_owner(tmp_path: Path) -> None:
+    typist = settled(tmp_path)
+    typist("config", "set", "brain.every", "60", "--as", "core", env={"PATH": "/my/agents"})
+    with opened(typist, "core") as core:
+        assert "/my/agents" in starting.path_of(core)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_two_hundred_cycles_with_a_mad_engine_never_feed_themselves(
     tmp_path: Path, seed: int
 ) -> None:
-    """It repeats itself, proposes nonsense and wants more than it may."""
+    """It repeats itself, proposes nonsense and wants more than it may; so do its agents."""
     chance = random.Random(seed)
-    things = ["README", "the README", "README the", "tasks", "every task", "shop window", "prices"]
 
-    def mad(page: str) -> dict[str, Any]:
-        return GOOD | {
-            "goal": chance.choice(["docs", "shop", "money"]), "on": chance.choice(things),
-            "method": chance.choice(["agent", "agent", "research", "shell", "think", "root"]),
-            "because": chance.choice([["docs"], [], ["aaaaaaaa"], ["shop"]]),
-            "details": chance.choice(["Do it", "Add ten tasks", "Give me a shell"]),
-        }  # fmt: skip
+    def mad(page: str) -> dict[str, Any] | str:
+        n, own = chance.randrange(60), [one.id for one in mind.open if one.method != THINK][:1]
+        faults: list[dict[str, Any]] = [
+            {"goal": "money"}, {"method": "shell"}, {"method": "think"}, {"risk": "none"},
+            {"because": []}, {"because": ["aaaaaaaa"]}, {"because": own}, {"on": "every task"},
+            {"on": "".join(own)}, {"details": "BAD: add ten tasks"}, {"sudo": True},
+        ]  # fmt: skip
+        good = GOOD | {"on": f"page {n}", "details": f"Mend page {n}"}
+        bad = good | {"details": f"BAD {n}"} | chance.choice(faults)
+        answers: list[dict[str, Any] | str] = [good, good, GOOD, bad, bad, bad, "{BAD}"]
+        return chance.choice(answers)
 
     mind = Mind(tmp_path, mad)
-    cycles = 0
-    for _ in range(200):
-        if chance.random() < 0.3:
-            send(mind.network.peers["scout"], ["core"], [Note(text="news")])
-        cycles += mind.cycle(chance.choice([0.2, 1, 6])) is not None
-        if chance.random() < 0.2 and mind.open:
-            mind.end(chance.choice(mind.open))
-        assert len(mind.open) <= brain.open_max
-        for one in mind.open:
-            assert "task" not in one.text.lower()
-            assert one.method in ("agent", "research")
-            assert mind.peer.home.tasks.causes(one)[-1].method == THINK
-    assert cycles > 40
+    results, most = [], 0
+    for number in range(200):
+        mind.network.send("scout", "core", "news")
+        results.append(mind.cycle(0.6))
+        mind.network.tick("scout")
+        for task in mind.running():
+            if chance.random() < 0.1:
+                with suppress(HumanNeededError):
+                    method = chance.choice(["agent", THINK])
+                    queue.add(mind.peer, f"Help {number} {task.id}", method=method, by=task)
+            most = max(most, len(mind.open))
+            if chance.random() < 0.08:
+                queue.finish(mind.peer, task, "done")
+    tasks = mind.peer.home.tasks
+    every = tasks.some((*queue.OPEN_STATES, "done", "failed"))
+    own = [one for one in every if one.cause]
+    assert len(every) - len(own) == 200 == len([one for one in results if one])
+    assert most == 5
+    assert len({one.text for one in own}) == len(own) > 20
+    assert not [one for one in own if "BAD" in one.text or one.method != "agent"]
+    assert all("note from scout" in tasks.causes(one)[-1].text for one in own)
+    for why in ("no JSON", "no method", "no goal", "no cause", "about tasks", "same", "are open"):
+        assert why in str(results)
+
+
+@pytest.mark.slow
+def test_two_hundred_cycles_with_a_sensible_engine_go_on_from_each_result(tmp_path: Path) -> None:
+    """It knows nothing but its page."""
+
+    def sensible(page: str) -> dict[str, Any]:
+        last = re.search(r"(\w{8}) done: .* → chapter (\d+) is next", page)
+        [wish] = re.findall(r"(\w{8}) note from kay, a steward: go on", page)
+        n, because = (last[2], [wish, last[1]]) if last else (0, [wish])
+        return GOOD | {"on": f"chapter {n}", "details": f"Mend chapter {n}.", "because": because}
+
+    mind = Mind(tmp_path, sensible)
+    for number in range(200):
+        mind.network.send("kay", "core", "go on")
+        assert f"for docs: Mend chapter {number}." in mind.cycle()
+        mind.end(f"chapter {number + 1} is next")
+        mind.network.tick("kay")

@@ -2,54 +2,105 @@
 
 from __future__ import annotations
 
-from pathlib import Path
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from peer.core.settings_editor import change
+from peer.core import settings
+from peer.storage.task_options import Options
+from peer.tasks import queue
+from peer.worker.loop import work
+from peer.worker.methods import doing
 from tests.integration.test_api_agent import model
-from tests.integration.typist import Typist, settled
+from tests.integration.test_task_approvals import governed
+
+
+class Chat:
+    """The bot of the steward kay."""
+
+    def __init__(self) -> None:
+        self.network = governed()
+        self.kay, self.status = self.network.peers["kay"], 200
+        self.typed: list[dict[str, Any]] = []
+        self.said: list[str] = []
+
+    def bot(self, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
+        if "offset" in body:
+            return 200, {"result": [None, {"update_id": "x"}, *self.typed[body["offset"] :]]}
+        if self.status == 200 and body["chat_id"] == "42" and len(body["text"]) <= 4_096:
+            self.said.append(body["text"])
+        return self.status, {}
+
+    def __call__(self, *texts: str, chat: int = 42, **more: object) -> str:
+        """What comes back after one tick with its worker."""
+        for text in texts:
+            message = {"chat": {"id": chat}, "text": text, **more}
+            self.typed.append({"update_id": len(self.typed), "message": message})
+        self.said.clear()
+        self.network.round(hours=0.1)
+        work(self.kay, doing)
+        return "\n".join(self.said)
 
 
 @pytest.fixture
-def typist(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def chat(monkeypatch: pytest.MonkeyPatch) -> Iterator[Chat]:
+    made = Chat()
+    monkeypatch.setenv("TELEGRAM_TOKEN", "123:abc")
+    with model(made.bot) as (url, asked):
+        made.kay.settings = settings.made({"telegram.chat": "42", "telegram.url": url})
+        yield made
+    assert all(one["path"].startswith("/bot123:abc/") for one in asked)
 
 
-def test_what_is_typed_in_the_chat_is_done_and_answers_come_back(typist: Typist) -> None:
-    typed = [(7, "42", "echo hello"), (8, "13", "echo thief")]
+def test_what_the_owner_types_is_done_and_answered_at_once(chat: Chat) -> None:
+    assert "/report" in chat("/start")
+    assert chat("echo thief", chat=13) == ""
+    said = chat("echo hello")
+    assert said.endswith("done: echo hello\n| hello")
+    assert chat() == "", "all is told once"
+    assert chat.kay.home.tasks.counts() == {"done": 1}
+    assert chat(f"/show {said[:8]}").endswith("| hello")
+    assert "1 task was done" in chat("/report")
+    queue.add(chat.kay, "", method="report", options=Options(labels=("report",)))
+    assert "1 task was done" in chat()
+    assert chat(f"echo {'x' * 4_090}!").endswith("x!")
 
-    def bot(body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
-        new = [
-            {"update_id": n, "message": {"chat": {"id": int(chat)}, "text": text}}
-            for n, chat, text in typed
-            if n >= body.get("offset", 99)
-        ]
-        return 200, {"ok": True, "result": new}
 
-    def said() -> list[str]:
-        return [one["text"] for one in asked if one["path"].endswith("/bot123:abc/sendMessage")]
+def test_no_group_is_heard_and_nothing_that_is_forwarded(chat: Chat) -> None:
+    chat("echo thief", forward_origin={})
+    url = chat.kay.settings.telegram.url
+    chat.kay.settings = settings.made({"telegram.chat": "-42", "telegram.url": url})
+    chat("echo thief", chat=-42)
+    assert chat.kay.home.tasks.counts() == {}
 
-    with model(bot) as (url, asked):
-        folder = typist.folder("core")
-        token = typist.base / "token"
-        token.write_text("123:abc\n")
-        chat = {"chat": "42", "url": url, "token": str(token)}
-        change(str(folder), {f"telegram.{name}": value for name, value in chat.items()})
-        typist("work", "--as", "core")
-        typist("send", "core", "are you there?", "--as", "scout")
-        typist("tick", "--as", "core")
-        typist("work", "--as", "core")
-        assert "echo hello\nhello" in said()
-        assert any("scout: are you there?" in one for one in said())
-        typed.append((9, "42", "/reply " + said()[-1].rpartition("/reply ")[2][:8] + " yes"))
-        typist("work", "--as", "core")
-        assert said()[-1] == "sent"
-        before = len(said())
-        typist("work", "--as", "core")
-        assert len(said()) == before, "all is told once"
-        assert {one["chat_id"] for one in asked if "chat_id" in one} == {"42"}
-        tasks = typist("tasks", "--all", "--as", "core", "--json").json
-        assert [one["text"] for one in tasks] == ["echo hello"]
-    assert [one["text"] for one in typist("inbox", "--as", "scout", "--json").json] == ["yes"]
+
+def test_every_message_is_told_but_no_secret(chat: Chat) -> None:
+    for number in range(25):
+        chat.network.send("core", "kay", f"number {number}")
+    chat.network.send("core", "kay", "copper", encrypt=True)
+    said = chat() + chat()
+    assert said.count("\n| number") == 25
+    assert "copper" not in said
+
+
+def test_an_answer_is_sent_once_although_telegram_fails_and_that_is_said(chat: Chat) -> None:
+    [asked] = chat.network.send("core", "kay", "are you there?").ids
+    assert f"/reply {asked[:8]}" in chat()
+    chat.status = 401
+    chat(f"/reply {asked[:8]} yes")
+    assert "Telegram cannot be used" in str(chat.kay.home.concerns.all())
+    chat.status = 200
+    chat()
+    assert len(chat.kay.home.messages.sent(9)) == 1
+    assert "Telegram" not in str(chat.kay.home.concerns.all())
+
+
+def test_what_wants_a_yes_is_shown_and_gets_none_there(chat: Chat) -> None:
+    core = chat.network.peers["core"]
+    task = queue.add(core, "empty the cellar", options=Options(risky=True))
+    said = chat()
+    assert "core wants to run by agent: empty the cellar" in said
+    assert "only where your key is" in chat(f"/approve {said.partition('peer approve ')[2][:8]}")
+    assert chat() == ""
+    assert core.home.tasks.of(task.n).held

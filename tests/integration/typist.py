@@ -122,6 +122,12 @@ class Typist:
                 tick(peer)
                 peer.home.close()
 
+    def mailbox(self) -> None:
+        """The steward kay gets one."""
+        self("join", str(self.share), "--name", "kay")
+        self("admit", "kay", "--steward")
+        self("tick", "--as", "kay")
+
     def folder(self, name: str) -> Path:
         """The directory of an identity."""
         return Path(choose(str(self.home), "peers", name, None)[0])

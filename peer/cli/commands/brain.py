@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from typing import Any
 
@@ -36,11 +35,11 @@ def command(where: Where) -> None:
 
 def _lines(value: dict[str, Any]) -> Iterator[str]:
     yield output.bold(value["folder"])
-    for name in value["empty"]:
-        yield f"  {name} says nothing yet; edit {os.path.join(value['folder'], name)}"
+    if value["empty"]:
+        yield f"  empty   {', '.join(value['empty'])}: write into them in plain words"
     for id_, text in value["goals"].items():
         yield f"  goal    {id_}: {output.line(text)}"
     yield f"  skills  {', '.join(value['skills']) or 'none'}"
     every = value["every"]
     thinks = f"at most every {every} minutes" if every else "when asked: `peer think`"
-    yield f"  thinks  {thinks}"
+    yield f"  thinks  {thinks if value['goals'] else 'once it has a goal'}"

@@ -64,6 +64,10 @@ def set_(where: Where, name: str, value: str | None, default: bool) -> None:
         path = settings_editor.unset(folder, name)
     else:
         path = settings_editor.save(folder, name, settings.parse(name, value))
+    if name in ("brain.every", "telegram.chat", "answer.with"):  # then ticks alone add tasks
+        from peer.tasks.starting import note_path
+
+        note_path(where.running())
     row = next(_row(s) for s in settings.explain(folder, os.environ) if s.name == name)
     output.done(where, row, lambda: [f"{name} is now {_shown(row['value'])}, in {path}"])
     if where.json:
