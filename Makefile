@@ -107,10 +107,12 @@ drives: $(DEV)  ## the promises on real drives, all that this machine can mount;
 crash: $(DEV)  ## 10,000 kills, failing calls and power cuts; an hour, and as root for all of it
 	$(BIN)/python -m tests.crash $(if $(KILLS),--kills $(KILLS)) $(if $(SEED),--seed $(SEED))
 
-agents: $(DEV)  ## real Claude Code and Codex, fetched by npm, at a model on this machine
+agents: $(DEV)  ## real Claude Code and Codex, fetched by npm, at a model on this machine; A2A's own client
 	npm install --silent --no-audit --no-fund --prefix build/agents \
 	  @anthropic-ai/claude-code@latest @openai/codex@latest
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m pytest tests/agents
+	$(INSTALL) --upgrade --target build/a2a a2a-sdk
+	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integration/test_a2a.py -k official
 
 check: format-check lint types layers sample-is-current sim test-all  ## what every change must pass
 

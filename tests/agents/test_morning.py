@@ -5,49 +5,54 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from peer.api.story import report
-from peer.storage.task_options import Options
-from peer.tasks import brain
-from protocol.tasks import THINK
+import pytest
+
 from tests.agents.account import Account
 from tests.agents.model import Answer, Asked, Call
-from tests.agents.test_tasks import both, core
-
-SECONDS = 120.0  # against what hangs
+from tests.agents.test_tasks import SECONDS, both, core
 
 PROPOSAL = {
     "action": "do", "goal": "docs", "on": "the README", "method": "agent",
     "details": "Find stale version numbers in the README.", "risk": "low", "because": ["docs"],
     "progress": "just begun",
 }  # fmt: skip
+RISKY = PROPOSAL | {"on": "the release", "details": "Publish the mended README.", "risk": "high"}
 
 
 @both
 def test_a_wish_and_a_goal_of_its_own_are_a_story_in_the_morning(
-    account: Account, agent: str
+    account: Account, agent: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def mind(asked: Asked) -> Answer:
         if "You decide what core does next" in asked.user:
+            assert "mcp__peer__add_task" not in asked.tools
+            said = RISKY if "Version 0.0.9" in asked.user else PROPOSAL
             # Claude Code holds a model to a schema with a tool.
             formed = "StructuredOutput" in asked.tools and not asked.answers
-            return Call("StructuredOutput", PROPOSAL) if formed else json.dumps(PROPOSAL)
+            return Call("StructuredOutput", said) if formed else json.dumps(said)
         if "stale version numbers" in asked.user:
             return "Version 0.0.9 stands in line 12."
         return "The invoices of May are sorted."
 
+    account.mailbox()
+    folder = account("brain", "--as", "core", "--json").json["folder"]
+    (Path(folder) / "GOALS.md").write_text("- docs: they say what is true\n")
+    account("config", "set", "brain.every", "60", "--as", "core")
+    for name in ("core", "kay"):
+        account("config", "set", "work.normal", agent, "--as", name)
     with core(account, mind) as peer:
-        folder = Path(brain.begin(peer.running))
-        (folder / "GOALS.md").write_text("- docs: they say what is true\n")
-        peer.do("sort the invoices of May", options=Options(engine=agent), wait=SECONDS)
-        thought = peer.do(
-            "a person asked", method=THINK, options=Options(engine=agent, labels=("think",)),
-            wait=SECONDS,
-        )  # fmt: skip
-        assert "for docs" in (thought.result or ""), thought
-        own = next(one for one in peer.tasks(everything=True) if one.labels == ("brain", "docs"))
-        peer.wait_for(own, SECONDS)
-        told = "\n".join(report(peer.running, 12).lines())
-    print(told)
-    assert "sort the invoices of May: The invoices of May are sorted." in told
-    assert "Version 0.0.9 stands in line 12." in told
-    assert "agents cost" in told
+        account("do", "--wait", "Sort the invoices of May.", "--as", "kay")
+        account("tick", "--as", "core")  # as its schedule does
+        for label in ("think", "brain"):
+            [task] = peer.tasks(everything=True, label=label)
+            assert peer.wait_for(task, SECONDS).state == "done"
+        assert "waits for a steward's yes" in account("think", "--as", "core").out
+    for name in ("core", "kay"):
+        account("tick", "--as", name)
+    told = account("report", "--as", "kay").out
+    with capsys.disabled():
+        print(f"\n\nThe morning after a night with {agent}:\n\n{told}")
+    assert "2 tasks were done, for " in told
+    assert "| The invoices of May are sorted." in told
+    assert "| Version 0.0.9 stands in line 12." in told
+    assert "! core wants to run by agent: Publish the mended README." in told
