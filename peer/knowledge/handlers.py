@@ -31,14 +31,14 @@ OVERLAPS_MAX = 3
 
 def remember(received: Received, view: View) -> list[Effect]:
     """Take an item into what is known."""
-    return [] if view.is_mailbox else [Remember(topics=topics(received.item))]
+    return [Remember(topics=topics(received.item))]
 
 
 def record_opinion(received: Received, view: View) -> list[Effect]:
     """An endorsement or a dispute is evidence about the item that it names."""
     body, about = received.item.body, received.item.head.re
     assert isinstance(body, Endorsement | Dispute)
-    if about is None or view.is_mailbox:
+    if about is None:
         return []
     return [RecordEvidence(about=about, kind=body.kind)]
 

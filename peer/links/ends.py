@@ -67,9 +67,9 @@ class End(Shown):
 def begin(home: str, mine: tuple[str, Identity], path: str, name: str | None) -> Joined:
     """Join the network in `path` as the other end of the peer `mine`; again is harmless.
 
-    It is called `name`, else by the first word of my cluster's name. A steward's mailbox keeps no
-    knowledge that it could carry: a peer beside it does, which is made here. UsageError where the
-    two clusters cannot be linked, and whatever `join` raises.
+    It is called `name`, else by the first word of my cluster's name. No charter binds a steward's
+    mailbox, so it carries nothing: a peer beside it does, which is made here. UsageError where
+    the two clusters cannot be linked, and whatever `join` raises.
     """
     me = mine[1]
     cluster, _ = open_marker(fetch_marker(path), None)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from peer.api.peer import Peer
-from peer.web.pages import knower
 
 Make = Callable[..., object]  # a peer, the query, and what stands in the path
 Query = Mapping[str, str]
@@ -16,8 +15,7 @@ def _inbox(peer: Peer, query: Query) -> object:
 
 
 def _recall(peer: Peer, query: Query) -> object:
-    with knower(peer) as who:
-        return (who or peer).recall(query.get("q", ""), limit=_number(query, "limit", 20))
+    return peer.recall(query.get("q", ""), limit=_number(query, "limit", 20))
 
 
 def _number(query: Query, name: str, usual: int) -> int:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
 from functools import cache, partial
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
@@ -22,12 +21,11 @@ from peer.governance.in_force import authorization
 from peer.mail.inbox import Mailbox
 from peer.mail.message import Message
 from peer.stewards.words import key_fingerprint
-from peer.storage.paths import home_of, identities
 from peer.web import pictures, stewards, tasks, words
 from peer.web.links import LETTERS, linked
 from peer.web.page import Asked, Done, Make, Page
 from protocol import canonical
-from protocol.errors import NotFoundError, SomaError
+from protocol.errors import SomaError
 from protocol.records import replace
 
 MENU = (
@@ -281,46 +279,23 @@ def _threads(peer: Peer, asked: Asked) -> Row:
 # ------------------------------------------------------------------------------------- knowledge
 
 
-@contextmanager
-def knower(peer: Peer) -> Iterator[Peer | None]:
-    """Who knows what the network knows: this peer or, for a mailbox, an agent of this home."""
-    holds, mine = authorization(peer.running), peer.identity
-    if not holds.is_mailbox:
-        yield peer
-        return
-    for folder, other in identities(home_of(peer.folder), "peers", faults=[]):
-        alike = (other.network, other.cluster) == (mine.network, mine.cluster)
-        if alike and other.name not in (peer.name, *holds.mailboxes):
-            with Peer(folder, other) as who:
-                yield who
-            return
-    yield None
-
-
 def knowledge(peer: Peer, asked: Asked) -> Page:
     """What is known about something, or what is new."""
     query, by = asked.query.get("q", "").strip(), asked.query.get("by") or None
-    values: Row = {"query": query, "by": by, "hits": (), "topics": {}, "open": [], "knows": None}
-    with knower(peer) as who:
-        if who is not None:
-            # By words alone: what compares meanings takes seconds to load.
-            found = who.recall(query, author=by, kinds=CLAIMS, limit=30, hybrid=False)
-            values |= {"knows": who.name, "hits": found.hits}
-        if who is not None and not (query or by):
-            asks = {one.id: one for topic in who.digest().topics for one in topic.open.entries}
-            open_ = [one for id_, one in asks.items() if who.message(id_).to == "all"]
-            topics = dict(list(who.topics().items())[:topics_max])
-            values |= {"open": open_, "topics": topics}
+    # By words alone: what compares meanings takes seconds to load.
+    found = peer.recall(query, author=by, kinds=CLAIMS, limit=30, hybrid=False)
+    values: Row = {"query": query, "by": by, "hits": found.hits, "topics": {}, "open": []}
+    if not (query or by):
+        asks = {one.id: one for topic in peer.digest().topics for one in topic.open.entries}
+        open_ = [one for id_, one in asks.items() if peer.message(id_).to == "all"]
+        values |= {"open": open_, "topics": dict(list(peer.topics().items())[:topics_max])}
     title = f"About {query}" if query else f"What {by} knows" if by else "Knowledge"
     return Page("knowledge.html", "Knowledge", title, values)
 
 
 def claim(peer: Peer, asked: Asked) -> Page:
     """Who stands behind a claim, who disputes it, and what it rests on."""
-    with knower(peer) as who:
-        if who is None:
-            raise NotFoundError("nobody of this home keeps knowledge")
-        found = who.why(asked.path["id"])
+    found = peer.why(asked.path["id"])
     says = [
         (one["from"], _SAID[one["link"]], max(one["support"], one["dispute"]), one["link"])
         for one in found.words

@@ -109,7 +109,7 @@ def test_a_link_that_nobody_admitted_there_is_gone_at_once(lab: Side, plant: Sid
 
 
 def test_a_mailbox_gets_a_peer_beside_it_that_carries(lab: Side, plant: Side) -> None:
-    """A steward's mailbox keeps no knowledge, so nothing would ever cross."""
+    """No charter binds a steward's mailbox, so none could keep anything back."""
     for _ in range(2):
         (command,) = commands(plant("link", "add", str(lab.share)).out)
         ends = {end["cluster"]: end for end in plant("link", "--json").json}
