@@ -42,8 +42,8 @@ def fetch_marker(share: Share) -> bytes:
                 " mount the drive and try again"
             ) from error
         raise WrongShareError(
-            "no NETWORK.json here, so this folder is no network; check the path,"
-            " or make one with `peer network create DIR`"
+            "no NETWORK.json here, so this folder is no network; name the shared folder, the one"
+            " that `peer init` was given"
         ) from error
 
 

@@ -98,6 +98,7 @@ class Locator:
         parts: tuple[Part, Part] = ("stewards", "peers")
         name = self.name if self.name_typed else None
         found = [(part, *one) for part in parts for one in self._fitting(part, name)]
+        found = [one for one in found if not one[2].for_link] or found
         if len({identity.network for _, _, identity in found}) == 1:
             return found[0]
         return ("peers", *self._one("peers", name))
@@ -122,8 +123,8 @@ class Locator:
                 mend = "`peer init DIR` creates a network, `peer join DIR --code CODE` joins one"
             if part == "stewards":
                 mend = (
-                    "it is in the home that founded the network, which --home names; `peer steward"
-                    " create DIR --name NAME` makes one for somebody else, or another machine"
+                    "ask a steward to do this, or name the home that founded the network with"
+                    " --home; `peer steward create DIR --name NAME` makes a key for one more"
                 )
             raise NotFoundError(f"no {what}{of}{on} in {self.home}; {mend}")
         if len(names := sorted({i.name for _, i in found})) > 1:

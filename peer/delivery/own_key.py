@@ -78,7 +78,9 @@ def admission(peer: Context) -> str:
     """What a steward types to admit me, with the key that my card shows."""
     shown = show_fingerprint(fingerprint((asked_key(peer) or peer.signer).public))
     links = [link_options(peer, source) for source in peer.home.state.flags(LINKED)[:1]]
-    return f"peer admit {peer.name}{''.join(links)} --fingerprint {shown}"
+    known = authorization(peer).find(peer.name)
+    again = " --rekey" if known is not None and known.active else ""
+    return f"peer admit {peer.name}{again}{''.join(links)} --fingerprint {shown}"
 
 
 def link_options(peer: Context, source: str) -> str:

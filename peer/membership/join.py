@@ -163,6 +163,8 @@ def join(
         with stored.transaction():
             stored.state.put("code", 1)
     enter(identity, stored, share, signer, clock, keys.load_next(folder))
+    if rekey:  # so that its home knows that the name has another key, and asks for the right thing
+        refresh_documents(open_peer(folder, identity, clock=clock, entropy=entropy, home=stored))
     stored.close()
     shown = show_fingerprint(fingerprint(signer.public))
     return Joined(

@@ -88,7 +88,7 @@ class Crontab:
                 "cron ticks only while this machine is on, and makes up for nothing it missed"
             ]
         if not any(map(os.path.exists, PID_FILES)):
-            notes.append("no cron daemon seems to run; start it (`service cron start`), or no tick")
+            notes.append("no cron daemon seems to run; nothing syncs until `service cron start`")
         return Advice(log=plan.log, test=plan.typed, notes=tuple(notes))
 
     def _read(self) -> str:

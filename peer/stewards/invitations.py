@@ -186,8 +186,9 @@ def invite(
             return None, False
         if member is not None and member.active:
             raise UsageError(
-                f"{name} is a member already; invite another name, or take it out first:"
-                f" `peer revoke {name}`"
+                f"{name} is a member already; invite another name. If its machine is lost, type"
+                f" `peer join DIR --name {name} --rekey` on the new one; `peer revoke {name}` takes"
+                " it out"
             )
         made = with_card(member, card, None)
         made = replace(made, roles=tuple(dict.fromkeys((*made.roles, INVITED))))

@@ -271,7 +271,7 @@ def test_where_another_machine_has_the_name_a_dry_run_says_so_like_the_real_one(
 
 def test_cron_alone_ticks_for_any_peer(typed: Typist) -> None:
     said = typed("connect", "cron", "--as", "core", "--every", "2h").out
-    assert "connected as core, and syncs at 0 */2 * * *" in said
+    assert "connected as core, and syncs every 2 hours" in said
     typed("connect", "cron", "--as", "core", "--every", "7m", code=2)
     typed("connect", "cron", "--as", "core", "--every", "never", code=2)
     typed("connect", "cron", "--as", "core", "--remove")

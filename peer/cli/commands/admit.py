@@ -117,7 +117,8 @@ def _list(where: Where) -> None:
     ]
     lines = ["Compare each fingerprint with what the owner says, then:"]
     lines += [f"  {one.command}" for one in found]
-    lines += ["with --link CLUSTER behind it for who is to bring knowledge from another cluster"]
+    if not all(one.member for one in found):
+        lines += ["For a link, type the line with --link that `peer link` shows its owner"]
     output.answer(where, value, lambda: lines if found else ["Nobody waits to be admitted"])
 
 

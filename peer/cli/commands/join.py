@@ -47,16 +47,15 @@ def command(
     With --root only that network is accepted; without it, the one in DIR is trusted on first use.
     Joining again does no harm: it keeps the key, and tells the peer where DIR is now.
 
-    With --code the peer is a member at once, and this machine lets it sync by itself. DIR is the
-    folder that you are in unless you name another one. The code is good for one machine.
+    With --code the peer is a member at once. DIR is then the folder that you are in unless you name
+    another one. The code is good for one machine. Only with --code, --rekey or --every this machine
+    lets the peer sync by itself.
     """
     if code is not None:
         if name or root or rekey:
             raise UsageError("--code says the name and the network; leave out the other options")
         _join_by_code(where, folder(dir or where.network or "."), code, every)
         return
-    if every:
-        raise UsageError("--every belongs to --code; without it, see `peer schedule install`")
     if dir is not None and _is_code(dir):
         raise UsageError(f"that is a code, and no folder: `peer join --code {dir}`")
     dir, name = dir or where.network, name or where.name
@@ -71,11 +70,17 @@ def command(
     if joined.warning is not None:
         output.aside(f"peer: {output.line(joined.warning)}")
     if not joined.pinned:
-        output.aside(
-            f"peer: the network is trusted as it was found; ask a steward whether its root is"
-            f" {joined.root}"
-        )
-    output.done(where, _value(joined), lambda: _lines(joined))
+        ask_for_root(joined)
+    syncs = schedule.scheduled(where, joined.identity, every) if every or rekey else None
+    output.done(where, _value(joined) | {"every": syncs}, lambda: _lines(joined, syncs))
+
+
+def ask_for_root(joined: Joined) -> None:
+    """Where nobody vouched for the network. The command is typed elsewhere, and stays as it is."""
+    click.echo(
+        "peer: the network is trusted as it was found; ask its steward whether"
+        f" `peer network show` has the root {joined.root}", err=True,
+    )  # fmt: skip
 
 
 def _is_code(text: str) -> bool:
@@ -136,4 +141,6 @@ def _lines(joined: Joined, syncs: str | None = None, linked: str | None = None) 
         else:
             yield f"next: peer inbox --as {name} · to plug in an agent: peer connect{agent}"
     else:
+        if syncs:
+            yield f"syncs {schedule.in_words(syncs)} once it is admitted"
         yield f"next, a steward: {joined.admit}"

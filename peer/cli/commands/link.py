@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import click
 
 from peer.cli import output
+from peer.cli.commands import schedule
+from peer.cli.commands.join import ask_for_root
 from peer.cli.options import common
 from peer.cli.signing import key_ring, open_signing, passphrase_option, signing_of
 from peer.cli.typed import checked_name, folder
 from peer.cli.where import Where
+from peer.core import settings
 from protocol.errors import NotFoundError, SomaError, UsageError
 
 if TYPE_CHECKING:
     from peer.links.ends import End
     from peer.stewards.keyring import KeyRing
+    from peer.storage.paths import Identity
 
 _TEXT_CHARS = 60
 
@@ -28,7 +33,7 @@ _TEXT_CHARS = 60
 @click.pass_context
 @common
 def command(where: Where, ctx: click.Context) -> None:
-    """Link two clusters, so that each reads what the other one learns.
+    """Link two clusters, so that knowledge and messages cross.
 
     A link is a peer of yours in each of the two, and a steward of each says yes. Without a command
     it lists your links.
@@ -47,7 +52,8 @@ def add(where: Where, *, dir: str, name: str | None, passphrase_file: str | None
 
     Your agent joins there, and a steward of each cluster admits it: at once where the steward's key
     is in this home, else with the command that is printed. Where you have none but a steward's
-    mailbox, which keeps no knowledge, a peer for the link is made. Again does no harm.
+    mailbox, which carries nothing, a peer for the link is made. New peers sync as often as yours
+    does. Again does no harm.
     """
     from peer.api.identity import Locator
     from peer.governance.pinning import root_fingerprint
@@ -59,10 +65,7 @@ def add(where: Where, *, dir: str, name: str | None, passphrase_file: str | None
     if joined.warning is not None:
         output.aside(f"peer: {output.line(joined.warning)}")
     if joined.admit is not None:
-        output.aside(
-            f"peer: the network is trusted as it was found; ask a steward whether its root is"
-            f" {joined.root}"
-        )
+        ask_for_root(joined)
     clusters = {mine[1].cluster, joined.identity.cluster}
 
     def found() -> list[End]:
@@ -76,8 +79,24 @@ def add(where: Where, *, dir: str, name: str | None, passphrase_file: str | None
             side = Where(home=where.home, network=shares[end.cluster], name=None, json=where.json)
             _admit(side, end, roots[end.source], rings, passphrase_file)
     done = found()
-    ticks = [f"next: peer tick --as {end.carrier}@{end.cluster}" for end in done]
-    output.done(where, done, lambda: [*_lines(done), *ticks])
+    syncs = [*_in_step(where, mine, done, shares)]
+    output.done(where, done, lambda: [*_lines(done), *syncs])
+
+
+def _in_step(
+    where: Where, mine: tuple[str, Identity], ends: list[End], shares: dict[str, str]
+) -> Iterator[str]:
+    """Nothing crosses unless both ends sync: let them, as often as `mine`, or say how."""
+    cron = schedule.installed_with(*mine) and settings.load(mine[0], os.environ).schedule.cron
+    for end in ends:
+        address = f"{end.carrier}@{end.cluster}"
+        side = Where(home=where.home, network=shares[end.cluster], name=address, json=where.json)
+        if not end.here or schedule.keeper(side):
+            continue
+        if cron and schedule.scheduled(where, side.identity()[1], cron):
+            yield f"{address} syncs {schedule.in_words(cron)}"
+        else:
+            yield f"next, so that it syncs: peer schedule install --as {address}"
 
 
 def _admit(
@@ -178,7 +197,7 @@ def _lines(found: list[End]) -> Iterator[str]:
             yield f"{way} waits for its other end in {end.source}{make}"
             continue
         last = "nothing so far" if end.last is None else f"last {minute(end.last)}"
-        yield f"{way} carries: {last}, {end.left:,} more this week{others}"
+        yield f"{way} carries: {last}, room for {end.left:,} this week{others}"
         for one in end.waiting:
             until = minute(one["until"])
             text = output.line(one["text"] or one["kind"] or "")[:_TEXT_CHARS]

@@ -178,13 +178,12 @@ def cron_of(every: str) -> str:
     raise UsageError(f"--every {every} divides no hour or day evenly; take 5m, 10m, 1h or 6h")
 
 
-def begun(where: Where, identity: Identity, every: str | None) -> str | None:
+def scheduled(where: Where, identity: Identity, every: str | None) -> str | None:
     """Let a new peer sync by itself, from now on; the cron expression, or None where it does not.
 
     `every`: see `EVERY`. What keeps it from ticking is told on stderr: it is a peer all the same.
     """
-    mine = Where(home=where.home, network=identity.share, name=identity.name, json=where.json)
-    cron, told = None, list[str]()
+    mine, cron, told = _as(where, identity), None, list[str]()
     try:
         if every == NEVER:
             removed(mine, *mine.identity())
@@ -192,14 +191,26 @@ def begun(where: Where, identity: Identity, every: str | None) -> str | None:
             cron, told = kept_in_step(mine, every)
     except SomaError as error:
         told = [f"{identity.name} does not sync by itself: {error}"]
-    try:
-        with mine.peer() as peer:  # after that, because it says when the next one is due
-            told += filter(None, [peer.tick().human])
-    except SomaError as error:
-        told.append(str(error))
     for text in told:
         output.aside(f"peer: {output.line(text)}")
     return cron
+
+
+def begun(where: Where, identity: Identity, every: str | None) -> str | None:
+    """The same for a member, with its first tick, which says when the next one is due."""
+    cron = scheduled(where, identity, every)
+    try:
+        with _as(where, identity).peer() as peer:
+            told = peer.tick().human
+    except SomaError as error:
+        told = str(error)
+    if told:
+        output.aside(f"peer: {output.line(told)}")
+    return cron
+
+
+def _as(where: Where, identity: Identity) -> Where:
+    return Where(home=where.home, network=identity.share, name=identity.name, json=where.json)
 
 
 def kept_in_step(where: Where, cron: str | None) -> tuple[str, list[str]]:
@@ -214,8 +225,11 @@ def kept_in_step(where: Where, cron: str | None) -> tuple[str, list[str]]:
 
 def in_words(cron: str) -> str:
     """When a cron expression ticks, for people who never saw one where it is the usual one."""
-    minutes = cron.removeprefix("*/").removesuffix(" * * * *")
-    return f"every {minutes} minutes" if minutes.isdecimal() and "/" in cron else f"at {cron}"
+    for unit, before, after in (("minute", "*/", " * * * *"), ("hour", "0 */", " * * *")):
+        count = cron.removeprefix(before).removesuffix(after)
+        if count.isdecimal() and "/" in cron:
+            return f"every {unit}" if count == "1" else f"every {count} {unit}s"
+    return f"at {cron}"
 
 
 def removed(where: Where, folder: str, identity: Identity, *, dry: bool = False) -> dict[str, Any]:

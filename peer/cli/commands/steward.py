@@ -87,10 +87,13 @@ def backup(where: Where, dir: str | None, done: bool) -> None:
         raise UsageError("name a folder for the copy, or say --done if you have one")
     there, identity = where.steward()
     copy = back_up(there, identity, None if dir is None else directory(dir))
-    said = f"noted: there is a backup of the key of {identity.name}"
+    said = [f"noted: there is a backup of the key of {identity.name}"]
     if copy is not None:
-        said = f"the key of {identity.name} is copied to {copy}; keep it where nobody else reads it"
-    output.done(where, {"steward": identity.name, "copy": copy}, lambda: [said])
+        said = [
+            f"the key of {identity.name} is copied to {copy}",
+            "keep it where nobody else reads it; to use it, put it into stewards/ of a home",
+        ]
+    output.done(where, {"steward": identity.name, "copy": copy}, lambda: said)
 
 
 @command.command(epilog=output.examples("peer steward root", "peer steward root --json"))
