@@ -83,6 +83,7 @@ def command(
     machine. `sleep 5 seconds`, `echo TEXT` and `noop` need no agent.
     """
     from peer.cli.progress import Progress
+    from peer.governance.refresh import read_signed_here
     from peer.storage.task_options import Options
 
     patience = seconds(timeout)
@@ -96,6 +97,7 @@ def command(
         on=on, squad=squad,
     )  # fmt: skip
     peer = where.peer()
+    read_signed_here(peer.running)  # a squad or a halt of a moment ago
     who = _who(peer, text or "", method, options, key)
     task = peer.do(
         text or "", method=method, options=options, key=key, priority=priority,
@@ -103,6 +105,9 @@ def command(
     )  # fmt: skip
     if repo and not where.json:
         _tell_of_changes(repo)
+    hindrance = _hindrance(peer, task, options)
+    if hindrance:
+        output.aside(hindrance)
     if wait:
         with Progress() as live:
             live.say(_said(task, who))
@@ -116,7 +121,7 @@ def command(
     output.done(where, task, lambda: [task.id])
     if task.held and task.state == "waiting":
         raise HumanNeededError("a steward has to approve this first; `peer approvals` lists it")
-    if not where.json:
+    if not where.json and not hindrance:
         output.aside(_said(task, who))
 
 
@@ -134,6 +139,31 @@ def _who(peer: Peer, text: str, method: str, options: Options, key: str | None) 
     if options.for_others:
         return options.on or f"whoever of {options.squad} is free"
     return expected(running, options) if is_for_agents(running, method) else None
+
+
+def _hindrance(peer: Peer, task: Task, options: Options) -> str | None:
+    """What a steward will have to do before a new task begins, as far as is known here."""
+    from peer.governance.in_force import authorization
+    from peer.tasks.queue import is_for_agents
+    from peer.tasks.rights import squads_with
+    from peer.tasks.team import members_of
+    from protocol.tasks import OVER
+
+    me = peer.running
+    if task.state in OVER:
+        return None
+    if authorization(me).halts:
+        return f"{me.name} is halted; it begins after a steward's `peer resume`"
+    if not options.for_others or not is_for_agents(me, task.method):
+        return None
+    meant = [me.bare(me.full(options.on))] if options.on else members_of(me, options.squad)
+    if any(one == me.name or "@" in one or squads_with(me, me.full(one)) for one in meant):
+        return None
+    squad = f"{options.squad} {me.name}" if options.squad else f"team {me.name} {meant[0]}"
+    return (
+        f"{options.on or options.squad} will ask a steward first: `peer approvals` shows it then\n"
+        f"within a squad nobody has to ask: `peer squad add {squad}`"
+    )
 
 
 def _tell_of_changes(repo: str) -> None:
