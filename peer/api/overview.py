@@ -108,13 +108,12 @@ def _unconfirmed(peer: Context) -> list[str]:
     if not holds.is_mailbox or not holds.all_halts or holds.roster is None:
         return []
     scopes = {digest: halt.scope for digest, halt in holds.all_halts.items()}
+    called = {of: "the halt" if one == "*" else f"the halt of {one}" for of, one in scopes.items()}
     try:
         heard = confirmations(peer.share, peer.identity.cluster, holds.roster, scopes)
     except ShareError:
-        return [f"the halt of {scope} cannot be confirmed now" for scope in scopes.values()]
-    return [
-        f"the halt of {scopes[of]} is {describe(one)}" for of, one in heard.items() if one.missing
-    ]
+        return [f"{halt} cannot be confirmed now" for halt in called.values()]
+    return [f"{called[of]} is {describe(one)}" for of, one in heard.items() if one.missing]
 
 
 def _votes(peer: Context) -> int:
@@ -184,8 +183,8 @@ def _admissions(peer: Context) -> list[Row]:
     return [
         _waits(
             peer, one.name, f"{one.name} waits to be admitted, with the key {one.fingerprint}",
-            f"if its owner says the same: `{one.command}`, with `--link CLUSTER` where it is to"
-            " bring knowledge from another cluster", one.at,
+            f"if its owner says the same: `{one.command}`; for a link, the line with --link"
+            " that its owner was shown", one.at,
         )
         for one in found
         if not one.member  # who asks for another key has told so itself

@@ -22,12 +22,12 @@ COMMANDS = {
     "Network": {
         "init": "Create a network in a folder, with a mailbox for you",
         "invite": "Let another machine in: prints the line to type there",
-        "network": "Create a network in a folder, or show who is in it",
+        "network": "Create a network in a folder, show who is in it, or move it",
         "join": "Add a peer on this machine and ask to be admitted",
         "admit": "As a steward, make a peer a member",
         "rekey": "Ask for a new key for a peer",
         "leave": "Leave the network",
-        "link": "Link two clusters, so that each reads what the other learns",
+        "link": "Link two clusters, so that knowledge and messages cross",
         "connect": "Plug in Claude Code, Codex or another agent",
         "doctor": "Check folder, keys, database and clock, and say how to fix them",
         "repair": "Start again after a damaged or restored home",
@@ -128,6 +128,7 @@ MEANT = {
     "stop": "`peer halt` stops peers of the network, `peer schedule remove` the ticks of one here",
     "ls": "`peer inbox` lists messages, `peer peers` lists members",
     "list": "`peer inbox` lists messages, `peer peers` lists members",
+    "sync": "`peer tick` syncs once, `peer run` all the time",
     "whoami": "`peer status` says who you are",
 }
 

@@ -263,6 +263,8 @@ class Mailbox:
         quoted = self._text("", asked["body"]) or "(no text)"
         to = self._short(body["audience"])
         asks = f"asks whether this {asked.get('kind', 'item')} may go to {to}:"
+        if asked.get("kind") == "task":
+            asks = "asks whether it may run this:"
         return "\n> ".join([asks, *quoted.split("\n")])
 
     def _short(self, address: str) -> str:

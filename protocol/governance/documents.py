@@ -386,7 +386,12 @@ def contains(outer: str, inner: str) -> bool:
 
 def describe_halts(halts: Iterable[Order]) -> list[str]:
     """Halts as lines for a person."""
-    return [f"{halt.scope}" + (f" ({halt.because})" if halt.because else "") for halt in halts]
+    return [describe_halt(halt.scope, halt.because) for halt in halts]
+
+
+def describe_halt(scope: str, because: str = "") -> str:
+    """Who is halted, and why."""
+    return ("the whole network" if scope == "*" else scope) + (f" ({because})" if because else "")
 
 
 DECISION: Final = "soma/decision/1"

@@ -33,5 +33,6 @@ def command(
     names = [checked_peer(name) for name in first] or None
     sent = where.writing().ask(said, topics=about, first=names)
     output.sent(where, sent, first=list(sent.first))
-    if sent.first and not where.json:
-        output.aside(f"asked first: {', '.join(map(output.line, sent.first))}")
+    if not where.json:
+        asked = f"asked first: {', '.join(map(output.line, sent.first))}; " if sent.first else ""
+        output.aside(f"{asked}answers come to `peer inbox`")

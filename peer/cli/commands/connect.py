@@ -128,7 +128,7 @@ def _connect(
     name = _shown(where, there)
     if not dry and agent.name in ENGINES and not _answers(mine):
         answers = f"`peer config set answer.with {agent.name} --as {name}`"
-        notes.append(f"it can answer questions that nobody reads for a while: {answers}")
+        notes.append(f"it answers only while it is open, unless you say: {answers}")
     return _about(agent, name, changes, dry) | {"every": ticks, "notes": notes, "made": not exists}
 
 

@@ -91,4 +91,6 @@ def _lines(found: list[Finding], mended: list[Mended], fix: bool) -> Iterator[st
             would = "--fix would do this" if fix else "`peer doctor --fix` does this"
             yield f"{' ' * (widest + 8)}→ {would}"
     wrong = sum(finding.level == "bad" for finding in found)
-    yield f"{output.counted(wrong, 'thing')} to fix" if wrong else "Everything is fine"
+    looks = sum(finding.level == "warn" for finding in found)
+    but = f", but {output.counted(looks, 'thing is', 'things are')} worth a look" if looks else ""
+    yield f"{output.counted(wrong, 'thing')} to fix" if wrong else f"Everything is fine{but}"

@@ -22,7 +22,8 @@ Found = dict[str, Any]
 
 
 @click.group(
-    epilog=output.examples('peer goal add clean-stock "Know what we have."', "peer goal list")
+    invoke_without_command=True,
+    epilog=output.examples('peer goal add clean-stock "Know what we have."', "peer goal list"),
 )
 @common
 def command(where: Where) -> None:
@@ -30,6 +31,9 @@ def command(where: Where) -> None:
 
     Agents name the goals that their work serves.
     """
+    context = click.get_current_context()
+    if context.invoked_subcommand is None:
+        context.invoke(list_)
 
 
 @command.command(
@@ -54,6 +58,8 @@ def add(
     from peer.stewards.charters import add_goal
     from peer.stewards.halts import find_scope
 
+    if text is None and " " in id:
+        raise UsageError("a goal needs a short name before its text: `peer goal add ID TEXT`")
     id, said = goal_id(id), _text(text or "")
     signing = open_signing(where, passphrase_file)
     named = find_scope(signing, scope)
@@ -119,6 +125,8 @@ def _answer(where: Where, charter: Charter, id: str, said: str, *, changed: bool
     lines = [f"{said}, by charter {charter.version} of {whom}"]
     if changed:
         lines.append("peers see it at their next tick")
+    if changed and goal.state == "active":
+        lines.append("to let one work on it, hourly: peer config set brain.every 60 --as NAME")
     output.done(where, value, lambda: lines)
 
 

@@ -63,5 +63,7 @@ def _lines(messages: list[Message], name: str, everything: bool, left: int) -> I
         yield from message_lines(message, PREVIEW_LINES)
     first = messages[0].id[: output.ID_CHARS]
     yield ""
+    if any(message.kind == "request" for message in messages):
+        yield output.dim("  peer approvals")
     for next_ in (f"peer read {first}", f"peer reply {first} -", "peer inbox --mark-read"):
         yield output.dim(f"  {next_}")

@@ -20,6 +20,7 @@ from peer.cli.signing import (
 from peer.cli.typed import checked_name, folder
 from peer.cli.where import Where
 from protocol.errors import UsageError
+from protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
     from peer.stewards.create_network import Founded
@@ -167,7 +168,7 @@ def _lines(found: dict[str, Any]) -> Iterator[str]:
         yield f"  mailbox  {mailbox['name']}  {mailbox['fingerprint'] or 'no active key'}"
     for halt in found["halts"]:
         why = f": {output.line(halt['because'])}" if halt["because"] else ""
-        yield output.bad(f"  halted   {halt['scope']} since {halt['at']}{why}")
+        yield output.bad(f"  halted   {describe_halt(halt['scope'])} since {halt['at']}{why}")
         if "missing" in halt:
             yield f"           {_heard(halt)}"
     for key in found["revoked"]:

@@ -24,15 +24,20 @@ def command(where: Where) -> None:
     A peer that stays silent longer than it announced is first late, then suspect, then dead.
     Reputation is how far you rely on it (`peer reputation`).
     """
-    others = where.peer().peers()
-    output.answer(where, others, lambda: _lines(others))
+    from peer.governance.in_force import authorization
+
+    peer = where.peer()
+    others = peer.peers()
+    stewards = [one for one in authorization(peer.running).mailboxes if one != peer.name]
+    also = [f"stewards, to whom you can write, too: {', '.join(stewards)}"] if stewards else []
+    output.answer(where, others, lambda: [*_lines(others), *also])
 
 
 def _lines(others: list[Neighbour]) -> Iterator[str]:
     if not others:
-        yield "No other members yet; a steward admits them with `peer admit NAME`"
+        yield "No other members yet; a steward lets one in with `peer invite NAME`"
         return
-    header = ("NAME", "STATE", "LAST SEEN", "LIFECYCLE", "REPUTATION", "MENTORING")
+    header = ("NAME", "STATE", "LAST SEEN", "DOING", "REPUTATION", "MENTORING")
     more = [(f"{one.reputation:.2f}", one.mentoring or "") for one in others]
     cells = [(*one, *two) for one, two in zip(neighbour_cells(others), more, strict=True)]
     yield from output.table(header, cells)

@@ -12,7 +12,10 @@ from peer.cli.signing import open_signing, passphrase_option
 from peer.cli.where import Where
 
 
-@click.group(epilog=output.examples("peer squad add dev core scout", "peer squad list"))
+@click.group(
+    invoke_without_command=True,
+    epilog=output.examples("peer squad add dev core scout", "peer squad list"),
+)
 @common
 def command(where: Where) -> None:
     """Say which members do each other's tasks.
@@ -20,6 +23,9 @@ def command(where: Where) -> None:
     `peer do --squad dev TEXT` gives a task to whoever of the squad dev is free. Agents of its
     members work for each other without a steward's yes for each task.
     """
+    context = click.get_current_context()
+    if context.invoked_subcommand is None:
+        context.invoke(list_)
 
 
 @command.command(epilog=output.examples("peer squad add dev core scout"))

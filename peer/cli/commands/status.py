@@ -91,6 +91,7 @@ def lines(found: Status, *, unkept: bool = False) -> Iterator[str]:
 def _wrong(found: Status) -> Iterator[str]:
     """What keeps this peer from working."""
     from peer.cli.items import minute
+    from protocol.governance.documents import describe_halt
 
     if found.away_since:
         since = f"{minute(found.away_since)} UTC"
@@ -105,7 +106,7 @@ def _wrong(found: Status) -> Iterator[str]:
         lost = (one.text for one in found.concerns if one.key == "lost-key")
         yield next(lost, "not admitted yet") + ", see below"
     elif found.halts:
-        halts = "; ".join(f"{one['scope']} {one['because']}".strip() for one in found.halts)
+        halts = "; ".join(describe_halt(one["scope"], one["because"]) for one in found.halts)
         yield f"halted by a steward: {halts}"
     elif found.hidden_orders:
         yield "paused: somebody hides a steward's order in the shared folder"
@@ -120,8 +121,9 @@ def _urgent(found: Status) -> Iterator[str]:
 def _facts(found: Status, room: int | None, unkept: bool) -> Iterator[str]:
     """One line for each thing to know about a peer, in so much room; None: for a pipe."""
     yield f"  folder     {output.line(found.share)}"
-    for halt in found.halts:
-        yield f"  halted     {_cut(halt['signed'], room)}"
+    yield from (f"  halted     {_cut(halt['signed'], room)}" for halt in found.halts)
+    if found.halts:
+        yield " " * FACT_INDENT + "a steward lifts it: `peer resume`"
     if found.goals:
         yield f"  goals      {_cut(', '.join(one.id for one in found.goals), room)}"
     yield f"  last tick  {_last(found)}"
@@ -207,9 +209,9 @@ def _mentoring(found: Status) -> str:
 def _neighbours(others: Sequence[Neighbour]) -> list[str]:
     """Those to worry about first; the rest only as a number."""
     if not others:
-        return ["  no other members yet"]
+        return ["  no other members yet, stewards aside"]
     cells = neighbour_cells(sorted(others, key=lambda one: _WORST_FIRST.index(one.state)))
-    lines = output.table(("NAME", "STATE", "LAST SEEN", "LIFECYCLE"), cells)
+    lines = output.table(("NAME", "STATE", "LAST SEEN", "DOING"), cells)
     rows = [f"  {line}" for line in lines[: NEIGHBOURS_SHOWN + 1]]
     more = len(others) - NEIGHBOURS_SHOWN
     return [*rows, f"  and {more} more: `peer peers`"] if more > 0 else rows
@@ -217,10 +219,13 @@ def _neighbours(others: Sequence[Neighbour]) -> list[str]:
 
 def neighbour_cells(others: Sequence[Neighbour]) -> list[tuple[str, str, str, str]]:
     """A row for each other member, as `peer peers` shows it."""
-    return [
-        (one.name, one.state, output.age(one.last_seen_s), "left" if one.left else one.lifecycle)
-        for one in others
-    ]
+    return [(one.name, one.state, output.age(one.last_seen_s), _doing(one)) for one in others]
+
+
+def _doing(other: Neighbour) -> str:
+    if other.left:
+        return "left"
+    return "" if other.last_seen_s is None else other.lifecycle
 
 
 def _needs(concerns: Sequence[Concern], columns: int | None, lines_max: int) -> Iterator[str]:

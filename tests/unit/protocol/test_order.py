@@ -95,4 +95,7 @@ def test_a_halt_lifts_nothing_and_a_resume_halts_nothing() -> None:
 def test_halts_for_a_person() -> None:
     """HALT-1: where, and why if somebody said so."""
     because = replace(order("halt", "core@lab.eu"), because="its disk is full")
-    assert describe_halts([order("halt", "*"), because]) == ["*", "core@lab.eu (its disk is full)"]
+    assert describe_halts([order("halt", "*"), because]) == [
+        "the whole network",
+        "core@lab.eu (its disk is full)",
+    ]

@@ -1,0 +1,145 @@
+"""What somebody meets who knows only the README: each answer is true, and leads on."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.integration.scheduling import Tools
+from tests.integration.typist import Typist, settled
+
+KAY, CORE = ("--as", "kay"), ("--as", "core")
+
+
+@pytest.fixture
+def peer(tmp_path: Path) -> Typist:
+    return settled(tmp_path)
+
+
+@pytest.fixture
+def mailbox(peer: Typist) -> None:
+    peer("join", str(peer.share), "--name", "kay")
+    peer("admit", "kay", "--steward")
+
+
+@pytest.fixture
+def laptop(tmp_path: Path) -> Typist:
+    """Another machine, with an empty home."""
+    return Typist(tmp_path, {"PEER_HOME": str(tmp_path / "laptop")})
+
+
+@pytest.fixture
+def plant(laptop: Typist) -> str:
+    """The folder of another team."""
+    folder = str(laptop.base / "plant")
+    laptop("network", "create", folder, "--cluster", "plant", "--steward", "pia", "--no-passphrase")
+    return folder
+
+
+@pytest.mark.usefixtures("mailbox")
+def test_a_steward_finds_what_the_team_knows_and_who_disputes_it(peer: Typist) -> None:
+    told = peer("share", "copper conducts", *CORE).out.strip()
+    peer.round()
+    peer("knowledge", "dispute", told, "--because", "not mine", "--as", "scout")
+    peer("tick", *KAY)
+    hits = peer("recall", "copper", "--words-only", "--json", *KAY).json["hits"]
+    assert [one["id"] for one in hits] == [told]
+    assert "scout" in peer("why", told, *KAY).out
+
+
+def test_a_machine_that_is_brought_back_syncs_by_itself(peer: Typist, laptop: Typist) -> None:
+    assert "--name scout --rekey`" in peer("invite", "scout", code=2).err
+    laptop.env |= Tools(peer.base / "tools").environment
+    joined = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json")
+    assert "`peer network show`" in joined.err, "where a steward reads the root"
+    assert joined.json["every"] == "*/5 * * * *"
+    assert laptop("schedule", "show", "--json").json["installed"]
+
+
+def test_a_new_key_is_admitted_by_one_command_whoever_names_it(
+    peer: Typist, laptop: Typist
+) -> None:
+    command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json["admit"]
+    assert command in laptop("status").out
+    assert peer("admit").out.endswith(f"{command}\n")
+
+
+def test_the_backup_of_a_key_comes_back_as_it_says(peer: Typist, laptop: Typist) -> None:
+    assert "ask a steward" in laptop("halt", code=3).err
+    assert "stewards/" in peer("steward", "backup", "safe").out
+    shutil.copytree(peer.base / "safe", peer.base / "laptop" / "stewards")
+    laptop("halt")
+
+
+@pytest.mark.usefixtures("mailbox")
+def test_who_has_a_code_is_not_told_to_found_a_network(peer: Typist, laptop: Typist) -> None:
+    said = laptop(*peer("invite", "guest").out.split()[1:], code=5).err
+    assert "name the shared folder" in said
+    assert "create" not in said
+    peer("tick", *CORE)
+    listed = peer("peers", *CORE).out
+    assert "idle" not in next(one for one in listed.splitlines() if "guest" in one)
+    assert "kay" in listed, "somebody to write to"
+
+
+def test_a_link_syncs_as_often_as_the_peer_that_made_it(peer: Typist, plant: str) -> None:
+    peer.env |= Tools(peer.base / "tools").environment
+    peer("schedule", "install", "--cron", "*/10 * * * *", *CORE)
+    assert "lab@plant syncs every 10 minutes" in peer("link", "add", plant, *CORE).out
+    assert peer("schedule", "show", "--as", "lab", "--json").json["installed"]
+
+
+def test_a_steward_with_a_link_still_sees_who_heard_a_halt(peer: Typist, plant: str) -> None:
+    added = peer("link", "add", plant, *CORE).out
+    peer("halt")
+    assert "not confirmed yet by core" in peer("network", "show").out
+    assert "peer schedule install --as lab@plant" in added
+
+
+def test_a_squad_that_was_just_made_takes_tasks(peer: Typist) -> None:
+    peer("squad", "add", "dev", "librarian", "scout")
+    assert "steward" not in peer("do", "--squad", "dev", "echo one", *CORE).err
+    assert "`peer squad add dev core`" in peer("do", "--squad", "dev", "count", *CORE).err
+    assert "steward" not in peer("do", "--on", "scout", "count", "--as", "librarian").err
+    assert peer("squad").out == "dev  librarian, scout\n"
+
+
+def test_a_task_that_will_need_a_yes_says_so(peer: Typist) -> None:
+    said = peer("do", "--on", "scout", "count", *CORE).err
+    assert "`peer squad add team core scout`" in said
+
+
+@pytest.mark.usefixtures("mailbox")
+def test_a_request_in_the_inbox_leads_to_its_answer(peer: Typist) -> None:
+    rule = '[[policy]]\neffect = "run"\nkind = "echo"\nverdict = "approve"\n'
+    (peer.base / "charter.toml").write_text(f'scope = "*"\nreplaces = 1\n{rule}')
+    peer("charter", "sign", "charter.toml")
+    peer("do", "echo one", *CORE, code=6)
+    peer.round()
+    peer("tick", *KAY)
+    said = peer("inbox", *KAY).out
+    assert "asks whether it may run this:" in said
+    assert "peer approvals" in said
+
+
+def test_a_halt_is_told_in_words_with_the_way_out(peer: Typist) -> None:
+    peer("halt", "--because", "smoke")
+    assert "`peer resume`" in peer("do", "echo one", *CORE).err
+    said = peer("status", *CORE).out
+    assert said.startswith("halted by a steward: the whole network (smoke)\n")
+    assert "`peer resume`" in said
+    assert "*" not in peer("tick", *CORE).out + peer("network", "show").out
+
+
+def test_a_goal_leads_to_who_works_on_it(peer: Typist) -> None:
+    assert "`peer goal add ID TEXT`" in peer("goal", "add", "Keep it dry", code=2).err
+    assert "brain.every" in peer("goal", "add", "dry", "Keep it dry").out
+    assert "Keep it dry" in peer("goal").out
+
+
+def test_small_answers_lead_on(peer: Typist) -> None:
+    assert "`peer tick`" in peer("sync", code=2).err
+    assert "`peer inbox --as core`" in peer("ask", "what conducts?", *CORE).err
+    assert peer("doctor", *CORE).out.endswith("worth a look\n"), "the steward's key lies open"
