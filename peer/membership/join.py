@@ -167,10 +167,8 @@ def join(
         refresh_documents(open_peer(folder, identity, clock=clock, entropy=entropy, home=stored))
     stored.close()
     shown = show_fingerprint(fingerprint(signer.public))
-    return Joined(
-        identity, shown, root_fingerprint(document.digest), root is not None,
-        _admission(members, name, signer.key, shown), warning,
-    )  # fmt: skip
+    admit, pinned = _admission(members, name, signer.key, shown), root is not None
+    return Joined(identity, shown, root_fingerprint(document.digest), pinned, admit, warning)
 
 
 def _admission(members: Roster, name: str, key: str, shown: str) -> str | None:

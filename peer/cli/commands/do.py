@@ -12,6 +12,7 @@ from peer.cli.typed import seconds, text_options
 from peer.cli.where import Where
 from peer.storage.paths import expanded
 from protocol.errors import HumanNeededError, SomaError, UsageError
+from protocol.tasks import OVER, method_of
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
@@ -99,14 +100,14 @@ def command(
     peer = where.peer()
     read_signed_here(peer.running)  # a squad or a halt of a moment ago
     who = _who(peer, text or "", method, options, key)
+    hindrance = _hindrance(peer, method or method_of(text or ""), options)
     task = peer.do(
         text or "", method=method, options=options, key=key, priority=priority,
         after=[one.strip().lower() for one in after.split(",") if one.strip()], attach=paths,
     )  # fmt: skip
     if repo and not where.json:
         _tell_of_changes(repo)
-    hindrance = _hindrance(peer, task, options)
-    if hindrance:
+    if hindrance and task.state not in OVER:
         output.aside(hindrance)
     if wait:
         with Progress() as live:
@@ -121,7 +122,7 @@ def command(
     output.done(where, task, lambda: [task.id])
     if task.held and task.state == "waiting":
         raise HumanNeededError("a steward has to approve this first; `peer approvals` lists it")
-    if not where.json and not hindrance:
+    if not where.json and (not hindrance or task.state in OVER):
         output.aside(_said(task, who))
 
 
@@ -129,7 +130,6 @@ def _who(peer: Peer, text: str, method: str, options: Options, key: str | None) 
     """The agent that will do it, None: it needs none; HumanNeededError where none is here."""
     from peer.tasks.queue import is_for_agents, methods
     from peer.worker.choice import expected
-    from protocol.tasks import method_of
 
     method, running = method or method_of(text), peer.running
     if not text.strip() or method not in methods(running):
@@ -141,20 +141,17 @@ def _who(peer: Peer, text: str, method: str, options: Options, key: str | None) 
     return expected(running, options) if is_for_agents(running, method) else None
 
 
-def _hindrance(peer: Peer, task: Task, options: Options) -> str | None:
+def _hindrance(peer: Peer, method: str, options: Options) -> str | None:
     """What a steward will have to do before a new task begins, as far as is known here."""
     from peer.governance.in_force import authorization
     from peer.tasks.queue import is_for_agents
     from peer.tasks.rights import squads_with
     from peer.tasks.team import members_of
-    from protocol.tasks import OVER
 
     me = peer.running
-    if task.state in OVER:
-        return None
     if authorization(me).halts:
         return f"{me.name} is halted; it begins after a steward's `peer resume`"
-    if not options.for_others or not is_for_agents(me, task.method):
+    if not options.for_others or not is_for_agents(me, method):
         return None
     meant = [me.bare(me.full(options.on))] if options.on else members_of(me, options.squad)
     if any(one == me.name or "@" in one or squads_with(me, me.full(one)) for one in meant):
