@@ -137,6 +137,8 @@ def test_a_goal_leads_to_who_works_on_it(peer: Typist) -> None:
     assert "`peer goal add ID TEXT`" in peer("goal", "add", "Keep it dry", code=2).err
     assert "brain.every" in peer("goal", "add", "dry", "Keep it dry").out
     assert "Keep it dry" in peer("goal").out
+    assert "Keep it dry" in peer("brain", *CORE).out, "before any tick"
+    assert "Keep it dry" in peer("think", "--dry-run", "--as", "scout").out
 
 
 def test_small_answers_lead_on(peer: Typist) -> None:

@@ -11,6 +11,7 @@ import click
 from peer.cli import output
 from peer.cli.options import common
 from peer.cli.where import Where
+from peer.governance.refresh import read_signed_here
 
 
 @click.command(epilog=output.examples("peer brain", "peer config set brain.every 60"))
@@ -25,6 +26,7 @@ def command(where: Where) -> None:
     from peer.tasks import brain, queue
 
     peer = where.running()
+    read_signed_here(peer)  # a goal of a moment ago
     folder = brain.begin(peer)
     value = {
         "folder": folder, "goals": brain.goals(peer), "skills": queue.skills(peer),

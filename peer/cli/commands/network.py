@@ -20,7 +20,6 @@ from peer.cli.signing import (
 from peer.cli.typed import checked_name, folder
 from peer.cli.where import Where
 from protocol.errors import UsageError
-from protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
     from peer.stewards.create_network import Founded
@@ -162,6 +161,8 @@ def network(where: Where) -> dict[str, Any]:
 
 
 def _lines(found: dict[str, Any]) -> Iterator[str]:
+    from protocol.governance.documents import describe_halt
+
     yield f"{output.bold(found['cluster'])}  {found['share']}"
     yield from steward_lines(found)
     for mailbox in found["mailboxes"]:

@@ -20,11 +20,13 @@ def command(where: Where, dry_run: bool) -> None:
     It looks at its goals, at what happened and at what came of its last tasks, and adds one task or
     none. With the setting brain.every it thinks by itself; `peer brain` shows where its goals are.
     """
+    from peer.governance.refresh import read_signed_here
     from peer.storage.task_options import Options
     from peer.tasks import brain, queue
     from protocol.tasks import THINK
 
     peer = where.peer()
+    read_signed_here(peer.running)  # a goal of a moment ago
     brain.begin(peer.running)
     if dry_run:
         text = brain.page_now(peer.running, "a person asked")
