@@ -154,10 +154,7 @@ def join(
     invited = by_code and seed is not None and signer.key == Signer(seed).key
     if invited and keys.load_next(folder) is None:
         keys.store_key(folder, entropy.draw(limits.seed_bytes), keys.NEXT)
-    for _, steward in identities(home, "stewards", name):
-        if (steward.network, steward.cluster) == (document.digest, cluster):
-            # The steward of this mailbox follows it to where the drive is now.
-            save_identity(home, "stewards", steward.moved_to(path, members.share))
+    _take_steward_along(home, identity, path, members)
     stored = create_home(os.path.join(folder, DATABASE), entropy.draw)
     if invited:
         with stored.transaction():
@@ -260,6 +257,13 @@ def _check_free(
             f" if {name} itself lost its home, run `peer join {quote(path)} --name {name} --rekey`,"
             f" and if the old one still works move it: `peer export FILE --as {name}` there"
         )
+
+
+def _take_steward_along(home: str, mailbox: Identity, path: str, members: Roster) -> None:
+    """The steward of a mailbox follows it to where the drive is now."""
+    for _, steward in identities(home, "stewards", mailbox.name):
+        if (steward.network, steward.cluster) == (mailbox.network, mailbox.cluster):
+            save_identity(home, "stewards", steward.moved_to(path, members.share))
 
 
 def enter(
