@@ -161,13 +161,15 @@ def network(where: Where) -> dict[str, Any]:
 
 
 def _lines(found: dict[str, Any]) -> Iterator[str]:
+    from protocol.governance.documents import describe_halt
+
     yield f"{output.bold(found['cluster'])}  {found['share']}"
     yield from steward_lines(found)
     for mailbox in found["mailboxes"]:
         yield f"  mailbox  {mailbox['name']}  {mailbox['fingerprint'] or 'no active key'}"
     for halt in found["halts"]:
         why = f": {output.line(halt['because'])}" if halt["because"] else ""
-        yield output.bad(f"  halted   {halt['scope']} since {halt['at']}{why}")
+        yield output.bad(f"  halted   {describe_halt(halt['scope'])} since {halt['at']}{why}")
         if "missing" in halt:
             yield f"           {_heard(halt)}"
     for key in found["revoked"]:

@@ -21,6 +21,7 @@ def command(where: Where, dry_run: bool) -> None:
     none. With the setting brain.every it thinks by itself; `peer brain` shows where its goals are.
     """
     from peer.cli.shown import fold
+    from peer.governance.refresh import read_signed_here
     from peer.storage.task_options import Options
     from peer.tasks import brain, queue
     from peer.worker.choice import expected
@@ -28,6 +29,7 @@ def command(where: Where, dry_run: bool) -> None:
 
     peer = where.peer()
     folder = brain.begin(peer.running)
+    read_signed_here(peer.running)  # a goal of a moment ago
     if dry_run:
         text = brain.page_now(peer.running, "a person asked")
         output.answer(where, {"page": text}, lambda: output.harmless(text).splitlines())
