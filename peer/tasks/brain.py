@@ -15,16 +15,16 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
+from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from peer.core.context import DAY_MS, Context
 from peer.core.rows import one_line
 from peer.governance.in_force import authorization
 from peer.mail.inbox import Mailbox
-from peer.storage.paths import make_private_folder, unwritten
+from peer.storage.paths import make_private_folder, write_private
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import queue, rights
@@ -77,19 +77,15 @@ def folder_of(peer: Context) -> str:
 
 def begin(peer: Context) -> str:
     """Give the folder its first files, unless it has had them; returns it."""
-    folder, first = folder_of(peer), os.path.join(os.path.dirname(__file__), "brain_files")
-
-    def copy(source: str, to: str) -> None:
-        if not os.path.lexists(to):
-            shutil.copyfile(source, to)
-
-    if not os.path.exists(os.path.join(folder, "GOALS.md")):
-        make_private_folder(folder)
-        try:
-            shutil.copytree(first, folder, copy_function=copy, dirs_exist_ok=True)
-        except OSError as error:
-            raise unwritten(folder, error) from error
-    return folder
+    folder, first = Path(folder_of(peer)), Path(__file__).with_name("brain_files")
+    if not (folder / "GOALS.md").exists():
+        # That one last: whoever is killed before it begins again.
+        for source in sorted(first.rglob("*.md"), key=lambda one: one.name == "GOALS.md"):
+            to = folder / source.relative_to(first)
+            if not os.path.lexists(to):
+                make_private_folder(str(to.parent))
+                write_private(str(to), source.read_bytes())
+    return str(folder)
 
 
 def text_of(peer: Context, name: str) -> str:

@@ -145,3 +145,10 @@ def test_small_answers_lead_on(peer: Typist) -> None:
     assert "`peer tick`" in peer("sync", code=2).err
     assert "`peer inbox --as core`" in peer("ask", "what conducts?", *CORE).err
     assert peer("doctor", *CORE).out.endswith("worth a look\n"), "the steward's key lies open"
+
+
+def test_a_new_brain_gives_the_doctor_nothing_to_say(tmp_path: Path) -> None:
+    peer = settled(tmp_path)
+    peer("brain", "--as", "core")
+    assert list(peer.home.rglob("SKILL.md"))
+    assert ".md" not in peer("doctor", "--as", "core").out
