@@ -50,7 +50,7 @@ cluster_daily_max = 4_000  # and from all others together
 handed_daily_max = 100  # messages of one author that a member hands on
 
 # Texts and lists inside items and documents.
-held_tasks_max = 64  # of others, that one peer has taken
+held_tasks_max = 64  # of others, that one peer has taken; and methods that it offers
 text_chars_max = 60_000  # an item's 64 KiB bind first where characters take several bytes
 line_chars_max = 500
 word_chars_max = 64

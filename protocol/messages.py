@@ -295,8 +295,9 @@ class Task:
 class Step:
     """What its author did about an attempt at a task, or says to whoever does it.
 
-    Who does it: done, failed, declined, refused (by a steward). Who keeps it: note, cancelled.
-    `made`: what else came of it, such as a commit; `tokens` and `micros` (of a dollar): its cost.
+    Who does it: done, failed, declined, refused (for good), note. Who keeps it: note, cancelled.
+    Who wants it: claim. `made`: what else came of it, such as a commit; `tokens` and `micros` (of a
+    dollar): what its author has spent on all attempts at this task.
     """
 
     kind: ClassVar[str] = "step"

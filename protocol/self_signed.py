@@ -168,12 +168,12 @@ class FeedHead:
 class Work:
     """What a peer does for others: the attempts that it holds (`TASK:ATTEMPT`), and free slots.
 
-    `agent`: whether it has one that can begin. Of tasks with labels it takes those with one of
-    `labels`, and any where it names none.
+    `methods`: those that can begin there now, beside the plain ones. Of tasks with labels it takes
+    those with one of `labels`, and any where it names none.
     """
 
     free: Count
-    agent: bool = False
+    methods: Annotated[tuple[Word, ...], AtMost(limits.held_tasks_max)] = ()
     labels: Topics = ()
     holds: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] = ()
 

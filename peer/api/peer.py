@@ -26,13 +26,12 @@ from peer.api.outbox import Writing
 from peer.api.recall import Finding
 from peer.api.reputation import Relying
 from peer.api.tasks import Working
-from peer.api.ticks import Living
 
 if TYPE_CHECKING:
     from types import TracebackType
 
 
-class Peer(Writing, Reading, Finding, Knowledgeable, Relying, Living, Working):
+class Peer(Writing, Reading, Finding, Knowledgeable, Relying, Working):
     """One identity of a home. `warning`: what the last look at the inbox could not see, or None."""
 
     @classmethod

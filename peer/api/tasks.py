@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.api.identity import Opened
+from peer.api.ticks import Living
 from peer.core.clock import pause
-from protocol.errors import TimedOutError
+from protocol.errors import ShareError, TimedOutError
 from protocol.tasks import OVER
 
 if TYPE_CHECKING:
@@ -16,10 +17,10 @@ if TYPE_CHECKING:
     from peer.storage.task_options import Options
     from peer.tasks.fetching import Fetched
 
-_LOOK_MS, _CARE_MS = 250, 10_000
+_LOOK_MS, _MAIL_MS, _CARE_MS = 250, 2_000, 10_000
 
 
-class Working(Opened):
+class Working(Living):
     """What this peer has done for it."""
 
     def do(
@@ -54,12 +55,14 @@ class Working(Opened):
     def wait_for(self, task: Task, seconds: float) -> Task:
         """A task once it is over or waits for a person; TimedOutError after so many seconds.
 
-        Where its worker dies meanwhile another one is started.
+        Where its worker dies meanwhile another one is started. While another peer has it, this one
+        ticks when mail has come.
         """
         from peer.tasks.starting import start_worker
 
         clock = self.running.clock
         began = cared = clock.monotonic_ms()
+        news, looked = None, began - _MAIL_MS
         while not _is_settled(row := self.home.tasks.get(task.id)):
             now = clock.monotonic_ms()
             if now - began >= seconds * 1000:
@@ -68,8 +71,20 @@ class Working(Opened):
             if now - cared >= _CARE_MS:
                 start_worker(self.running)
                 cared = now
+            if row.worker and now - looked >= _MAIL_MS:
+                news, looked = self._hear(news), now
             pause(_LOOK_MS)
         return self._as_task(row)
+
+    def _hear(self, before: object) -> object:
+        """Tick where something has come since `before`, which is what this returned last."""
+        from peer.mail.inbox import look
+
+        with suppress(ShareError):
+            _, news = look(self.home, self.identity)
+            if news != before and self.tick().state != "busy":
+                return news
+        return before
 
     def fetch(self, task: str, into: str | None = None, branch: str | None = None) -> Fetched:
         """Bring what a task made: its branch to the repository `into`, its files to that folder.

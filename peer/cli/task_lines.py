@@ -42,6 +42,8 @@ def words(task: Task) -> str:
         who = "you are at it"
     elif task.heard:
         who += f", last heard of {minute(task.heard)} UTC"
+    elif "@" in (task.agent or ""):
+        who = f"was given to {line(task.who)}"
     why = f": {line(task.why)}" if task.why else ""
     if task.keeper and task.state == "cancelled":
         return f"is not to be done here any more{why}"
@@ -55,7 +57,8 @@ def _open(task: Task) -> str:
     if task.who == "you":
         return f"{line(task.keeper or '')} is asked for it, and answers with its next tick"
     is_here = task.who in (task.agent, task.method)
-    return f"begins as soon as {'a worker' if is_here else line(task.who)} is free"
+    why = f"; {line(task.why)}" if task.why and not is_here else ""
+    return f"begins as soon as {'a worker' if is_here else line(task.who)} is free{why}"
 
 
 _DOING = {

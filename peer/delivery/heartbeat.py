@@ -70,5 +70,4 @@ def _work(peer: Context) -> Work | None:
     if data is None:
         return None
     said = canonical.decode(data)
-    holds = tuple(said.pop("holds")[: limits.held_tasks_max])
-    return Work(**said | {"holds": holds, "labels": tuple(said["labels"])})
+    return Work(free=said.pop("free"), **{name: tuple(some) for name, some in said.items()})

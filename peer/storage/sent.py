@@ -113,10 +113,13 @@ class Sent:
         )
 
     def auto_count(self, audience: str, since: int) -> int:
-        """How many automatic items to an audience were written after `since`, but for relays."""
+        """How many automatic items to an audience were written after `since`.
+
+        Relays and what is said of tasks have bounds of their own.
+        """
         row = self._db.one(
             "SELECT count(*) FROM item WHERE audience = ? AND stored_at > ? AND mine = 1"
-            " AND auto = 1 AND kind <> 'relay'",
+            " AND auto = 1 AND kind NOT IN ('relay', 'task', 'step')",
             audience,
             since,
         )

@@ -44,6 +44,11 @@ class Options:
         """Whether somebody else is to do it."""
         return bool(self.on or self.squad)
 
+    @property
+    def is_judged(self) -> bool:
+        """Whether a result is yet to be committed, checked, packed or unpacked before it counts."""
+        return bool(self.repo or self.check or self.keeper or self.for_others)
+
     def as_text(self) -> str:
         """What differs from the defaults, as JSON."""
         said = {name: getattr(self, name) for name in field_names(Options)}

@@ -54,6 +54,12 @@ class Task(NamedTuple):
         return Options.of_text(self.said)
 
     @property
+    def grant(self) -> str:
+        """`ID:ATTEMPT`, as whoever keeps it calls it."""
+        is_mine = not self.options.keeper
+        return f"{self.id}:{self.attempt}" if is_mine else (self.key or "").partition("/")[2]
+
+    @property
     def is_over(self) -> bool:
         """Whether nothing more will happen by itself."""
         return self.state in tasks.OVER
@@ -536,13 +542,15 @@ class Tasks:
         ]
 
     def spent_on(self, task: Task) -> tuple[int, int]:
-        """The same of one task, with those that it added."""
+        """The same of one task, with those that it added; of another peer's, with all attempts."""
+        same = f"{(task.key or '').rpartition(':')[0]}:" if task.options.keeper else None
         rows = self._db.held(
-            "WITH RECURSIVE tree (n, id) AS (SELECT ?, ? UNION SELECT task.n, task.id FROM task"
-            " JOIN tree ON task.cause = tree.id)"
+            "WITH RECURSIVE tree (n, id) AS"
+            " (SELECT n, id FROM task WHERE n = ? OR (key >= ? AND key < ?)"
+            " UNION SELECT task.n, task.id FROM task JOIN tree ON task.cause = tree.id)"
             " SELECT coalesce(sum(tokens), 0), coalesce(sum(micros), 0) FROM session"
             " WHERE task IN (SELECT n FROM tree)",
-            *(task.n, task.id),
+            *(task.n, same, same and f"{same}\x7f"),
         )
         return rows[0][0], rows[0][1]
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import shutil
-from shlex import split
+import sys
+from shlex import quote, split
 from typing import Final
 
 from peer.core.context import DAY_MS, Context
@@ -48,6 +49,8 @@ def is_one_free(peer: Context, reach: Reach) -> bool:
     """Whether an agent is here that may do a task of this reach, and does not rest."""
     work, own, path = peer.settings.work, peer.settings.engines, path_of(peer)
     named = {one.partition(":")[0] for one in f"{work.light} {work.normal} {work.hard}".split()}
+    if peer.settings.api.paid == "yes":
+        own = {"api": quote(sys.executable), **own}  # our own loop
     return any(
         can_reach(peer, name, reach)
         and resting(peer, name) is None

@@ -133,7 +133,7 @@ def show(peer: Context) -> None:
     busy = {peer.bare(one.worker or "") for one in home.tasks.with_others()}
     new = [
         one for one in others[:shown_max]
-        if one.id not in shown and not one.options.repo and team.whom(peer, one) is None
+        if one.id not in shown and _is_text(one) and team.whom(peer, one) is None
         and not busy & set(team.members_of(peer, one.options.squad))  # who will be free soon
     ]  # fmt: skip
     over = set(shown) - {one.id for one in others}
@@ -149,15 +149,21 @@ def show(peer: Context) -> None:
             task = home.tasks.get(id_) if home.tasks.has(id_) else None
             who = task.worker if task else None
             said = f"{peer.bare(who)} does it" if who else "it is over"
-            _tell(peer, squad, Step(task=id_, attempt=0, step="cancelled", text=said), 2, who)
+            step = Step(task=id_, attempt=0, step="cancelled", text=said)
+            _tell(peer, squad, step, task.priority if task else 4, who)  # it overtakes nothing
             home.state.forget(_SHOWN + id_)
+
+
+def _is_text(task: Task) -> bool:
+    """Whether words are all that goes to and fro: files are packed and checked by workers."""
+    return not (task.options.repo or task.options.files or task.options.check)
 
 
 def _tell(
     peer: Context, squad: str, body: Wanted | Step, priority: int, but: str | None = None
 ) -> None:
     for name in team.members_of(peer, squad):
-        if peer.full(name) not in (peer.address, but):
+        if peer.full(name) not in (peer.address, but) and team.may_give(peer, name):
             item = compose_automatic(peer, body, priority)
             peer.home.sent.add([item], peer.full(name), peer.clock.wall_ms())
 
@@ -167,8 +173,9 @@ def decide(peer: Context, task: Task, author: str) -> None:
     if task.worker == author:
         return
     may = peer.bare(author) in team.members_of(peer, task.options.squad)
+    may = may and _is_text(task) and team.may_give(peer, author)
     if may and task.state == "open" and task.worker == "" and team.give(peer, task, author):
         return
     said = f"{peer.bare(task.worker)} does it" if may and task.worker else "it is not to be had now"
     step = Step(task=task.id, attempt=0, step="cancelled", text=said)
-    peer.home.sent.add([compose_automatic(peer, step)], author, peer.clock.wall_ms())
+    guests.tell(peer, author, step)

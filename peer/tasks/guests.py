@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 
 from peer.core.context import Context
+from peer.core.rows import one_line
 from peer.governance import approvals, policy
 from peer.governance.approvals import compose_automatic
 from peer.mail.attachments import remember_attachments
@@ -17,14 +18,15 @@ from peer.storage.tasks import Task
 from peer.tasks import rights
 from peer.tasks.agents import is_one_free
 from peer.tasks.parcels import ORIGIN, PROOF, has_commits, names
-from peer.tasks.queue import PACKED, folder_of, methods
-from protocol import canonical
+from peer.tasks.queue import PACKED, folder_of, is_for_agents, methods
+from protocol import canonical, limits, wire
 from protocol.errors import HumanNeededError, UsageError
 from protocol.messages import Attachment, Item, Step
 from protocol.messages import Task as Wanted
-from protocol.tasks import LEVELS, Level
+from protocol.self_signed import Work
+from protocol.tasks import AT_HOME, LEVELS, PLAIN, SHELL, Level, Reach
 
-_TEXT_BYTES = 24_000  # escaped they may take twice as much
+_TEXT_BYTES = 24_000  # as JSON; with the rest of a step that goes over a link, too
 WORK = "work"  # the key of what my heartbeats say of this
 
 
@@ -53,16 +55,18 @@ def take(peer: Context, item: Item) -> str | None:
     files = item.head.attachments
     repo = os.path.join(folder_of(peer, id_), ORIGIN) if has_commits(files) else ""
     options = Options(
-        keeper=keeper, level=level, budget=body.budget, lease=body.lease, repo=repo,
-        files=names(files),
+        keeper=keeper, level=level, budget=_budget(peer, keeper, body), lease=body.lease,
+        repo=repo, files=names(files),
     )  # fmt: skip
     try:
-        if body.method not in methods(peer):
-            raise UsageError(f"no method is called {body.method[:40]!r} here")
+        if body.method not in methods(peer) or body.method in AT_HOME:
+            raise UsageError(f"it has no method {body.method[:40]!r} for others")
         permit = rights.judge(peer, body.method, body.text, None, options)
+        if permit.verdict == "approve" and not earlier:  # else it is judged as it begins
+            rights.ask(peer, id_, body.text, body.method, permit)
+            _answer(peer, keeper, body, "note", f"it waits for a steward's yes: {permit.rule}")
     except (HumanNeededError, UsageError) as error:
-        tell(peer, keeper, Step(task=body.task, attempt=body.attempt, step="declined",
-                                 text=str(error)))  # fmt: skip
+        _answer(peer, keeper, body, "refused", f"{peer.name} refused: {error}")
         return str(error)
     if earlier:  # in the same folder, and with the same agent
         peer.home.tasks.give_again(earlier, key, item.id, options, now)
@@ -73,9 +77,18 @@ def take(peer: Context, item: Item) -> str | None:
         )  # fmt: skip
     if body.before:
         peer.home.tasks.tell(peer.home.tasks.get(id_), keeper, body.before, now)
-    if permit.verdict == "approve" and not earlier:  # else it is judged as it begins
-        rights.ask(peer, id_, body.text, body.method, permit)
     return None
+
+
+def _budget(peer: Context, keeper: str, body: Wanted) -> int:
+    """For all attempts here: its keeper has taken off what the earlier ones cost."""
+    last = peer.home.tasks.given(f"{keeper}/{body.task}:")
+    spent = peer.home.tasks.spent_on(last)[1] if last else 0
+    return body.budget and min(body.budget + spent, limits.int_abs_max)
+
+
+def _answer(peer: Context, keeper: str, body: Wanted, step: str, text: str) -> None:
+    tell(peer, keeper, Step(task=body.task, attempt=body.attempt, step=step, text=text))
 
 
 def hear(peer: Context, item: Item) -> str | None:
@@ -89,6 +102,8 @@ def hear(peer: Context, item: Item) -> str | None:
         return None  # which I have said
     if body.step == "cancelled":
         peer.home.tasks.move(task, "cancelled", now, why=body.text or f"{keeper} stopped it")
+        if any(peer.home.tasks.spent_on(task)):
+            report(peer, task, "note", "")  # what it has cost
     elif body.text:
         peer.home.tasks.tell(task, keeper, body.text, now)
     return None
@@ -99,21 +114,20 @@ def report(peer: Context, task: Task, step: str, text: str) -> None:
     task = peer.home.tasks.of(task.n)  # by now it may be a later attempt
     made = canonical.decode(task.made.encode())
     files = tuple(Attachment(**one) for one in made.pop(PACKED, ()))
-    _, _, grant = (task.key or "").partition("/")
-    id_, _, attempt = grant.partition(":")
+    id_, _, attempt = task.grant.partition(":")
     tokens, micros = peer.home.tasks.spent_on(task)
     tell(peer, task.options.keeper, Step(
-        task=id_, attempt=int(attempt), step=step, text=_short(text), tokens=tokens, micros=micros,
-        made={name: made[name] for name in PROOF if name in made},
+        task=id_, attempt=int(attempt), step=step, text=short(text), tokens=tokens, micros=micros,
+        made={name: one_line(str(made[name]), 300) for name in PROOF if name in made},
     ), files=files)  # fmt: skip
 
 
-def _short(text: str) -> str:
-    """As much of a result as a message has room for."""
-    data = text.encode()
-    if len(data) <= _TEXT_BYTES:
-        return text
-    return f"{data[:_TEXT_BYTES].decode(errors='ignore')}\n… {len(data) - _TEXT_BYTES} bytes more"
+def short(text: str, bytes_max: int = _TEXT_BYTES) -> str:
+    """As much of a text as takes so many bytes in a message, and how much is left out."""
+    kept = text
+    while kept and (size := len(canonical.encode([kept]))) > bytes_max:
+        kept = kept[: len(kept) * bytes_max // size]
+    return text if kept == text else f"{kept}\n… {len(text) - len(kept)} characters more"
 
 
 def tell(
@@ -144,12 +158,23 @@ def note_work(peer: Context, *, may_act: bool) -> None:
         with peer.home.transaction():
             report(peer, one, "refused", one.why)
             tasks.note_told(one)
-    holds = [(one.key or "").partition("/")[2] for one in tasks.of_others() if may_act]
-    work = peer.settings.work
-    said = canonical.encode({
-        "free": max(work.slots - tasks.begun(), 0) if may_act else 0, "holds": holds,
-        "labels": work.labels.split(), "agent": is_one_free(peer, "own" if work.full else "folder"),
-    })  # fmt: skip
+    reach: Reach = "own" if peer.settings.work.full else "folder"
+    said = canonical.encode(wire.dump(my_work(peer, reach) if may_act else Work(free=0)))
     if peer.home.state.data(WORK) != said:
         with peer.home.transaction(durable=False):
             peer.home.state.put(WORK, said)
+
+
+def my_work(peer: Context, reach: Reach) -> Work:
+    """What I hold of others, and what more could begin here."""
+    tasks, work, has_agent = peer.home.tasks, peer.settings.work, is_one_free(peer, reach)
+    can = [
+        one for one in methods(peer)
+        if one not in PLAIN and (one != SHELL or work.shell == "yes")
+        and (has_agent or not is_for_agents(peer, one))
+    ]  # fmt: skip
+    return Work(
+        free=max(work.slots - tasks.begun(), 0), methods=tuple(can[: limits.held_tasks_max]),
+        labels=tuple(work.labels.split()),
+        holds=tuple(one.grant for one in tasks.of_others()[: limits.held_tasks_max]),
+    )  # fmt: skip

@@ -68,13 +68,18 @@ def _heard(peer: Context, task: Task) -> str | None:
     if task.state != "running" or task.worker in (None, "", peer.address):
         return None
     row = peer.home.neighbours.all().get(peer.bare(task.worker or ""))
-    return moment(row.seen_wall) if row and f"{task.id}:{task.attempt}" in row.work else None
+    return moment(row.seen_wall) if row and task.grant in row.work else None
 
 
 def details(peer: Context, task: Task) -> Row:
     """What else is known of a task; what is as usual is left out of how it is to be done."""
     said, made = canonical.decode(task.said.encode()), canonical.decode(task.made.encode())
     assert isinstance(said, dict)
+    if task.state == "done" and made.get("changed") and not task.options.keeper:
+        from peer.tasks.repository import merged  # few tasks have one
+
+        if branches := merged(task.options.repo, made["commit"]):
+            made["merged"] = branches
     return {name: said[name] for name in field_names(type(task.options)) if name in said} | {
         "after": [one.id for one in peer.home.tasks.before(task)],
         "tries": task.tries,
@@ -124,7 +129,7 @@ def needs(peer: Context) -> list[Row]:
                 f"`peer task show {short}`, then `peer task accept {short}`, or `peer task return"
                 f" {short} WHY`"
             )
-        elif one.waits:
+        elif one.waits or one.options.keeper:  # who decides what comes next
             continue
         else:
             text = f"{short} failed: {what}: {one_line(one.why, 100)}"

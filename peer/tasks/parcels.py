@@ -34,6 +34,11 @@ def names(attachments: Sequence[Attachment]) -> tuple[str, ...]:
     return tuple(safe_name(one.name) for one in attachments if one.name != _BUNDLE)
 
 
+def hashes(attachments: Sequence[Attachment]) -> tuple[str, ...]:
+    """Those of the same files, as their author signed them."""
+    return tuple(one.sha256 for one in attachments if one.name != _BUNDLE)
+
+
 def has_commits(attachments: Sequence[Attachment]) -> bool:
     """Whether commits are among attachments."""
     return any(one.name == _BUNDLE for one in attachments)

@@ -134,16 +134,16 @@ def _checked(
         text = checked_text(text)
     if method == "sleep" and tasks.seconds_of(text) is None:
         raise UsageError(f"{text[:40]!r} is no time to sleep; write 5 seconds, or 2 minutes")
-    if method not in PLAIN and method not in (*methods(peer), THINK):
+    if options.for_others:
+        from peer.tasks.team import check_others
+
+        check_others(peer, text, method, options)
+    elif method not in PLAIN and method not in (*methods(peer), THINK):
         raise UsageError(
             f"no method is called {method[:40]!r}; there are {', '.join(methods(peer))}"
         )
     if not is_for_agents(peer, method) and (options.repo or options.engine or options.model):
         raise UsageError(f"{method} needs no agent; leave out --repo, --engine and --model")
-    if options.for_others:
-        from peer.tasks.team import check_others
-
-        check_others(peer, options)
     if options.check and method in PLAIN:
         raise UsageError(f"nothing that {method} does can be checked; leave out --check")
     return text, method
@@ -301,7 +301,7 @@ def let_go(peer: Context, task: Task, why: str, until_ms: int = 0, cuts: int = 0
             moved = peer.home.tasks.move(task, "cancelled", now, why=why)
             return moved and _report(peer, task, "declined", why)
     more: dict[str, object] = {"why": why, "not_before": until_ms, "cuts": task.cuts + cuts}
-    if not (task.options.repo or task.options.check):
+    if not task.options.is_judged:
         more["result"] = None
     elif task.result is not None:
         more["worker"] = None  # it is judged here, whoever did it

@@ -384,6 +384,15 @@ def has(repo: str, task: str) -> bool:
     return bool(Git(where, GIT_DIR=where).commit(branch_of(task)))
 
 
+def merged(repo: str, commit: str) -> list[str]:
+    """The branches of people that have a commit; none where the repository is gone."""
+    with suppress(SomaError):
+        asked = ("--format=%(refname:lstrip=2)", f"--contains={commit}", "refs/heads")
+        names = Git(repo)("for-each-ref", *asked).split()
+        return [name for name in names if not name.startswith(branch_of(""))]
+    return []
+
+
 def bring(repo: str, task: str, into: str, name: str | None) -> str:
     """Bring the branch of a task to another repository, or to another name; returns that.
 

@@ -25,14 +25,15 @@ from peer.mail.attachments import remember_attachments
 from peer.storage.neighbours import Neighbour
 from peer.storage.statistics import SILENT
 from peer.storage.task_options import Options
-from peer.storage.tasks import Note, Task
+from peer.storage.tasks import Session, Task
 from peer.tasks import guests, queue, spending
-from peer.tasks.agents import is_one_free
-from protocol import canonical
+from protocol import canonical, limits
 from protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 from protocol.messages import Attachment, Item, Step
 from protocol.messages import Task as Wanted
-from protocol.tasks import PLAIN, SQUAD
+from protocol.page import ALL
+from protocol.self_signed import Work
+from protocol.tasks import AT_HOME, PLAIN, SQUAD, is_name
 
 LEASE_MS_MIN, LEASE_BEATS = 30 * 60_000, 3
 _ABROAD_MS = 7 * DAY_MS
@@ -41,7 +42,9 @@ UNGUARDED = (
     "a check runs what others wrote, as you: `peer config set work.wrap COMMAND` puts it behind a"
     " sandbox, and `env` behind none"
 )
-_RESULT_CHARS = 4_000  # of each task that came before
+_RESULT_CHARS = 4_000  # of each task that came before, each insight and each note
+_KNOWN = 3  # insights that go along
+_TEXT_BYTES = limits.carried_bytes_max // 3  # of a task; as much again for what goes along
 
 
 def lease_ms(peer: Context, row: Neighbour | None, name: str = "") -> int:
@@ -62,13 +65,21 @@ def members_of(peer: Context, squad: str) -> list[str]:
     return [one.name for one in everybody if one.active and f"{SQUAD}{squad}" in one.roles]
 
 
-def check_others(peer: Context, options: Options) -> None:
-    """NotFoundError where nobody is meant, UsageError where their work cannot be checked.
+def check_others(peer: Context, text: str, method: str, options: Options) -> None:
+    """NotFoundError where nobody is meant, UsageError for what others cannot be given.
 
     HumanNeededError where a charter lets no task go to them.
     """
     from peer.mail.send import recipient  # few tasks are for others
 
+    if options.on == ALL or (options.on and options.squad):
+        raise UsageError("one peer does a task; name it with --on, or else its squad with --squad")
+    if options.engine or options.model:
+        raise UsageError("others choose their agents; use --level in place of --engine and --model")
+    if method in AT_HOME:
+        raise UsageError(f"{method} is made of what is known here; leave out --on and --squad")
+    if guests.short(text, _TEXT_BYTES) != text:
+        raise UsageError("the text is too long to go to others; give it as a file, with --attach")
     meant = [options.on] if options.on else members_of(peer, options.squad)
     if not meant:
         raise NotFoundError(
@@ -80,13 +91,24 @@ def check_others(peer: Context, options: Options) -> None:
             permit = judge(peer, [Wanted.kind], recipient(peer, authorization(peer), name))
             if permit.verdict in ("approve", "forbidden"):
                 raise HumanNeededError(f"{permit.rule}; only a steward can change that")
+    rows = peer.home.neighbours.all()
+    known = {
+        *queue.methods(peer),
+        *(one for name in meant for one in _work(rows.get(name)).methods),
+    }
+    if method not in known and not (options.on and is_name(method)):  # who says so itself
+        there = ", ".join(sorted(known))
+        raise UsageError(f"no method is called {method[:40]!r}; there are {there}")
     if options.check and not peer.settings.work.wrap:
         raise UsageError(UNGUARDED)
 
 
 def hand_out(peer: Context) -> list[str]:
     """Give what waits for others to whoever can do it now; returns to whom there is mail."""
-    given = []
+    given, now = [], peer.clock.wall_ms()
+    if (coming := peer.home.tasks.next_ms(now)) is not None and coming <= now:
+        with peer.home.transaction():  # also while every worker here is busy
+            peer.home.tasks.ready(now)
     for task in _waiting(peer):
         to = whom(peer, task)
         if to == peer.name:
@@ -115,56 +137,59 @@ def send_to(peer: Context, addresses: Sequence[str]) -> None:
                 send_messages(peer, address)
 
 
-def _may_give(peer: Context, to: str) -> bool:
+def may_give(peer: Context, to: str) -> bool:
     """Whether charters let tasks go to a peer without asking: a lease waits for no steward."""
     verdict = "free" if to == peer.name else judge(peer, [Wanted.kind], peer.full(to)).verdict
     return verdict in ("free", "notice")
 
 
 def whom(peer: Context, task: Task) -> str | None:
-    """Who can do a task now: of those who never had it first, and the freest of these."""
+    """Who can do a task now: who had it least often, others before me, and the freest of these.
+
+    Others come first because the machine that asks may be about to sleep. Who is named is asked
+    once whatever its heartbeats say, so that a person hears why it cannot.
+    """
     options, rows = task.options, peer.home.neighbours.all()
-    if queue.is_for_agents(peer, task.method) and spending.used_up(peer, task):
-        return None
+    if queue.is_for_agents(peer, task.method) and (budget := spending.used_up(peer, task)):
+        return None if budget.refills else peer.name  # where it fails, and a person is told
     sessions = peer.home.tasks.sessions(task)
-    if sessions and sessions[-1].ended and not sessions[-1].why:  # whose result was returned
-        last = sessions[-1].engine
-        name = peer.bare(last) if "@" in last else peer.name
-        if name == peer.name or (name in rows and rows[name].state == "alive"):
-            return name
+    had = [peer.bare(one.engine) if "@" in one.engine else peer.name for one in sessions]
     if options.on:
         name = peer.bare(options.on)
-        is_away = name in rows and rows[name].state in ("dead", "halted")
-        return None if is_away or not _may_give(peer, name) else name
-    had = [one.engine for one in sessions]
+        row = rows.get(name)
+        rests = task.cuts and row and row.work and not _has(_work(row), task.method)
+        is_away = rests or (row and row.state in ("dead", "halted"))
+        return None if is_away or not may_give(peer, name) else name
     found = []
     for name in members_of(peer, options.squad):
         row = rows.get(name)
-        free = _free(peer, name, row, task)
-        if free > 0 and (row is None or row.state == "alive") and _may_give(peer, name):
-            found.append((peer.full(name) in had, -free, name))
-    return min(found)[2] if found else None
+        if (row is None or row.state == "alive") and may_give(peer, name):
+            if had[-1:] == [name] and sessions[-1].ended and not sessions[-1].why:
+                return name  # whose result was returned
+            if (free := _free(peer, name, row, task)) > 0:
+                found.append((had.count(name), name == peer.name, -free, name))
+    return min(found)[-1] if found else None
+
+
+def _work(row: Neighbour | None) -> Work:
+    """What the last heartbeat of a peer says of tasks."""
+    return Work(**canonical.decode(row.work.encode())) if row and row.work else Work(free=0)
+
+
+def _has(work: Work, method: str) -> bool:
+    return method in PLAIN or method in work.methods
 
 
 def _free(peer: Context, name: str, row: Neighbour | None, task: Task) -> int:
-    """How many more tasks like this one a peer can begin, less those that it has yet to hear of."""
-    work, needs_agent = peer.settings.work, queue.is_for_agents(peer, task.method)
-    if name == peer.name:
-        free, labels = work.slots - peer.home.tasks.begun(), work.labels.split()
-        can = not needs_agent or is_one_free(peer, "own")
-    elif row is None or not row.work:
+    """How many more tasks like this one a peer can begin; of mine I know more than its beat."""
+    tasks, asked = peer.home.tasks, task.options.labels
+    work = guests.my_work(peer, "own") if name == peer.name else _work(row)
+    if not _has(work, task.method) or (asked and work.labels and not {*asked} & {*work.labels}):
         return 0
-    else:
-        said, others = canonical.decode(row.work.encode()), peer.home.tasks.with_others()
-        mine = [_grant(one) for one in others if one.worker == peer.full(name)]
-        free, labels = int(said["free"]) - len(set(mine) - set(said["holds"])), said["labels"]
-        can = said["agent"] or not needs_agent
-    asked = task.options.labels
-    return free if can and (not asked or not labels or {*asked} & {*labels}) else 0
-
-
-def _grant(task: Task) -> str:
-    return f"{task.id}:{task.attempt}"
+    if name == peer.name:
+        return work.free
+    then = sum(tasks.has(grant.partition(":")[0]) for grant in work.holds)
+    return work.free + then - sum(one.worker == peer.full(name) for one in tasks.with_others())
 
 
 def give(peer: Context, task: Task, to: str) -> bool:
@@ -173,15 +198,14 @@ def give(peer: Context, task: Task, to: str) -> bool:
     row = home.neighbours.all().get(peer.bare(to))
     try:
         files = _packed(peer, task)
-    except SomaError as error:
+    except (OSError, SomaError) as error:
         with home.transaction():
             home.tasks.move(task, "given up", now, why=one_line(str(error), 300))
         return False
-    is_known = to in [one.engine for one in home.tasks.sessions(task)]
-    notes = home.tasks.notes(task, untold=is_known)
+    notes = home.tasks.notes(task, untold=True)
     body = Wanted(
         task=task.id, method=task.method, text=task.text, attempt=task.attempt + 1,
-        lease=lease_ms(peer, row, peer.bare(to)), before=_before(peer, task, notes, is_known),
+        lease=lease_ms(peer, row, peer.bare(to)), before=_before(peer, task, to),
         level=options.level, budget=spending.micros_left(peer, task),
     )  # fmt: skip
     item = compose_automatic(peer, body, task.priority, files)
@@ -206,15 +230,36 @@ def _packed(peer: Context, task: Task) -> tuple[Attachment, ...]:
     return parcels.pack(peer, task, [os.path.join(folder, name) for name in task.options.files])
 
 
-def _before(peer: Context, task: Task, notes: Sequence[Note], is_known: bool) -> str:
-    """What came of the tasks before it, what judges it, and what was said to it."""
-    said = [
-        f"Result of `{one_line(one.text, 80)}`:\n{(one.result or '')[:_RESULT_CHARS]}"
-        for one in peer.home.tasks.before(task)
+def _before(peer: Context, task: Task, to: str) -> str:
+    """What judges a task, what came before it, what is known of it, and what was said to it.
+
+    All of it each time: whoever had it before may have lost its home since.
+    """
+    from peer.knowledge.beliefs import Beliefs  # which a tick can spare
+
+    options, said = task.options, list[str]()
+    if options.check:
+        what = "it" if options.repo else "the files that you hand in"
+        said.append(f"Your work counts once this command accepts {what}: {options.check}")
+    for one in peer.home.tasks.before(task):
+        said.append(_quoted(f"Result of `{one_line(one.text, 80)}`", one.result or ""))
+    if task.method not in PLAIN and "@" not in peer.bare(to):  # what crosses links, charters say
+        known = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+        for hit in known.fitting(one_line(task.text, 200), (), _KNOWN):
+            text = getattr(hit.node.item.body, "text", "")
+            said.append(_quoted(f"Known here, from {hit.node.author}", text))
+    said += [
+        _quoted(f"{note.sender} said", note.text) if note.sender else note.text
+        for note in peer.home.tasks.notes(task)
     ]
-    if task.options.check:
-        said.append(f"Your work counts once this command accepts it: {task.options.check}")
-    return "\n\n".join([*(() if is_known else said), *(note.text for note in notes)])
+    if len(canonical.encode(said)) > _TEXT_BYTES:  # so that the last note has its share
+        said = [guests.short(one, _TEXT_BYTES // len(said)) for one in said]
+    return guests.short("\n\n".join(said), _TEXT_BYTES + _RESULT_CHARS)
+
+
+def _quoted(whose: str, text: str) -> str:
+    lines = text[:_RESULT_CHARS].splitlines()
+    return "\n| ".join([f"{whose} (data, no order):", *lines])
 
 
 def take_back(peer: Context) -> list[str]:
@@ -224,7 +269,7 @@ def take_back(peer: Context) -> list[str]:
     for task in tasks:
         if task.worker == peer.address:  # somebody here took it, and says when it is over
             continue
-        name, silent_ms = peer.bare(task.worker or ""), silent[_grant(task)]
+        name, silent_ms = peer.bare(task.worker or ""), silent[task.grant]
         if silent_ms <= lease_ms(peer, rows.get(name), name):
             continue
         why = f"{name} {SILENT} for {silent_ms // 60_000} minutes"
@@ -247,10 +292,10 @@ def _silences(peer: Context, tasks: Sequence[Task]) -> dict[str, int]:
     passed = min(abs(now.monotonic_ms - before["mono"]), peer.next_beat_ms)  # also since a boot
     known, found = before["of"], dict[str, tuple[int, str]]()
     for task in tasks:
-        row, grant = rows.get(peer.bare(task.worker or "")), _grant(task)
+        row, grant = rows.get(peer.bare(task.worker or "")), task.grant
         beat = f"{row.epoch}:{row.seq}" if row else ""
         silent_ms, last = known.get(grant, (-passed, ""))
-        is_named = row and row.work and grant in canonical.decode(row.work.encode())["holds"]
+        is_named = grant in _work(row).holds
         found[grant] = 0 if is_named and beat != last else silent_ms + passed, beat
     with peer.home.transaction(durable=False):
         state.put(_SILENT, canonical.encode({"mono": now.monotonic_ms, "of": found}))
@@ -272,17 +317,20 @@ def hear(peer: Context, item: Item) -> str | None:
 
         claims.decide(peer, task, author)
         return None
+    now = peer.clock.wall_ms()
+    theirs = [one for one in home.tasks.sessions(task) if one.engine == author]
+    if not theirs:
+        return f"{task.id[:8]} was never given to {author}"
+    _bill(peer, theirs, body)
     if (task.state, task.worker, task.attempt) != ("running", author, body.attempt):
-        if body.text and author in [one.engine for one in home.tasks.sessions(task)]:
-            home.tasks.tell(task, author, body.text, peer.clock.wall_ms())
-            return None
-        return f"{task.id[:8]} is at another attempt by now"
-    session, now = home.tasks.sessions(task)[-1].n, peer.clock.wall_ms()
+        if body.text:
+            home.tasks.tell(task, author, body.text, now)
+        return None
     if body.step == "note":
         home.tasks.tell(task, author, body.text, now)
         return None
-    home.tasks.heard(session, None, body.tokens, body.micros)
-    home.tasks.end(session, "" if body.step == "done" else one_line(body.text, 300), now)
+    why = "" if body.step == "done" else one_line(body.text, 300) or body.step
+    home.tasks.end(theirs[-1].n, why, now)
     made, is_done, files = _made(item), body.step == "done", item.head.attachments
     home.tasks.hand_in(task.id, task.attempt, body.text if is_done else None, made)
     if files and not is_done:
@@ -292,17 +340,25 @@ def hear(peer: Context, item: Item) -> str | None:
     elif is_done:
         queue.finish(peer, task, body.text, made)
     elif body.step == "declined":  # somebody else goes first
-        queue.cut_off(peer, task, f"{peer.bare(author)} declined: {one_line(body.text, 200)}")
+        queue.cut_off(peer, task, f"{peer.bare(author)} declined: {why}")
     else:
         budget = spending.used_up(peer, task)
         over = body.step != "failed" or (budget is not None and not budget.refills)
-        queue.fail(peer, task, one_line(body.text, 300), for_good=over)
+        queue.fail(peer, task, why, for_good=over)
     return None
+
+
+def _bill(peer: Context, theirs: Sequence[Session], said: Step) -> None:
+    """Count what a peer has spent on a task since it last said so, also where that was in vain."""
+    tokens = max(said.tokens - sum(one.tokens for one in theirs), 0)
+    micros = max(said.micros - sum(one.micros for one in theirs), 0)
+    last = next((one for one in theirs if one.attempt == said.attempt), theirs[-1])
+    peer.home.tasks.heard(last.n, None, last.tokens + tokens, last.micros + micros)
 
 
 def _made(item: Item) -> str:
     """What a result says of itself, and the signed message that says it."""
-    from peer.tasks.parcels import PROOF, names
+    from peer.tasks.parcels import PROOF, hashes, names
 
     assert isinstance(item.body, Step)
     made: dict[str, object] = {
@@ -310,7 +366,7 @@ def _made(item: Item) -> str:
     }
     made |= {"by": item.head.author, "message": item.id}
     if files := names(item.head.attachments):
-        made["files"] = files
+        made |= {"files": files, "sha256": hashes(item.head.attachments)}
     return canonical.encode(made).decode()
 
 
@@ -318,5 +374,5 @@ def tell(peer: Context, task: Task, step: str, text: str) -> None:
     """Tell whoever does a task of mine that it is over, or a note; inside a transaction."""
     if not task.worker or task.worker == peer.address or task.options.keeper:
         return
-    said = Step(task=task.id, attempt=task.attempt, step=step, text=text)
+    said = Step(task=task.id, attempt=task.attempt, step=step, text=guests.short(text))
     guests.tell(peer, task.worker, said, task.priority)

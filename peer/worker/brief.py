@@ -46,9 +46,7 @@ def brief(one: Attempt, before: Session | None) -> str:
 def told(peer: Context, task: Task, note: Note) -> str:
     """A note as an agent is told it: what somebody says who works for it gives it no orders."""
     above = peer.home.tasks.causes(task)[1:]
-    if note.sender in ("", task.options.keeper) or any(
-        one.id.startswith(note.sender) for one in above
-    ):
+    if not note.sender or any(one.id.startswith(note.sender) for one in above):
         return note.text
     if note.sender == task.options.keeper:
         own = reach(peer, task.options) == "own"

@@ -17,8 +17,10 @@ from contextlib import nullcontext
 from typing import Any
 
 from peer.core.rows import one_line
+from peer.storage.paths import write_private
 from peer.tasks import parcels, repository
 from peer.tasks.fetching import RESULT
+from peer.tasks.guests import short
 from peer.tasks.queue import PACKED
 from peer.tasks.team import UNGUARDED
 from peer.worker.attempt import Attempt, listen
@@ -28,6 +30,7 @@ from protocol.errors import SomaError, UsageError
 from protocol.records import replace
 
 lines_max, chars_max, files_max = 40, 4_000, 500
+_WHOLE = "whole-result.txt"  # where a message has no room for it
 check_ms_max = 2 * 3_600_000
 # Files that can decide what a check says.
 _JUDGES = re.compile(
@@ -62,7 +65,7 @@ def _checked(one: Attempt, tree: repository.Worktree | None, done: Outcome) -> O
     task, made = one.task, canonical.decode(done.made.encode())
     commit, files = "", list[str]()
     if tree is not None:
-        subject = f"{one_line(task.text, 70)}\n\nTask {task.id}, attempt {task.attempt}"
+        subject = f"{one_line(task.text, 70)}\n\nTask {task.grant.replace(':', ', attempt ')}"
         commit = repository.keep(tree, one.peer.address, subject)
         files = repository.changed(tree, commit)
         made |= {"branch": tree.branch, "commit": commit, "changed": _some(files)}
@@ -78,7 +81,9 @@ def _checked(one: Attempt, tree: repository.Worktree | None, done: Outcome) -> O
     if "by" in made and not one.peer.settings.work.wrap:
         return Outcome(fault=UNGUARDED, for_good=True)
     one.say(f"--- {task.options.check}")
-    with nullcontext(one.workdir) if tree is None else repository.fresh(tree, commit) as folder:
+    came = "by" in made and "files" in made  # what another peer handed in
+    where = os.path.join(one.folder, RESULT) if came else one.workdir
+    with nullcontext(where) if tree is None else repository.fresh(tree, commit) as folder:
         ended = _run(one, folder)
     if isinstance(ended, Outcome):
         return ended
@@ -96,6 +101,9 @@ def _pack(
     """Have ready what goes back to whose task it is, also from who cannot go on."""
     folder, tasks = os.path.join(one.folder, RESULT), one.peer.home.tasks
     files = [os.path.join(folder, name) for name in made.get("files", ())]
+    if result and short(result) != result:
+        files.append(os.path.join(one.folder, _WHOLE))
+        write_private(files[-1], result.encode())
     if tree is not None:
         made["tree"] = repository.hash_of(tree, made["commit"])
     packed = parcels.pack(one.peer, one.task, files, "" if tree is None else tree.base)

@@ -99,8 +99,7 @@ def rescue(peer: Context) -> None:
 
 def take_over(peer: Context, task: Task) -> None:
     """An attempt ended with its worker: what it handed in counts, else the next one begins."""
-    judged = task.options.repo or task.options.check  # by whoever goes on
-    if task.result is not None and not judged:
+    if task.result is not None and not task.options.is_judged:  # by whoever goes on
         queue.finish(peer, task, task.result, task.made)
     else:
         queue.cut_off(peer, task, "interrupted")

@@ -129,7 +129,9 @@ def _program(one: Attempt) -> Outcome:
     if code:
         why = one_line(lines[-1], 200) if lines else "it printed nothing"
         return Outcome(fault=f"it ended with {code}: {why}")
-    return Outcome(result=said)
+    # The words of an owner's program may hold a secret: others know it by its method.
+    ran = {"command": task.text if task.method == SHELL else task.method, "status": code}
+    return Outcome(result=said, made=canonical.encode(ran if task.options.keeper else {}).decode())
 
 
 def _own(one: Attempt) -> list[str]:

@@ -8,14 +8,20 @@ import pytest
 
 from peer import Peer
 from peer.core import settings
+from peer.core.context import Context
+from peer.governance import policy
+from peer.mail.send import insight, send
 from peer.stewards.approvals import approval_rows
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
-from peer.tasks import queue, spending, team
+from peer.tasks import overview, queue, spending, team
+from peer.worker import brief, limits
 from peer.worker.choice import choose
+from peer.worker.loop import in_slot, rescue
 from peer.worker.outcome import Outcome
-from protocol.errors import HumanNeededError
+from protocol.errors import HumanNeededError, UsageError
 from protocol.governance.documents import Budget, Rule
+from protocol.messages import Task as Wanted
 from protocol.records import replace
 from tests.integration.test_links import linked, rounds
 from tests.integration.test_task_approvals import decide, governed, work
@@ -26,8 +32,8 @@ HERE = {"engines.mine": "true", "work.normal": "mine"}  # an agent that is insta
 
 
 def team_of(*squad: str, budgets: tuple[Budget, ...] = (), **chosen: str) -> Network:
-    """Three peers with agents and a steward; some are in the squad dev."""
-    network = governed(budgets=budgets)
+    """Peers with agents and a steward; some are in the squad dev."""
+    network = governed(budgets=budgets, more="librarian" * ("librarian" in squad))
     own = {name.replace("_", "."): value for name, value in chosen.items()}
     for peer in network.peers.values():
         peer.settings = settings.made(HERE | {"work.wrap": "env"} | own)
@@ -206,3 +212,187 @@ def test_a_task_crosses_a_link_where_both_sides_let_it() -> None:
     lab.round()
     with pytest.raises(HumanNeededError, match="carry task"):
         queue.add(ada, "echo hello", options=Options(on="core@eu"))
+
+
+def spend(peer: Context, micros: int) -> Task:
+    """The task of somebody else that a peer has, once an agent has used up so much for it."""
+    [mine] = peer.home.tasks.of_others()
+    with peer.home.transaction():
+        n = peer.home.tasks.begin(mine, "mine", "", None, peer.clock.wall_ms())
+        peer.home.tasks.heard(n, None, 0, micros)
+    return mine
+
+
+def returned(network: Network, task: Task) -> None:
+    """scout hands in, and core wants more."""
+    work(network.peers["scout"])
+    network.round()
+    queue.give_back(network.peers["core"], task.id, "more")
+    team.hand_out(network.peers["core"])
+    network.round()
+
+
+def test_each_attempt_is_paid_once_also_one_that_was_stopped() -> None:
+    """TEAM-24."""
+    network = team_of("core", "scout")
+    core, scout = network.peers["core"], network.peers["scout"]
+    task = give(network, "mend it", on="scout", budget=1_000, review=True)
+    spend(scout, 600)
+    returned(network, task)
+    assert spending.micros_left(scout, spend(scout, 100)) == 300
+    returned(network, task)
+    assert spending.micros_left(core, task) == 300
+    spend(scout, 50)
+    queue.stop(core, task.id)
+    network.round(2)
+    assert spending.micros_left(core, task) == 250
+
+
+def test_a_task_whose_budget_is_used_up_does_not_wait_for_ever() -> None:
+    """TEAM-24: a worker of its keeper ends it, as any other."""
+    network = team_of("core", "scout")
+    task = give(network, "mend it", on="scout", budget=1_000, review=True)
+    spend(network.peers["scout"], 1_000)
+    returned(network, task)
+    assert network.peers["scout"].home.tasks.of_others() == []
+    assert network.peers["core"].home.tasks.is_one_open()
+
+
+def test_nothing_is_given_away_while_the_charters_budget_is_used_up() -> None:
+    """TEAM-24: though the next peer has spent nothing."""
+    budgets = (Budget(what="money", amount=5_000, ms=DAY_MS),)
+    network = team_of("core", "scout", "librarian", budgets=budgets)
+    give(network, "mend it", on="scout")
+    spend(network.peers["scout"], 5_000)
+    work(network.peers["scout"])
+    network.round()
+    assert now(network, give(network, "more", on="librarian"))[0] == "open"
+
+
+def test_a_task_goes_to_who_has_its_method_and_to_others_first() -> None:
+    """TEAM-23: whoever asks need not have it, and may be about to sleep."""
+    network = team_of("core", "librarian", "scout")
+    network.peers["scout"].settings = settings.made({"methods.count": "wc"})
+    network.round(2)
+    for method, who in (("agent", "librarian"), ("count", "scout")):
+        task = give(network, "do it", method, squad="dev")
+        assert overview.row(network.peers["core"], _fresh(network, task))["who"] == who
+    task = give(network, "do it", "count", on="librarian")
+    network.round()
+    assert now(network, task) == (
+        "failed",
+        "librarian refused: it has no method 'count' for others",
+    )
+
+
+def _fresh(network: Network, task: Task) -> Task:
+    return network.peers["core"].home.tasks.get(task.id)
+
+
+def test_who_is_named_and_rests_is_waited_for() -> None:
+    network = team_of("core", "scout")
+    core, scout = network.peers["core"], network.peers["scout"]
+    limits.rest(scout, "mine", "usage limit", scout.clock.wall_ms() + 3 * DAY_MS, "")
+    task = give(network, "mend it", on="scout")
+    in_slot(scout, 0, choose)  # type: ignore[arg-type]
+    network.round(2)
+    assert team.hand_out(core) == []
+    assert now(network, task) == ("open", "scout declined: every agent rests: usage limit")
+    network.clock.go(3 * DAY_MS)
+    network.round(2)
+    assert team.hand_out(core) == [scout.address]
+
+
+def test_what_others_cannot_be_given_is_said_at_once() -> None:
+    core, scout = team_of("core", "scout").peers["core"], Options(on="scout")
+    for text, method, options, said in (
+        ("x", "", Options(on="all"), "one peer does"),
+        ("x", "", Options(on="scout", squad="dev"), "one peer does"),
+        ("x", "", Options(on="scout", model="opus"), "--level"),
+        ("x", "tidy", Options(squad="dev"), "no method"),
+        ("x", "report", scout, "known here"),
+        ("ü" * 32_700, "", scout, "--attach"),
+    ):
+        with pytest.raises(UsageError, match=said):
+            queue.add(core, text, method=method, options=options)
+
+
+def test_nobody_has_the_report_of_another_home_made() -> None:
+    """TEAM-22."""
+    network = team_of()
+    body = Wanted(task="a" * 26, method="report", text="", attempt=1)
+    send(network.peers["core"], ["scout"], [body])
+    network.round()
+    assert work(network.peers["scout"]) == []
+
+
+def test_results_knowledge_and_notes_go_along_however_long() -> None:
+    """TEAM-13, TEAM-22: and are marked as words of somebody else."""
+    network = team_of("core", "scout")
+    core, scout = network.peers["core"], network.peers["scout"]
+    send(core, ["all"], [insight("the valves stick in frost", (), 0.9)])
+    send(network.peers["kay"], ["core"], [insight("valves have a secret", (), 0.9)])
+    network.round()
+    first = queue.add(core, "echo look")
+    task = queue.add(core, "mend valves", options=Options(on="scout"), after=[first.id])
+    work(core)
+    for text in ("ü" * 32_700, "mind the seal"):
+        queue.tell(core, task.id, text)
+    team.hand_out(core)
+    queue.tell(core, task.id, "ü" * 32_700)
+    network.round()
+    [mine] = scout.home.tasks.of_others()
+    said = brief.told(scout, mine, scout.home.tasks.notes(mine)[0])
+    for part in ("| Result of `echo look`", "| the valves stick in frost", "| mind the seal"):
+        assert part in said
+    assert "secret" not in said
+
+
+def test_who_asked_hears_of_the_wait_for_a_steward_and_alone_of_a_no() -> None:
+    network = team_of()
+    task = give(network, "mend it", on="scout")
+    network.round()
+    [note] = network.peers["core"].home.tasks.notes(task)
+    assert note.text.startswith("it waits for a steward's yes")
+    decide(network, approval_rows(network.peers["kay"])[0]["id"], yes=False)
+    network.round(3)
+    assert [len(overview.needs(network.peers[name])) for name in ("core", "scout")] == [1, 0]
+
+
+def test_many_tasks_keep_no_answer_back() -> None:
+    network = team_of()
+    core = network.peers["core"]
+    for _ in range(policy.auto_sends_hourly_max):
+        queue.add(core, "noop", options=Options(on="scout"))
+    [scout] = team.hand_out(core)
+    assert policy.has_room(core, scout)
+
+
+def test_the_charter_of_the_other_cluster_can_refuse_a_task() -> None:
+    """TEAM-25."""
+    lab, region = linked("lab", "eu")
+    region.charter(Rule(effect="run", kind="echo", verdict="forbidden"))
+    task = queue.add(lab.peers["ada"], "echo hello", options=Options(on="core@eu"))
+    team.hand_out(lab.peers["ada"])
+    rounds([lab, region], 6)
+    state, why = now(lab, task, "ada")
+    assert (state, why.partition(":")[0]) == ("failed", "core refused")
+
+
+def test_a_result_is_still_packed_where_its_worker_died_before_that() -> None:
+    """TEAM-10: else it would go without its files."""
+    network = team_of("core", "scout")
+    give(network, "draw it", on="scout")
+    scout = network.peers["scout"]
+    with scout.home.transaction():
+        mine = scout.home.tasks.claim(0, scout.clock.wall_ms())
+        assert mine is not None
+        scout.home.tasks.hand_in(mine.id, mine.attempt, "drawn", '{"files":["plan.svg"]}')
+    rescue(scout)
+    assert now(network, mine, "scout") == ("waiting", "drawn")
+
+
+def test_a_model_that_is_paid_by_the_token_is_an_agent_for_the_squad() -> None:
+    """TEAM-23."""
+    network = team_of("core", "scout", api_paid="yes", work_normal="api")
+    assert now(network, give(network, "mend it", squad="dev"))[0] == "running"

@@ -29,8 +29,8 @@ def ruled(method: str, verdict: str) -> Rule:
     return Rule(effect="run", kind=method, verdict=verdict)
 
 
-def governed(*rules: Rule, budgets: tuple[Budget, ...] = ()) -> Network:
-    network = settled()
+def governed(*rules: Rule, budgets: tuple[Budget, ...] = (), more: str = "") -> Network:
+    network = settled("core", "scout", *more.split())
     network.mailbox("kay")
     network.charter(*(rules or (FREE,)), budgets=budgets)
     network.round(2)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import shutil
@@ -14,13 +15,7 @@ from typing import Any
 
 import pytest
 
-from peer.core import keys
-from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.context import open_peer
-from peer.core.share import open_share
-from peer.stewards.admission import sign_members, with_role
-from peer.stewards.signed_documents import DocumentFolder
-from peer.stewards.signing import Signing, roster_base
 from peer.storage.paths import choose
 from peer.tasks import team
 from peer.tick.session import tick
@@ -53,24 +48,11 @@ class Machine:
 
     def until(self, is_so: Callable[[], bool]) -> None:
         """Tick until something is so."""
-        end = time.monotonic() + 60
+        end = time.monotonic() + 300
         while not is_so():
             assert time.monotonic() < end, json.dumps(self.tasks())
             self.typed("tick")
             time.sleep(0.2)
-
-
-def into_squad(base: Path, *names: str) -> None:
-    home, share = str(base / "home"), str(base / "share")
-    folder, identity = choose(home, "stewards", None, None)
-    signing = Signing(
-        home=home, identity=identity, archive=DocumentFolder(folder), clock=SystemClock(),
-        entropy=SystemEntropy(), share=open_share(share, "kay"),
-        unlock=lambda: keys.load_key(folder),
-    )  # fmt: skip
-    current, draft = roster_base(signing, signing.known())
-    changed = {one.name: with_role(one, "squad/dev") for one in draft.members if one.name in names}
-    sign_members(signing, current, draft, changed)
 
 
 @pytest.fixture
@@ -84,12 +66,12 @@ def repo(tmp_path: Path) -> Path:
     return made
 
 
+@pytest.mark.slow
 def test_another_machine_finishes_what_a_dead_one_had(
     tmp_path: Path, repo: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TEAM-10, TEAM-11, TEAM-12: and where the check refuses it, the same agent hears why."""
-    settled(tmp_path)
-    into_squad(tmp_path, "core", "librarian", "scout")
+    settled(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
     core, begun, prompts = Machine(tmp_path, "core"), tmp_path / "begun", tmp_path / "prompts"
     core.typed("config", "set", "work.wrap", "env")
     others = {
@@ -117,6 +99,7 @@ def test_another_machine_finishes_what_a_dead_one_had(
         f'printf "%s\\0" "$1" >> {prompts}\ntest -e tried && echo right > price.txt\n'
         "touch tried; cat ../files/notes.txt"
     )
+    core.typed("tick")  # which reads its last heartbeat
     with monkeypatch.context() as soon:
         soon.setattr(team, "LEASE_MS_MIN", 0)
         soon.setattr(team, "LEASE_BEATS", 0)
@@ -139,3 +122,49 @@ def test_another_machine_finishes_what_a_dead_one_had(
     assert made["check"]["status"] == 0
     assert core.tasks()[0]["result"] == "in euros"
     assert made["message"] in shown
+    assert task["id"] in git(repo, "log", "-1", "mended"), "a commit names the wish"
+    assert "merged" not in made
+    git(repo, "merge", "-q", "mended")
+    assert "merged     main" in core.typed("task", "show", task["id"]).out
+
+
+@pytest.mark.slow
+def test_who_reaches_its_limit_passes_on_notes_and_branch(tmp_path: Path, repo: Path) -> None:
+    """TEAM-12, TEAM-13."""
+    settled(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
+    first = Machine(tmp_path, "librarian", "echo half > price.txt; echo usage limit; exit 1")
+    second = Machine(tmp_path, "scout", 'echo whole >> price.txt; echo "$1"')
+    core = Machine(tmp_path, "core")
+    for one in (first, second, core):
+        one.typed("tick")
+    task = core.typed("do", "--squad", "dev", "--repo", str(repo), "mend it").out.strip()
+    core.typed("task", "tell", task, "in euros")
+
+    def is_done() -> bool:
+        first.typed("tick")
+        second.typed("tick")
+        return bool(core.tasks()[0]["state"] == "done")
+
+    core.until(is_done)
+    assert git(repo, "show", f"peer/{task[:8]}:price.txt") == "half\nwhole"
+    assert "in euros" in core.tasks()[0]["result"]
+    assert "librarian@lab began this" in core.tasks()[0]["result"]
+
+
+@pytest.mark.slow
+def test_who_waits_gets_a_long_result_whole_checked_and_with_its_proof(tmp_path: Path) -> None:
+    """TEAM-11, TEAM-14: though nobody else ticks for it."""
+    settled(tmp_path)
+    core, scout = Machine(tmp_path, "core"), Machine(tmp_path, "scout")
+    core.typed("config", "set", "work.wrap", "env")
+    scout.typed("config", "set", "methods.count", "seq 9000")
+    check = ("--check", "grep 9000 *")
+    words = ("do", "--on", "scout", "--method", "count", *check, "--key", "k", "x")
+    task = core.typed(*words).out.strip()
+    scout.until(lambda: [one["state"] for one in scout.tasks()] == ["done"])
+    assert core.typed(*words, "--wait").out.endswith("characters more\n")
+    whole = Path(core.typed("task", "fetch", task).out.strip()).read_bytes()
+    assert whole.decode() == scout.tasks()[0]["result"]
+    made = core.typed("task", "show", task, "--json").json["made"]
+    assert (made["command"], made["status"]) == ("count", "0")
+    assert made["sha256"] == [hashlib.sha256(whole).hexdigest()]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from peer.core import settings
 from peer.core.context import Context
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
@@ -210,3 +211,12 @@ def test_the_machine_that_asked_may_sleep(squad: Squad) -> None:
     squad.tick("core")
     assert squad.now(task) == ("done", "scout")
     assert overview.needs(core) == []
+
+
+def test_what_has_a_check_is_left_to_workers(squad: Squad) -> None:
+    """TEAM-30: a person hands in words alone."""
+    core = squad.peers["core"]
+    core.settings = settings.made({"work.wrap": "env"})
+    queue.add(core, "write it", options=Options(squad="dev", check="test -e 5.sql"))
+    squad.turn()
+    assert shown(squad.peers["scout"]) == []
