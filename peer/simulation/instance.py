@@ -7,12 +7,15 @@ one of them: the process dies there, or somebody else does something first.
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from shlex import quote
 from typing import TYPE_CHECKING, Any
 
+from peer.core import settings
 from peer.core.context import Context, Look
 from peer.core.report import Report
 from peer.simulation.chance import Chance
@@ -27,11 +30,17 @@ from peer.tick.dispatch import HANDLERS, Handler, Received, View, both
 from protocol.effect import Effect
 from protocol.messages import KINDS
 from protocol.signing import Signer
+from protocol.tasks import LEVELS
 from registry.faulty import Killed
 
 if TYPE_CHECKING:
     from peer.simulation.workers import Agent
 
+ENGINE = "scripted"  # it is found on every machine, and never run
+_SETTINGS = settings.made(
+    {f"engines.{ENGINE}": quote(sys.executable), "work.wrap": "env"}
+    | {f"work.{level}": ENGINE for level in LEVELS}
+)
 Action = Callable[[str, str, str, bytes], None]
 Believed = tuple[str, str, int, str]  # name, epoch and seq of the newest heartbeat, state
 
@@ -198,6 +207,7 @@ class Instance:
             handlers=self._handlers,
             opened_blobs=self.blobs,
             checks=self.checks,
+            settings=_SETTINGS,
         )
 
     def begin(self) -> None:

@@ -5,10 +5,12 @@ What must hold stands in `peer.simulation.checkers.tasks`.
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import replace
 
 import pytest
 
+from peer.cli.commands.simulate import lines
 from peer.simulation.plan import Plan
 from peer.simulation.run import run
 from peer.simulation.scenario import load
@@ -17,23 +19,23 @@ SCENARIO, BATCH = "squad", 10
 
 
 def test_each_task_of_a_squad_is_done_once_whatever_happens() -> None:
-    """TEAM-40, TEAM-41, TEAM-42, TEAM-43."""
+    """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44."""
     outcome = run(Plan(load(SCENARIO), 1, ticks=12))
     assert not outcome.violations
     assert outcome.strikes
     assert outcome.totals["agents_rounds"] > 10
+    assert "two were at" in "".join(lines(outcome, ""))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 100, BATCH))
 def test_each_task_is_done_once_in_any_weather(first: int) -> None:
-    """TEAM-40, TEAM-41, TEAM-42, TEAM-43: and two were seldom at one of them."""
+    """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44: and two were seldom at one of them."""
     like, weather = load(SCENARIO), load("any-weather")
     scenario = replace(like, peers=weather.peers, faults=weather.faults, drive=weather.drive)
     outcomes = [run(Plan(scenario, seed)) for seed in range(first, first + BATCH)]
     assert not [one.violations for one in outcomes if one.violations]
-    double, whole = (
-        sum(one.totals.get(name, 0) for one in outcomes)
-        for name in ("agents_rounds_double", "agents_rounds")
-    )
-    assert double * 20 < whole
+    count = sum((Counter(one.totals) for one in outcomes), Counter[str]())
+    assert count["agents_rounds_double"] * 20 < count["agents_rounds"]
+    assert count["tasks_stopped"] > 0
+    assert count["agents_at_limit"] > 0

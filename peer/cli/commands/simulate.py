@@ -228,6 +228,9 @@ def _figures(outcome: Outcome) -> Iterator[tuple[str, str]]:
     if waits:
         half, most = waits[len(waits) // 2], waits[len(waits) * 95 // 100]
         yield "waits", f"half within {half} rounds, 95 % within {most}, the longest {waits[-1]}"
+    if (count := Counter(outcome.totals))["tasks"]:
+        lost = f"{count['agents_rounds_double']} of the {count['agents_rounds']} rounds of agents"
+        yield "tasks", f"{count['tasks']}; two were at {count['tasks_double']}, which cost {lost}"
     ticks = sum(one.ticks for one in outcome.rounds)
     if ticks:
         calls = sum(one.calls for one in outcome.rounds) / ticks

@@ -9,11 +9,15 @@ import orjson
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.reading import bare, is_beat
-from peer.simulation.workers import result_of
+from peer.simulation.workers import Agent, result_of
 from peer.simulation.world import World
 from peer.storage import Home
 
 Row = tuple[str, int, str, str]  # state, attempt, worker, result
+_TOLD = (
+    "SELECT data FROM item WHERE author = ? AND kind IN ('task', 'step') AND state = 'processed'"
+    " ORDER BY n"
+)
 heard_ms = 30 * 60_000  # who was heard so lately keeps its task
 
 
@@ -24,7 +28,8 @@ class Tasks(Checker):
     the attempt and is at most half an hour old. A result counts of the attempt that the keeper knew
     as the last one. Who could place no heartbeat for a lease is at no task of others. When all is
     quiet every task is over, and nobody is at one, but for those of or for somebody who is gone.
-    For how long two were at one task is counted.
+    What was stopped stays so, and whoever was told ends its agent. No keeper counts more tokens
+    than agents used up. For how long two were at one task is counted.
     """
 
     of_each_other = True
@@ -34,6 +39,7 @@ class Tasks(Checker):
         self._known: dict[Instance, tuple[Home, dict[str, Row]]] = {}
         self._shared: set[str] = set()
         self._beats: dict[Instance, int] = {}  # when it placed its last one
+        self._agents: dict[str, set[Agent]] = {}  # who was ever at a task
 
     def wrote(self, instance: Instance, path: str, data: bytes) -> None:
         if is_beat(path):
@@ -44,6 +50,9 @@ class Tasks(Checker):
             since = max(agent.began_ms, self._beats.get(instance, 0))
             if self.world.now_ms - since > (agent.attempt.task.options.lease or self.world.now_ms):
                 self.fail(instance.name, f"is at {agent.grant[:8]}, and nobody can hear of it")
+            self._agents.setdefault(agent.grant.partition(":")[0], set()).add(agent)
+            if not instance.failed and self._is_stopped(instance, agent):
+                self.fail(instance.name, f"is at {agent.grant[:8]}, and was told to stop")
         if not instance.honest or not instance.news(self.name, "task"):
             return
         rows: dict[str, Row] = {
@@ -63,13 +72,26 @@ class Tasks(Checker):
             if rows[task] != row:
                 self._judge(instance, task, row, rows[task])
 
+    def _is_stopped(self, instance: Instance, agent: Agent) -> bool:
+        """Whether the last word that a peer took from the keeper of a task was to stop it."""
+        task, last = agent.grant.partition(":")[0], None
+        for (data,) in instance.home.db.read(_TOLD, agent.attempt.task.options.keeper):
+            body = orjson.loads(data)["body"]
+            last = body if body["task"] == task else last
+        said = last and (last.get("step"), f"{task}:{last.get('attempt')}")
+        return said == ("cancelled", agent.grant)
+
     def _judge(self, instance: Instance, task: str, before: Row, now: Row) -> None:
         (state, attempt, worker, _), by = before, before[2] or instance.identity.address
-        if state == "done":
-            self.fail(instance.name, f"task {task[:8]} was done, and is {now}")
+        if state in ("done", "cancelled"):
+            self.fail(instance.name, f"task {task[:8]} was {state}, and is {now}")
         if now[0] == "done":
             if now[3] != result_of(f"{task}:{attempt}", by):
                 self.fail(instance.name, f"task {task[:8]} is done by {now[3]}, and was {before}")
+            counted = instance.home.tasks.spent_on(instance.home.tasks.get(task))[0]
+            used = sum(one.tokens for one in self._agents.get(task, ()))
+            if counted > used:
+                self.fail(instance.name, f"counts {counted} tokens for {task[:8]}, of {used}")
         elif state == "running" != now[0] and worker:
             self._heard(instance, f"{task}:{attempt}", bare(worker))
 
@@ -101,6 +123,8 @@ class Tasks(Checker):
             self.world.totals["tasks_double"] = len(self._shared)
 
     def settled(self) -> None:
+        if not self.world.quiet:  # a shortened run has no quiet phase
+            return
         there = {one.name for one in self.world.honest() if one.on}
         for name in sorted(there):
             one = self.world.instances[name]

@@ -105,6 +105,13 @@ WEATHERS: dict[str, dict[str, Any]] = {
         "faults": {"reboot": 40, "vanished": 30, "halt": 30, "restored": 10, "late-files": 20},
         "traffic": {"task": 30},
     },
+    "cut-off-squads": {
+        "peers": (4, 4),
+        "every_ms": 30 * 60_000,
+        "quiet": 24,
+        "faults": {"vanished": 80, "partition": 60, "late-files": 40},
+        "traffic": {"task": 60},
+    },
     "shrinking-squads": {
         "peers": (5, 5),
         "every_ms": 30 * 60_000,

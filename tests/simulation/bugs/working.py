@@ -23,7 +23,7 @@ BUGS = (
         (
             Edit(
                 "peer.tasks.team:take_back",
-                "if silent_ms <= lease_ms(peer, rows.get(name)):",
+                "if silent_ms <= lease_ms(peer, rows.get(name), name):",
                 "if silent_ms >= 0:",
             ),
         ),
@@ -39,7 +39,7 @@ BUGS = (
                 'task.state != "running"',
             ),
         ),
-        weather="squads",
+        weather="cut-off-squads",
     ),
     Bug(
         "unheard-goes-on",
@@ -51,7 +51,7 @@ BUGS = (
                 "self._silent_ms < 0",
             ),
         ),
-        weather="squads",
+        weather="cut-off-squads",
     ),
     Bug(
         "worker-sends-when-halted",
@@ -63,6 +63,18 @@ BUGS = (
                 "if authorization(peer):",
             ),
         ),
+        weather="squads",
+    ),
+    Bug(
+        "stop-not-heard",
+        "Goes on with a task that its keeper has stopped.",
+        (Edit("peer.tasks.guests:hear", 'if body.step == "cancelled":', "if not body.step:"),),
+        weather="squads",
+    ),
+    Bug(
+        "billed-twice",
+        "Counts what earlier attempts of a peer have cost once more with each later one.",
+        (Edit("peer.tasks.team:_bill", " - sum(one.tokens for one in theirs)", ""),),
         weather="squads",
     ),
     Bug(
