@@ -97,7 +97,7 @@ def _in_a_squad() -> None:
             for peer in [*peers, *peers]:  # to hear of the squad, and who has a free slot
                 tick(peer)
             for _ in range(SHARED):
-                queue.add(keeper, "noop", options=Options(squad="dev"))
+                queue.add(keeper, "noop", options=Options(squad="dev" if names[1:] else ""))
             ticks = [0]
             seconds = timed(lambda: _until_done(keeper, peers, ticks))  # noqa: B023 - at once
             sent = "SELECT count(*) FROM item WHERE mine = 1 AND kind IN ('task', 'step')"
