@@ -6,9 +6,9 @@ receipt on its way back. That receipt alone ends the duty: without it the page i
 such member, and more and more rarely, until the message's term ends.
 
 Rules: a receipt from another cluster counts under a key that the stewards there signed, and waits
-until that is known here. A message counts under such a key, too, or under the first one that was
-seen. Not here: how it crosses (`peer.links.mail`), and who says who belongs there
-(`peer.governance.members_abroad`).
+until that is known here. A message counts under such a key, too; only where no steward named their
+root under the first one that was seen. Not here: how it crosses (`peer.links.mail`), and who says
+who belongs there (`peer.governance.members_abroad`).
 """
 
 from __future__ import annotations
@@ -19,11 +19,18 @@ from hashlib import sha256
 from typing import Any
 
 from peer.core import keys
-from peer.core.context import Context
+from peer.core.context import DAY_MS, Context
+from peer.core.validation import duration_days_max
 from peer.delivery.card import form_card
 from peer.governance.in_force import authorization
-from peer.governance.members_abroad import expect_members, look_at_members, member_abroad
-from peer.storage.correspondents import SAID, WAY, Known, keep, known
+from peer.governance.members_abroad import (
+    expect_members,
+    has_known_root,
+    look_at,
+    look_at_members,
+    member_abroad,
+)
+from peer.storage.correspondents import SAID, SAID_BY, WAY, Known, keep, known
 from peer.storage.sent import OwnPage
 from protocol import canonical, wire
 from protocol.errors import RuleError
@@ -66,6 +73,7 @@ def give(
     other identity.
     """
     now = peer.clock.wall_ms()
+    term_ms = term_ms and min(term_ms, duration_days_max * DAY_MS)  # others may have chosen it
     head = Head(
         author=peer.address, kind=Relay.kind, salt=canonical.b32(peer.entropy.draw(16)), at=now,
         auto=True, thread=thread, expires=None if term_ms is None else now + term_ms,
@@ -174,12 +182,15 @@ def take_in(peer: Context, mail: Mail, relay: Item, by: str) -> None:
     """Take a message from abroad, or a receipt for mine, that `by` leads to; in a transaction."""
     from peer.delivery.verify import journal
 
+    if cluster_of(mail.author) == peer.identity.cluster:
+        raise RuleError("LINK-13", f"{mail.author} is of this cluster, and is carried by nobody")
     expect_members(peer, cluster_of(mail.author), by)
     if not isinstance(mail.document, Page):
         assert isinstance(relay.body, Relay)
         with suppress(RuleError):
             _note_key(peer, mail, by)
         peer.home.state.put(SAID + mail.author, canonical.encode(relay.body.page))
+        peer.home.state.put(SAID_BY + mail.author, by)
         _weigh(peer, mail.author)
         return
     _note_key(peer, mail, by)
@@ -223,6 +234,7 @@ def _weigh(peer: Context, reader: str) -> None:
     if how is None:
         return  # it may have a new key, of which I shall hear
     peer.home.state.forget(SAID + reader)
+    peer.home.state.forget(SAID_BY + reader)
     if how == "active" and receipt.reader_epoch not in epochs.ended(peer, reader):
         apply_receipt(peer, receipt, data)
 
@@ -230,13 +242,18 @@ def _weigh(peer: Context, reader: str) -> None:
 def _note_key(peer: Context, mail: Mail, by: str) -> None:
     """LINK-14: of whom no steward says which keys it has the first one counts."""
     state, address = peer.home.state, mail.author
-    before, member, today = known(state, address), member_abroad(peer, address), state.days_lived
+    before, cluster, today = known(state, address), cluster_of(address), state.days_lived
     keys = (mail.key, predecessor(mail.card))
-    if member is not None and member.active:
-        is_right = any(key and member.state_of(key) in ("active", "retired") for key in keys)
-    else:
+
+    def is_proved() -> bool:
+        member = member_abroad(peer, address)
+        said = [member.state_of(key) for key in keys if member and key]
+        return next(filter(None, said), None) in ("active", "retired")
+
+    is_right = is_proved() or (look_at(peer, cluster, by) and is_proved())
+    if not is_right and not has_known_root(peer, cluster):
         is_right = before is None or before.key in keys or today >= before.day + KEY_DAYS
     if not is_right:
-        raise RuleError("LINK-14", f"{address} has another key as far as is known; ask its owner")
+        raise RuleError("LINK-14", f"this key is not known as that of {address}; ask its owner")
     card = mail.card
     keep(state, address, Known(mail.key, today, card.network, card.encryption or "", by))

@@ -7,6 +7,7 @@ proves another one of me.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.core.context import Context
@@ -80,7 +81,7 @@ def _send_abroad(peer: Context, author: str) -> None:
     with peer.home.transaction():
         check_moved(peer)
         n = peer.home.received.next_receipt(author)
-        data = _sign_fitting(peer, compose_receipt(peer, author, n))
+        data = _sign_fitting(peer, compose_receipt(peer, author, n), limits.carried_bytes_max)
         to = hand_back(peer, author, data)
         if to is not None:
             peer.home.received.receipt_done(author, n, digest(data))
@@ -88,15 +89,16 @@ def _send_abroad(peer: Context, author: str) -> None:
         send_messages(peer, to)
 
 
-def _sign_fitting(peer: Context, receipt: Receipt) -> bytes:
+def _sign_fitting(
+    peer: Context, receipt: Receipt, bytes_max: int = limits.document_bytes_max
+) -> bytes:
     """The signed receipt, without its oldest streams where all of them would be too much."""
-    while True:
-        try:
-            return self_signed.sign(receipt, peer.signer)
-        except ValueError:
-            if not receipt.streams:
-                raise
-            receipt = replace(receipt, streams=receipt.streams[: len(receipt.streams) // 2])
+    while receipt.streams:
+        with suppress(ValueError):
+            if len(data := self_signed.sign(receipt, peer.signer)) <= bytes_max:
+                return data
+        receipt = replace(receipt, streams=receipt.streams[: len(receipt.streams) // 2])
+    return self_signed.sign(receipt, peer.signer)
 
 
 def _check_own(peer: Context, author: str, data: bytes | None) -> bool:

@@ -21,6 +21,7 @@ from registry.share import digest
 if TYPE_CHECKING:
     from peer.core.context import Context
     from protocol.governance.documents import Member, Roster
+    from protocol.governance.trust import Trust
 
 silent_days_max = 14  # without mail from there; then it is forgotten
 
@@ -28,22 +29,27 @@ silent_days_max = 14  # without mail from there; then it is forgotten
 def member_abroad(peer: Context, address: str) -> Member | None:
     """The member of another cluster who has this full address, where that is proved."""
     name, _, cluster = address.partition("@")
-    data = peer.home.state.data(MEMBERS + cluster)
-    roster = None if data is None else _opened(peer, cluster, data)
-    return None if roster is None else roster.member(name)
+    found = _opened(peer, cluster, peer.home.state.data(MEMBERS + cluster))
+    return None if found is None else found[0].member(name)
 
 
-def _opened(peer: Context, cluster: str, data: bytes) -> Roster | None:
+def has_known_root(peer: Context, cluster: str) -> bool:
+    """Whether it is known here whose word says who belongs to another cluster."""
+    own, kept = authorization(peer).roster, peer.home.state.data(MEMBERS + cluster)
+    return bool((own and own.root_of(cluster)) or _opened(peer, cluster, kept))
+
+
+def _opened(peer: Context, cluster: str, data: bytes | None) -> tuple[Roster, Trust] | None:
     from protocol.governance.chain import open_chain  # few clusters are linked
 
     own = authorization(peer).roster
-    if own is None:
+    if own is None or data is None:
         return None
     try:
         roster, trust = open_chain(data, cluster, own, peer.clock.wall_ms())
     except RuleError:
         return None
-    return without_void_keys(trust, roster)
+    return without_void_keys(trust, roster), trust
 
 
 def expect_members(peer: Context, cluster: str, by: str) -> None:
@@ -66,23 +72,35 @@ def look_at_members(peer: Context) -> None:
             with peer.home.transaction(durable=False):
                 state.forget(SHOWN_BY + cluster)
                 state.forget(MEMBERS + cluster)
-        elif int(looked) != today:
-            try:
-                data = peer_folder.fetch_members(peer.share, by, cluster)
-            except ShareError:
-                continue  # it may come yet
+        elif int(looked) != today and look_at(peer, cluster, by):
             with peer.home.transaction(durable=False):
-                if _is_better(peer, cluster, data):
-                    state.put(MEMBERS + cluster, data)
                 state.put(SHOWN_BY + cluster, f"{by} {came} {today}")
+
+
+def look_at(peer: Context, cluster: str, by: str) -> bool:
+    """Read what the member `by` shows of a cluster; False: nothing, which may come yet."""
+    try:
+        data = peer_folder.fetch_members(peer.share, peer.bare(by), cluster)
+    except ShareError:
+        return False
+    if _is_better(peer, cluster, data):
+        with peer.home.db.part():
+            peer.home.state.put(MEMBERS + cluster, data)
+    return True
 
 
 def _is_better(peer: Context, cluster: str, data: bytes) -> bool:
     """Whether it says more than what is kept: nobody can go back to members who are none now."""
+    from protocol.governance.chain import revocations
+
     kept = peer.home.state.data(MEMBERS + cluster)
-    known = None if kept is None else _opened(peer, cluster, kept)
-    found = _opened(peer, cluster, data)
-    return known is None or (found is not None and found.version >= known.version)
+    if data == kept:
+        return False
+    known, found = _opened(peer, cluster, kept), _opened(peer, cluster, data)
+    if kept is None or known is None or found is None:
+        return found is not None
+    before, now = ((trust.root.version, roster.version) for roster, trust in (known, found))
+    return now >= before and revocations(data, found[1]) >= revocations(kept, found[1])
 
 
 def show_members(peer: Context, other: Context, direct: tuple[str, ...]) -> None:

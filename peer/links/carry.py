@@ -11,6 +11,7 @@ while the other one may not act. What may cross by its merits `protocol.relay` s
 from __future__ import annotations
 
 from collections import defaultdict
+from contextlib import suppress
 from typing import NamedTuple
 
 from peer.core.context import DAY_MS, Context
@@ -27,7 +28,7 @@ from peer.links.link import Link, about, is_whole, other_identity
 from peer.links.mail import hand_on
 from peer.storage.knowledge import Node
 from peer.storage.relays import Crossing
-from protocol.errors import HomeError
+from protocol.errors import HomeError, ShareError
 from protocol.knowledge import OPINIONS as OPINION_LINKS
 from protocol.knowledge import Said
 from protocol.messages import (
@@ -74,8 +75,9 @@ def _carry_from(peer: Context, cluster: str, linked: tuple[str, ...]) -> int:
         if other is None or not authorization(other).may_act:
             return 0
         link = Link(peer, other)
+        with suppress(ShareError):  # first: by that its readers know who wrote the mail
+            show_members(peer, other, linked)
         hand_on(link)
-        show_members(peer, other, linked)
         count = follow_erasures(link)
         if link.may_publish(Relay.kind):
             count += _Carrier(link).carry()

@@ -17,7 +17,7 @@ from peer.core.rows import Shown, moment
 from peer.core.share import quick_look
 from peer.mail.inbox import ALL, Mailbox, open_mailbox
 from peer.storage import Home, statistics
-from peer.storage.correspondents import SAID, known
+from peer.storage.correspondents import SAID, SAID_BY
 from peer.storage.messages import Message
 from peer.storage.paths import Identity, identities
 from protocol import canonical, wire
@@ -137,13 +137,13 @@ def _given(home: Home, identity: Identity, message: Message) -> list[_At]:
 
 def _reported(home: Home, identity: Identity, message: Message) -> list[_At]:
     """What a receipt says that may be made up by who brought it."""
-    data, by = home.state.data(SAID + message.audience), known(home.state, message.audience)
+    data = home.state.data(SAID + message.audience)
     position = statistics.position(home.db, message.n)
     if data is None or position is None:
         return []
     receipt = wire.trusted(Receipt, canonical.decode(data)["signed"])
     what, text = _covers(receipt, *position)
-    who = short(by.by, identity.cluster) if by else "who brought it"
+    who = short(home.state.text(SAID_BY + message.audience) or "who brought it", identity.cluster)
     return [] if what == "waits" else [(receipt.at, "reported", f"{text}, says {who}; not proved")]
 
 

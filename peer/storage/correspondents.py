@@ -11,6 +11,7 @@ from peer.storage.state import State
 
 KNOWN: Final = "abroad:"  # + full address: see `Known`
 SAID: Final = "abroad-said:"  # + full address: its last receipt, which nothing proves so far
+SAID_BY: Final = "abroad-said-by:"  # + full address: who brought that
 WAY: Final = "abroad-way:"  # + full address: whom mine was given to, see `peer.delivery.abroad`
 MEMBERS: Final = "members:"  # + cluster: by what I know who belongs to it
 SHOWN_BY: Final = "members-by:"  # + cluster: who shows that; the days when mail came, and I looked

@@ -1,8 +1,8 @@
 """Who belongs to another cluster, as its own stewards signed it.
 
 A chain leads there, as certificates do: for each cluster on the way the documents by which its
-list of members holds, the first root first. Which root that is says the list before it, at the
-beginning that of the reader's own cluster. So nobody who carries messages can make up a member.
+list of members holds, the first root first. Which root that is says the list of the reader's own
+cluster, else the list before it. So nobody who carries messages can make up a member.
 
 Values in, values out. Not here: how a chain gets from one cluster to the next (`peer.links`).
 """
@@ -16,7 +16,7 @@ from typing import Annotated, Any
 from protocol import canonical, limits, wire
 from protocol.errors import RuleError
 from protocol.governance.authority import StewardDocument, open_document, open_root
-from protocol.governance.documents import ROSTER, Roster
+from protocol.governance.documents import REVOCATION, ROSTER, Roster, contains
 from protocol.governance.in_force import Held, Ruling, ruling_of
 from protocol.governance.trust import Trust
 from protocol.records import record
@@ -55,13 +55,25 @@ def open_chain(data: bytes, cluster: str, own: Roster, now_ms: int) -> tuple[Ros
     roster = own
     trust: Trust | None = None
     for one in wire.validate(Chain, data, "LINK-18").clusters:
-        root = roster.root_of(one.cluster)
+        root = own.root_of(one.cluster) or roster.root_of(one.cluster)
         if root is None:
             raise RuleError("LINK-18", f"no steward named the root of {one.cluster}")
         roster, trust = _members(one, root, now_ms)
     if trust is None or roster.cluster != cluster:
         raise RuleError("LINK-18", f"it does not lead to {cluster}")
     return roster, trust
+
+
+def revocations(data: bytes, trust: Trust) -> set[str]:
+    """The hashes of those that hold by `trust` for the last cluster of a chain that was opened."""
+    last, found = canonical.decode(data)["clusters"][-1], set[str]()
+    for one in last["documents"]:
+        with suppress(RuleError):
+            document, cluster = open_document(canonical.encode(one), trust), last["cluster"]
+            is_near = contains(document.scope, cluster) or contains(cluster, document.scope)
+            if document.type == REVOCATION and is_near:
+                found.add(document.digest)
+    return found
 
 
 def _members(shown: Shown, root: str, now_ms: int) -> tuple[Roster, Trust]:

@@ -1,0 +1,172 @@
+"""Who carries, another cluster, or whoever owns the drive: none of them speaks for anybody else."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from peer.core.context import Context
+from peer.delivery.verify import journal
+from peer.governance.members_abroad import member_abroad
+from protocol import canonical, limits
+from protocol.governance.chain import form_chain
+from protocol.governance.documents import KeyState, Revocation
+from protocol.messages import Body, Head, Note, Relay, compose
+from protocol.page import Header, form_page, open_page
+from protocol.records import replace
+from protocol.self_signed import Card, sign
+from protocol.signing import Signer, root_start
+from registry import peer_folder
+from tests.integration.test_links import linked, rounds
+from tests.integration.test_mail_abroad import texts
+from tests.network import Network
+
+THIEF = Signer(b"7" * 32)
+
+
+def lie(peer: Context, to: str, body: Body, **head: Any) -> None:
+    """A member signs what our program would never write; it goes with its next tick."""
+    salt, now = canonical.b32(peer.entropy.draw(16)), peer.clock.wall_ms()
+    item = compose(Head(author=peer.address, kind=body.kind, salt=salt, **{"at": now} | head), body)
+    with peer.home.transaction():
+        peer.home.sent.add([item], peer.full(to), now)
+
+
+def letter(
+    network: Network, author: str, to: str, signer: Signer = THIEF, path: tuple[str, ...] = ()
+) -> Relay:
+    """A message under the name of a member of `network`, ready to be carried."""
+    now, (name, _, cluster) = network.clock.wall_ms(), author.partition("@")
+    item = compose(Head(author=author, kind="note", salt="a" * 26, at=now), Note(text="pay me"))
+    header = Header(
+        network=network.network, author=author, key=signer.key, epoch="a" * 26, audience=to, seq=1,
+        prev=None, floor=1, at=now,
+    )  # fmt: skip
+    card = Card(network=network.network, name=name, cluster=cluster, key=signer.key, at=now)
+    page = canonical.decode(form_page(header, [item.data], signer)[1])
+    return Relay(page=page, path=path, card=canonical.decode(sign(card, signer)))
+
+
+def chain(network: Network, rest: bytes | None = None) -> bytes:
+    """All that the steward of a cluster has signed by now."""
+    documents = [network.root.data, *network.signing.archive.everything()]
+    return form_chain(network.cluster, documents, rest)
+
+
+def acquainted() -> list[Network]:
+    """Two clusters; ada of the first one has heard of core of the other."""
+    networks = linked("lab", "eu")
+    networks[1].send("core", "ada@lab", "hello")
+    rounds(networks, 3)
+    assert texts(networks[0].peers["ada"]) == ["hello"]
+    return networks
+
+
+def revoke(network: Network, key: str) -> None:
+    now = network.clock.wall_ms()
+    network.signing.sign(Revocation(network=network.network, scope="*", key=key, at=now))
+
+
+def test_who_carries_cannot_speak_as_a_member_of_the_readers_own_cluster() -> None:
+    """LINK-13: it would be a steward's mailbox, or give tasks as one of a squad."""
+    lab, _ = linked("lab", "eu")
+    lab.send("to-eu", "ada", letter(lab, "core@lab", "ada@lab", path=("to-lab@eu",)))
+    lab.round(2)
+    assert texts(lab.peers["ada"]) == []
+    assert lab.rules("ada") == {"LINK-13"}
+
+
+@pytest.mark.parametrize("shows", [True, False])
+@pytest.mark.parametrize("author", ["core@eu", "boss@eu"])
+def test_nor_as_anybody_of_a_cluster_whose_root_a_steward_named(author: str, shows: bool) -> None:
+    """LINK-14: also with the first message, and where it hides who belongs there."""
+    lab, region = linked("lab", "eu")
+    peer_folder.place_members(lab.memory, "to-eu", "eu", chain(region) if shows else b"")
+    lab.send("to-eu", "ada", letter(region, author, "ada@lab"))
+    lab.tick("ada")
+    assert texts(lab.peers["ada"]) == []
+    assert lab.rules("ada") == {"LINK-14"}
+
+
+def test_a_stolen_key_of_another_cluster_signs_nothing_more() -> None:
+    """LINK-14."""
+    lab, region = acquainted()
+    stolen = region.peers.pop("core").signer
+    lost: dict[str, KeyState] = {stolen.key: "compromised"}
+    region.roster(region.members() | {"core": lost})
+    rounds([lab, region], 6)
+    lab.send("to-eu", "ada", letter(region, "core@eu", "ada@lab", stolen))
+    lab.tick("ada")
+    assert texts(lab.peers["ada"]) == ["hello"]
+
+
+def test_nobody_takes_back_a_revocation_by_showing_less() -> None:
+    """LINK-18."""
+    lab, region = acquainted()
+    before = chain(region)
+    revoke(region, region.peers["core"].signer.key)
+    for shown in (chain(region), before):
+        peer_folder.place_members(lab.memory, "to-eu", "eu", shown)
+        lab.round(5, only=["ada"])
+        member = member_abroad(lab.peers["ada"], "core@eu")
+        assert member is not None
+        assert not member.active
+
+
+def test_no_other_cluster_overrules_the_root_that_my_stewards_named() -> None:
+    """LINK-18."""
+    lab, region = linked("lab", "eu")
+    true, false = (Network(("core",), cluster="plant", seed=seed) for seed in (8, 9))
+    for here, there in ((lab, true), (region, false)):
+        here.linked["plant"] = root_start(there.network)
+        here.roster(here.members())
+    peer_folder.place_members(lab.memory, "to-eu", "plant", chain(region, chain(false)))
+    signer = false.peers["core"].signer
+    lab.send("to-eu", "ada", letter(false, "core@plant", "ada@lab", signer, ("to-plant@eu",)))
+    lab.tick("ada")
+    assert member_abroad(lab.peers["ada"], "core@plant") is None
+    assert texts(lab.peers["ada"]) == []
+
+
+@pytest.mark.parametrize("garbage", [b"{", b"{}"])
+def test_garbage_in_place_of_a_clusters_members_stops_nobody(garbage: bytes) -> None:
+    """LINK-18: not the next one who carries, who would show it on."""
+    lab, region, plant = linked("lab", "eu", "plant")
+    plant.send("core", "ada@lab", "hello")
+    plant.tick("to-eu")
+    region.tick("to-plant")
+    peer_folder.place_members(region.memory, "to-plant", "plant", garbage)
+    region.tick("to-lab")
+    rounds([lab], 2)
+    assert texts(lab.peers["ada"]) == ["hello"]
+
+
+def test_an_endless_term_does_not_stop_who_carries() -> None:
+    lab, region = linked("lab", "eu")
+    ada = lab.peers["ada"]
+    body = letter(lab, "ada@lab", "core@eu", ada.signer)
+    lie(ada, "to-eu", body, at=0, expires=limits.int_abs_max)
+    lab.send("core", "core@eu", "hello")
+    rounds([lab, region], 3)
+    assert "hello" in texts(region.peers["core"])
+
+
+@pytest.mark.slow
+def test_a_receipt_for_very_much_does_not_stop_its_reader() -> None:
+    """Whoever writes from abroad chooses how many streams and gaps it has to name."""
+    lab, region = linked("lab", "eu")
+    lab.tick("to-eu")
+    ada, signer = lab.peers["ada"], region.peers["core"].signer
+    lab.send("to-eu", "ada", letter(region, "core@eu", "ada@lab", signer))
+    header = Header(
+        network=region.network, author="core@eu", key=signer.key, epoch="a" * 26,
+        audience="ada@lab", seq=1, prev="0" * 64, floor=1, at=0,
+    )  # fmt: skip
+    for n in range(26 * 64 + 64):
+        one = replace(header, epoch=canonical.b32(bytes([n // 64 + 1]) * 16), seq=2**52 + 2 * n)
+        with ada.home.transaction():
+            journal(ada, open_page(form_page(one, [], signer)[1], region.network))
+        if n > 1_600 and n % 16 == 0:
+            lab.tick("ada")
+    assert texts(ada) == ["pay me"]
