@@ -17,11 +17,12 @@ It keeps SHARE-1 to SHARE-21, bent in these places:
 from __future__ import annotations
 
 import base64
+import binascii
 import json
 import re
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from hashlib import sha256
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
@@ -66,6 +67,17 @@ class _Node(NamedTuple):
     data: bytes
     size: int | None
     parts: tuple[str, ...] = ()
+
+
+@contextmanager
+def _understood() -> Iterator[None]:
+    """Whoever may listen to a subject can answer in place of the servers, with anything."""
+    try:
+        yield
+    except (AttributeError, KeyError, TypeError, binascii.Error) as error:
+        raise ShareUnavailableError(
+            "an answer is none of a NATS server; its administrator can see who else listens"
+        ) from error
 
 
 class NatsShare:
@@ -246,8 +258,11 @@ class NatsShare:
             some, rest = rest[:at_once_max], rest[at_once_max:]
             get = f"$JS.API.STREAM.MSG.GET.{self.stream}"
             asks = [Ask(get, json.dumps({"last_by_subj": subject}).encode()) for subject in some]
-            yield from map(_node_of, self._connection.ask(asks))
+            answers = self._connection.ask(asks)
+            with _understood():
+                yield from map(_node_of, answers)
 
+    @_understood()
     def _tokens(self, folder: str) -> dict[str, str]:
         """Every name in a folder, with what it is called in a subject."""
         above = self._folder(folder)
@@ -308,8 +323,8 @@ def _node_of(answer: dict[str, Any]) -> _Node | None:
     if answer.get("error", {}).get("err_code") == _no_message:
         return None
     message = _check(answer)["message"]
-    data = base64.b64decode(message.get("data") or "")
-    found = _kind.search(base64.b64decode(message.get("hdrs") or ""))
+    data = base64.b64decode((message.get("data") or "").encode("ascii", "replace"))
+    found = _kind.search(base64.b64decode((message.get("hdrs") or "").encode("ascii", "replace")))
     if found is None:
         return _Node("", data, len(data))
     kind = found[1].decode("ascii", "replace")
