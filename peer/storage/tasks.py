@@ -19,6 +19,7 @@ from protocol.tasks import Event, State
 
 Json = dict[str, Any]
 _SET_BACK_MS = 60_000  # by so much may two clocks of one machine's life differ
+_USED_MAX = 10**10  # by one session, whatever another peer says: sums have to fit into JSON
 
 
 class Task(NamedTuple):
@@ -476,7 +477,7 @@ class Tasks:
         """What is known of a session by now: its name, and what it used up in all."""
         self._db.write(
             "UPDATE session SET handle = coalesce(?, handle), tokens = ?, micros = ? WHERE n = ?",
-            *(handle, tokens, micros, session),
+            *(handle, min(tokens, _USED_MAX), min(micros, _USED_MAX), session),
         )
 
     def end(self, session: int, why: str, at: int | None) -> None:

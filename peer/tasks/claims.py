@@ -107,7 +107,7 @@ def receive(peer: Context, item: Item) -> bool:
     is_claimed = there is not None and is_open and there.worker == peer.address
     if body.attempt and not is_claimed:
         return False
-    if not body.attempt and not rights.is_in_squad(peer):
+    if not body.attempt and ("@" in peer.bare(keeper) or not rights.is_in_squad(peer)):
         return True  # nobody else has anything to show me
     id_ = there.id if there else canonical.b32(peer.entropy.draw(16))
     tasks.add(

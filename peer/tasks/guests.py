@@ -11,6 +11,7 @@ import os
 from peer.core.context import Context
 from peer.governance import approvals, policy
 from peer.governance.approvals import compose_automatic
+from peer.governance.in_force import authorization
 from peer.mail.attachments import remember_attachments
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
@@ -48,6 +49,7 @@ def take(peer: Context, item: Item) -> str | None:
             report(peer, there, "done" if is_done else "declined", there.result or there.why)
         return None
     earlier = peer.home.tasks.given(key_of(keeper, body.task, 0).removesuffix("0"))
+    earlier = earlier if earlier and rights.may_go_on(peer, earlier, body) else None
     id_ = earlier.id if earlier else canonical.b32(peer.entropy.draw(16))
     level: Level = next((one for one in LEVELS if one == body.level), "normal")
     files = item.head.attachments
@@ -132,6 +134,28 @@ def tell(
     elif approvals.refusal(peer, [item]) is None:
         approvals.keep_request(peer, item, to, permit)
         remember_attachments(peer, [item])
+
+
+def end_unwanted(peer: Context) -> None:
+    """End what is done for whom stewards halted or took out, with all that came of it.
+
+    A thief obeys neither. Who was halted is told, and can give it again afterwards.
+    """
+    holds, tasks = authorization(peer), peer.home.tasks
+    for task in tasks.of_others():
+        keeper = task.options.keeper
+        is_member = holds.admits(keeper)
+        if "@" in peer.bare(keeper) or (is_member and not holds.halts_of(keeper)):
+            continue
+        why = f"{peer.bare(keeper)} is {'halted' if is_member else 'no member any more'}"
+        with peer.home.transaction():
+            left = [task]
+            while left:
+                one = tasks.of(left.pop().n)
+                left += tasks.added_by(one)
+                is_ended = tasks.move(one, "cancelled", peer.clock.wall_ms(), why=why)
+                if is_ended and is_member and one.n == task.n:
+                    report(peer, one, "declined", why)
 
 
 def note_work(peer: Context, *, may_act: bool) -> None:

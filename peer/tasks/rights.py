@@ -27,6 +27,7 @@ from peer.governance.policy import Permit, judge_run
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks.starting import TASK
+from protocol import limits
 from protocol.errors import HumanNeededError, SomaError, UsageError
 from protocol.governance.in_force import RUN
 from protocol.messages import Task as Wanted
@@ -68,6 +69,8 @@ def judge(
         peer, method, options, is_agents=by is not None, is_elsewhere=options.for_others
     )
     _check(peer, permit)
+    if options.keeper:
+        _check_guest(peer, method, options, permit)
     return permit
 
 
@@ -100,6 +103,22 @@ def _judge(
     return permit
 
 
+def _check_guest(peer: Context, method: str, options: Options, permit: Permit) -> None:
+    """UsageError for a task of another peer that no steward is even asked about."""
+    from peer.tasks.queue import is_for_agents
+
+    if options.repo and not is_for_agents(peer, method):  # it would run what lies in there
+        raise UsageError(f"{method} takes no repository")
+    if permit.verdict == "approve" and len(peer.home.approvals.open()) >= limits.held_tasks_max:
+        raise UsageError("too much waits for a steward's yes")  # the rest is for my own
+
+
+def may_go_on(peer: Context, earlier: Task, wanted: Wanted) -> bool:
+    """Whether another peer's next attempt is more of the same task here; a yes is for one."""
+    was_asked = earlier.held or peer.home.approvals.allows(earlier.id)
+    return not was_asked and (earlier.method, earlier.text) == (wanted.method, wanted.text)
+
+
 def _strange(peer: Context, method: str, keeper: str) -> str:
     """Why a task of another peer needs a steward's yes; empty: it needs none."""
     from peer.tasks.queue import is_for_agents
@@ -108,7 +127,7 @@ def _strange(peer: Context, method: str, keeper: str) -> str:
         return f"{keeper} wants a shell here"
     if not authorization(peer).admits(keeper):
         return f"{keeper} is of another cluster"
-    if is_for_agents(peer, method) and not squads_with(peer, keeper):
+    if (is_for_agents(peer, method) or method == "sleep") and not squads_with(peer, keeper):
         return f"{keeper} is in no squad with {peer.name}"
     return ""
 

@@ -51,7 +51,7 @@ def lease_ms(peer: Context, row: Neighbour | None, name: str = "") -> int:
     """
     if "@" in name:
         return _ABROAD_MS
-    period = max(peer.next_beat_ms, row.next_ms if row else 0)
+    period = max(peer.next_beat_ms, min(row.next_ms, _ABROAD_MS) if row else 0)  # it may lie
     return max(LEASE_MS_MIN, LEASE_BEATS * period)
 
 
@@ -118,7 +118,8 @@ def send_to(peer: Context, addresses: Sequence[str]) -> None:
 def _may_give(peer: Context, to: str) -> bool:
     """Whether charters let tasks go to a peer without asking: a lease waits for no steward."""
     verdict = "free" if to == peer.name else judge(peer, [Wanted.kind], peer.full(to)).verdict
-    return verdict in ("free", "notice")
+    is_member = "@" in peer.bare(to) or authorization(peer).admits(peer.full(to))
+    return is_member and verdict in ("free", "notice")
 
 
 def whom(peer: Context, task: Task) -> str | None:

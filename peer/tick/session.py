@@ -258,6 +258,7 @@ def _share_work(peer: Context, authorization: Authorization, report: Report) -> 
 
         guests.note_work(peer, may_act=authorization.may_act)
         if authorization.may_act:
+            guests.end_unwanted(peer)
             report.problems += team.take_back(peer)
             claims.show(peer)
 
