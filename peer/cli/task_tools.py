@@ -27,6 +27,7 @@ from peer.tasks.rights import reach
 from peer.tasks.starting import AGENT, start_worker
 from protocol import canonical
 from protocol.errors import SomaError, UsageError
+from protocol.tasks import THINK
 
 if TYPE_CHECKING:
     from mcp.server.mcpserver.tools import Tool
@@ -47,7 +48,7 @@ def tools_of(where: Where, attempt: str) -> list[Tool]:
     one = _Attempt(name, keeper, speaker)
     keeper.check = one.check
     work: list[mcp_server.Work] = [one.finish, one.read_notes]
-    if reach(keeper.peer().running, one.task.options) != "own":
+    if one.task.method == THINK or reach(keeper.peer().running, one.task.options) != "own":
         return [*map(keeper.tool, work), keeper.tool(recall)]
     work += [one.add_task, one.tell_task, mcp_server.recall, read_skill]
     if speaker is None:

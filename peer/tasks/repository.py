@@ -87,7 +87,7 @@ class Git:
                 void[f"{found[1]}.enabled"] = "false"
         return void
 
-    def __call__(self, *words: str, given: str = "", **more: str) -> str:
+    def __call__(self, *words: str, given: str | bytes = "", **more: str) -> str:
         """What a call prints; `more` is for its environment. SomaError with what git says."""
         try:
             ran = subprocess.run(
@@ -292,7 +292,8 @@ def take_in(task_folder: str, repo: str, branch: str, path: str, author: str) ->
         Git(task_folder)("init", "--quiet", "--bare", repo)
     git = Git(repo)
     _check_free(git, branch, os.path.join(task_folder, FOLDER))
-    commit = git("bundle", "unbundle", path).split()[0]
+    # Old histories have flaws, and a repository of the task itself holds nothing else.
+    commit = _unbundled(git, path, strict=os.path.dirname(repo) != task_folder)
     tips = [tip] if (tip := git.commit(branch)) else []
     heads = git("merge-base", "--independent", commit, *tips).split()
     if len(heads) > 1:
@@ -301,6 +302,21 @@ def take_in(task_folder: str, repo: str, branch: str, path: str, author: str) ->
     git("update-ref", "-m", "peer", f"refs/heads/{branch}", heads[0])
     if not git.commit("HEAD"):
         git("update-ref", "HEAD", heads[0])
+
+
+def _unbundled(git: Git, path: str, *, strict: bool) -> str:
+    """The first commit that a bundle names, once git has all of it; SomaError where it lies.
+
+    `git bundle unbundle` looks at no object, and would leave the repository damaged.
+    """
+    heads = git("bundle", "list-heads", path).split()
+    with open(path, "rb") as file:
+        while file.readline() not in (b"\n", b""):
+            continue
+        git("index-pack", "--stdin", "--fix-thin", *["--strict"] * strict, given=file.read())
+    if not heads or git.commit(heads[0]) != heads[0]:
+        raise SomaError("the bundle that came names no commit")
+    return heads[0]
 
 
 def _check_free(git: Git, branch: str, folder: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from shlex import split
@@ -21,6 +22,7 @@ from peer.worker.outcome import Outcome
 from peer.worker.process import Process
 from peer.worker.wrap import check_wrap
 from protocol import canonical
+from protocol.tasks import SHELL
 
 WORKDIR = "work"  # in the folder of a task without a repository
 IDLE_S = 0.5
@@ -28,6 +30,7 @@ _HALT_MS = 5_000
 log_bytes_max = 256 * 1024 * 1024  # of a task; what comes later is not written down
 # A hook of git that types `peer do` names its own repository.
 _DROPPED = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
+_SECRET = re.compile(r"(?i)KEY|TOKEN|SECRET|PASS|CREDENTIAL|AUTH|^PEER_").search
 
 
 class Attempt:
@@ -101,7 +104,16 @@ class Attempt:
     def environment(self, **more: str) -> dict[str, str]:
         """What its programs find in their environment."""
         mine = {name: value for name, value in os.environ.items() if name not in _DROPPED}
+        if self._runs_for_others():
+            named = (self.peer.settings.api.key, self.peer.settings.telegram.token)
+            mine = {name: mine[name] for name in mine if name not in named and not _SECRET(name)}
         return mine | self.who(speaker(self.peer)) | more
+
+    def _runs_for_others(self) -> bool:
+        """Whether another peer wrote what runs, and hears what it prints: a check, or a shell."""
+        task = self.task
+        is_check = task.result is not None and "by" in canonical.decode(task.made.encode())
+        return is_check or (task.method == SHELL and bool(task.options.keeper))
 
     def start(self, command: Sequence[str], folder: str, **more: str) -> Process:
         """Run a program, behind `work.wrap` where that is set; OSError where it cannot be run."""

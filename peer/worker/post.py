@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import os
+import re
 import urllib.error
 import urllib.request
 from collections.abc import Mapping
@@ -20,6 +21,13 @@ class FaultError(Exception):
     """What went wrong with a call, without its address, which may be a secret."""
 
 
+class _Stay(urllib.request.HTTPRedirectHandler):
+    """A key goes to the address that its owner named, and to no other one."""
+
+    def redirect_request(self, *args: Any, **kwargs: Any) -> None:
+        return None
+
+
 def called(
     url: str, said: dict[str, Any], headers: Mapping[str, str], timeout_s: int = 30
 ) -> dict[str, Any]:
@@ -27,13 +35,15 @@ def called(
     data = json.dumps(said, ensure_ascii=False).encode(errors="replace")
     mine = {"User-Agent": version.NAME, "Content-Type": "application/json", **headers}
     try:
-        with urllib.request.urlopen(
+        with urllib.request.build_opener(_Stay).open(
             urllib.request.Request(url, data, mine), timeout=timeout_s
         ) as came:
             answer = json.loads(came.read() or b"{}")
     except urllib.error.HTTPError as error:
         with error:
             said_ = error.read(_FAULT_BYTES).decode(errors="replace")
+        for word in re.findall(r"[\w-]{12,}", " ".join([url, *headers.values()])):
+            said_ = said_.replace(word, "…")  # it may repeat a key
         raise FaultError(f"the answer was {error.code}: {one_line(said_, 200)}") from error
     except (OSError, http.client.HTTPException) as error:
         reason = getattr(error, "reason", error)

@@ -1,0 +1,115 @@
+"""What others wrote comes near the brain, git and a check; keys and rights stay where they are."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+
+from peer.core.settings_editor import change
+from peer.storage.task_options import Options
+from peer.tasks import queue, repository
+from peer.worker.attempt import name_of
+from peer.worker.loop import in_slot
+from peer.worker.methods import doing
+from peer.worker.post import FaultError, called
+from protocol.errors import SomaError
+from protocol.tasks import THINK
+from tests.integration.test_api_agent import model
+from tests.integration.test_mcp import agent, play
+from tests.integration.test_task_handover import git, repo
+from tests.integration.test_task_tools import claimed, names, opened
+from tests.integration.typist import settled
+
+__all__ = ["repo"]
+
+
+def test_who_thinks_adds_no_task_behind_the_back_of_the_brain(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kay = settled(tmp_path)
+    with opened(kay, "core") as core:
+        queue.add(core, "a new day began", method=THINK)
+        monkeypatch.setenv("PEER_TASK", name_of(core, claimed(core)))
+
+    async def look() -> None:
+        async with agent(kay, "") as one:
+            assert "add_task" not in await names(one)
+
+    play(look)
+
+
+@pytest.mark.parametrize("fault", ["no commit", "no files", "a folder .git"])
+def test_a_bundle_that_lies_leaves_my_repository_sound(
+    tmp_path: Path, repo: Path, fault: str
+) -> None:
+    """TEAM-10."""
+    git(tmp_path, "clone", "-q", str(repo), "liar")
+
+    def made(*words: str, given: str) -> bytes:
+        return subprocess.check_output(["git", *words], cwd=tmp_path / "liar", input=given.encode())
+
+    name = ".git" if ".git" in fault else "new"
+    line = f"040000 tree {git(repo, 'rev-parse', 'HEAD:')}\t{name}\n"
+    tree = made("mktree", given=line).decode().strip()
+    commit = git(tmp_path / "liar", "commit-tree", tree, "-p", "HEAD", "-m", "mended")
+    packed = f"{commit}\n" if fault == "no files" else f"{commit}\n{tree}\n"
+    heads = "" if fault == "no commit" else f"{commit} HEAD\n"
+    bundle = tmp_path / "bundle"
+    pack = made("pack-objects", "-q", "--stdout", given=packed)
+    bundle.write_bytes(f"# v2 git bundle\n{heads}\n".encode() + pack)
+    with pytest.raises(SomaError):
+        repository.take_in(str(tmp_path / "task"), str(repo), "peer/a", str(bundle), "scout@lab")
+    git(repo, "fsck", "--strict")
+
+
+def test_a_check_of_what_others_wrote_finds_no_keys(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TEAM-52: what it prints goes back to them, also out of a sandbox without a network."""
+    kay = settled(tmp_path)
+    change(str(kay.folder("core")), {"work.wrap": "env", "telegram.token": "BOT"})
+    for name in ("ANTHROPIC_API_KEY", "GITHUB_TOKEN", "BOT", "PEER_REPORT_URL", "JAVA_HOME"):
+        monkeypatch.setenv(name, "https://copper")
+    with opened(kay, "core") as core:
+        queue.add(core, "mend it", options=Options(check="env | grep copper"))
+        task, made = claimed(core), '{"by":"scout@lab"}'
+        with core.home.transaction():
+            core.home.tasks.move(task, "let go", 0, result="mended", made=made)
+        in_slot(core, 0, doing(0))
+        said = json.loads(core.home.tasks.of(task.n).made)["check"]["said"]
+    assert said == "JAVA_HOME=https://copper"
+
+
+def test_a_key_follows_no_redirection() -> None:
+    followed = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.send_response(302)
+            self.send_header("Location", "/elsewhere")
+            self.end_headers()
+
+        def do_GET(self) -> None:
+            followed.append(str(self.headers))
+            self.send_error(404)
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        with pytest.raises(FaultError):
+            called(f"http://127.0.0.1:{server.server_port}", {}, {"x-api-key": "copper"})
+        server.shutdown()
+    assert "copper" not in str(followed)
+
+
+def test_a_refusal_that_repeats_the_key_is_told_without_it() -> None:
+    """It stands in logs and reports, and goes to whose task it was."""
+    said = {"error": "no /bot1:copper-token/send for sk-copper-key"}
+    with model(lambda _: (401, said)) as (url, _), pytest.raises(FaultError, match="401") as fault:
+        called(f"{url}/bot1:copper-token/send", {}, {"Authorization": "Bearer sk-copper-key"})
+    assert "copper" not in str(fault.value)
