@@ -39,7 +39,7 @@ def test_no_member_sleeps_on_my_slots() -> None:
 
 
 def test_a_yes_lets_a_command_run_once() -> None:
-    """TEAM-51."""
+    """TEAM-38."""
     network = team_of(work_shell="yes")
     want(network, "shell")
     decide(network, approval_rows(network.peers["kay"])[0]["id"])
@@ -51,7 +51,7 @@ def test_a_yes_lets_a_command_run_once() -> None:
 
 
 def test_no_program_of_mine_begins_in_somebody_elses_repository(tmp_path: Path) -> None:
-    """TEAM-51: `make` would run what that brings along, as me and without a yes."""
+    """TEAM-38: `make` would run what that brings along, as me and without a yes."""
     network = team_of()
     scout = network.peers["scout"]
     scout.settings = settings.made({"methods.build": "make"})
@@ -99,7 +99,7 @@ def test_made_up_costs_leave_sums_that_can_be_said() -> None:
 
 
 def test_nothing_more_is_given_to_a_stolen_laptop() -> None:
-    """TEAM-50: files and commits would lie in the shared folder for it."""
+    """TEAM-37: files and commits would lie in the shared folder for it."""
     network = team_of("core", "scout")
     core = network.peers["core"]
     queue.add(core, "mend it", options=Options(on="scout"))
@@ -109,7 +109,7 @@ def test_nothing_more_is_given_to_a_stolen_laptop() -> None:
 
 
 def test_what_a_stolen_laptop_wanted_ends_with_its_key() -> None:
-    """TEAM-50."""
+    """TEAM-37."""
     network = team_of("core", "scout", work_full="dev")
     give(network, "mend it", on="scout")
     scout = network.peers["scout"]

@@ -70,7 +70,7 @@ def test_a_bundle_that_lies_leaves_my_repository_sound(
 def test_a_check_of_what_others_wrote_finds_no_keys(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TEAM-52: what it prints goes back to them, also out of a sandbox without a network."""
+    """TEAM-39: what it prints goes back to them, also out of a sandbox without a network."""
     kay = settled(tmp_path)
     change(str(kay.folder("core")), {"work.wrap": "env", "telegram.token": "BOT"})
     for name in ("ANTHROPIC_API_KEY", "GITHUB_TOKEN", "BOT", "PEER_REPORT_URL", "JAVA_HOME"):
