@@ -26,6 +26,7 @@ from protocol.wire import (
     Audience,
     Between,
     Count,
+    Epoch,
     Form,
     Hash,
     ItemId,
@@ -276,7 +277,8 @@ class Task:
     `task` is its id with its author, `check` a command that judges what comes of it there. Each
     `attempt` is given to one peer, for as long as its heartbeats name it; `lease`: ms without one
     that does, after which another peer is given the next. `before`: what came of earlier tasks.
-    `budget` in millionths of a dollar, 0 for as much as it needs.
+    `budget` in millionths of a dollar, 0 for as much as it needs. `epoch`: that of its reader, as
+    its author last heard; in another one the reader may have forgotten that it did this.
     """
 
     kind: ClassVar[str] = "task"
@@ -289,6 +291,7 @@ class Task:
     before: Text = ""
     level: Word = "normal"
     budget: Count = 0
+    epoch: Epoch | None = None
 
 
 @record(kw_only=True)

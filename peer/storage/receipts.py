@@ -41,8 +41,8 @@ class Receipts:
         )
 
     def epochs(self, reader: str) -> list[str]:
-        """The epochs of a reader that receipts were seen of."""
-        rows = self._db.read("SELECT epoch FROM receipt WHERE reader = ?", reader)
+        """The epochs of a reader that receipts were seen of, the newest first."""
+        rows = self._db.read("SELECT epoch FROM receipt WHERE reader = ? ORDER BY at DESC", reader)
         return [row[0] for row in rows]
 
     def bodies(self, reader: str) -> list[bytes]:

@@ -50,6 +50,9 @@ def take(peer: Context, item: Item) -> str | None:
             is_done = there.state == "done"
             report(peer, there, "done" if is_done else "declined", there.result or there.why)
         return None
+    if body.epoch not in (None, peer.home.state.epoch):  # what is still wanted is given again
+        _answer(peer, keeper, body, "declined", f"{peer.name} has begun anew since this was given")
+        return None
     earlier = peer.home.tasks.given(key_of(keeper, body.task, 0).removesuffix("0"))
     earlier = earlier if earlier and rights.may_go_on(peer, earlier, body) else None
     id_ = earlier.id if earlier else canonical.b32(peer.entropy.draw(16))

@@ -208,6 +208,7 @@ def give(peer: Context, task: Task, to: str) -> bool:
         task=task.id, method=task.method, text=task.text, attempt=task.attempt + 1,
         lease=lease_ms(peer, row, peer.bare(to)), before=_before(peer, task, to),
         level=options.level, budget=spending.micros_left(peer, task),
+        epoch=row.epoch if row else next(iter(home.receipts.epochs(to)), None),
     )  # fmt: skip
     item = compose_automatic(peer, body, task.priority, files)
     with home.db.part(durable=True):

@@ -396,3 +396,22 @@ def test_a_model_that_is_paid_by_the_token_is_an_agent_for_the_squad() -> None:
     """TEAM-23."""
     network = team_of("core", "scout", api_paid="yes", work_normal="api")
     assert now(network, give(network, "mend it", squad="dev"))[0] == "running"
+
+
+def test_a_machine_that_is_brought_back_does_only_what_is_still_wanted() -> None:
+    """TEAM-15: it is sent all of its last weeks' mail again, old tasks included."""
+    network = team_of("core", "scout")
+    backup, chosen = network.backup("scout"), network.peers["scout"].settings
+    give(network, "pay the bill", on="scout")
+    assert work(network.peers["scout"]) == ["pay the bill"]
+    network.round(2)
+    wanted = give(network, "count the copper", on="scout")
+    network.restart("scout", backup).settings = chosen
+    network.repair("scout")
+    done = []
+    for _ in range(7):
+        network.round()
+        team.hand_out(network.peers["core"])
+        done += work(network.peers["scout"])
+    assert done == ["count the copper"]
+    assert now(network, wanted) == ("done", "done")

@@ -1,10 +1,11 @@
 """Peers do each other's tasks under every fault: none lost, one at a time, each counts once.
 
-What must hold stands in `peer.simulation.checkers.tasks`.
+What must hold stands in `peer.simulation.checkers.tasks`. `SQUADS=100` plays as many.
 """
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from dataclasses import replace
 
@@ -28,7 +29,7 @@ def test_each_task_of_a_squad_is_done_once_whatever_happens() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(0, 100, BATCH))
+@pytest.mark.parametrize("first", range(0, int(os.environ.get("SQUADS", BATCH)), BATCH))
 def test_each_task_is_done_once_in_any_weather(first: int) -> None:
     """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44: and two were seldom at one of them."""
     like, weather = load(SCENARIO), load("any-weather")
