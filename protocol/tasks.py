@@ -58,7 +58,6 @@ LEVELS: Final[tuple[Level, ...]] = ("light", "normal", "hard")
 PLAIN: Final = ("noop", "echo", "sleep", "aggregate", "report")
 AGENT, SHELL, THINK = "agent", "shell", "think"
 AT_HOME: Final = ("aggregate", "report", THINK)  # they tell what a home knows, so never to others
-SQUAD: Final = "squad/"  # before the name of a squad, in the roles of its members
 tries_max = 3
 PAUSES_MS: Final = (60_000, 300_000, 1_500_000)  # before the second, third and later tries
 depth_max = 3  # tasks that tasks add

@@ -40,6 +40,7 @@ from protocol import canonical
 from protocol.errors import ShareError
 from protocol.governance.documents import (
     REVOCATION,
+    SQUAD,
     STEWARD,
     Charter,
     Member,
@@ -49,7 +50,6 @@ from protocol.governance.documents import (
 from protocol.governance.trust import Grant, Trust
 from protocol.messages import Escalation, stored_item
 from protocol.names import short
-from protocol.tasks import SQUAD
 
 
 def status(peer: Context) -> Status:

@@ -29,10 +29,9 @@ from peer.simulation.outcome import Outcome, Round, joined, together
 from peer.simulation.plan import Plan
 from peer.simulation.world import Broken, World
 from protocol.cache import remembering
-from protocol.governance.documents import LINK
+from protocol.governance.documents import LINK, SQUAD
 from protocol.messages import Task
 from protocol.signing import root_start
-from protocol.tasks import SQUAD
 
 remembered_max = 4_000
 collected_every = 50_000  # new objects

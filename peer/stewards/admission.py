@@ -26,6 +26,7 @@ from protocol.governance import authority
 from protocol.governance.authority import StewardDocument
 from protocol.governance.documents import (
     LINK,
+    SQUAD,
     STEWARD,
     Linked,
     Member,
@@ -35,7 +36,6 @@ from protocol.governance.documents import (
 )
 from protocol.self_signed import Card, open_card, predecessor
 from protocol.signing import plain_fingerprint, same_fingerprint
-from protocol.tasks import SQUAD
 from registry import peer_folder
 
 # Why a name that has a key gets another one; None: nobody said.

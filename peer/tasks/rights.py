@@ -29,9 +29,10 @@ from peer.storage.tasks import Task
 from peer.tasks.starting import TASK
 from protocol import limits
 from protocol.errors import HumanNeededError, SomaError, UsageError
+from protocol.governance.documents import SQUAD
 from protocol.governance.in_force import RUN
 from protocol.messages import Task as Wanted
-from protocol.tasks import AGENT, SHELL, SQUAD, THINK, Reach, depth_max
+from protocol.tasks import AGENT, SHELL, THINK, Reach, depth_max
 
 _PLAIN_OPTIONS: Final = Options()
 brain_open_max = 5  # with all that their agents add

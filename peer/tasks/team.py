@@ -29,11 +29,12 @@ from peer.storage.tasks import Session, Task
 from peer.tasks import guests, queue, spending
 from protocol import canonical, limits
 from protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
+from protocol.governance.documents import SQUAD
 from protocol.messages import Attachment, Item, Step
 from protocol.messages import Task as Wanted
 from protocol.page import ALL
 from protocol.self_signed import Work
-from protocol.tasks import AT_HOME, PLAIN, SQUAD, is_name
+from protocol.tasks import AT_HOME, PLAIN, is_name
 
 LEASE_MS_MIN, LEASE_BEATS = 30 * 60_000, 3
 _ABROAD_MS = 7 * DAY_MS

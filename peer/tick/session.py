@@ -31,9 +31,8 @@ from peer.storage.correspondents import SHOWN_BY
 from peer.tick.retention import retire
 from protocol import canonical
 from protocol.errors import HumanNeededError, ShareError, ShareUnavailableError
-from protocol.governance.documents import describe_halts
+from protocol.governance.documents import SQUAD, describe_halts
 from protocol.messages import Note
-from protocol.tasks import SQUAD
 from registry import peer_folder
 from registry.layout import PageName
 

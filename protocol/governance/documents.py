@@ -238,6 +238,7 @@ class Charter:
 ROSTER: Final = "soma/roster/1"
 STEWARD: Final = "steward"  # the role of a member that is a steward's mailbox
 LINK: Final = "link/"  # before the name of a cluster from which a member may carry knowledge
+SQUAD: Final = "squad/"  # before the name of a squad, in the roles of its members
 INVITED: Final = "invited"  # of one whose first key came in a code
 KeyState = Literal["active", "retired", "compromised"]
 
