@@ -206,6 +206,20 @@ def find_members(peer: Context, address: str) -> None:
             look_at_members(peer)
 
 
+def why_unknown(peer: Context, address: str) -> str:
+    """That nothing can be encrypted for somebody abroad, and what to ask for."""
+    roster, way = authorization(peer).roster, next(iter(ways(peer, address)), "")
+    member = roster.member(peer.bare(way)) if roster else None
+    mend = "check the name, and send something without --encrypt first: the receipt brings it"
+    for link in linked_clusters(member.roles if member else ()):
+        if roster and roster.root_of(link) is None:
+            mend = (
+                f"ask a steward for `peer admit {peer.bare(way)} --link {link} --root ROOT`, with"
+                f" the root that `peer network show` prints in {link}"
+            )
+    return f"no key of {address} that its stewards signed is known here; {mend}"
+
+
 def _weigh(peer: Context, reader: str) -> None:
     """Take the last receipt of a reader abroad if its key is proved; inside a transaction.
 

@@ -57,7 +57,7 @@ class Link:
                 made.append(Bundle(relay, key, [node.item for node in inside]))
         return made, unready
 
-    def compose(self, body: Body, re: str | None = None) -> Item | None:
+    def compose(self, body: Body, re: str | None = None, thread: str | None = None) -> Item | None:
         """An item of mine; None where it would be too large, as a relay of a large page is."""
         head = Head(
             author=self.peer.address,
@@ -66,6 +66,7 @@ class Link:
             at=self.peer.clock.wall_ms(),
             auto=True,
             re=re,
+            thread=thread,
         )
         try:
             return compose(head, body)

@@ -1,8 +1,8 @@
 """Messages for others that my other identity was given: the next one on their way gets them here.
 
 Each is handed on once, by the link that leads closest to its reader: to the reader itself, or to a
-member who leads on. Nobody keeps account of them: whoever wrote one tries again until the reader's
-receipt is back, and the reader knows it by its place in its stream.
+member who leads on; when it comes again, to the next one. Whoever wrote one tries again until the
+reader's receipt is back, and the reader knows it by its place in its stream.
 
 Rules: what was handed on and how far I have looked are one transaction. Of one author no more is
 handed on in a day than `handed_daily_max`, and no more than a cluster's part of who brought it.
@@ -18,7 +18,7 @@ from peer.governance.in_force import authorization
 from peer.knowledge.muting import is_muted
 from peer.links.link import Link
 from peer.storage.correspondents import HANDED, HANDED_DAY, HANDED_ON
-from protocol import limits
+from protocol import canonical, limits
 from protocol.errors import RuleError
 from protocol.messages import Item, Note, Relay, stored_item
 from protocol.page import Page
@@ -72,13 +72,15 @@ def _hand_on(link: Link, relay: Item, key: str) -> bool:
     if by != mail.author:
         path = (*path, by)
     been = {link.source, *map(cluster_of, (mail.author, *path))}
+    what = _what(mail)
+    thread = what + relay.id[len(what) :]  # so my own items tell how often it came before
     if (
         to == link.source
         or len(path) > limits.path_max
         or len(relay.data) > limits.item_bytes_max - _MORE_BYTES
         or _is_kept_back(link, mail)
         or _best(link, to, been, relay.id) != here
-        or peer.home.relays.was_handed_on(relay.id)
+        or peer.home.relays.written(thread)
         or not _has_room(link, mail.author, by)
     ):
         return False
@@ -87,7 +89,7 @@ def _hand_on(link: Link, relay: Item, key: str) -> bool:
     if to == here:
         ways = [mail.to] if authorization(peer).admits(mail.to) else []
     else:
-        ways = abroad.ways(peer, mail.to, been | {here}, relay.id)
+        ways = abroad.ways(peer, mail.to, been | {here}, what)
     if not ways:
         _tell_author(link, mail)
         return False
@@ -95,11 +97,27 @@ def _hand_on(link: Link, relay: Item, key: str) -> bool:
         return False  # its author tries again
     ends = relay.head.expires
     abroad.give(
-        peer, ways[0], relay.body.page, path=path, card=relay.body.card,
-        files=relay.head.attachments, thread=relay.id,
+        peer, _in_turn(link, ways, what), relay.body.page, path=path, card=relay.body.card,
+        files=relay.head.attachments, thread=thread,
         term_ms=None if ends is None else max(ends - relay.head.at, 1),
     )  # fmt: skip
     return True
+
+
+def _in_turn(link: Link, ways: list[str], what: str) -> str:
+    """Who gets it this time; nobody who seems dead, while there is another one."""
+    peer = link.peer
+    if len(ways) > 1:
+        dead = {name for name, one in peer.home.neighbours.all().items() if one.state == "dead"}
+        ways = [one for one in ways if peer.bare(one) not in dead] or ways
+    return ways[peer.home.relays.written(what) % len(ways)]
+
+
+def _what(mail: Mail) -> str:
+    """Half an id, the same for each try of a page, or of a receipt that says no more."""
+    said = mail.document
+    place = said.digest if isinstance(said, Page) else [one.received for one in said.streams]
+    return canonical.b32(sha256(f"{mail.author} {mail.to} {place}".encode()).digest()[:8])
 
 
 def _is_kept_back(link: Link, mail: Mail) -> bool:
@@ -163,15 +181,17 @@ def _take(link: Link, mail: Mail, relay: Item) -> bool:
 
 
 def _tell_author(link: Link, mail: Mail) -> None:
-    """A note that nobody here is called so. It proves nothing, and is not answered by another."""
+    """One note that nobody here is called so. It proves nothing, and no other one answers it."""
     peer, here = link.peer, link.peer.identity.cluster
     items = mail.document.items if isinstance(mail.document, Page) else ()
     for item in items:
         if isinstance(item, Item) and not item.head.auto:
+            if peer.home.relays.written(item.id):
+                continue  # its author tries again and again
             is_here = cluster_of(mail.to) == here
             why = (
                 f"{here} has no member of that name" if is_here else f"no link leads on from {here}"
             )
-            note = link.compose(Note(text=f"{mail.to} cannot be reached: {why}"), re=item.id)
+            note = link.compose(Note(text=f"{mail.to} cannot be reached: {why}"), item.id, item.id)
             assert note is not None
             peer.home.sent.add([note], mail.author, peer.clock.wall_ms())

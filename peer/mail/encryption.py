@@ -38,7 +38,8 @@ def opened(
 def reader_key(peer: Context, address: str) -> str | None:
     """The key to encrypt with for a member, by the roster in force; None where it names none.
 
-    Of a peer of another cluster it is the one that its stewards signed, else that it told me.
+    Of a peer of another cluster it is the one that its stewards signed, or that it told me under
+    a key that they signed: any other one may be that of who carries.
     """
     if "@" not in peer.bare(address):
         return _reader_keys(peer).get(address)
@@ -46,7 +47,7 @@ def reader_key(peer: Context, address: str) -> str | None:
 
     told, member = known(peer.home.state, address), member_abroad(peer, address)
     keys = [one.encryption for one in (member.keys if member else ()) if one.state == "active"]
-    if told:
+    if told and member and member.state_of(told.key) == "active":
         keys.append(told.encryption)
     return next((key for key in keys if key and can_encrypt(key)), None)
 

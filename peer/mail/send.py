@@ -187,16 +187,14 @@ def check_encryption(peer: Context, readers: Sequence[str], *, look: bool) -> No
         )
     for address in readers:
         name = peer.bare(address)
-        if look and "@" in name and encryption.reader_key(peer, address) is None:
-            from peer.delivery.abroad import find_members  # few clusters are linked
+        if "@" in name:
+            from peer.delivery.abroad import find_members, why_unknown  # few clusters are linked
 
-            find_members(peer, address)
-        if encryption.reader_key(peer, address) is None:
-            if "@" in name:
-                raise HumanNeededError(
-                    f"no encryption key of {name} is known here yet; it comes with the first"
-                    f" receipt, so send {name} something without --encrypt first, and ask for that"
-                )
+            if look:
+                find_members(peer, address)
+            if encryption.reader_key(peer, address) is None:
+                raise HumanNeededError(why_unknown(peer, address))
+        elif encryption.reader_key(peer, address) is None:
             raise HumanNeededError(
                 f"no encryption key of {name} is known yet; {name} runs `peer tick`, and then a"
                 f" steward `peer admit {name}` (again)"

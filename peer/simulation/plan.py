@@ -15,7 +15,8 @@ from peer.simulation.scenario import Scenario
 from protocol.records import record
 
 # They come only where a scenario names them: any weather is of drives, machines and people.
-ONLY_NAMED = ("unwell", "talkative", "lost-machine", "false-relay", "receipt-from-abroad")
+OF_CARRIERS = ("false-relay", "receipt-from-abroad", "withheld-mail", "doubled-mail")
+ONLY_NAMED = ("unwell", "talkative", "lost-machine", *OF_CARRIERS)
 # As good as log-uniform, and without floating point, which machines round differently.
 RATES_PERMILLE = (1, 2, 3, 4, 6, 8, 11, 15, 20, 27, 36, 46, 60)
 

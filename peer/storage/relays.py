@@ -117,12 +117,14 @@ class Relays:
         )
         return [(row[0], row[1], row[2]) for row in rows]
 
-    def was_handed_on(self, relay: str) -> bool:
-        """Whether I wrote on because of a relay."""
-        row = self._db.one(
-            "SELECT 1 FROM item WHERE thread = ? AND thread <> id AND mine = 1", relay
+    def written(self, thread: str) -> int:
+        """How many items I wrote in the threads of others that begin so."""
+        rows = self._db.read(
+            "SELECT count(*) FROM item WHERE thread BETWEEN ?1 AND ?1 || '~' AND thread <> id"
+            " AND mine = 1",
+            thread,
         )
-        return row is not None
+        return int(rows[0][0])
 
     def orphans(self) -> list[str]:
         """What only relays brought that were taken back.

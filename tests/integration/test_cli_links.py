@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -218,3 +219,24 @@ def test_people_write_to_somebody_in_another_cluster(lab: Side, plant: Side) -> 
     sync()
     answer = lab("inbox", "--as", "ada", "--json").json[-1]
     assert (answer["text"], answer["encrypted"]) == ("thanks", True)
+
+
+@pytest.mark.slow
+def test_a_message_abroad_is_waited_for_and_taken_back_as_any_other(lab: Side, plant: Side) -> None:
+    (command,) = commands(lab("link", "add", str(plant.share), "--as", "gate").out)
+    plant(*command)
+    lab("tick", "--all")
+    lab.share.rename(lab.base / "away")
+    queued = lab("send", "pia@plant", "never mind", "--as", "kay").out.strip()
+    lab("outbox", "cancel", queued, "--as", "kay")
+    (lab.base / "away").rename(lab.share)
+    words = lab.command("send", "pia@plant", "hello", "--as", "kay", "--wait", "processed")
+    words += ["--timeout", "600"]
+    with subprocess.Popen(words, env=lab.environment, stdout=subprocess.PIPE) as waiting:
+        while waiting.poll() is None:
+            for side, name in ((lab, "gate"), (lab, "lab"), (plant, "pia")):
+                side("tick", "--as", name)
+    assert waiting.returncode == 0
+    [came] = plant("inbox", "--json").json
+    assert came["text"] == "hello"
+    assert "was received" in lab("outbox", "cancel", came["id"], "--as", "kay", code=1).err

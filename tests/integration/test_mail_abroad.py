@@ -115,15 +115,23 @@ def test_only_the_reader_can_read_what_is_encrypted() -> None:
     assert [opened(ada, one) for one in inbox(ada)] == ["and mine 0815"]
 
 
-def test_without_a_proved_key_the_first_message_cannot_be_encrypted() -> None:
+def test_nothing_is_encrypted_for_a_key_that_who_carries_may_have_made_up() -> None:
     lab, region = linked("lab", "eu", roots=False)
-    with pytest.raises(HumanNeededError, match="comes with the first receipt"):
-        lab.send("ada", "core@eu", "the code is 4711", encrypt=True)
     lab.send("ada", "core@eu", "hello")
     rounds([lab, region], 7)
-    lab.send("ada", "core@eu", "the code is 4711", encrypt=True)
-    rounds([lab, region], 4)
-    assert opened(region.peers["core"], inbox(region.peers["core"])[1]) == "the code is 4711"
+    with pytest.raises(HumanNeededError, match="peer admit to-eu --link eu --root"):
+        lab.send("ada", "core@eu", "the code is 4711", encrypt=True)
+
+
+def test_behind_two_bridges_the_key_comes_with_the_first_receipt() -> None:
+    lab, _, plant = networks = linked("lab", "eu", "plant")
+    with pytest.raises(HumanNeededError, match="without --encrypt first"):
+        lab.send("ada", "core@plant", "the code is 4711", encrypt=True)
+    lab.send("ada", "core@plant", "hello")
+    rounds(networks, 10)
+    lab.send("ada", "core@plant", "the code is 4711", encrypt=True)
+    rounds(networks, 5)
+    assert opened(plant.peers["core"], inbox(plant.peers["core"])[1]) == "the code is 4711"
 
 
 def forged(lab: Network, reader: str) -> Relay:
@@ -218,9 +226,9 @@ def test_an_unknown_name_comes_back_as_a_note() -> None:
     rounds(networks, 6)
     assert ada.home.messages.get(sent).state == "expired"
     assert cancel(ada.home, sent, lab.clock.wall_ms()).was == "expired"
-    notes = len(texts(ada))
     rounds(networks, 40)
-    assert len(texts(ada)) == notes, "the term ends everything"
+    assert len(texts(ada)) == 1, "once, however often it was tried"
+    assert homes.open_pages(ada, "cora@plant") == 0, "the term ends everything"
 
 
 def test_no_more_of_one_author_is_handed_on_than_a_day_allows(
@@ -335,3 +343,16 @@ def test_a_message_from_abroad_that_is_none_stops_nobody(page: dict[str, Any]) -
     rounds([lab, region], 4)
     assert len(texts(region.peers["core"])[0]) == 47_000
     assert lab.rules("core")
+
+
+def test_a_bridge_on_the_way_tries_the_next_member_too() -> None:
+    """LINK-15: whichever of two withholds it, the second try gets past."""
+    lab, region, plant = networks = linked("lab", "eu", "plant")
+    join(region, plant, "second-")
+    rounds(networks, 1)
+    for number in range(6):
+        lab.send("ada", "core@plant", f"{number}")
+    rounds([lab, region], 4)  # in which ada tries once more
+    for name in ("second-eu", "core"):
+        plant.tick(name)
+    assert sorted(texts(plant.peers["core"])) == list("012345")

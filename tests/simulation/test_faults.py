@@ -26,7 +26,7 @@ from registry.faulty import Killed
 pytestmark = pytest.mark.slow
 
 # What must have happened before a fault can strike at all.
-LINKED = ("false-relay", "receipt-from-abroad")  # they need another cluster
+LINKED = ("false-relay", "receipt-from-abroad", "withheld-mail", "doubled-mail")  # need a link
 BEFORE = {"rejoin": "leave", "hide-orders": "halt", "foreign-card": "join"}
 TRIES = 60
 

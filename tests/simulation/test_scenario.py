@@ -183,7 +183,7 @@ def test_ours_are_sound_short_and_explain_themselves(name: str) -> None:
 def test_ours_are_those_that_were_asked_for() -> None:
     assert scenario.names() == [
         "any-weather", "ask-first", "five-at-home", "flaky-drive", "flash-crowd", "hostile-guest",
-        "office-of-fifty", "split-brain", "squad", "steward-on-holiday", "talkative",
+        "mail-abroad", "office-of-fifty", "split-brain", "squad", "steward-on-holiday", "talkative",
         "three-clusters", "under-the-weather", "year-of-ticks",
     ]  # fmt: skip
     year = scenario.load("year-of-ticks")

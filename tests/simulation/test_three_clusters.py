@@ -35,3 +35,11 @@ def test_every_promise_is_kept_in_three_clusters(seed: int) -> None:
 def test_several_clusters_play_the_same_again() -> None:
     plan = Plan(STORY, 3, peers=2, ticks=6, quiet=2)
     assert run(plan) == run(plan)
+
+
+@pytest.mark.slow
+def test_mail_crosses_two_levels_though_bridges_die_withhold_and_double() -> None:
+    outcome = run(Plan(load("mail-abroad"), 1))
+    assert outcome.violations == ()
+    struck = {strike.fault for strike in outcome.strikes}
+    assert struck >= {"lost-machine", "withheld-mail", "doubled-mail"}

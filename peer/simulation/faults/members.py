@@ -14,10 +14,11 @@ from peer.simulation.faults.forgeries import item_by, page_by
 from peer.simulation.faults.people import is_admitted
 from peer.simulation.instance import Instance
 from peer.simulation.world import World
+from peer.storage.correspondents import HANDED_ON
 from protocol import canonical, self_signed, wire
 from protocol.governance.documents import HEAD as TYPE
 from protocol.governance.documents import ORDER, ROSTER, Head
-from protocol.messages import Alert, Answer, Body, Insight, Item, Note, Question, Relay
+from protocol.messages import Alert, Answer, Body, Insight, Item, Note, Question, Relay, stored_item
 from protocol.page import ALL, Header, form_page
 from protocol.self_signed import Card, FeedHead, Heartbeat, Receipt, Refused, StreamReceipt
 from protocol.signing import Signer, sign_envelope
@@ -316,3 +317,31 @@ def receipt_from_abroad(world: World, who: Instance, chance: Chance) -> str | No
     with bad.unharmed(), bad.home.transaction():
         bad.home.sent.add([lie], author.identity.address, at)
     return f"{bad.name} tells {author.name} that {reader} has page {seq}"
+
+
+@fault
+def withheld_mail(world: World, who: Instance, chance: Chance) -> str | None:
+    """A hostile member of two clusters takes what it is to hand on, and keeps it from now on."""
+    bad = villain(world, who) if who.others else None
+    if bad is None or not (cursors := bad.home.state.flags(HANDED_ON)):
+        return None
+    with bad.unharmed(), bad.home.transaction():
+        for source in list(cursors):
+            epoch, _, _ = (bad.home.state.text(HANDED_ON + source) or "").partition(" ")
+            bad.home.state.put(HANDED_ON + source, f"{epoch} {2**50}")
+    return f"{bad.name} hands on no more mail"
+
+
+@fault
+def doubled_mail(world: World, who: Instance, chance: Chance) -> str | None:
+    """A hostile member of two clusters hands on a message or receipt once more."""
+    bad = villain(world, who) if who.others else None
+    handed = "FROM item WHERE mine = 1 AND kind = 'relay' AND audience <> 'all' AND state = 'paged'"
+    if bad is None or not (rows := bad.home.db.read(f"SELECT audience, data {handed} ORDER BY n")):
+        return None
+    (to, data), at = chance.pick(rows), bad.clock.wall_ms()
+    relay = stored_item(data, understood=True).body
+    assert isinstance(relay, Relay)
+    with bad.unharmed(), bad.home.transaction():
+        bad.home.sent.add([item_by(bad.identity.address, relay, chance, at, auto=True)], to, at)
+    return f"{bad.name} brings {to} the same again"
