@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 
 from peer.api.states import Concern, Goal, Neighbour, Status
@@ -40,6 +41,7 @@ from protocol import canonical
 from protocol.errors import ShareError
 from protocol.governance.documents import (
     REVOCATION,
+    ROSTER,
     STEWARD,
     Charter,
     Member,
@@ -270,10 +272,11 @@ def network_of_peer(peer: Context) -> Row:
         for stored in peer.home.documents.all(REVOCATION)
     ]
     found = _network(peer.identity, holds.trust, holds.roster, charters, halts, revoked)
-    try:
-        behind = quick_look(partial(not_here, peer.share, holds.roster))
-    except ShareError:  # what a home knows can be told without it
-        behind = []
+    behind, roster, me = None, holds.roster, peer.identity
+    if roster and roster.share and roster.share in (me.followed, me.share):
+        earlier = (in_force.body_of(Roster, one.data) for one in peer.home.documents.all(ROSTER))
+        with suppress(ShareError):  # what a home knows can be told without it
+            behind = quick_look(partial(not_here, peer.share, roster, earlier))
     return found | {"behind": behind}
 
 
@@ -294,8 +297,11 @@ def network_of_steward(signing: Signing) -> Row:
     ]
     found = _network(signing.identity, known.trust, members, charters_of(known), rows, revoked)
     waiting = applicants(signing.share, signing.identity, members)
+    held = sorted(known.documents.held(), key=lambda one: -one.number)
+    bodies = (known.documents[one.digest].body for one in held if one.type == ROSTER)
+    earlier = (one for one in bodies if isinstance(one, Roster))
     return found | {
-        "behind": not_here(signing.share, members),
+        "behind": not_here(signing.share, members, earlier) if members.share else None,
         "waiting": [
             {"name": one.name, "fingerprint": one.fingerprint, "admit": one.command}
             for one in waiting

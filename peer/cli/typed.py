@@ -139,7 +139,7 @@ def checked_peer(text: str) -> str:
 def folder(path: str) -> str:
     """A shared folder: one that this machine reaches, or a stream of NATS servers."""
     check_utf8(path, "the path")
-    return path if is_stream(path) else directory(path)
+    return path.removesuffix("/") if is_stream(path) else directory(path)
 
 
 def directory(path: str) -> str:

@@ -99,7 +99,7 @@ def show_members(peer: Context, other: Context, direct: tuple[str, ...]) -> None
     for cluster in (source, *sorted(beyond)):
         rest = None if cluster == source else other.home.state.data(MEMBERS + cluster)
         data = form_chain(source, documents, rest)
-        shown = f"{digest(data).hex()} {today}"
+        shown = f"{digest(data).hex()} {today} {peer.identity.share}"
         if len(data) <= limits.steward_bytes_max and (
             peer.home.state.text(SHOWN + cluster) != shown
         ):

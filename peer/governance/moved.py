@@ -8,7 +8,7 @@ from typing import NamedTuple
 from peer.core.clock import Entropy
 from peer.core.share import open_share, quick_look
 from peer.governance.verify import open_marker
-from peer.storage.paths import Identity
+from peer.storage.paths import Identity, identities, is_stream, save_identity
 from protocol.errors import ShareError, ShareUnavailableError, UsageError
 from protocol.governance.documents import Roster
 from registry import steward_documents
@@ -35,8 +35,17 @@ def moved(identity: Identity, roster: Roster | None, entropy: Entropy) -> Moved 
         marker = quick_look(partial(steward_documents.fetch_marker, share))
         open_marker(marker, identity.network, identity.cluster)
     except (ShareError, UsageError) as error:
+        why, _, mend = str(error).partition("; ")
+        if not (is_stream(to) and mend):
+            mend = f"run `peer join DIR --name {identity.name}` with its path on this machine"
         raise ShareUnavailableError(
-            f"the shared folder was moved to {to}, which cannot be used here ({error}); run"
-            f" `peer join DIR --name {identity.name}` with its path on this machine"
+            f"the shared folder was moved to {to}, which cannot be used here ({why}); {mend}"
         ) from error
     return Moved(identity.moved_to(to, to), share)
+
+
+def move_stewards(home: str, before: Identity, to: str) -> None:
+    """The stewards of a home who worked where `before` did look in the new place from now on."""
+    for _, steward in identities(home, "stewards", faults=[]):
+        if (steward.network, steward.share) == (before.network, before.share):
+            save_identity(home, "stewards", steward.moved_to(to, to))

@@ -23,7 +23,13 @@ from peer.health.findings import Finding, Findings, bad, fault, ok, warn
 from peer.storage import Home, open_home
 from peer.storage.filesystem import check_home, kind_of, network_kind
 from peer.storage.paths import DATABASE, Identity, home_of, identities, is_stream, refusal
-from protocol.errors import HomeError, ShareDeniedError, ShareError, UsageError
+from protocol.errors import (
+    HomeError,
+    ShareDeniedError,
+    ShareError,
+    ShareUnavailableError,
+    UsageError,
+)
 from registry import layout, peer_folder, steward_documents
 from registry.probe import probe
 from registry.share import Share
@@ -253,12 +259,15 @@ def _share(identity: Identity, clock: Clock, folder: str | None = None) -> Findi
         yield ok(check, f"{documents} documents of stewards can be read")
         if folder is not None:
             yield from _own_part(share, identity, folder, clock)
+        on_drive = not is_stream(identity.share)
+        yield from _room(check, identity.share) if on_drive else streams.stream(identity)
     except (ShareError, UsageError) as error:
-        yield fault(check, error)
-        return
-    yield from (
-        streams.stream(identity) if is_stream(identity.share) else _room(check, identity.share)
-    )
+        if identity.for_link and isinstance(error, ShareUnavailableError):
+            yield warn(
+                check, f"{identity.share} is away", "unless it lies on a stick: " + str(error)
+            )
+        else:
+            yield fault(check, error)
 
 
 def _own_part(share: Share, identity: Identity, folder: str, clock: Clock) -> Findings:

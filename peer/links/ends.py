@@ -174,7 +174,8 @@ def spare(home: str) -> list[str]:
     for folder, identity in identities(home, "peers", faults=[]):
         if identity.for_link:
             with _opened(folder, identity) as peer:
-                if not _sources(peer) and not peer.home.state.number("left"):
+                is_needed = _sources(peer) or _is_mailbox(folder, identity)
+                if not is_needed and not peer.home.state.number("left"):
                     found.append(identity.address)
     return found
 

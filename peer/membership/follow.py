@@ -10,8 +10,8 @@ from peer.core.context import Context
 from peer.core.share import WatchedShare
 from peer.delivery.card import place_card
 from peer.governance.in_force import authorization
-from peer.governance.moved import moved
-from peer.storage.paths import home_of, identities, save_identity
+from peer.governance.moved import move_stewards, moved
+from peer.storage.paths import home_of, save_identity
 from protocol.errors import ShareUnavailableError
 from registry import peer_folder
 
@@ -31,14 +31,14 @@ def follow(peer: Context) -> bool:
         with peer.home.transaction():
             peer.home.concerns.renew(AWAY, "human", what, mend, now)
         return False
+    with peer.home.transaction(durable=False):
+        peer.home.concerns.resolve(AWAY, now)
     if found is None or peer.folder is None:
         return False
     peer_folder.make_folders(found.share, peer.name)
     place_card(found.identity, found.share, peer.signer, peer.clock, peer.next_signer)
-    home, to = home_of(peer.folder), found.identity.share
-    for _, steward in identities(home, "stewards", faults=[]):
-        if (steward.network, steward.share) == (before.network, before.share):
-            save_identity(home, "stewards", steward.moved_to(to, to))
+    home = home_of(peer.folder)
+    move_stewards(home, before, found.identity.share)
     save_identity(home, "peers", found.identity)
     peer.identity = found.identity
     if isinstance(peer.share, WatchedShare):
@@ -46,6 +46,4 @@ def follow(peer: Context) -> bool:
     else:
         peer.share = found.share
     peer.looked.clear()
-    with peer.home.transaction():
-        peer.home.concerns.resolve(AWAY, now)
     return True

@@ -16,7 +16,7 @@ from peer.delivery.card import CARD, place_card
 from peer.delivery.heartbeat import beat
 from peer.governance import in_force
 from peer.governance.in_force import authorization
-from peer.governance.moved import moved
+from peer.governance.moved import Moved, moved
 from peer.governance.pinning import check_pinned, check_root, root_fingerprint
 from peer.governance.refresh import read_marker, refresh_documents
 from peer.governance.verify import open_marker
@@ -32,6 +32,7 @@ from peer.storage.paths import (
     directory,
     full_path,
     identities,
+    is_stream,
     make_private_folder,
     read_identity,
     save_identity,
@@ -133,15 +134,11 @@ def join(
     check_pinned(home, path, document.digest, root)
     members = _check_cluster(share, document, cluster, clock)
     here = Identity(name=name, cluster=cluster, network=document.digest, share=path, key="")
-    try:
-        there = moved(here, members, entropy)
-    except ShareUnavailableError as error:
-        there, warning = None, f"make sure that {path} is in use: {error}"
-    if there is not None:
-        return join(
-            home, there.identity.share, name, root, clock, entropy, seed,
-            rekey=rekey, by_code=by_code, for_link=for_link,
-        )  # fmt: skip
+    there, warning = _moved_on(here, members, entropy, warning)
+    if there is not None:  # should it have moved on from there, ticks follow
+        path, share = there.identity.share, there.share
+        warning = check_home(home, path)
+        members = replace(_check_cluster(share, document, cluster, clock), share=path)
     if by_code:
         assert seed is not None
         _check_unused(home, share, members, name, document.digest, Signer(seed).key)
@@ -166,6 +163,18 @@ def join(
     shown = show_fingerprint(fingerprint(signer.public))
     admit, pinned = _admission(members, name, signer.key, shown), root is not None
     return Joined(identity, shown, root_fingerprint(document.digest), pinned, admit, warning)
+
+
+def _moved_on(
+    here: Identity, members: Roster, entropy: Entropy, warning: str | None
+) -> tuple[Moved | None, str | None]:
+    """Where a network went; a warning instead where `here` may be that under another name."""
+    try:
+        return moved(here, members, entropy), warning
+    except ShareUnavailableError as error:
+        if is_stream(members.share or "") != is_stream(here.share):
+            raise
+        return None, f"make sure that {here.share} is in use: {error}"
 
 
 def _admission(members: Roster, name: str, key: str, shown: str) -> str | None:

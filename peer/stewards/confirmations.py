@@ -6,9 +6,11 @@ A steward cannot make anybody listen who deletes files for ever, but must know w
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 
+from protocol import canonical, wire
 from protocol.errors import RuleError
-from protocol.governance.documents import STEWARD, Roster, contains
+from protocol.governance.documents import STEWARD, Head, Roster, contains
 from protocol.records import record
 from protocol.self_signed import open_heartbeat
 from registry import peer_folder
@@ -32,24 +34,36 @@ def confirmations(
 ) -> dict[str, Heard]:
     """Who has heard each of these documents (digest → scope): of the peers there with a key."""
     names = [one.name for one in members.members if one.active and STEWARD not in one.roles]
-    heard = {name: set[str]() for name in names}
-    beats = peer_folder.fetch_heartbeats(share, names, [None] * len(names))
-    for name, data in zip(names, beats, strict=True):
-        if not isinstance(data, bytes):
-            continue
-        try:
-            beat = open_heartbeat(data, members.network, f"{name}@{cluster}")
-        except RuleError:
-            continue  # somebody else wrote it
-        member = members.member(name)
-        if member is not None and member.state_of(beat.key) == "active":
-            heard[name] = {head["signed"]["hash"] for head in beat.heads}
+    heard = {
+        name: {head.hash for head in heads}
+        for name, heads in heads_of(share, members, names).items()
+    }
     found = {}
     for digest, scope in scopes.items():
         bound = [name for name in names if contains(scope, f"{name}@{cluster}")]
         yes = tuple(name for name in bound if digest in heard[name])
         found[digest] = Heard(yes, tuple(sorted(set(bound) - set(yes))))
     return found
+
+
+def heads_of(share: Share, members: Roster, names: list[str]) -> dict[str, list[Head]]:
+    """What each of these members holds in force, as far as its own heartbeat there says so."""
+    heard: dict[str, list[Head]] = {name: [] for name in names}
+    beats = peer_folder.fetch_heartbeats(share, names, [None] * len(names))
+    for name, data in zip(names, beats, strict=True):
+        if not isinstance(data, bytes):
+            continue
+        try:
+            beat = open_heartbeat(data, members.network, f"{name}@{members.cluster}")
+        except RuleError:
+            continue  # somebody else wrote it
+        member = members.member(name)
+        if member is not None and member.state_of(beat.key) == "active":
+            for head in beat.heads:
+                with suppress(RuleError):  # a member can write anything there
+                    signed = canonical.reencode(head.get("signed"))
+                    heard[name].append(wire.validate(Head, signed, "HB-2"))
+    return heard
 
 
 def describe(heard: Heard) -> str:

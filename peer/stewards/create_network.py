@@ -131,33 +131,36 @@ def create_cluster(signing: Signing, share_path: str, cluster: str, mailbox: byt
     _keep_key(signing.home, f"{steward}@{cluster}", network, mailbox)
     steward_documents.make_folders(share)
     steward_documents.place_document(share, roster)
-    _copy(known, cluster, network, share)
+    copy_documents(known, cluster, share)
+    share.place(layout.MARKER, form_marker(cluster, known.documents[network].data))
     signing.put(parts, known, known.trust)
 
 
-def copy_network(signing: Signing, share_path: str) -> str:
-    """Make a folder ready to become the share of the steward's cluster; returns its full path.
+def copy_network(signing: Signing, path: str) -> None:
+    """Make a folder ready to become the share of the steward's cluster.
 
     It may have been that before. UsageError where it holds anything else.
     """
     me, known = signing.identity, signing.known()
-    path = full_path(share_path)
     share = open_share(path, me.name, signing.entropy)
     try:
         open_marker(steward_documents.fetch_marker(share), me.network, me.cluster)
     except ShareError:
-        path, share = _new_share(signing.home, share_path, me.name, signing.entropy)
-        steward_documents.make_folders(share)
-    _copy(known, me.cluster, me.network, share)
-    return path
+        if _has_marker(path):
+            raise UsageError(f"{path} belongs to another team; name a new folder") from None
+        _, share = _new_share(signing.home, path, me.name, signing.entropy)
+        # First, so that what an interrupted command left is known to be ours.
+        share.place(layout.MARKER, form_marker(me.cluster, known.documents[me.network].data))
+    steward_documents.make_folders(share)
+    copy_documents(known, me.cluster, share)
 
 
-def _copy(known: Known, cluster: str, network: str, share: Share) -> None:
-    """What stewards signed for a cluster, and last the marker."""
+def copy_documents(known: Known, cluster: str, share: Share) -> None:
+    """Place what stewards signed for a cluster, as far as it is missing there."""
     for one in known.documents.held():
-        if contains(one.scope, cluster):
-            steward_documents.place_document(share, known.documents[one.digest])
-    share.place(layout.MARKER, form_marker(cluster, known.documents[network].data))
+        document = known.documents[one.digest]
+        if contains(one.scope, cluster) and not steward_documents.shows(share, document):
+            steward_documents.place_document(share, document)
 
 
 def _check_names(cluster: str, steward: str) -> None:

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from contextlib import suppress
+
+from peer.core.share import fetch_marker, open_share
+from peer.governance.verify import open_marker
 from peer.stewards.admission import sign_next
-from peer.stewards.create_network import copy_network
+from peer.stewards.confirmations import heads_of
+from peer.stewards.create_network import copy_documents, copy_network
 from peer.stewards.signing import Signing, roster_base
-from protocol.governance.documents import Roster
+from peer.storage.filesystem import lies_in
+from protocol.errors import ShareError, UsageError
+from protocol.governance.documents import ROSTER, Roster
 from protocol.records import record
-from registry import peer_folder
 from registry.share import Share
 
 
@@ -25,22 +32,47 @@ def move_network(signing: Signing, to: str) -> Move:
 
     UsageError where `to` holds anything but this network, WaitingError where others sign it, too.
     """
-    before, place = signing.identity.share, copy_network(signing, to)
+    if not to.isprintable():
+        raise UsageError(f"{to!r} cannot be shown to everybody; name a folder with a plain name")
+    signing.known()  # it may have moved since this home looked
+    before = signing.identity.share
+    if to != before and lies_in(to, before):
+        raise UsageError(f"{to} would be deleted with {before}; name a folder outside of it")
+    copy_network(signing, to)
+    _, changed = signing.settled(lambda: (None, _sign(signing, to)))
+    known, me = signing.known(), signing.identity
+    for place in (*me.former, to):  # whoever slept through several moves finds the way, too
+        with suppress(ShareError, UsageError):  # deleted, or put to another use
+            open_marker(fetch_marker(place), me.network, me.cluster)
+            copy_documents(known, me.cluster, open_share(place, me.name, signing.entropy))
+    return Move(before, to, changed)
+
+
+def _sign(signing: Signing, to: str) -> bool:
     current, draft = roster_base(signing, signing.known())
     assert isinstance(current.body, Roster)
-    if current.body.share == place or (before == place and current.body.share is None):
-        return Move(before, place, changed=False)
-    if draft.share == place:
+    if to in (current.body.share, signing.identity.share):
+        return False
+    if draft.share == to:
         raise signing.still_waits(draft)
-    sign_next(signing, current, draft, share=place)
-    copy_network(signing, to)  # with what was just signed, for those who come later
-    return Move(before, place, changed=True)
+    sign_next(signing, current, draft, share=to)
+    return True
 
 
-def not_here(share: Share, roster: Roster | None) -> list[str]:
-    """The bare names of members who have not followed a move yet: nothing of them is here."""
-    if roster is None or roster.share is None:
-        return []
+def not_here(share: Share, roster: Roster, earlier: Iterable[Roster]) -> list[str]:
+    """The bare names of members who have not followed a move; `earlier`: rosters, newest first.
+
+    A heartbeat that knows nothing of the move is left from the last time that the team was here.
+    """
+    since = roster.version
+    for one in earlier:
+        if one.cluster == roster.cluster and one.version == since - 1:
+            if one.share != roster.share:
+                break
+            since = one.version
     names = [one.name for one in roster.members if one.active]
-    beats = peer_folder.fetch_heartbeats(share, names, [None] * len(names))
-    return [name for name, data in zip(names, beats, strict=True) if not isinstance(data, bytes)]
+    return [
+        name
+        for name, heads in heads_of(share, roster, names).items()
+        if not any(head.of == ROSTER and head.number >= since for head in heads)
+    ]

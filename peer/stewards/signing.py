@@ -13,7 +13,7 @@ from hashlib import sha256
 from typing import TypeVar
 
 from peer.core.clock import Clock, Entropy
-from peer.governance.moved import moved
+from peer.governance.moved import move_stewards, moved
 from peer.governance.quotas import Quota
 from peer.governance.verify import open_marker
 from peer.stewards.known import Known, gather_documents
@@ -103,6 +103,7 @@ class Signing:
                 raise
             found = None
         if found is not None:
+            move_stewards(self.home, self.identity, found.identity.share)
             self.identity, self.share = found
         return found is not None
 

@@ -42,7 +42,7 @@ def kind_of(path: str) -> str:
 
 def check_home(home: str, share: str) -> str | None:
     """A warning where the home lies on a network drive; UsageError where it lies on the share."""
-    if _inside(os.path.realpath(home), os.path.realpath(share)):
+    if lies_in(home, share):
         raise UsageError(
             f"the home {home} lies in the shared folder, where everybody could read its keys;"
             " choose a local directory with --home or PEER_HOME"
@@ -51,6 +51,11 @@ def check_home(home: str, share: str) -> str | None:
     if kind is None:
         return None
     return f"the home {home} lies on a network drive ({kind}), where a database can break; move it"
+
+
+def lies_in(path: str, folder: str) -> bool:
+    """Whether a path is a folder or stands below it, also through links."""
+    return _inside(os.path.realpath(path), os.path.realpath(folder))
 
 
 def _inside(path: str, folder: str) -> bool:

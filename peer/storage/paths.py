@@ -220,9 +220,10 @@ DOCUMENTS = "documents"  # of a steward: what was signed, each in a file
 class Identity:
     """Who somebody is and which share it works on; the network id is the pinned root.
 
-    `for_link`: it is the other end of a link, and meant only where it is named. `former`: where the
-    share was before; schedules and programs still call it so. `followed`: where stewards said last
-    that it moved to, which may be called otherwise on this machine.
+    `for_link`: it is the other end of a link, or a mailbox on a stick: meant only where it is
+    named, and its share may be away. `former`: where the share was before; schedules and programs
+    still call it so. `followed`: where stewards said last that it moved to, which may be called
+    otherwise on this machine.
     """
 
     name: str

@@ -8,8 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from peer.stewards.move_network import move_network
+from registry.faulty import Killed
+from registry.folder import FolderShare
 from tests.integration.test_cli_run import Running, eventually, messages, run
 from tests.integration.typist import Typist, settled
+from tests.network import FolderNetwork
 
 Run = Callable[..., Running]
 __all__ = ["run"]
@@ -103,6 +107,62 @@ def test_a_folder_that_holds_something_else_is_refused_and_nothing_moves(typist:
     (full / "thesis.txt").write_text("mine")
     assert "not empty" in typist("network", "move", str(full), code=2).err
     assert "there is no folder" in typist("network", "move", "no/such/folder", code=5).err
+    assert "plain name" in typist("network", "move", "two\nlines", code=2).err
+    assert "would be deleted" in typist("network", "move", "share/new", code=2).err
     typist.round()
     assert not list(full.glob("peers"))
-    assert behind(typist) == []
+    assert "followed" not in typist("network", "show").out
+
+
+def test_heartbeats_of_the_last_stay_are_not_taken_for_having_followed(typist: Typist) -> None:
+    typist("network", "move", "new")
+    typist.round()
+    typist("network", "move", "share")
+    typist("tick", "--as", "core")
+    typist("invite", "late")  # a later members' list changes nothing about who is here
+    assert behind(typist) == ["late", "librarian", "scout"]
+
+
+def test_who_slept_through_two_moves_needs_only_its_own_old_folder(typist: Typist) -> None:
+    keys = {"PEER_HOME": str(typist.base / "keys")}  # a steward in whose home nobody ticks
+    (typist.base / "keys").mkdir(mode=0o700)
+    (typist.home / "stewards").rename(typist.base / "keys" / "stewards")
+    for to in ("second", "third"):
+        typist("network", "move", to, env=keys)
+    shutil.rmtree(typist.base / "second")
+    typist.round()
+    shutil.rmtree(typist.share)
+    assert "all have followed" in typist("network", "show", env=keys).out
+
+
+@pytest.mark.parametrize("writes", range(6))
+def test_a_move_that_was_killed_is_finished_by_the_same_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, writes: int
+) -> None:
+    network, new = FolderNetwork(tmp_path, ("core",)), tmp_path / "new"
+    place, left = FolderShare.place, list(range(writes))
+
+    def dying(share: FolderShare, path: str, data: bytes) -> None:
+        if not left:
+            raise Killed
+        left.pop()
+        place(share, path, data)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(FolderShare, "place", dying)
+        with pytest.raises(Killed):
+            move_network(network.signing(), str(new))
+    move_network(network.signing(), str(new))
+    shutil.rmtree(Path(network.home, "stewards"))  # others have only the old folder to tell them
+    network.tick("core")
+    network.close()
+    assert (new / "peers" / "core" / "heartbeat.json").exists()
+
+
+def test_nonsense_in_a_heartbeat_confirms_nothing_and_stops_no_steward(
+    typist: Typist, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    typist("network", "move", "new")
+    monkeypatch.setattr("peer.delivery.heartbeat.heads_in_force", lambda peer: ({}, {"signed": 1}))
+    typist.round()
+    assert behind(typist) == ["core", "librarian", "scout"]

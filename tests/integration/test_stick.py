@@ -12,7 +12,7 @@ from peer.mail.replies import reply
 from protocol.messages import Insight
 from tests import homes
 from tests.integration.test_cli_links import Side, commands
-from tests.integration.test_links import linked
+from tests.integration.test_links import linked, rounds
 from tests.integration.test_mail_abroad import inbox, texts
 
 DAY_MS = 24 * 3_600_000
@@ -118,3 +118,30 @@ def test_what_comes_once_a_week_on_a_stick_is_late_and_raises_no_alarm(
     assert homes.open_pages(lab.peers["ada"], "core@plant") == 0
     for name in ("to-lab", "to-plant"):
         assert [one.text for one in region.peers[name].home.concerns.all()] == []
+
+
+def test_nor_does_the_mailbox_of_who_founded_the_region_complain(tmp_path: Path) -> None:
+    site = Site(tmp_path / "one")
+    site.found("lab", "kay")
+    site("network", "create", "stick", "--cluster", "region", "--under", "share", "--stick")
+    site("link", "add", "stick")
+    site("tick", "--all")
+    site.stick.rename(tmp_path / "pocket")
+    assert site("tick", "--all").out.count("away:") == 2
+    assert "is away" in site("doctor").out
+    assert "peer leave" not in site("link").out
+
+
+def test_a_week_without_the_stick_adds_up_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+    """LINK-17."""
+    monkeypatch.setattr("protocol.limits.handed_daily_max", 1)
+    lab, region = linked("lab", "region")
+    lab.send("ada", "core@region", "first")
+    rounds([lab, region], 8)
+    lab.clock.go(10 * DAY_MS)
+    for number in range(9):
+        lab.send("ada", "core@region", f"{number}")
+    lab.tick("to-region")
+    region.tick("to-lab")
+    region.tick("core")
+    assert texts(region.peers["core"]) == ["first", *"0123456"]

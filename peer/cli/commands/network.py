@@ -1,4 +1,4 @@
-"""`peer network create` and `peer network show`."""
+"""`peer network create`, `show` and `move`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ from peer.cli.signing import (
 )
 from peer.cli.typed import checked_name, folder
 from peer.cli.where import Where
+from peer.storage.paths import identities, save_identity
 from protocol.errors import UsageError
+from protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.stewards.create_network import Founded
@@ -50,10 +52,11 @@ def command(where: Where) -> None:
     metavar="FOLDER",
     help="Found one more cluster of the network in FOLDER, with its stewards and charters",
 )
+@click.option("--stick", is_flag=True, help="DIR is carried about: that it is away is no failure")
 @new_passphrase_options
 @common
 def create(
-    where: Where, dir: str, cluster: str, steward: str | None, under: str | None,
+    where: Where, dir: str, cluster: str, steward: str | None, under: str | None, stick: bool,
     no_passphrase: bool, passphrase_file: str | None,
 ) -> None:  # fmt: skip
     """Create a network in DIR, with you as its steward.
@@ -74,6 +77,10 @@ def create(
         raise UsageError("whose key shall sign for the network? name yourself with --steward NAME")
     else:
         value = founded(where, share, cluster, steward, none=no_passphrase, file=passphrase_file)
+    if stick:
+        for _, one in identities(where.home, "peers", value["mailbox"]):
+            if one.share == share:
+                save_identity(where.home, "peers", replace(one, for_link=True))
     output.done(where, value, lambda: _next_steps(value, where))
 
 
@@ -185,6 +192,8 @@ def _lines(found: dict[str, Any]) -> Iterator[str]:
         yield f"    {text}"
     if found["behind"]:
         yield output.bad(f"  not here yet, since the network moved: {', '.join(found['behind'])}")
+    elif found["behind"] is not None:
+        yield "  all have followed since the network moved"
     for one in found.get("waiting", ()):  # a steward's home alone looks for them
         yield f"  waits    {one['name']}; if its owner says the same: {one['admit']}"
 
@@ -198,9 +207,9 @@ def _lines(found: dict[str, Any]) -> Iterator[str]:
 def move(where: Where, to: str, passphrase_file: str | None) -> None:
     """Move the network to another shared folder, while everybody works.
 
-    TO is a new or empty folder, or one where the network was before. Each peer follows at its next
-    tick, and nothing is lost. Keep the old folder until `peer network show` says that all have
-    followed.
+    TO is a new or empty folder, one where the network was before, or nats://HOST:PORT/NAME. Each
+    peer follows at its next tick, and nothing is lost. Keep the old folder until `peer network
+    show` says that all have followed. Where this command was interrupted, run it again.
     """
     from peer.stewards.move_network import move_network
 
