@@ -5,13 +5,7 @@ is a file; one with a header `Soma` is something else: a `folder`, a file in `pa
 can read. Parts are named by their hashes and stand below their file; the record that lists them is
 written last, so a reader sees one whole content.
 
-It keeps SHARE-1 to SHARE-21, bent in these places:
-  SHARE-4   sizes are not in listings, and cost a read of at most `whole_bytes_max` for each name.
-  SHARE-7   as much is held of a file before its size is known.
-  SHARE-10  holds only where the servers sync every write (`sync_interval: always`): by default they
-            do it every two minutes. Senders put back what is missing.
-  SHARE-12  there are no modes; the servers' administrators say which user writes what.
-  SHARE-17  servers that have no leader are away, after some seconds of patience.
+Where it bends a rule of the port, that stands beside the rule in `registry/share.py`.
 """
 
 from __future__ import annotations
@@ -51,11 +45,12 @@ whole_bytes_max = 65_536  # larger files are in parts
 part_bytes = 524_288  # servers take 1 MiB unless they are told otherwise
 at_once_max = 64  # files that are read together
 _torn_max = 5
-_head = struct.Struct(">QI")  # of a record that lists parts: bytes in all, bytes of a part
+_head = struct.Struct(">Q")  # of a record that lists parts: bytes in all
 _hash_bytes = 16
 _kind = re.compile(rb"\r\nSoma: *([^\r]*)")
 
 _no_message, _no_stream = 10037, 10059
+_too_few = (10005, 10074)  # servers for three copies
 _full = (10023, 10047, 10077, 10122)  # resources, storage, bytes or messages exceeded
 
 
@@ -83,18 +78,14 @@ class NatsShare:
             "name": share.stream, "subjects": [f"{share.stream}.>"], "storage": "file",
             "retention": "limits", "max_msgs_per_subject": 1, "discard": "new",
         }  # fmt: skip
-        for replicas in (3, 1):
-            try:
-                share._api("STREAM.CREATE", {**config, "num_replicas": replicas})
-                break
-            except ShareUnavailableError:
-                if replicas == 1:
-                    raise
+        if _code(share._ask("INFO", {})) == _no_stream:  # else it stays as its administrator likes
+            answer = share._ask("CREATE", {**config, "num_replicas": 3})
+            _check(share._ask("CREATE", config) if _code(answer) in _too_few else answer)
         return share
 
-    def config(self) -> dict[str, Any]:
-        """How the stream is set up, in the words of the servers."""
-        return dict(self._api("STREAM.INFO", {})["config"])
+    def info(self) -> dict[str, Any]:
+        """How the stream is set up, in the words of the servers; `servers`: (host, port)."""
+        return _check(self._ask("INFO", {})) | {"servers": self._connection.servers}
 
     def read(self, path: str, bytes_max: int) -> bytes:
         """See `Share.read`."""
@@ -150,14 +141,12 @@ class NatsShare:
                 written.append(sha256(part).hexdigest()[: 2 * _hash_bytes])
                 self._put(f"{subject}.{written[-1]}", part)
                 size += len(part)
-            if written:
-                record = _head.pack(size, part_bytes) + bytes.fromhex("".join(written))
-                self._put(subject, record, "parts")
-            else:
-                self._put(subject, whole)
+            record = _head.pack(size) + bytes.fromhex("".join(written)) if written else whole
+            self._put(subject, record, "parts" if written else "")
         except BaseException:
             with suppress(ShareError):  # what the caller must hear of is the first failure
-                self._purge(f"{subject}.{one}" for one in {*written} - {*old})
+                needed = self._parts_at(path) if written else ()  # only the answer may be lost
+                self._purge(f"{subject}.{one}" for one in {*written} - {*needed})
             raise
         self._purge(f"{subject}.{one}" for one in {*old} - {*written})
 
@@ -205,7 +194,6 @@ class NatsShare:
                 break
             if node.kind != "folder":
                 raise _no_folder(path)
-        self._tokens("")  # tells whether the stream itself is there
         raise MissingError(f"{path}: no such name; it may appear later")
 
     def _parts_at(self, path: str) -> tuple[str, ...]:
@@ -229,15 +217,14 @@ class NatsShare:
                 raise SpecialFileError(f"{path}: not a regular file; its owner can remove it")
             if not node.parts:
                 return node.data[offset : offset + bytes_max]
-            _, each = _head.unpack_from(node.data)
-            first, last = offset // each, -(-min(offset + bytes_max, node.size) // each)
+            first, last = offset // part_bytes, -(-min(offset + bytes_max, node.size) // part_bytes)
             subject = self._subject(path)
             found = list(self._nodes(f"{subject}.{one}" for one in node.parts[first:last]))
             data = b"".join(part.data for part in found if part)
             if None not in found:
-                return data[offset - first * each :][:bytes_max]
+                return data[offset - first * part_bytes :][:bytes_max]
             node = self._node(path)  # replaced meanwhile
-        raise ShareUnavailableError(f"{path}: parts of it are missing; they may appear later")
+        raise SpecialFileError(f"{path}: parts of it are missing; its owner can replace it")
 
     def _nodes(self, subjects: Iterable[str]) -> Iterator[_Node | None]:
         """What stands at each subject, in order; few of them are in memory at a time."""
@@ -256,10 +243,10 @@ class NatsShare:
         found, count, total = dict[str, str](), 0, 1
         while count < total:
             asked = {"subjects_filter": f"{above}.*", "offset": count}
-            info = self._api("STREAM.INFO", asked)
+            info = _check(self._ask("INFO", asked))
             subjects = info["state"].get("subjects") or {}
             tokens = [subject[len(above) + 1 :] for subject in subjects]
-            found.update((unquote(token, errors="surrogateescape"), token) for token in tokens)
+            found.update((_name(token), token) for token in tokens if token not in ("*", ">"))
             count, total = count + len(tokens), info.get("total", 0) if tokens else 0
         return found
 
@@ -272,9 +259,9 @@ class NatsShare:
         for answer in self._connection.ask(asks):
             _check(answer)
 
-    def _api(self, what: str, asked: dict[str, Any]) -> dict[str, Any]:
-        ask = Ask(f"$JS.API.{what}.{self.stream}", json.dumps(asked).encode())
-        return _check(*self._connection.ask([ask]))
+    def _ask(self, what: str, asked: dict[str, Any]) -> dict[str, Any]:
+        ask = Ask(f"$JS.API.STREAM.{what}.{self.stream}", json.dumps(asked).encode())
+        return self._connection.ask([ask])[0]
 
 
 class StreamHints:
@@ -304,8 +291,22 @@ def subject_of(stream: str, names: Iterable[str]) -> str:
     return ".".join([stream, *(quote(name, safe="").replace(".", "%2E") for name in names)])
 
 
+def _name(token: str) -> str:
+    """What a part of a subject stands for; an unsafe name where no file would be called so."""
+    name = unquote(token)
+    with suppress(ValueError):
+        check_name(name)
+        if subject_of("", [name]) == f".{token}":
+            return name
+    return "%" + quote(token, safe="")
+
+
+def _code(answer: dict[str, Any]) -> object:
+    return answer.get("error", {}).get("err_code")
+
+
 def _node_of(answer: dict[str, Any]) -> _Node | None:
-    if answer.get("error", {}).get("err_code") == _no_message:
+    if _code(answer) == _no_message:
         return None
     message = _check(answer)["message"]
     data = base64.b64decode(message.get("data") or "")
@@ -314,10 +315,10 @@ def _node_of(answer: dict[str, Any]) -> _Node | None:
         return _Node("", data, len(data))
     kind = found[1].decode("ascii", "replace")
     if kind == "parts" and len(data) > _head.size:
-        size, each = _head.unpack_from(data)
+        [size] = _head.unpack_from(data)
         parts = data[_head.size :].hex()
         names = [parts[at : at + 2 * _hash_bytes] for at in range(0, len(parts), 2 * _hash_bytes)]
-        if each and len(names) == -(-size // each):
+        if len(names) == -(-size // part_bytes):
             return _Node(kind, data, size, tuple(names))
     return _Node(kind, data, None)
 
@@ -328,9 +329,9 @@ def _check(answer: dict[str, Any]) -> dict[str, Any]:
     if error is None:
         return answer
     what = error.get("description", "")
-    if error.get("err_code") in _full:
+    if _code(answer) in _full:
         raise ShareFullError(f"the NATS stream is full ({what}); its administrator can make room")
-    if error.get("err_code") == _no_stream:
+    if _code(answer) == _no_stream:
         raise ShareUnavailableError("there is no such NATS stream; check the place's name")
     raise ShareUnavailableError(f"the NATS server says: {what}")
 

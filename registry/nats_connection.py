@@ -3,7 +3,7 @@
 `nats-py` lives in an event loop, which runs in one thread for the whole process. A place is
 `nats://HOST[,HOST2…]:PORT/STREAM`. Credentials and certificates stand where the program `nats`
 keeps them, in `~/.config/nats/context/STREAM.json`: a place is printed and invited with, so it
-holds no secret.
+holds no secret. They go only to the servers that its `url` names, since anybody can invite.
 It does *not* know what is said; that stands in `registry/nats.py`.
 """
 
@@ -18,8 +18,8 @@ import ssl
 import threading
 from collections.abc import Callable, Coroutine, Sequence, Set
 from functools import lru_cache
-from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from urllib.parse import urlsplit
 
 from protocol.errors import ShareDeniedError, ShareUnavailableError, UsageError
 
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 patience_seconds = 8.0  # as long as servers take to agree on a new leader
 answer_seconds = 3.0  # then the question may be lost, and is asked again
+_no_leader = 10008
 _place = re.compile(r"nats://([^/@?#\s]+)/([A-Za-z0-9_-]{1,64})/?\Z")
 
 
@@ -46,14 +47,11 @@ class Connection:
 
     def __init__(self, place: str) -> None:
         found = _place.match(place)
-        if found is None:
+        self.servers = _servers(found[1]) if found else []
+        if found is None or not self.servers:
             raise UsageError(
                 f"{place.rpartition('@')[2]} is no place of a network; one on NATS is called"
                 " nats://HOST:PORT/NAME, without any password (see the guide about NATS)"
-            )
-        if find_spec("nats") is None:
-            raise UsageError(
-                "a network on NATS needs one more package; run `pip install 'soma-network[nats]'`"
             )
         self.hosts, self.stream = found[1], found[2]
         self._client: Client | None = None
@@ -72,22 +70,20 @@ class Connection:
         """
         return self._run(self._ask_all(asks))
 
-    def server(self) -> dict[str, Any]:
-        """What the server says of itself."""
-        return self._run(self._info())
-
     def follow(self, subjects: Set[str], hint: Callable[[], None]) -> None:
         """From now on `hint` is called when something is written to just these subjects."""
-        self._run(self._follow(subjects, hint))
+        from nats import errors
+
+        try:
+            self._run(self._follow(subjects, hint))
+        except errors.Error as error:
+            raise ShareUnavailableError(f"{self.hosts} went away ({error})") from error
 
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(work, _loop()).result()
 
     async def _ask_all(self, asks: Sequence[Ask]) -> list[dict[str, Any]]:
         return await asyncio.gather(*map(self._ask, asks))
-
-    async def _info(self) -> dict[str, Any]:
-        return dict((await self._connected())._server_info)
 
     async def _ask(self, ask: Ask) -> dict[str, Any]:
         """One answer. Whatever is asked twice does the same as if it was asked once."""
@@ -104,12 +100,14 @@ class Connection:
             self._asked[request] = ask.subject.lower()
             try:
                 answer: dict[str, Any] = json.loads((await request).data)
+                if answer.get("error", {}).get("err_code") == _no_leader:
+                    raise errors.NoRespondersError
             except asyncio.CancelledError:
                 raise ShareDeniedError(
                     f"the NATS server lets nobody with these credentials write to {ask.subject};"
                     " its administrator can allow it"
                 ) from None
-            except (errors.Error, OSError) as error:
+            except (errors.Error, OSError, ValueError, AttributeError) as error:  # or nonsense
                 if now() > until:
                     raise ShareUnavailableError(
                         f"no answer from the NATS stream {self.stream} at {self.hosts}"
@@ -133,8 +131,13 @@ class Connection:
         from nats.aio.client import Client
 
         client, context = Client(), _context(self.stream)
-        port = self.hosts.rpartition(":")[2] if ":" in self.hosts else "4222"
-        hosts = [host if ":" in host else f"{host}:{port}" for host in self.hosts.split(",")]
+        self._fault = ""
+        if context and not {*self.servers} <= {*_servers(context.get("url", ""))}:
+            raise ShareDeniedError(
+                f"{_context_path(self.stream)} is not meant for {self.hosts}; if these servers are"
+                f' yours, write into it "url": "nats://{self.hosts}"'
+            )
+        hosts = [f"[{h}]:{port}" if ":" in h else f"{h}:{port}" for h, port in self.servers]
         try:
             await client.connect(
                 [f"nats://{host}" for host in hosts],
@@ -145,6 +148,11 @@ class Connection:
             )  # fmt: skip
         except (errors.Error, OSError) as error:
             what = self._fault or str(error)
+            if re.search("ssl|tls|secure", what, re.IGNORECASE):
+                raise ShareDeniedError(
+                    f"no trusted encrypted connection to {self.hosts} ({what});"
+                    f" check `ca`, `cert` and `key` in {_context_path(self.stream)}"
+                ) from error
             if "auth" in what.lower():
                 raise ShareDeniedError(
                     f"the NATS server {self.hosts} refuses the credentials ({what});"
@@ -195,6 +203,16 @@ def _loop() -> asyncio.AbstractEventLoop:
     return loop
 
 
+def _servers(hosts: str) -> list[tuple[str, int]]:
+    """Who has no port has that of the last one; none at all where one is no address."""
+    try:
+        urls = [urlsplit("//" + one.strip().rpartition("//")[2]) for one in hosts.split(",")]
+        found = [(url.hostname or "", url.port or urls[-1].port or 4222) for url in urls]
+        return found if all(host.encode("idna") for host, _ in found) else []
+    except ValueError:
+        return []
+
+
 def _context_path(stream: str) -> str:
     config = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     return os.path.join(config, "nats", "context", f"{stream}.json")
@@ -206,11 +224,15 @@ def _context(stream: str) -> dict[str, str]:
     try:
         with open(path, "rb") as file:
             found = json.load(file)
-        return {name: os.path.expanduser(value) for name, value in found.items() if value}
+        return {
+            name: os.path.expanduser(value) if name in ("ca", "cert", "key", "creds") else value
+            for name, value in found.items()
+            if value and isinstance(value, str)
+        }
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, AttributeError, TypeError) as error:
-        raise UsageError(f"{path} cannot be read ({error}); see the guide about NATS") from error
+        raise ShareDeniedError(f"{path} cannot be read ({error}); correct it") from error
 
 
 def _credentials(context: dict[str, str]) -> dict[str, Any]:
@@ -226,10 +248,11 @@ def _credentials(context: dict[str, str]) -> dict[str, Any]:
         if "creds" in context:
             with open(context["creds"], encoding="ascii") as file:
                 jwt, seed = re.findall(r"-----BEGIN [^\n]*-----\s+(\S+)", file.read())
+            _sign(seed, "")  # a damaged one is found here, and not while connecting
             found["user_jwt_cb"] = jwt.encode
             found["signature_cb"] = lambda nonce: _sign(seed, nonce)
     except (OSError, ValueError) as error:
-        raise UsageError(f"the credentials for NATS cannot be read ({error})") from error
+        raise ShareDeniedError(f"the credentials for NATS cannot be read ({error})") from error
     return found
 
 

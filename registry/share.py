@@ -13,13 +13,13 @@ Paths and listings
             once for each name, also for those that are left out whatever it says, so that it can
             count them; and no more than `names_max` names are held.
   SHARE-4   `entries` MUST give the size of a regular file, and None for everything else; `names`
-            MUST give the same names as `entries`.
+            MUST give the same names as `entries`. (NATS: each size costs a read of up to 64 KiB.)
 Reading
   SHARE-5   `read` MUST return one whole placed content, never a mixture of two.
   SHARE-6   Reading MUST return at once, with SpecialFileError, where a folder, FIFO, socket or
             device stands, and MUST NOT take a byte from it.
   SHARE-7   A file larger than `bytes_max` MUST raise OversizedError; no more than `bytes_max` + 1
-            bytes of it may be held.
+            bytes of it may be held. (NATS: one record is held before its size is known.)
   SHARE-8   `read_many` MUST answer each path as `read` would, in order, errors in place; where the
             `digest` of the bytes is the `known` one, it MUST return None instead; that alone it
             may find out through a link on the way (SHARE-2), since the same bytes are no news.
@@ -29,11 +29,11 @@ Writing
   SHARE-9   `place` MUST be atomic: a reader sees the old content or the new one, and after an error
             either of them, whole. No temporary may be left behind by a call that returns.
   SHARE-10  When `place` or `make_folder` returns, its work MUST survive a power cut, as far as the
-            drive has a way to say so.
+            drive has a way to say so. (NATS: only with `sync_interval: always`.)
   SHARE-11  `place` MUST replace a link, FIFO or socket at the final name without touching what it
             points to, and MUST raise SpecialFileError where a folder stands.
   SHARE-12  Others MUST be able to read what was placed (files 0644, folders 0755, shared folders
-            1777, whatever the umask), where the drive knows modes.
+            1777, whatever the umask), where the drive knows modes. (NATS: rights by subject.)
   SHARE-13  `remove` MUST take away whatever stands at the path, a folder with all it holds, and
             nothing outside it. It need not survive a power cut.
   SHARE-14  `make_folder` MUST create missing parents, and succeed where the folder exists.
@@ -47,11 +47,9 @@ Errors (protocol/errors.py)
   SHARE-16  SpecialFileError MUST be raised where something other than a folder stands on the way,
             or something of the wrong kind at the end.
   SHARE-17  A root that is gone MUST raise ShareUnavailableError from every operation, and MUST NOT
-            be created by any of them.
+            be created by any of them. (NATS: servers without a leader for 8 s count as gone.)
   SHARE-18  No space or quota MUST raise ShareFullError; no permission, or read-only,
             ShareDeniedError; everything else the drive says ShareUnavailableError.
-
-What a stream of NATS servers cannot keep to the letter stands in `registry/nats.py`.
 
 The port does *not* lock, append, watch, compare file times, or know what a file means; case-folding
 collisions and the marker of the network are its callers' business.

@@ -20,13 +20,13 @@ from typing import TYPE_CHECKING, Any, TextIO, TypeVar
 from peer.core.clock import Clock, Entropy, SystemEntropy
 from peer.storage.paths import is_stream
 from protocol import canonical
-from protocol.errors import ShareError, ShareUnavailableError
+from protocol.errors import ShareError, ShareUnavailableError, UsageError
 from registry import steward_documents
 from registry.folder import FolderShare
 from registry.share import Entry, Moving, Rank, Share
 
 if TYPE_CHECKING:
-    from registry.nats import StreamHints
+    from registry.nats import NatsShare, StreamHints
 
 T = TypeVar("T")
 quick_look_seconds = 5.0
@@ -54,9 +54,7 @@ def quick_look(look: Callable[[], T], seconds: float | None = None) -> T:
 def open_share(path: str, writer: str, entropy: Entropy | None = None) -> Share:
     """The share at a path; nothing is touched before it is used."""
     if is_stream(path):
-        from registry.nats import NatsShare  # with asyncio, which no folder needs
-
-        return NatsShare(path)
+        return _nats()(path)
     source = entropy or SystemEntropy()
     return FolderShare(path, writer, lambda: canonical.b32(source.draw(10)))
 
@@ -64,9 +62,7 @@ def open_share(path: str, writer: str, entropy: Entropy | None = None) -> Share:
 def create_share(path: str, writer: str, entropy: Entropy) -> Share:
     """A folder to become a share; it is made where only itself is missing."""
     if is_stream(path):
-        from registry.nats import NatsShare
-
-        return NatsShare.create(path)
+        return _nats().create(path)
     return FolderShare.create(path, writer, lambda: canonical.b32(entropy.draw(10)))
 
 
@@ -77,11 +73,21 @@ def stream_hints(path: str, hint: Callable[[], None]) -> StreamHints:
     return StreamHints(path, hint)
 
 
-def stream_config(path: str) -> dict[str, Any]:
-    """How a stream is set up, in the words of its servers."""
+def stream_info(path: str) -> dict[str, Any]:
+    """See `NatsShare.info`."""
+    return _nats()(path).info()
+
+
+def _nats() -> type[NatsShare]:
+    """The adapter, with asyncio, which no folder needs; UsageError without its package."""
+    from importlib.util import find_spec
+
+    from peer.core.version import how_to_install
     from registry.nats import NatsShare
 
-    return NatsShare(path).config()
+    if find_spec("nats") is None:
+        raise UsageError(f"NATS needs one more package; run `{how_to_install('nats')}`")
+    return NatsShare
 
 
 def fetch_marker(path: str) -> bytes:

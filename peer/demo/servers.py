@@ -28,7 +28,8 @@ class Servers:
         UsageError where no server is installed.
         """
         self._folder, self._program = folder, _program()
-        self._ports, routes = _free_ports(count), _free_ports(count)
+        ports = _free_ports(2 * count)
+        self._ports, routes = ports[:count], ports[count:]
         urls = ", ".join(f'"nats://127.0.0.1:{port}"' for port in routes)
         for number, (port, route) in enumerate(zip(self._ports, routes, strict=True)):
             cluster = f"cluster {{ name: c, listen: 127.0.0.1:{route}, routes: [{urls}] }}\n"
@@ -39,10 +40,11 @@ class Servers:
                     f"{cluster if count > 1 else ''}{more}\n"
                 )
         self._running: dict[int, subprocess.Popen[bytes]] = {}
-        for number in range(count):
-            self.start(number)
-        for port in self._ports:
-            _wait_for(port)
+        with ExitStack() as failing:
+            failing.callback(self.close)
+            for number in range(count):
+                self.start(number)
+            failing.pop_all()
 
     def configuration(self, number: int) -> str:
         """The file with which one of them can be started by hand."""
@@ -57,6 +59,7 @@ class Servers:
         with open(os.path.join(self._folder, f"{number}.log"), "ab") as log:
             command = [self._program, "-c", self.configuration(number)]
             self._running[number] = subprocess.Popen(command, stdout=log, stderr=log)
+        _wait_for(self._ports[number])
 
     def kill(self, number: int) -> None:
         """One of them is gone at once."""

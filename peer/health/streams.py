@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from peer.core.share import stream_config
+import json
+from contextlib import closing
+
+from peer.core.share import stream_info
 from peer.health.findings import Findings, ok, warn
 from peer.storage.paths import Identity
+
+MONITOR = 4_000  # a server at 4222 is monitored at 8222, one at 4223 at 8223
 
 
 def stream(identity: Identity) -> Findings:
     """Whether the stream keeps what it is given, as far as its servers tell."""
-    check, found = f"{identity.name}: stream", stream_config(identity.share)
+    check, info = f"{identity.name}: stream", stream_info(identity.share)
+    found, servers = info["config"], info["servers"]
     name, copies = found["name"], found["num_replicas"]
     loses = found["retention"] != "limits" or found["storage"] != "file" or found["max_age"] > 0
     if loses or (found["discard"] != "new" and found["max_bytes"] > 0):
@@ -25,9 +31,33 @@ def stream(identity: Identity) -> Findings:
             f"{name} keeps what was replaced, and grows",
             f"`nats stream edit {name} --max-msgs-per-subject 1`",
         )
-    # No client is told how the servers write to their disks.
-    yield ok(
-        check,
-        f"{copies} {'copy' if copies == 1 else 'copies'} on NATS servers; a power cut takes none of"
-        " what was written if all have `sync_interval: always`: ask `curl SERVER:8222/jsz`",
-    )
+    if copies == 1 < len(servers):
+        yield warn(check, f"only one server has {name}", f"`nats stream edit {name} --replicas 3`")
+    if copies > len(servers):
+        yield warn(
+            check,
+            f"{copies} servers have {name}, and only those in its address are tried and checked",
+            f"a steward names them all: `peer network move nats://HOST1,HOST2,HOST3:PORT/{name}`",
+        )
+    for host, port in servers:
+        syncs, mend = _syncs(host, port), "give it `jetstream { sync_interval: always }`"
+        if syncs:
+            yield ok(check, f"{host}:{port} syncs every write")
+        elif syncs is None:
+            text = f"{host}:{port} does not tell whether it syncs every write"
+            yield warn(check, text, f"{mend}, and `http: {port + MONITOR}` so that it tells")
+        else:
+            text = f"{host}:{port} does not sync every write: a power cut takes the last ones"
+            yield warn(check, text, mend)
+
+
+def _syncs(host: str, port: int) -> bool | None:
+    """What a server says at its port for monitoring, since no client is told; None: nothing."""
+    from http.client import HTTPConnection, HTTPException
+
+    try:
+        with closing(HTTPConnection(host, port + MONITOR, timeout=3)) as http:
+            http.request("GET", "/jsz")
+            return bool(json.loads(http.getresponse().read(1 << 20))["config"].get("sync_always"))
+    except (OSError, HTTPException, OverflowError, ValueError, LookupError, TypeError):
+        return None

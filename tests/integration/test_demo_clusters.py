@@ -11,9 +11,10 @@ from peer.demo import clusters
 pytestmark = pytest.mark.slow
 
 
-def test_three_clusters_help_each_other_and_a_lie_stays_at_home(tmp_path: Path) -> None:
+@pytest.mark.parametrize("nats", [False, True])
+def test_three_clusters_help_each_other_and_a_lie_stays_at_home(tmp_path: Path, nats: bool) -> None:
     lines: list[str] = []
-    assert clusters.run(str(tmp_path / "demo"), lines.append) == 0
+    assert clusters.run(str(tmp_path / "demo"), lines.append, nats=nats) == 0
     told = "\n".join(lines)
     answered, lie, bridge = told.index("finds its answer"), told.index("A lie"), told.index("dies")
     assert "    ada@lab: The seal of pump 7" in told[answered:lie]

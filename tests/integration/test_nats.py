@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import shutil
+import threading
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
@@ -15,10 +17,11 @@ from peer.demo.servers import Servers
 from peer.membership.join import join
 from peer.stewards.admission import admit
 from protocol.errors import ShareError
+from registry.nats import NatsShare, StreamHints
 from registry.nats_connection import Ask, connection
 from tests.integration.test_cli_run import Running, eventually
-from tests.integration.typist import Typist
-from tests.nats_servers import one_server, servers
+from tests.integration.typist import Typist, settled
+from tests.nats_servers import certificate, one_server, operator, servers
 from tests.network import FIVE, FolderNetwork, SeededEntropy, send_note
 
 OPEN = ("--no-passphrase", "--every", "never")
@@ -65,41 +68,150 @@ def test_a_team_begins_on_a_server_as_in_a_folder(tmp_path: Path) -> None:
     assert "hello" in kay("inbox").out
     bob("tick")
     assert "Every message of bob was received" in bob("outbox").out
-    assert "Everything is fine" in bob("doctor").out
+    said = bob("doctor").out
+    assert "Everything is fine" in said
+    assert "does not tell whether it syncs every write" in said
     assert "is a network already" in kay("init", place, "--as", "ben", *OPEN, code=2).err
 
 
-def test_a_resident_peer_is_told_by_the_servers(tmp_path: Path) -> None:
-    kay, place = Typist(tmp_path), one_server().place("resident")
-    bob = Typist(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
-    kay("init", place, "--as", "kay", *OPEN)
-    bob(*kay("invite", "bob").out.split()[1:], "--every", "never")
-    running = Running(kay, "--json").ready()
-    try:
-        assert "messages arrive at once" in running.err
-        bob("send", "kay", "hello")
-        eventually(lambda: any(tick["why"] == "news" for tick in running.ticks if "why" in tick))
-    finally:
-        running.stop()
+@pytest.mark.slow
+def test_a_resident_peer_is_told_by_the_servers_also_after_they_were_away(tmp_path: Path) -> None:
+    kay, bob = Typist(tmp_path), Typist(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
+    with servers(tmp_path) as one:
+        kay("init", one.place("team"), "--as", "kay", *OPEN)
+        bob(*kay("invite", "bob").out.split()[1:], "--every", "never")
+        running = Running(kay, "--json").ready()
+        try:
+            assert "messages arrive at once" in running.err
+            one.kill(0)
+            eventually(lambda: "cannot be used" in running.err)
+            one.start(0)
+            eventually(lambda: "working again" in running.err)
+            bob("send", "kay", "hello")
+            eventually(lambda: any(tick.get("why") == "news" for tick in running.ticks))
+        finally:
+            running.stop()
+
+
+def test_a_subscription_is_made_anew_after_the_server_was_away(tmp_path: Path) -> None:
+    with servers(tmp_path) as one:
+        share, told = NatsShare.create(one.place("team")), threading.Event()
+        hints = StreamHints(one.place("team"), told.set)
+        share.make_folder("inbox")
+        assert hints.follow(["inbox"]) is None
+        one.kill(0)
+        assert told.wait(60), "something may be missed now"
+        one.start(0)
+        assert share.names("inbox", 1) == []
+        assert hints.follow(["inbox"]) is None
+        told.clear()
+        share.place("inbox/new", b"")
+        assert told.wait(60)
+
+
+def with_context(base: Path, place: str, **said: object) -> Typist:
+    """Somebody for whom the program `nats` keeps this about the stream `team`."""
+    context = base / "config" / "nats" / "context" / "team.json"
+    context.parent.mkdir(parents=True, exist_ok=True)
+    context.write_text(json.dumps({"url": place.removesuffix("/team"), **said}))
+    return Typist(base, {"XDG_CONFIG_HOME": str(base / "config")})
 
 
 def test_credentials_stand_where_the_program_nats_keeps_them(
     tmp_path: Path, guarded: Servers
 ) -> None:
-    context = tmp_path / "config" / "nats" / "context" / "team.json"
-    kay, place = (
-        Typist(tmp_path, {"XDG_CONFIG_HOME": str(tmp_path / "config")}),
-        guarded.place("team"),
-    )
-    refused = kay("init", place, "--as", "kay", *OPEN, code=5).err
+    place = guarded.place("team")
+    refused = with_context(tmp_path, place)("init", place, "--as", "kay", *OPEN, code=5).err
     assert "refuses the credentials" in refused
-    assert str(context) in refused
-    context.parent.mkdir(parents=True)
-    context.write_text(json.dumps({"user": "kay", "password": "secret"}))
+    assert "config/nats/context/team.json" in refused
+    kay = with_context(tmp_path, place, user="kay", password="secret", of_no_use_here=True)
     said = kay("init", place, "--as", "kay", *OPEN)
     assert "secret" not in said.out + said.err
-    context.write_text(json.dumps({"user": "eve", "password": "guess"}))
-    assert "lets nobody with these credentials write" in kay("tick", code=5).err
+    eve = with_context(tmp_path, place, user="eve", password="guess")
+    assert "lets nobody with these credentials write" in eve("tick", code=5).err
+
+
+def test_credentials_go_to_no_stranger_whose_stream_has_the_same_name(tmp_path: Path) -> None:
+    kay = with_context(tmp_path, "nats://127.0.0.1:1/team", user="kay", password="secret")
+    assert "is not meant for" in kay("join", one_server().place("team"), "--name", "a", code=5).err
+
+
+def test_a_file_of_credentials_proves_its_user_to_the_server(tmp_path: Path) -> None:
+    with servers(tmp_path, more=operator(tmp_path / "kay.creds")) as one:
+        place = one.place("team")
+        with_context(tmp_path, place)("init", place, "--as", "kay", *OPEN, code=5)
+        with_context(tmp_path, place, creds="kay.creds")("init", place, "--as", "kay", *OPEN)
+
+
+def test_tls_proves_both_sides_and_is_never_done_without(tmp_path: Path) -> None:
+    pem = certificate(tmp_path / "both.pem")
+    tls = f'tls {{ cert_file: "{pem}", key_file: "{pem}", ca_file: "{pem}", verify: true }}'
+    with servers(tmp_path, more=tls) as one:
+        place, plain = one.place("team"), one_server().place("team")
+        for to, ca in ((place, certificate(tmp_path / "other.pem")), (plain, pem)):
+            kay = with_context(tmp_path, to, ca=ca, cert=pem)
+            assert "no trusted encrypted" in kay("init", to, "--as", "kay", *OPEN, code=5).err
+        with_context(tmp_path, place, ca=pem)("init", place, "--as", "kay", *OPEN, code=5)
+        with_context(tmp_path, place, ca=pem, cert=pem)("init", place, "--as", "kay", *OPEN)
+
+
+def test_the_doctor_warns_where_a_server_does_not_sync_every_write(tmp_path: Path) -> None:
+    kay, bob = Typist(tmp_path), Typist(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
+    with servers(tmp_path) as one:
+        kay("init", one.place("team"), "--as", "kay", *OPEN)
+        bob(*kay("invite", "bob").out.split()[1:], "--every", "never")
+        bob("tick")
+        [(host, port)], file = connection(one.place("team")).servers, Path(one.configuration(0))
+        monitored = f"{file.read_text()}\nhttp: {host}:{port + 4000}\n"
+        for interval, said in (("always", "syncs"), ('"2m"', "does not sync")):
+            one.kill(0)
+            file.write_text(monitored.replace(": always", f": {interval}"))
+            one.start(0)
+            assert f"{port} {said} every write" in bob("doctor").out
+
+
+def test_a_stream_that_an_administrator_made_is_used_as_it_is(tmp_path: Path) -> None:
+    kay, place = Typist(tmp_path), one_server().place("made")
+    config = {"name": "made", "subjects": ["made.>"], "max_age": 10**15}
+    connection(place).ask([Ask("$JS.API.STREAM.CREATE.made", json.dumps(config).encode())])
+    kay("init", place, "--as", "kay", *OPEN)
+    said = kay("doctor").out
+    assert "forgets by itself" in said
+    assert "keeps what was replaced" in said
+
+
+@pytest.mark.parametrize("hosts", ["127.0.0.1:port", "127.0.0.1:99999", "a..b", "[::1", ","])
+def test_what_is_no_address_is_refused(tmp_path: Path, hosts: str) -> None:
+    said = Typist(tmp_path)("join", f"nats://{hosts}/team", "--name", "ada", code=2).err
+    assert "nats://HOST:PORT/NAME" in said
+
+
+def test_subjects_that_no_file_could_have_are_junk_that_can_be_cleared() -> None:
+    """SHARE-3, SHARE-19."""
+    place, seen = one_server().place("junk"), list[str]()
+    share = NatsShare.create(place)
+    connection(place).ask([Ask(f"junk.{one}", b"") for one in ("%2E%2E", "a%2Fb", "%00", "%61")])
+    assert share.names("", 9) == share.names("", 9, seen.append) == []
+    assert share.clear("", seen) == 4
+
+
+def test_a_large_file_is_whole_though_the_last_answer_was_lost(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """SHARE-9."""
+    place, data = one_server().place("unanswered"), bytes(100_000)
+    share, ask = NatsShare.create(place), connection(place).ask
+
+    def unanswered(asks: list[Ask]) -> object:
+        answers = ask(asks)
+        if any(one.kind == "parts" for one in asks):
+            raise ShareError("no answer")
+        return answers
+
+    monkeypatch.setattr(connection(place), "ask", unanswered)
+    with pytest.raises(ShareError):
+        share.place("file", data)
+    assert share.read("file", len(data)) == data
 
 
 def test_a_password_in_the_place_is_refused_and_not_repeated(tmp_path: Path) -> None:
@@ -117,11 +229,10 @@ def test_no_server_and_no_stream_are_told_apart(tmp_path: Path) -> None:
     assert "no such NATS stream" in missing
 
 
-@pytest.mark.parametrize(
-    "rounds", [2, pytest.param(50, marks=[pytest.mark.slow, pytest.mark.timeout(1800)])]
-)
-def test_nothing_is_lost_or_doubled_while_a_server_dies(tmp_path: Path, rounds: int) -> None:
-    """Five peers write to each other, 20 messages a round, and the leader of three servers dies."""
+@pytest.mark.slow
+@pytest.mark.timeout(1800)
+def test_nothing_of_a_thousand_is_lost_or_doubled_while_a_server_dies(tmp_path: Path) -> None:
+    """Five peers write to each other, and the leader of three servers dies while they tick."""
     (tmp_path / "nats").mkdir()
     with servers(tmp_path / "nats", 3) as three:
         network = StreamNetwork(tmp_path, (), place=three.place("team"))
@@ -129,15 +240,19 @@ def test_nothing_is_lost_or_doubled_while_a_server_dies(tmp_path: Path, rounds: 
             network.enter(name)
         network.names = FIVE
         sent = Counter[tuple[str, str]]()
-        for number in range(rounds):
+        for number in range(50):
             for author in FIVE:
                 for reader in set(FIVE) - {author}:
                     text = f"{number} from {author}"
                     send_note(network.peers[author], reader, text)
                     sent[reader, text] += 1
-            if number == rounds // 2:
-                three.kill(leader(network.place))
-            patient_round(network)
+            if number == 24:
+                killer = threading.Timer(0.05, three.kill, [leader(network.place)])
+                killer.start()
+            if number % 5 == 4:
+                patient_round(network)
+        killer.join()
+        assert sent.total() == 1_000
         for _ in range(6):
             patient_round(network)
         assert received(network) == sent
@@ -171,11 +286,29 @@ def text_of(data: bytes) -> str:
     return str(json.loads(data)["body"]["text"])
 
 
-def test_a_team_moves_from_a_folder_to_a_server_and_back(tmp_path: Path) -> None:
-    kay, place = Typist(tmp_path), one_server().place("moved")
-    before = str(tmp_path / "share")
-    kay("init", before, "--as", "kay", *OPEN)
-    for to in (place, before):
-        assert f"the network is in {to}" in kay("network", "move", to).out
-        kay("tick", "--as", "kay")
-        assert to in kay("status", "--as", "kay").out
+@pytest.mark.slow
+def test_a_team_moves_to_a_server_and_back_with_mail_under_way(tmp_path: Path) -> None:
+    typist, places = settled(tmp_path), [one_server().place("moved"), str(tmp_path / "share")]
+    (tmp_path / "large").write_bytes(bytes(range(256)) * 5_000)
+    for to in places:
+        typist("send", "scout", to, "--attach", "large", "--as", "core")
+        assert f"the network is in {to}" in typist("network", "move", to).out
+        typist.round(3)
+        assert "all have followed" in typist("network", "show").out
+        assert "Every message of core was received" in typist("outbox", "--as", "core").out
+        if to == places[0]:
+            shutil.rmtree(typist.share)
+    came = typist("inbox", "--as", "scout", "--json").json
+    assert sorted(one["text"] for one in came) == sorted(places)
+
+
+def test_who_has_no_credentials_yet_is_told_so_and_follows_later(
+    tmp_path: Path, guarded: Servers
+) -> None:
+    typist, place = settled(tmp_path), guarded.place("team")
+    allowed = with_context(tmp_path, place, user="kay", password="secret")
+    allowed("network", "move", place)
+    assert "credentials" in typist("join", "share", "--name", "core", code=5).err
+    typist("tick", "--as", "core")
+    assert "peer join DIR" not in typist("attention", "--as", "core").out
+    assert f"is {place} from now on" in str(allowed("tick", "--as", "core", "--json").json)
