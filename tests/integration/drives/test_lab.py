@@ -48,3 +48,12 @@ def test_vfat(mounts: Mounts, tell: Tell) -> None:
     """No links, no modes, dates to two seconds."""
     made = disk(mounts, program("mkfs.vfat", "dosfstools"))
     tell(live_on(mounts.base, "vfat", disk=made, PATIENCE=0))
+
+
+def test_three_clusters_on_cifs_nats_and_nfs(mounts: Mounts, tell: Tell) -> None:
+    """Mail, its receipts and knowledge cross all three."""
+    program("smbd", "samba")
+    program("mount.cifs", "cifs-utils")
+    program("exportfs", "nfs-kernel-server")
+    made = disk(mounts, program("mkfs.ext4", "e2fsprogs"), "-q")
+    tell(live_on(mounts.base, "three", disk=made, PLAY="tests.integration.drives.clusters"))

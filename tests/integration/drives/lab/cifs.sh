@@ -1,8 +1,8 @@
 # A Samba server and two mounts by the kernel's client, each with a connection and cache of its own.
 /run/load cifs
-[ -b /dev/ubda ] && mount /dev/ubda /run/store
-mkdir -m 777 /run/store/drive
-cat >/run/smb.conf <<'END'
+[ -z "$store" ] && [ -b /dev/ubda ] && mount /dev/ubda /run/store
+mkdir -m 777 "${store:=/run/store}/drive"
+cat >/run/smb.conf <<END
 [global]
 server role = standalone server
 interfaces = 127.0.0.1
@@ -18,7 +18,7 @@ state directory = /var/lib/samba
 cache directory = /var/cache/samba
 log file = /var/log/samba/log
 [drive]
-path = /run/store/drive
+path = $store/drive
 read only = no
 END
 printf '%s\n' lab lab | smbpasswd -c /run/smb.conf -s -a root >/dev/null
