@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import asyncio
 import os
 import tempfile
 import threading
@@ -12,8 +12,9 @@ from functools import partial
 from benchmarks.measure import Turn, contest, timed, typical
 from benchmarks.network import KIBIBYTE, Network, deliver, messages, receive
 from peer.core.share import open_share, stream_hints
+from peer.daemon.watching import Hints, NativeHints
 from peer.demo.servers import Servers
-from registry.nats_connection import Ask, connection
+from peer.storage.paths import is_stream
 
 ROUNDS = 9
 BATCH, CALLS = 16, 50
@@ -39,35 +40,37 @@ def run(rounds: int) -> None:
             made[name] = Network(folder, ("core", "scout"), share=place)
             stack.callback(made[name].close)
         streams = {name: place for name, place in places.items() if place is not None}
-        _files(made, streams, rounds)
+        for name, place in streams.items():
+            _files(made[FOLDER].share, name, place, rounds)
         sends: dict[str, Turn] = {name: partial(_sent, one) for name, one in made.items()}
         contest(f"{BATCH} messages, sent", FOLDER, sends, [], rounds)
         ticks: dict[str, Turn] = {name: partial(_ticked, one) for name, one in made.items()}
         contest(f"a tick that receives {BATCH} messages", FOLDER, ticks, [], rounds)
-        wakes: dict[str, Turn] = {name: partial(_woken, place) for name, place in streams.items()}
-        contest("from a write until who waits is told", ONE, wakes, [], rounds)
+        wakes: dict[str, Turn] = {name: partial(_woken, one.share) for name, one in made.items()}
+        contest("from a write until who waits is told", FOLDER, wakes, [], rounds)
 
 
-def _files(made: dict[str, Network], streams: dict[str, str], rounds: int) -> None:
-    shares = {name: open_share(network.share, "core") for name, network in made.items()}
-    placed: dict[str, Turn] = {}
-    read: dict[str, Turn] = {}
-    for name, place in streams.items():
-        write = Ask("team.plain", DATA)
-        fetch = Ask(
-            "$JS.API.STREAM.MSG.GET.team", json.dumps({"last_by_subj": "team.plain"}).encode()
-        )
-        placed[f"plain publish, {name}"] = partial(
-            typical, partial(connection(place).ask, [write]), CALLS
-        )
-        read[f"plain fetch, {name}"] = partial(
-            typical, partial(connection(place).ask, [fetch]), CALLS
-        )
-    for name, share in shares.items():
-        placed[name] = partial(typical, partial(share.place, PATH, DATA), CALLS)
-        read[name] = partial(typical, partial(share.read, PATH, len(DATA)), CALLS)
-    contest("4 KiB, placed", f"plain publish, {ONE}", placed, [], rounds)
-    contest("4 KiB, read", f"plain fetch, {ONE}", read, [], rounds)
+def _files(folder: str, name: str, place: str, rounds: int) -> None:
+    """Plain is the client of NATS with nothing of ours around it, at the same servers."""
+    import nats
+
+    with asyncio.Runner() as runner:
+        wait = runner.get_loop().run_until_complete
+        client = wait(nats.connect([f"nats://{host}" for host in place.split("/")[2].split(",")]))
+        plain = client.jetstream()
+        placed: dict[str, Turn] = {
+            "plain": partial(typical, lambda: wait(plain.publish("team.plain", DATA)), CALLS)
+        }
+        read: dict[str, Turn] = {
+            "plain": partial(typical, lambda: wait(plain.get_last_msg("team", "team.plain")), CALLS)
+        }
+        for row, path in (("ours", place), (FOLDER, folder)):
+            share = open_share(path, "core")
+            placed[row] = partial(typical, partial(share.place, PATH, DATA), CALLS)
+            read[row] = partial(typical, partial(share.read, PATH, len(DATA)), CALLS)
+        contest(f"4 KiB placed on {name}; all sync each write", "plain", placed, [], rounds)
+        contest(f"4 KiB read from {name}", "plain", read, [], rounds)
+        wait(client.close())
 
 
 def _sent(network: Network) -> float:
@@ -85,13 +88,17 @@ def _ticked(network: Network) -> float:
 
 def _woken(place: str) -> float:
     told, share = threading.Event(), open_share(place, "core")
-    hints = stream_hints(place, told.set)
+    hints: Hints = (
+        stream_hints(place, told.set)
+        if is_stream(place)
+        else NativeHints(place, told.set, lambda what, path, work: work())
+    )
     hints.follow(["peers/core"])
     told.clear()
 
     def write() -> None:
         share.place(PATH, DATA)
-        told.wait(10)
+        assert told.wait(10)
 
     seconds = timed(write)
     hints.close()
