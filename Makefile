@@ -36,10 +36,10 @@ demo: $(RUNTIME)  ## five peers on a fresh share, several rounds; asks nothing
 	$(BIN)/peer demo
 
 test: $(DEV)  ## the tests that every change runs; minutes
-	$(BIN)/python -m pytest -n $(TESTERS) -m 'not slow'
+	$(BIN)/python -m pytest -n $(TESTERS) --dist worksteal -m 'not slow'
 
 test-all: $(DEV)  ## the slow ones as well: campaigns of kills and faults, real drives, planted bugs
-	HYPOTHESIS_PROFILE=$${HYPOTHESIS_PROFILE:-ci} $(BIN)/python -m pytest -n $(TESTERS)
+	HYPOTHESIS_PROFILE=$${HYPOTHESIS_PROFILE:-ci} $(BIN)/python -m pytest -n $(TESTERS) --dist worksteal
 
 coverage: $(DEV)  ## all tests, held to the coverage this project promises
 	$(BIN)/python -m coverage erase

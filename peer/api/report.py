@@ -111,7 +111,8 @@ def report(peer: Context, hours: float) -> Report:
         for one in overview.needs(other):
             mend = re.sub(r"`(peer [^`]*)`", rf"`\1 --as {other.name}`", one["mend"])
             rows.append(one | {"mend": mend})
-    tasks.sort(key=lambda one: one["since"])
+    tasks.sort(key=lambda one: one["since"])  # in ms: as it is shown, it has seconds only
+    tasks = [one | {"since": moment(one["since"])} for one in tasks]
     tokens, micros = map(sum, zip(*spent, strict=True))
     return Report(
         peer=peer.name, since=moment(since), needs=tuple(rows),
@@ -142,7 +143,7 @@ def _tasks(peer: Context, since: int, *, guests: bool = True) -> Iterator[Row]:
     for one in reversed(peer.home.tasks.lately(since)):
         if one.method not in ROUTINE and not one.held and (guests or not one.options.keeper):
             yield {
-                "id": one.id, "peer": peer.name, "state": one.state, "since": moment(one.since),
+                "id": one.id, "peer": peer.name, "state": one.state, "since": one.since,
                 "text": one_line(one.text or one.method, 100), "brain": rights.is_brains(peer, one),
                 "result": one_line(one.result or one.why, _SAID_CHARS),
             }  # fmt: skip

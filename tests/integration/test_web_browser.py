@@ -22,9 +22,12 @@ from tests.integration.visitor import free_port
 
 BROWSER = shutil.which("chromium") or shutil.which("google-chrome")
 DRIVER = shutil.which("chromedriver")
-pytestmark = pytest.mark.skipif(
-    not (BROWSER and DRIVER), reason="needs the packages chromium and chromium-driver"
-)
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(
+        not (BROWSER and DRIVER), reason="needs the packages chromium and chromium-driver"
+    ),
+]
 LOOKS = [(1280, "light"), (1280, "dark"), (390, "light"), (390, "dark")]
 
 
@@ -117,7 +120,6 @@ def paths(screen: Screen) -> list[str]:
     return found
 
 
-@pytest.mark.slow
 def test_every_page_fits_on_a_phone_and_a_desk_and_the_browser_has_nothing_to_complain_about(
     screen: Screen,
 ) -> None:
