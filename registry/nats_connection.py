@@ -57,7 +57,7 @@ class Connection:
         self._client: Client | None = None
         self._opening = asyncio.Lock()
         self._asked: dict[asyncio.Task[Any], str] = {}
-        self._fault = ""
+        self._fault: Exception | None = None
         self._heard: dict[str, Subscription] = {}  # what `_told_by` tells of
         self._told_by: Client | None = None
         self._changed: Callable[[], Coroutine[Any, Any, None]] | None = None
@@ -131,7 +131,7 @@ class Connection:
         from nats.aio.client import Client
 
         client, context = Client(), _context(self.stream)
-        self._fault = ""
+        self._fault = None
         if context and not {*self.servers} <= {*_servers(context.get("url", ""))}:
             raise ShareDeniedError(
                 f"{_context_path(self.stream)} is not meant for {self.hosts}; if these servers are"
@@ -147,7 +147,8 @@ class Connection:
                 **_credentials(context),
             )  # fmt: skip
         except (errors.Error, OSError) as error:
-            what = self._fault or str(error)
+            fault = self._fault or error
+            what = " ".join((str(fault) or type(fault).__name__).split())
             if re.search("ssl|tls|secure", what, re.IGNORECASE):
                 raise ShareDeniedError(
                     f"no trusted encrypted connection to {self.hosts} ({what});"
@@ -158,6 +159,12 @@ class Connection:
                     f"the NATS server {self.hosts} refuses the credentials ({what});"
                     f" {_context_path(self.stream)} names them"
                 ) from error
+            if isinstance(fault, ConnectionResetError | BrokenPipeError):
+                # A server that refuses hangs up at once, and the reset can overtake its reason.
+                raise ShareDeniedError(
+                    f"{self.hosts} hangs up, as a NATS server does that refuses the credentials;"
+                    f" {_context_path(self.stream)} names them"
+                ) from error
             raise ShareUnavailableError(
                 f"no NATS server answers at {self.hosts} ({what}); check that it runs, and its name"
             ) from error
@@ -165,10 +172,10 @@ class Connection:
 
     async def _complain(self, error: Exception) -> None:
         """What the client notices; a refused question gets no other answer."""
-        self._fault = " ".join((str(error) or type(error).__name__).split())
-        if "permissions violation" in self._fault.lower():
+        self._fault, said = error, str(error).lower()
+        if "permissions violation" in said:
             for request, subject in self._asked.items():
-                if f'"{subject}"' in self._fault.lower():
+                if f'"{subject}"' in said:
                     request.cancel()
 
     async def _follow(self, subjects: Set[str], hint: Callable[[], None]) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import shutil
+import socket
+import struct
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -129,6 +131,22 @@ def test_credentials_stand_where_the_program_nats_keeps_them(
     assert "secret" not in said.out + said.err
     eve = with_context(tmp_path, place, user="eve", password="guess")
     assert "lets nobody with these credentials write" in eve("tick", code=5).err
+
+
+def test_a_refusal_whose_reason_is_lost_still_points_to_the_credentials(tmp_path: Path) -> None:
+    def refuse() -> None:
+        with suppress(OSError):
+            while True:
+                with server.accept()[0] as client:
+                    client.sendall(b'INFO {"auth_required":true,"max_payload":1024}\r\n')
+                    client.recv(1)
+                    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        threading.Thread(target=refuse, daemon=True).start()
+        place = f"nats://127.0.0.1:{server.getsockname()[1]}/team"
+        said = with_context(tmp_path, place)("init", place, "--as", "kay", *OPEN, code=5)
+    assert "refuses the credentials" in said.err
 
 
 def test_credentials_go_to_no_stranger_whose_stream_has_the_same_name(tmp_path: Path) -> None:
