@@ -18,7 +18,7 @@ from benchmarks.measure import Turn, contest, timed, verdict
 from benchmarks.network import memory, network
 from peer.knowledge import embedding
 from peer.knowledge.beliefs import Beliefs, query_words
-from peer.knowledge.recall import KnowledgeSearch, Query, pool_hits, silently
+from peer.knowledge.recall import KnowledgeSearch, Query, Recall, pool_hits, silently
 from peer.knowledge.semantic import WORDS_LEAST, SemanticIndex
 from peer.mail.send import send
 from peer.storage import Home, create_home, open_home
@@ -86,7 +86,7 @@ def _recall(path: str, rounds: int) -> None:
     home.close()
 
 
-def _answer(home: Home, text: str) -> object:
+def _answer(home: Home, text: str) -> Recall:
     asked = Query(text=text, meaning=False)
     return KnowledgeSearch(home, ME, NOW).answer(asked, silently, lambda answer: 0)
 
@@ -144,7 +144,7 @@ def _open(path: str, rounds: int) -> None:
 
     def opened() -> None:
         home = open_home(path)
-        assert len(_answer(home, "zeugma")["hits"]) == 1  # type: ignore[index]
+        assert len(_answer(home, "zeugma").hits) == 1
         home.close()
 
     def bare() -> None:

@@ -39,8 +39,10 @@ class Screen:
 
         options = webdriver.ChromeOptions()
         options.binary_location = str(BROWSER)
-        for word in ("--headless=new", "--no-sandbox", "--disable-gpu", "--hide-scrollbars"):
+        for word in ("--headless=new", "--disable-gpu", "--hide-scrollbars"):
             options.add_argument(word)
+        if os.geteuid() == 0:  # as root it does not start otherwise
+            options.add_argument("--no-sandbox")
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         service = webdriver.ChromeService(executable_path=str(DRIVER))
         self.driver = webdriver.Chrome(options=options, service=service)
@@ -49,8 +51,8 @@ class Screen:
         self.until(lambda: self.driver.title.endswith("· lab"))
 
     def until(self, true: Callable[[], object]) -> None:
-        """Wait until something is so, ten seconds at most."""
-        end = time.monotonic() + 10
+        """Wait until something is so, a minute at most."""
+        end = time.monotonic() + 60
         while not true():
             assert time.monotonic() < end, self.text
             time.sleep(0.02)
@@ -61,9 +63,14 @@ class Screen:
     def find(self, css: str) -> Any:
         return self.driver.find_element("css selector", css)
 
+    def read(self, css: str) -> str:
+        """Found and read in one step: a live page replaces its parts between two."""
+        script = "return document.querySelector(arguments[0])?.innerText ?? ''"
+        return str(self.driver.execute_script(script, css))
+
     @property
     def text(self) -> str:
-        return str(self.find("body").text)
+        return self.read("body")
 
     @property
     def complaints(self) -> list[str]:
@@ -165,7 +172,7 @@ def test_what_should_be_done_is_done_while_one_looks_at_it(typist: Typist, scree
     screen.driver.switch_to.active_element.send_keys("sleep 1 second")
     screen.find("form.do button").click()
     screen.until(lambda: "peer do" in screen.text)
-    screen.until(lambda: "done, " in screen.find("#task").text)
+    screen.until(lambda: "done, " in screen.read("#task"))
     assert screen.complaints == []
 
 

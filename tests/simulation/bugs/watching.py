@@ -11,9 +11,8 @@ BUGS = (
         (
             Edit(
                 "peer.delivery.neighbours:elapsed",
-                "    if now.boot == row.seen_boot:\n"
-                "        return max(now.monotonic_ms - row.seen_mono, 0)\n",
-                "",
+                "same_boot = now.boot == row.seen_boot",
+                "same_boot = False",
             ),
             Edit(
                 "peer.health.failure_detector:_jumped",
