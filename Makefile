@@ -26,7 +26,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .NOTPARALLEL:
 .PHONY: help demo test test-all coverage lint format format-check types layers sample \
         sample-is-current schemas reference bench sim years floods bugs fuzz soak drives crash \
-        agents check constraints clean
+        networks agents check constraints clean
 
 help:  ## what can be made
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -82,7 +82,11 @@ sample-is-current: $(RUNTIME)  ## sample_network/ is what `make sample` writes
 bench: $(BENCH)  ## each benchmark: ours, theirs, the ratio
 	$(BIN)/python -m benchmarks
 
-sim: $(RUNTIME)  ## 100 networks of simulated peers with faults, always the same; 10 of them in the check
+sim: $(DEV) networks  ## 100 networks, 100 squads and 1,000 worlds of workers; a tenth of each in the check
+	SEEDS=$(SEEDS) $(BIN)/python -m pytest -n $(WORKERS) -m slow \
+	  tests/simulation/test_squads.py tests/simulation/test_workers.py
+
+networks: $(RUNTIME)  ## 100 networks of simulated peers with faults, always the same; SEEDS=2000 for more
 	$(BIN)/python -m tests.simulation soak --seeds $(SEEDS) --from 1 --workers $(WORKERS)
 
 years: $(DEV)  ## two simulated years, after which nothing may have grown
@@ -114,7 +118,7 @@ agents: $(DEV)  ## real Claude Code and Codex, fetched by npm, at a model on thi
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
 	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integration/test_a2a.py -k official
 
-check: format-check lint types layers sample-is-current sim test-all  ## what every change must pass
+check: format-check lint types layers sample-is-current networks test-all  ## what every change must pass
 
 constraints:  ## pin what pip installs today
 	rm -rf build/pins && $(PYTHON) -m venv build/pins

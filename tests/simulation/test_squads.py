@@ -1,6 +1,6 @@
 """Peers do each other's tasks under every fault: none lost, one at a time, each counts once.
 
-What must hold stands in `peer.simulation.checkers.tasks`. `SQUADS=100` plays as many.
+What must hold stands in `peer.simulation.checkers.tasks`. `make sim` plays 100, the check 10.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def test_each_task_of_a_squad_is_done_once_whatever_happens() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(0, int(os.environ.get("SQUADS", BATCH)), BATCH))
+@pytest.mark.parametrize("first", range(0, int(os.environ.get("SEEDS", BATCH)), BATCH))
 def test_each_task_is_done_once_in_any_weather(first: int) -> None:
     """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44: and two were seldom at one of them."""
     like, weather = load(SCENARIO), load("any-weather")

@@ -1,8 +1,12 @@
-"""Tasks under kills, wrong clocks and full disks: each ends once, or waits for a person."""
+"""Tasks under kills, wrong clocks and full disks: each ends once, or waits for a person.
+
+Ten worlds are played for each of `SEEDS`: 1,000 by `make sim`, and 100 by the check.
+"""
 
 from __future__ import annotations
 
 import itertools
+import os
 
 import pytest
 
@@ -17,8 +21,8 @@ def test_each_task_ends_once_whatever_happens_to_workers(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(0, 1_000, BATCH))
-def test_each_task_ends_once_in_a_thousand_worlds(first: int) -> None:
+@pytest.mark.parametrize("first", range(0, 10 * int(os.environ.get("SEEDS", "10")), BATCH))
+def test_each_task_ends_once_in_many_worlds(first: int) -> None:
     for seed in range(first, first + BATCH):
         play(seed)
 
