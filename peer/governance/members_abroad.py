@@ -11,7 +11,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from peer.governance.in_force import authorization, ruling, without_void_keys
-from peer.storage.correspondents import MEMBERS, SHOWN, SHOWN_BY
+from peer.storage.correspondents import MEMBERS, SHOWN
+from peer.storage.state import SHOWN_BY
 from protocol import limits
 from protocol.errors import RuleError, ShareError
 from protocol.governance.documents import DELEGATION, REVOCATION, ROSTER, contains

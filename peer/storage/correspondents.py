@@ -1,6 +1,7 @@
 """What a home notes of other clusters: whose mail came from there, over whom, and how mine goes.
 
-All of it is in the table `self`, under the names below. Writers stand inside a transaction.
+All of it is in the table `self`, under the names below and `SHOWN_BY` of `peer.storage.state`.
+Writers stand inside a transaction.
 """
 
 from __future__ import annotations
@@ -14,7 +15,6 @@ SAID: Final = "abroad-said:"  # + full address: its last receipt, which nothing 
 SAID_BY: Final = "abroad-said-by:"  # + full address: who brought that
 WAY: Final = "abroad-way:"  # + full address: whom mine was given to, see `peer.delivery.abroad`
 MEMBERS: Final = "members:"  # + cluster: by what I know who belongs to it
-SHOWN_BY: Final = "members-by:"  # + cluster: who shows that; the days when mail came, and I looked
 SHOWN: Final = "members-shown:"  # + cluster: what I show of it myself, and since which day
 HANDED_ON: Final = "handed-on:"  # + cluster: up to where I looked at the mail of my other identity
 HANDED_DAY: Final = "handed-day"  # when I handed on anything last, and for how many days it counts

@@ -12,6 +12,8 @@ from peer.storage.database import Database
 from protocol import canonical
 from protocol.errors import HomeError
 
+# + cluster: who shows its members; the days when mail came, and I looked. Every tick asks for it.
+SHOWN_BY = "members-by:"
 _DAY_MS = 24 * 3_600_000
 _VALUES_MAX = 200  # from here on only what there is, is held, not what there is not
 

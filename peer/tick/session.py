@@ -27,7 +27,7 @@ from peer.health.failure_detector import judge_neighbours
 from peer.health.self_check import check_self
 from peer.knowledge.mentor_search import guide
 from peer.storage import statistics
-from peer.storage.correspondents import SHOWN_BY
+from peer.storage.state import SHOWN_BY
 from peer.tick.retention import retire
 from protocol import canonical
 from protocol.errors import HumanNeededError, ShareError, ShareUnavailableError

@@ -112,7 +112,9 @@ def test_a_command_loads_few_files_of_ours(
 
 def test_checks_are_loaded_by_ticks_alone(peer: Typist) -> None:
     assert "peer.health.checks" not in modules(peer, "send", "--as", "core", "scout", "hello")
-    assert "peer.health.checks" in modules(peer, "tick", "--as", "core")
+    loaded = modules(peer, "tick", "--as", "core")
+    assert "peer.health.checks" in loaded
+    assert "peer.storage.correspondents" not in loaded, "few clusters have links"
 
 
 def test_help_shows_thirteen_commands_and_how_to_see_the_rest(peer: Typist) -> None:

@@ -13,7 +13,8 @@ from peer.simulation.drive import count_files
 from peer.simulation.instance import Instance
 from peer.simulation.reading import PageFile, document, is_beat, page_file, receipt_file
 from peer.simulation.world import World
-from peer.storage.correspondents import SHOWN, SHOWN_BY
+from peer.storage.correspondents import SHOWN
+from peer.storage.state import SHOWN_BY
 
 window_pages = 100
 aside_entries, aside_bytes = 10_000 + 2_000, (64 + 16) * 1024 * 1024
