@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from peer.cli.commands.task import fetch
 from peer.cli.faults import run
-from peer.cli.task_fetch import command
 from peer.core.context import Context, open_peer
 from peer.storage.paths import choose
 from peer.storage.task_options import Options
@@ -286,7 +286,7 @@ def test_a_person_fetches_branch_and_files(shop: Shop, capfd: pytest.CaptureFixt
     task, base = shop.add(), shop.repo.parent
     shop.work("echo right > price.txt; echo ok")
     home = ("--home", str(shop.typed.home), "--as", "core")
-    assert run(command, [task.id[:8], *home]) == 0
+    assert run(fetch, [task.id[:8], *home]) == 0
     take = capfd.readouterr().out.splitlines()[-1]
     subprocess.run(
         ["sh", "-ec", f'git() {{ command git {" ".join(_ME)} "$@"; }}; {take}'],
@@ -302,12 +302,12 @@ def test_a_person_fetches_branch_and_files(shop: Shop, capfd: pytest.CaptureFixt
     with shop.peer.home.transaction():
         shop.peer.home.db.write('UPDATE task SET made = \'{"files":["report"]}\'')
     words = [task.id[:8], "--into", str(base / "clone"), "--branch", "mended", *home]
-    assert run(command, [*words, "--json"]) == 0
+    assert run(fetch, [*words, "--json"]) == 0
     assert json.loads(capfd.readouterr().out)["files"] == [str(base / "clone" / "report")]
     assert git(base / "clone", "show", "mended:price.txt") == "right"
     assert (base / "clone" / "report").read_text() == "all is well"
     (base / "clone" / "report").write_text("mine")
-    assert run(command, words) == 2
+    assert run(fetch, words) == 2
     assert "is there already" in capfd.readouterr().err
     assert (base / "clone" / "report").read_text() == "mine"
 

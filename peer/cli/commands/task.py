@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output, task_fetch
+from peer.cli import output
 from peer.cli.options import common
 from peer.cli.typed import id_argument, text_options, whole_text
 from peer.cli.where import Where, now
@@ -202,7 +203,36 @@ def drain(where: Where, label: str, dry: bool) -> None:
     output.done(where, value, lambda: [output.line(said)])
 
 
-command.add_command(task_fetch.command)
+@command.command(
+    epilog=output.examples(
+        "peer task fetch k3vab2c7", "peer task fetch k3vab2c7 --branch mended",
+        "peer task fetch k3vab2c7 --into ~/other-clone",
+    ),
+)  # fmt: skip
+@id_argument
+@click.option("--into", metavar="DIR", help="Another clone, or a folder for files  [this folder]")
+@click.option("--branch", metavar="NAME", help="Name of the branch there")
+@common
+def fetch(where: Where, id: str, into: str | None, branch: str | None) -> None:
+    """Bring the commits and files that a task made.
+
+    Commits are on a branch of the repository that the task was about. Nothing that is there is
+    written over.
+    """
+    from shlex import quote
+
+    with where.peer() as peer:
+        made = peer.fetch(id, into, branch)
+
+    def lines() -> Iterator[str]:
+        yield from made.files
+        if made.branch:
+            git, name = f"git -C {quote(made.repo)}", quote(made.branch)
+            yield f"branch {made.branch} in {made.repo}; see what it changes, and take it:"
+            yield f"  {git} diff HEAD...{name}"
+            yield f"  {git} merge {name}"
+
+    output.done(where, made, lines)
 
 
 def _answer(where: Where, task: Task, said: str) -> None:
