@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.cli import output
-from peer.cli.named import scope as checked_scope
 from peer.cli.where import Where
 from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
@@ -26,7 +25,8 @@ from peer.stewards.signed_documents import DocumentFolder
 from peer.stewards.signing import Signing
 from peer.stewards.words import WARNING
 from peer.storage.paths import expanded
-from protocol.errors import HomeError, HumanNeededError, SomaError, UsageError
+from protocol.errors import HomeError, HumanNeededError, RuleError, SomaError, UsageError
+from protocol.names import check_scope
 
 if TYPE_CHECKING:
     from protocol.governance.documents import Charter
@@ -70,6 +70,15 @@ def link_option(command: Any) -> Any:
     return click.option(
         "--link", metavar="C", help="It may bring knowledge from the cluster C, where it is, too"
     )(command)
+
+
+def checked_scope(text: str) -> str:
+    """A region, a cluster or an address; `*.eu` is the region eu."""
+    found = text.removeprefix("*.")
+    try:
+        return check_scope(found)
+    except RuleError as error:
+        raise UsageError(f"{text[:80]!r} is no scope: {error.reason}") from error
 
 
 def scope_option(command: Any) -> Any:

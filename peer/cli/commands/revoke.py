@@ -5,9 +5,8 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.named import scope
 from peer.cli.options import common
-from peer.cli.signing import open_signing, passphrase_option
+from peer.cli.signing import checked_scope, open_signing, passphrase_option
 from peer.cli.typed import because_option, one_line
 from peer.cli.where import Where
 
@@ -38,7 +37,7 @@ def command(
     why = one_line(because, "the reason")
     signing = open_signing(where, passphrase_file)
     found, usual = keys_of(signing, signing.known(), who)
-    there = scope(scope_) if scope_ else usual
+    there = checked_scope(scope_) if scope_ else usual
     digests = [revoke(signing, key, there, why).digest for key in found]
     shown = [key_fingerprint(key) for key in found]
     value = {"who": who, "scope": there, "fingerprints": shown, "digests": digests}

@@ -7,13 +7,21 @@ import re
 import click
 
 from peer.cli import output
-from peer.cli.named import scope, steward_keys
 from peer.cli.options import common
-from peer.cli.signing import key_ring, new_passphrase, open_signing, passphrase_option, signing_of
+from peer.cli.signing import (
+    checked_scope,
+    key_ring,
+    new_passphrase,
+    open_signing,
+    passphrase_option,
+    signing_of,
+)
 from peer.cli.typed import checked_name, directory, duration, folder
 from peer.cli.where import Where
 from peer.core.clock import SystemClock, SystemEntropy
-from protocol.errors import UsageError
+from protocol import canonical, limits
+from protocol.errors import RuleError, UsageError
+from protocol.signing import is_key
 
 ROLES = ("roster", "order", "approval")
 
@@ -159,7 +167,7 @@ def rotate(
     if not (added or removed or thresholds or new_key or until):
         raise UsageError("say what to change; `peer steward rotate --help` lists the options")
     change = Change(
-        add=steward_keys(added),
+        add=_keys(added),
         remove=[checked_name(name) for name in removed],
         thresholds=dict(_threshold(one) for one in thresholds),
         until=None if until is None else _end(until),
@@ -219,7 +227,7 @@ def delegate(
         raise UsageError("give --to NAME:KEY, or --take-back")
     if take_back and (roles or members_max is not None or until):
         raise UsageError("--take-back ends the whole delegation; leave out the other options")
-    where_to, named = scope(scope_), steward_keys(stewards)
+    where_to, named = checked_scope(scope_), _keys(stewards)
     end = SystemClock().wall_ms() + duration(until, "the time") if until else None
     document = delegation.delegate(
         open_signing(where, passphrase_file), where_to, named,
@@ -246,3 +254,24 @@ def _end(typed: str) -> int:
     if typed == "never":
         return 0
     return SystemClock().wall_ms() + duration(typed, "the time until the next root")
+
+
+def _keys(typed: tuple[str, ...]) -> dict[str, str]:
+    """Name → key of stewards, each typed as NAME:KEY, as `peer steward create` prints it."""
+    found: dict[str, str] = {}
+    for one in typed:
+        name, colon, key = one.partition(":")
+        try:
+            point = canonical.unb64(key, limits.key_bytes)
+        except RuleError:
+            point = b""
+        if not colon or not point or not is_key(point):
+            raise UsageError(
+                f"{one[:80]!r} is no steward's key; write NAME:KEY, which `peer steward create`"
+                " prints"
+            )
+        if found.setdefault(checked_name(name), key) != key:
+            raise UsageError(f"{name} is given twice, with two keys; choose one")
+    if len(set(found.values())) != len(found):
+        raise UsageError("one key is given under two names; choose one")
+    return found
