@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -33,7 +32,7 @@ from peer.stewards.proof import halt_row, signed_goals, signed_halts
 from peer.stewards.signing import Signing, newest_roster
 from peer.stewards.words import key_fingerprint
 from peer.storage import outages, statistics
-from peer.storage.paths import Identity, identities, refusal
+from peer.storage.paths import Identity, home_of, identities, refusal
 from peer.tasks import overview as tasks
 from peer.voting import tally
 from peer.voting.proposals import proposals
@@ -200,7 +199,7 @@ def _entrants(peer: Context, roster: Roster) -> tuple[list[Applicant], list[Due]
     asking = applicants(peer.share, peer.identity, roster)
     if peer.folder is None:
         return asking, []
-    home, now = os.path.dirname(os.path.dirname(peer.folder)), peer.clock.wall_ms()
+    home, now = home_of(peer.folder), peer.clock.wall_ms()
     return asking, [
         one
         for folder, steward in identities(home, "stewards", peer.name, faults=[])

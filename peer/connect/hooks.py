@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from peer.api.restart import NOTE
 from peer.core.rows import one_line
+from peer.storage.paths import home_of
 from peer.storage.statistics import SESSION
 from protocol.errors import HomeError
 from protocol.records import record
@@ -134,7 +135,7 @@ def _sync(peer: Peer) -> None:
         return
     with peer.home.transaction(durable=False):
         state.put("hook_tick", now)
-    home = os.path.dirname(os.path.dirname(peer.folder))
+    home = home_of(peer.folder)
     command = [sys.executable, "-P", "-m", "peer", "tick", "--home", home, "--as", peer.address]
     quiet = subprocess.DEVNULL
     subprocess.Popen(

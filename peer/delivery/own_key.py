@@ -15,7 +15,6 @@ proves nothing here.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterable
 from shlex import quote
 
@@ -23,7 +22,7 @@ from peer.core import keys
 from peer.core.context import Context
 from peer.governance.in_force import authorization
 from peer.storage import Home
-from peer.storage.paths import read_identity, save_identity
+from peer.storage.paths import home_of, read_identity, save_identity
 from protocol import limits
 from protocol.errors import (
     HomeError,
@@ -123,7 +122,7 @@ def settle(peer: Context) -> None:
     if peer.folder is not None:
         keys.settle_next(peer.folder, peer.signer.key)
         known = read_identity(peer.folder)  # its share may be another than this process uses
-        home = os.path.dirname(os.path.dirname(peer.folder))
+        home = home_of(peer.folder)
         save_identity(home, "peers", replace(known, key=peer.signer.key))
     with peer.home.transaction():
         peer.home.state.forget("unsettled")

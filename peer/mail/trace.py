@@ -8,7 +8,6 @@ receipt. Whether somebody has read it only the reader's own trace tells.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
@@ -19,7 +18,7 @@ from peer.mail.inbox import ALL, Mailbox, open_mailbox
 from peer.storage import Home, statistics
 from peer.storage.correspondents import SAID, SAID_BY
 from peer.storage.messages import Message
-from peer.storage.paths import Identity, identities
+from peer.storage.paths import Identity, home_of, identities
 from protocol import canonical, wire
 from protocol.errors import (
     HomeError,
@@ -168,7 +167,7 @@ def all_sides(
 
     `folder` is the identity's directory.
     """
-    root, looked = os.path.dirname(os.path.dirname(folder)), None
+    root, looked = home_of(folder), None
     if look:
         from peer.core.share import open_share
 

@@ -67,19 +67,8 @@ def make_private_file(path: str) -> None:
 
 def write_private(path: str, data: bytes) -> None:
     """Create or replace a file of mode 0600, atomically and durably."""
-    temporary = f"{path}.{os.getpid()}.new"
-    try:
-        descriptor = open_private(temporary, os.O_WRONLY | os.O_TRUNC)
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(temporary, path)
-        sync_folder(os.path.dirname(path))
-    except OSError as error:
-        with suppress(OSError):  # a disk that is read-only says so even of what is not there
-            _forget(temporary)
-        raise unwritten(path, error) from error
+    with writing_private(path) as file:
+        file.write(data)
 
 
 @contextmanager
@@ -97,7 +86,7 @@ def writing_private(path: str) -> Iterator[IO[bytes]]:
     except OSError as error:
         raise unwritten(path, error) from error
     finally:
-        with suppress(OSError):  # as above
+        with suppress(OSError):  # a disk that is read-only says so even of what is not there
             _forget(temporary)
 
 
