@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from peer.api.restart import NOTE
 from peer.core.rows import one_line
+from peer.core.version import PEER_COMMAND
 from peer.storage.paths import home_of
 from peer.storage.statistics import SESSION
 from protocol.errors import HomeError
@@ -136,7 +136,7 @@ def _sync(peer: Peer) -> None:
     with peer.home.transaction(durable=False):
         state.put("hook_tick", now)
     home = home_of(peer.folder)
-    command = [sys.executable, "-P", "-m", "peer", "tick", "--home", home, "--as", peer.address]
+    command = [*PEER_COMMAND, "tick", "--home", home, "--as", peer.address]
     quiet = subprocess.DEVNULL
     subprocess.Popen(
         [*command, "--network", peer.identity.share],

@@ -15,6 +15,7 @@ from shlex import join, quote
 
 from peer.connect.agents import AGENTS, Agent
 from peer.connect.files import Words, difference, read, write
+from peer.core.version import PEER_COMMAND
 from peer.storage.paths import Identity, directory, expanded
 from protocol.records import record
 
@@ -58,7 +59,7 @@ def connected_as(agent: Agent) -> str | None:
 def words(home: str, of: Identity) -> Words:
     """What `agents` leaves open, for a peer that may not be made yet."""
     beside = shutil.which("peer", path=os.path.dirname(sys.executable))
-    program = [beside] if beside else [sys.executable, "-P", "-m", "peer"]
+    program = [beside] if beside else [*PEER_COMMAND]
     home = os.path.abspath(home)
     return {
         "name": of.address, "home": home, "home_quoted": quote(home), "share": of.share,

@@ -1,4 +1,4 @@
-"""The name and version of this software, and how this installation gets one of its extras."""
+"""The name and version of this software; how this installation is run, and gets an extra."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from shlex import quote
 
 VERSION = "0.1.0"
 NAME = f"soma-network {VERSION}"
+PEER_COMMAND = (sys.executable, "-P", "-m", "peer")  # -P: no imports from the current folder
 
 
 def how_to_install(extra: str) -> str:

@@ -36,8 +36,7 @@ def is_replaced() -> bool:
 
 def start_again(stopped: Callable[[], bool]) -> None:
     """Become the same command of the new installation, once that is whole; returns when stopped."""
-    python = [sys.executable, "-P"]
-    probe = [*python, "-c", "import peer.cli.commands.run, peer.daemon.__main__"]
+    probe = [sys.executable, "-P", "-c", "import peer.cli.commands.run, peer.daemon.__main__"]
     for _ in range(TRIES):
         whole = os.path.exists(sys.executable) and not subprocess.call(
             probe, stderr=subprocess.DEVNULL
@@ -46,5 +45,5 @@ def start_again(stopped: Callable[[], bool]) -> None:
         if stopped():
             return
         if whole:
-            os.execv(sys.executable, [*python, "-m", "peer", *sys.argv[1:]])
+            os.execv(sys.executable, [*version.PEER_COMMAND, *sys.argv[1:]])
     raise SomaError("soma-network was removed, or does not start; install it, then `peer run`")

@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from peer.core.settings import Schedule
+from peer.core.version import PEER_COMMAND
 from peer.scheduling import log
 from peer.scheduling.crontab import Crontab
 from peer.scheduling.launchd import Launchd
@@ -98,15 +99,14 @@ def plan_of(
     resident: bool = False,
 ) -> Plan:
     """What is to be installed for an identity; its share is named: its name may come twice."""
-    program = (sys.executable, "-P", "-m", "peer")
     who = ("--home", os.path.abspath(home), "--as", identity.name, "--network", identity.share)
     words = ("run",) if resident else ("tick", "--spread")
     return Plan(
         name=identity.name,
         address=identity.address,
         network=identity.network,
-        command=(*program, *words, *who),
-        trial=(*program, "tick", *who),
+        command=(*PEER_COMMAND, *words, *who),
+        trial=(*PEER_COMMAND, "tick", *who),
         environment=tuple(sorted(environment.items())),
         cron=schedule.cron,
         zone=schedule.zone,

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 
 from peer.core import lock
 from peer.core.context import HOUR_MS, Context
+from peer.core.version import PEER_COMMAND
 from peer.storage.paths import home_of
 
 WAITING = "waiting.lock"  # of the worker that waits until a task's time comes
@@ -41,7 +41,7 @@ def start_worker(peer: Context) -> bool:
     quiet = subprocess.DEVNULL
     _started[:] = [one for one in _started if one.poll() is None]  # which buries the dead
     command = [
-        sys.executable, "-P", "-m", "peer", "work", "--home", home, "--as", peer.address,
+        *PEER_COMMAND, "work", "--home", home, "--as", peer.address,
         "--network", peer.identity.share,
     ]  # fmt: skip
     try:

@@ -7,10 +7,11 @@ module is cheap to import.
 from __future__ import annotations
 
 import subprocess
-import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from threading import Event, Thread
+
+from peer.core.version import PEER_COMMAND
 
 PAUSE_SECONDS, END_SECONDS = 10, 5
 
@@ -31,7 +32,7 @@ def kept(where: Sequence[str]) -> Iterator[None]:
 def _keep(where: Sequence[str], over: Event) -> None:
     while not over.is_set():
         process = subprocess.Popen(
-            [sys.executable, "-P", "-m", "peer", "web", "--no-open", *where],
+            [*PEER_COMMAND, "web", "--no-open", *where],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, start_new_session=True,
         )  # fmt: skip
         while process.poll() is None and not over.wait(1):

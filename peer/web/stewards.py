@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 
 from peer.api.identity import Locator
 from peer.api.peer import Peer
 from peer.core import keys
+from peer.core.version import PEER_COMMAND
 from peer.governance.refresh import read_signed_here
 from peer.storage.paths import home_of
 from protocol.errors import HumanNeededError, NotFoundError, SomaError, TimedOutError, UsageError
@@ -52,8 +52,7 @@ def run(peer: Peer, command: str, what: str, passphrase: str, because: str = "")
     words += [f"--because={because}"] if because else []
     try:
         done = subprocess.run(
-            [sys.executable, "-P", "-m", "peer", command, *words, "--passphrase-fd", "0", "--",
-             what],
+            [*PEER_COMMAND, command, *words, "--passphrase-fd", "0", "--", what],
             input=passphrase.encode(), capture_output=True, env=mine, cwd=peer.folder,
             timeout=_SECONDS, check=False,
         )  # fmt: skip

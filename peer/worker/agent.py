@@ -9,12 +9,12 @@ and when a result is returned. Its lifecycle follows from the events that it pri
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Callable
 from uuid import UUID
 
 from peer.core.context import HOUR_MS, Context
 from peer.core.rows import one_line
+from peer.core.version import PEER_COMMAND
 from peer.storage.tasks import Task
 from peer.tasks import brain, spending
 from peer.tasks.agents import end_rest
@@ -149,7 +149,7 @@ class _Conversation:
         return Turn(
             prompt=prompt, folder=self._one.workdir, session=self._session, resumed=self._resumed,
             model=self._choice.model, tools=peer.settings.work.tools.split(),
-            server=[sys.executable, "-P", "-m", "peer", "mcp"],
+            server=[*PEER_COMMAND, "mcp"],
             environment=self._one.who(who),
             reach=how, files=files if task.options.files else "",
             schema=brain.schema_in(self._one.folder) if thinks else "",
