@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import click
 
 from peer.core.validation import (
+    UNITS_MS,
     check_utf8,
     checked_text,
     checked_topics,
@@ -180,8 +181,7 @@ def ago_ms(text: str) -> int:
     found = re.fullmatch(r"(\d{1,6})\s*(s|m|min|h|d)", text.strip())
     if found is None:
         raise UsageError(f"{text[:40]!r} is no span of time; write 90s, 30min, 1h or 2d")
-    unit = {"s": 1, "m": 60, "min": 60, "h": 3_600, "d": 86_400}[found[2]]
-    return int(found[1]) * unit * 1000
+    return int(found[1]) * UNITS_MS[found[2][0]]
 
 
 def instant(text: str, what: str) -> int:

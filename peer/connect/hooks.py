@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from peer.api.restart import NOTE
+from peer.core.context import HOUR_MS, Context
 from peer.core.rows import one_line
 from peer.core.version import PEER_COMMAND
 from peer.storage.paths import home_of
@@ -23,13 +24,11 @@ from protocol.records import record
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
-    from peer.core.context import Context
     from peer.mail.message import Message
 
 turns_an_hour_max = 6
 shown_chars_max = 8_000  # clients cut off what is longer than 10,000
 SYNC_MS = 60_000
-_HOUR_MS = 3_600_000
 # Of a home: when a turn was prolonged lately, and which unread messages were shown in part.
 _TURNS, _CUT = "hook_turns", "hook_cut"
 
@@ -87,7 +86,7 @@ def _end(peer: Peer, event: str, said: Mapping[str, Any]) -> Answer:
     cut = set((state.text(_CUT) or "").split())
     unread = peer.inbox()
     fresh = [one for one in unread if one.id not in cut]
-    lately = [int(at) for at in (state.text(_TURNS) or "").split() if 0 <= now - int(at) < _HOUR_MS]
+    lately = [int(at) for at in (state.text(_TURNS) or "").split() if 0 <= now - int(at) < HOUR_MS]
     if all(one.kind == "note" for one in fresh) or len(lately) >= turns_an_hour_max:
         return Answer(None)
     fresh.sort(key=lambda one: (one.kind == "note", one.priority))

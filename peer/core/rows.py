@@ -20,7 +20,12 @@ def moment(at_ms: int) -> str:
 def one_line(text: str, chars_max: int) -> str:
     """The beginning of a text, on one line, with nothing in it that could not be seen."""
     line = "".join(c if c.isprintable() else "?" for c in " ".join(text.split()))
-    return line if len(line) <= chars_max else f"{line[: chars_max - 1]}…"
+    return cut(line, chars_max)
+
+
+def cut(text: str, chars_max: int) -> str:
+    """At most so many characters, of which the last shows that there were more."""
+    return text if len(text) <= chars_max else f"{text[: chars_max - 1]}…"
 
 
 class Shown:

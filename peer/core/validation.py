@@ -13,7 +13,7 @@ from protocol.errors import UsageError
 
 seconds_max = 30 * 86_400
 duration_days_max = 365
-_UNITS = {"m": 60_000, "h": 3_600_000, "d": 86_400_000}
+UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _WORD = r"[a-z0-9][a-z0-9._/-]*"
 
 
@@ -105,8 +105,8 @@ def seconds(time: float) -> float:
 def duration(text: str, what: str) -> int:
     """A time such as 30d, 12h or 90m, ms."""
     found = re.fullmatch(r"([0-9]{1,6})([dhm])", text.strip().lower())
-    time = int(found[1]) * _UNITS[found[2]] if found else 0
-    if not _UNITS["m"] <= time <= duration_days_max * _UNITS["d"]:
+    time = int(found[1]) * UNITS_MS[found[2]] if found else 0
+    if not UNITS_MS["m"] <= time <= duration_days_max * UNITS_MS["d"]:
         raise UsageError(
             f"{what} is {text[:80]!r}; write 30d, 12h or 90m, at most {duration_days_max}d"
         )

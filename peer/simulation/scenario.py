@@ -14,12 +14,12 @@ from collections.abc import Collection
 from importlib.resources import files
 from typing import Any, Literal
 
+from peer.core.validation import UNITS_MS
 from peer.simulation import faults
 from protocol import names as spelling
 from protocol.errors import RuleError, UsageError
 from protocol.records import record
 
-UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 DRIVES = ("direct", "synced", "cached")
 TRAFFIC = ("note", "question", "insight", "alert", "announcement", "task")
 KEYS = (

@@ -16,6 +16,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict, fields
 from typing import Annotated, Any, Final
 
+from peer.core.validation import UNITS_MS
 from peer.stewards.words import span
 from protocol import limits, wire
 from protocol.errors import RuleError, UsageError
@@ -25,7 +26,6 @@ from protocol.records import record
 from protocol.wire import AtMost, Count, Line, Scope
 
 STATES: Final = ("active", "retired")
-_UNITS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _RULE: Final = "AUTH-1"
 _MISSING: Final = object()
 
@@ -224,7 +224,7 @@ def _row(where: str, row: Any, known: list[str]) -> Any:
     per = re.fullmatch(r"([0-9]{1,16})(ms|s|m|h|d)", str(row["per"]))
     if per is None or not int(per[1]):
         raise _wrong(where, "per", row["per"])
-    return {**row, "ms": int(per[1]) * _UNITS[per[2]]}
+    return {**row, "ms": int(per[1]) * UNITS_MS[per[2]]}
 
 
 def _check_keys(where: str, row: Mapping[str, Any], known: list[str]) -> None:

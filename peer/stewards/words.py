@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Any, Final, NamedTuple, get_args
 
+from peer.core.validation import UNITS_MS
 from protocol.canonical import unb64
 from protocol.effect import Effect
 from protocol.governance.authority import StewardDocument
@@ -179,7 +180,7 @@ def _moment(at_ms: float) -> str:
 
 def span(ms: int) -> str:
     """A time, exactly: `1h`, `90m`, `1500ms`."""
-    units = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000))
+    units = reversed(UNITS_MS.items())
     name, size = next((unit for unit in units if ms and ms % unit[1] == 0), ("ms", 1))
     return f"{ms // size}{name}"
 

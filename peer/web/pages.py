@@ -16,6 +16,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from peer.api.peer import Peer
 from peer.api.states import Concern, Neighbour, Status
 from peer.core.clock import SystemEntropy
+from peer.core.context import HOUR_MS
 from peer.core.rows import Row
 from peer.governance.in_force import authorization
 from peer.mail.inbox import Mailbox
@@ -36,7 +37,7 @@ MENU = (
     ("/network", "Network"),
     ("/spending", "Spending"),
 )
-VISIT_MS, HOUR_MS = 4 * 3_600_000, 3_600_000  # looks with less between them are one visit
+VISIT_MS = 4 * HOUR_MS  # looks with less between them are one visit
 listed_max = 12  # peers by name; of more only those that are not well
 topics_max, sides_max, thread_max = 30, 8, 100
 CLAIMS = ("insight", "answer")

@@ -12,6 +12,8 @@ from math import ceil, pi
 
 from markupsafe import Markup, escape
 
+from peer.core.rows import cut
+
 Word = tuple[str, str, float]  # who, what he does, and how much that weighs here, 0 to 1
 Try = tuple[str, float, float, str]  # label, from, to (minutes), and done, failed or running
 # A letter of `Peer.beats` → the class of its stroke, where that begins, how long it is.
@@ -40,11 +42,6 @@ def _bar(kind: str, x: float, y: float, width: float, height: float, title: str 
     inside = f"<title>{escape(title)}</title>" if title else ""
     size = f'x="{x:.1f}" y="{y:.1f}" width="{max(width, 0):.1f}" height="{height:.1f}"'
     return f'<rect class="{kind}" {size}>{inside}</rect>'
-
-
-def cut(text: str, most: int) -> str:
-    """At most so many characters: a name of 64 must not push a picture apart."""
-    return text if len(text) <= most else f"{text[: most - 1]}…"
 
 
 def mark(key: str) -> Markup:

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from markupsafe import Markup, escape
 
 from peer.api.states import Neighbour
+from peer.core.rows import cut
 
 _TITLE_CHARS = 80
 _DAY_S = 86_400
@@ -25,8 +26,7 @@ def plain(value: object) -> object:
 
 def start(text: str) -> str:
     """The beginning of a text, for a title."""
-    line = " ".join(text.split())
-    return line if len(line) <= _TITLE_CHARS else f"{line[: _TITLE_CHARS - 1]}…"
+    return cut(" ".join(text.split()), _TITLE_CHARS)
 
 
 def many(count: int, what: str) -> str:

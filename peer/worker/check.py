@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from typing import Any
 
+from peer.core.context import HOUR_MS
 from peer.core.rows import one_line
 from peer.storage.paths import write_private
 from peer.tasks import parcels, repository
@@ -31,7 +32,7 @@ from protocol.records import replace
 
 lines_max, chars_max, files_max = 40, 4_000, 500
 _WHOLE = "whole-result.txt"  # where a message has no room for it
-check_ms_max = 2 * 3_600_000
+check_ms_max = 2 * HOUR_MS
 # Files that can decide what a check says.
 _JUDGES = re.compile(
     r"(^|/)(\.github|\.gitlab|\.circleci|\.ci|tests?|spec|__tests__)/"
@@ -123,7 +124,7 @@ def _run(one: Attempt, folder: str) -> tuple[int, str] | Outcome:
 
     def over() -> Outcome | None:
         if clock.monotonic_ms() > end:
-            return Outcome(fault=f"its check did not end within {check_ms_max // 3_600_000} hours")
+            return Outcome(fault=f"its check did not end within {check_ms_max // HOUR_MS} hours")
         return one.over()
 
     process = one.start(["sh", "-c", one.task.options.check], folder)
