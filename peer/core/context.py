@@ -78,8 +78,6 @@ class Context:
     # What it looks for in itself at each tick, by name; and when it did, by its monotonic clock.
     checks: Mapping[str, Look] = field(default_factory=dict)
     checked_ms: int | None = None
-    # Parsed documents by digest: a resident peer reads each roster once.
-    parsed: dict[str, object] = field(default_factory=dict)
     # What was looked at on the share lately, and when, by my monotonic clock.
     looked: dict[str, int] = field(default_factory=dict)
     # When something was looked up for whom (full address), by my monotonic clock, in this hour.

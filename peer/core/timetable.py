@@ -206,11 +206,6 @@ def zone(name: str) -> tzinfo | None:
     return ZoneInfo(name) if name else None
 
 
-def local(at_ms: int, where: tzinfo | None) -> datetime:
-    """An instant as a local time."""
-    return datetime.fromtimestamp(at_ms / 1000, UTC).astimezone(where)
-
-
 def _naive(at_ms: int, where: tzinfo | None) -> datetime:
     """An instant as a local time without a zone, to the second below; `fold` says which pass."""
     return datetime.fromtimestamp(at_ms // 1000, where).replace(tzinfo=None)

@@ -130,7 +130,7 @@ def ask(peer: Context, name: str | None) -> Sent:
     return _send(peer, best, asking(known), lambda: peer.home.state.forget(UNWANTED))
 
 
-def decline(peer: Context, name: str | None, because: str = "") -> Sent | None:
+def decline(peer: Context, name: str | None) -> Sent | None:
     """Want no mentor at all, or have nothing to do with one peer; None: nobody had to be told.
 
     Who was asked, guides this peer, or is guided by it, is told. Without a name nobody is asked by
@@ -154,7 +154,7 @@ def decline(peer: Context, name: str | None, because: str = "") -> Sent | None:
 
     told = dict.fromkeys(tie.peer for tie in concerned)
     if told:
-        return _send(peer, ",".join(told), Mentoring(step="decline", text=because), along)
+        return _send(peer, ",".join(told), Mentoring(step="decline"), along)
     with peer.home.transaction():
         along()
     return None

@@ -24,7 +24,6 @@ from peer.scheduling.windows import TaskScheduler
 from peer.storage.paths import Identity
 from protocol.errors import UsageError
 
-NAMES = ("systemd", "cron", "launchd", "windows")
 _USUAL = {"darwin": ("launchd", "cron"), "win32": ("windows",)}
 
 

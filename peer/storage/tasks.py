@@ -9,7 +9,7 @@ was set back holds nothing up (`ready`).
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from peer.storage.database import Database
 from peer.storage.task_options import Options
@@ -17,7 +17,6 @@ from protocol import tasks
 from protocol.errors import NotFoundError, UsageError
 from protocol.tasks import Event, Lifecycle, State
 
-Json = dict[str, Any]
 _SET_BACK_MS = 60_000  # by so much may two clocks of one machine's life differ
 _USED_MAX = 10**10  # by one session, whatever another peer says: sums have to fit into JSON
 
