@@ -136,7 +136,7 @@ def note_roster(peer: Context) -> None:
 
     Not where a key was revoked since. `Documents.remember` forgets it.
     """
-    found = _ruling_of(peer)
+    found = ruling_now(peer)
     digest = found.newest.get((ROSTER, peer.identity.cluster))
     noted = "" if digest is None or found.trust.void else f"{digest} {found.until or ''}"
     if peer.home.state.text("roster") != noted:
@@ -150,7 +150,7 @@ def note_free(peer: Context) -> None:
     Nothing is noted where one does. `Documents.remember` forgets it.
     """
     free = not authorization(peer).halted
-    until = (_ruling_of(peer).until or limits.int_abs_max) if free else 0
+    until = (ruling_now(peer).until or limits.int_abs_max) if free else 0
     if peer.home.state.number("free_until") != until:
         with peer.home.transaction(durable=False):
             peer.home.state.put("free_until", until)
@@ -325,12 +325,13 @@ def living_members(peer: Context) -> dict[str, Neighbour]:
     }  # fmt: skip
 
 
-def _ruling_of(peer: Context) -> Ruling:
+def ruling_now(peer: Context) -> Ruling:
+    """The ruling of a peer's own network, by its clock."""
     return ruling(peer.home, peer.identity.network, peer.clock.wall_ms())
 
 
 def _sum_up(peer: Context) -> tuple[Ruling, Authorization]:
-    documents, ruling = peer.home.documents, _ruling_of(peer)
+    documents, ruling = peer.home.documents, ruling_now(peer)
     found = roster_in_force(peer.home, peer.identity.network, peer.identity.cluster)
     member = None if found is None else found.member(peer.name)
     if member is not None and member.state_of(peer.signer.key) != "active":
@@ -416,7 +417,7 @@ def _ends(body: Decision) -> int:
 
 def documents_in_force(peer: Context) -> list[Stored]:
     """The documents in force: the newest of each type and scope, every order and revocation."""
-    ruling = _ruling_of(peer)
+    ruling = ruling_now(peer)
     return peer.home.documents.derived("in force", lambda: _in_force(peer, ruling))
 
 
@@ -433,7 +434,7 @@ def other_documents(peer: Context) -> list[Stored]:
 
     Former roots, by which newcomers find the present one, decisions, and what votes rest on.
     """
-    ruling = _ruling_of(peer)
+    ruling = ruling_now(peer)
     return peer.home.documents.derived("also kept", lambda: _also_kept(peer, ruling))
 
 
@@ -451,7 +452,7 @@ def orphaned_documents(peer: Context) -> frozenset[str]:
 
     Not halts in force, since who is to lift them must find them; and nothing that has a number.
     """
-    ruling = _ruling_of(peer)
+    ruling = ruling_now(peer)
     return peer.home.documents.derived("orphaned", lambda: _orphaned(peer, ruling))
 
 
@@ -470,7 +471,7 @@ def heads_in_force(peer: Context) -> tuple[dict[str, Any], ...]:
     Root, charter, roster come first, then the halts in force, then others; at last the former
     roots, newest first: whoever slept can check only the head of the root that follows.
     """
-    ruling = _ruling_of(peer)
+    ruling = ruling_now(peer)
     return peer.home.documents.derived("heads", lambda: _heads(peer, ruling))
 
 

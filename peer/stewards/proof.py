@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from peer.core.context import Context
 from peer.core.rows import Row, Shown, moment
 from peer.governance.goals import goal_rows
-from peer.governance.in_force import authorization, body_of, ruling
+from peer.governance.in_force import authorization, body_of, ruling_now
 from peer.governance.pinning import root_fingerprint
 from protocol.errors import NotFoundError, RuleError, UsageError
 from protocol.governance.documents import (
@@ -28,7 +28,6 @@ from protocol.governance.documents import (
     Root,
     within,
 )
-from protocol.governance.in_force import Ruling
 from protocol.governance.trust import (
     Signed,
     StewardBody,
@@ -77,7 +76,7 @@ def signed(peer: Context, digest: str, id: str = "") -> str:
     """Who signed a document that this home holds, in a line to cite; `id` is what it is called."""
     stored = peer.home.documents.get(digest)
     assert stored is not None
-    names = _names(peer.home.documents.all(ROOT), _ruling(peer).trust)
+    names = _names(peer.home.documents.all(ROOT), ruling_now(peer).trust)
     who = sorted(names.get(key, f"{key[:8]}…") for key in stored.keys.split())
     root = root_fingerprint(peer.identity.network)
     by = f"steward{'s' * (len(who) > 1)} {', '.join(who)}"
@@ -86,7 +85,7 @@ def signed(peer: Context, digest: str, id: str = "") -> str:
 
 def signed_goals(peer: Context) -> list[Row]:
     """The goals in force for this peer, each with who `signed` it."""
-    newest = _ruling(peer).newest
+    newest = ruling_now(peer).newest
     return [
         row | {"signed": signed(peer, newest[CHARTER, row["scope"]], row["id"])}
         for row in goal_rows(authorization(peer).policy.charters)
@@ -121,7 +120,7 @@ def prove(peer: Context, id: str) -> Proof:
     """
     for row in goal_rows(authorization(peer).policy.charters, everything=True):
         if row["id"] == id:
-            digest = _ruling(peer).newest[CHARTER, row["scope"]]
+            digest = ruling_now(peer).newest[CHARTER, row["scope"]]
             says, active = f"goal {id}: {row['text']}", row["state"] == "active"
             return _proof(peer, id, digest, says if active else f"{says} (retired)", active)
     if len(id) < id_chars_min:
@@ -171,7 +170,7 @@ def _proof(
         says = "; ".join(describe(body, None, about)[: 1 + isinstance(body, Decision)])
         active = _is_in_force(peer, chain[-1])
         says += "" if active else " (no longer in force)"
-    trust = _ruling(peer).trust
+    trust = ruling_now(peer).trust
     names = _names(peer.home.documents.all(ROOT), trust)
     root = root_fingerprint(peer.identity.network)
     return Proof(id, active, says, root, tuple(_link(one, names) for one in chain))
@@ -190,7 +189,7 @@ def _link(one: StewardDocument, names: dict[str, str]) -> Link:
 
 
 def _is_in_force(peer: Context, one: StewardDocument) -> bool:
-    body, found, holds = one.body, _ruling(peer), authorization(peer)
+    body, found, holds = one.body, ruling_now(peer), authorization(peer)
     if isinstance(body, Order) and body.order != "resume":
         return one.digest in holds.all_halts
     if isinstance(body, Decision):
@@ -218,7 +217,7 @@ def _chain(peer: Context, digest: str) -> list[StewardDocument]:
     ]
     network = peer.identity.network
     once = [ever(trust_of(network, _as_root(one.body), one.digest), passed) for one in roots]
-    trust, document = _opened(_data(peer, digest), [_ruling(peer).trust, *reversed(once)])
+    trust, document = _opened(_data(peer, digest), [ruling_now(peer).trust, *reversed(once)])
     chain = [document]
     while (above := _above(chain[0], trust, passed, chain)) is not None:
         chain.insert(0, open_document(_data(peer, above), trust))
@@ -231,7 +230,7 @@ def _roots(peer: Context) -> Iterator[StewardDocument]:
     network = peer.identity.network
     last = open_root(_data(peer, network), network)
     yield last
-    for digest in _ruling(peer).roots[1:]:
+    for digest in ruling_now(peer).roots[1:]:
         last = open_next_root(
             _data(peer, digest), trust_of(network, _as_root(last.body), last.digest)
         )
@@ -295,7 +294,3 @@ def _data(peer: Context, digest: str) -> bytes:
     stored = peer.home.documents.get(digest)
     assert stored is not None
     return stored.data
-
-
-def _ruling(peer: Context) -> Ruling:
-    return ruling(peer.home, peer.identity.network, peer.clock.wall_ms())

@@ -17,7 +17,7 @@ from functools import lru_cache
 from typing import Any
 
 from peer.storage.paths import make_private_file, refusal
-from protocol.errors import DamagedHomeError, HomeError
+from protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_SECONDS = 30.0
 _MIGRATIONS = os.path.join(os.path.dirname(__file__), "migrations")
@@ -122,6 +122,12 @@ class Database:
         except sqlite3.DatabaseError as error:
             raise self._fault(error) from error
         return row
+
+    def check_full_text(self) -> None:
+        """SomaError where this SQLite cannot make an index of words."""
+        used = self.one("SELECT sqlite_compileoption_used('ENABLE_FTS5')")
+        if used is None or not used[0]:
+            raise SomaError("the SQLite of this Python has no full text search (FTS5)")
 
     def held(self, sql: str, *values: object) -> list[Row]:
         """`read`, answered from memory while none of the tables changed. Not to be changed."""

@@ -16,7 +16,6 @@ from typing import Any
 from peer.storage.database import Database, Row
 from peer.storage.tokens import said
 from protocol import canonical
-from protocol.errors import SomaError
 from protocol.knowledge import spaced
 from protocol.messages import Announcement, Answer, Insight, Question
 
@@ -321,9 +320,7 @@ class KnowledgeIndex:
     def _make(self) -> None:
         if self._db.one(_MADE) is not None:
             return
-        used = self._db.one("SELECT sqlite_compileoption_used('ENABLE_FTS5')")
-        if used is None or not used[0]:
-            raise SomaError("the SQLite of this Python has no full text search (FTS5)")
+        self._db.check_full_text()
         with self._db.part():
             self._db.write(
                 "CREATE VIRTUAL TABLE IF NOT EXISTS known_words USING fts5(text, content = '',"

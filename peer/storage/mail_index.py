@@ -12,7 +12,6 @@ from collections.abc import Callable
 from peer.storage.database import Database
 from peer.storage.tokens import said
 from protocol import canonical
-from protocol.errors import SomaError
 from protocol.knowledge import spaced
 
 _BATCH = 1_000  # items in one transaction: others of this home write in between
@@ -69,9 +68,7 @@ class MailIndex:
     def _make(self) -> None:
         if self._db.one(_MADE) is not None:
             return
-        used = self._db.one("SELECT sqlite_compileoption_used('ENABLE_FTS5')")
-        if used is None or not used[0]:
-            raise SomaError("the SQLite of this Python has no full text search (FTS5)")
+        self._db.check_full_text()
         with self._db.transaction(durable=False):
             self._db.write(
                 "CREATE VIRTUAL TABLE IF NOT EXISTS words USING"

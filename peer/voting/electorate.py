@@ -6,11 +6,8 @@ Pure reading: the share is not touched. Not here: what was voted (`peer.voting.t
 
 from __future__ import annotations
 
-from typing import Any
-
 from peer.core.context import Context
-from peer.governance.in_force import authorization
-from protocol import canonical, wire
+from peer.governance.in_force import authorization, body_of
 from protocol.governance.documents import (
     CHARTER,
     DECISION,
@@ -53,7 +50,7 @@ def _polls(peer: Context) -> dict[str, Poll]:
             one.roster
             for stored in peer.home.documents.all(CHARTER)
             if stored.scope == scope
-            for one in _signed(Charter, stored.data).votable
+            for one in body_of(Charter, stored.data).votable
             if (one.key, one.cluster) == (votable.key, cluster)
         )
         electors = electors_by(peer, votable.roster)
@@ -70,7 +67,7 @@ def _electors(peer: Context, version: int) -> Electors | None:
     """Of several of one number one by whoever may sign it now; of those the lowest digest."""
     cluster, trust = peer.identity.cluster, authorization(peer).trust
     found = [
-        (_signed(Roster, stored.data), stored)
+        (body_of(Roster, stored.data), stored)
         for stored in peer.home.documents.all(ROSTER)  # of one number the lowest digest first
         if (stored.scope, stored.number) == (cluster, version)
     ]
@@ -108,13 +105,9 @@ def denied(peer: Context) -> frozenset[str]:
 
 
 def _denied(peer: Context) -> frozenset[str]:
-    every = [_signed(Decision, stored.data) for stored in peer.home.documents.all(DECISION)]
+    every = [body_of(Decision, stored.data) for stored in peer.home.documents.all(DECISION)]
     return frozenset(
         one.of
         for one in every
         if one.decision == "deny" and contains(one.scope, peer.identity.cluster)
     )
-
-
-def _signed(form: Any, data: bytes) -> Any:
-    return wire.trusted(form, canonical.decode(data)["signed"])
