@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -124,6 +124,13 @@ def place_document(share: Share, document: StewardDocument) -> None:
     """Put a steward document where everybody looks for it."""
     path = layout.document_path(document.type, document.number, document.digest)
     share.place(path, document.data)
+
+
+def place_missing(share: Share, several: Iterable[StewardDocument]) -> None:
+    """Place those that the share does not show."""
+    for document in several:
+        if not shows(share, document):
+            place_document(share, document)
 
 
 def place_part(share: Share, part: StewardDocument) -> None:

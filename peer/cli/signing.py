@@ -141,7 +141,7 @@ def open_documents(where: Where) -> Signing:
     return signing_of(where, key_ring(where, None), reads=True)
 
 
-def signing_of(where: Where, ring: KeyRing, *, reads: bool = False) -> Signing:
+def signing_of(where: Where, ring: KeyRing, *, reads: bool = False, halts: bool = False) -> Signing:
     """What signs for the steward whose keys these are.
 
     One command at a time, up to its end: whatever it signs is made over what was signed before. A
@@ -164,6 +164,7 @@ def signing_of(where: Where, ring: KeyRing, *, reads: bool = False) -> Signing:
         ring.unlock,
         SystemEntropy(),
         show,
+        may_be_away=halts,
     )
     if keys.has_next(folder):
         root = signing.known().trust.root

@@ -36,7 +36,6 @@ from protocol.governance.documents import (
     Root,
     Roster,
     Steward,
-    contains,
 )
 from protocol.governance.trust import ROLES, trust_of
 from protocol.records import record
@@ -45,7 +44,6 @@ from registry import layout, steward_documents
 from registry.share import Share
 
 if TYPE_CHECKING:
-    from peer.stewards.known import Known
     from peer.stewards.signing import Signing
 
 
@@ -131,7 +129,7 @@ def create_cluster(signing: Signing, share_path: str, cluster: str, mailbox: byt
     _keep_key(signing.home, f"{steward}@{cluster}", network, mailbox)
     steward_documents.make_folders(share)
     steward_documents.place_document(share, roster)
-    copy_documents(known, cluster, share)
+    steward_documents.place_missing(share, known.binding(cluster))
     share.place(layout.MARKER, form_marker(cluster, known.documents[network].data))
     signing.put(parts, known, known.trust)
 
@@ -152,15 +150,7 @@ def copy_network(signing: Signing, path: str) -> None:
         # First, so that what an interrupted command left is known to be ours.
         share.place(layout.MARKER, form_marker(me.cluster, known.documents[me.network].data))
     steward_documents.make_folders(share)
-    copy_documents(known, me.cluster, share)
-
-
-def copy_documents(known: Known, cluster: str, share: Share) -> None:
-    """Place what stewards signed for a cluster, as far as it is missing there."""
-    for one in known.documents.held():
-        document = known.documents[one.digest]
-        if contains(one.scope, cluster) and not steward_documents.shows(share, document):
-            steward_documents.place_document(share, document)
+    steward_documents.place_missing(share, known.binding(me.cluster))
 
 
 def _check_names(cluster: str, steward: str) -> None:

@@ -45,7 +45,9 @@ def halt(signing: Signing, scope: str, because: str, ms: int | None = None) -> S
         because=because,
         ms=ms,
     )
-    return signing.sign(body)
+    order = signing.sign(body)
+    signing.spread(order)
+    return order
 
 
 def resume(signing: Signing, scope: str) -> list[StewardDocument]:

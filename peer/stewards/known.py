@@ -23,7 +23,15 @@ from protocol.governance.authority import (
     open_next_root,
     open_part,
 )
-from protocol.governance.documents import DECISION, DELEGATION, ORDER, ROOT, Delegation, Root
+from protocol.governance.documents import (
+    DECISION,
+    DELEGATION,
+    ORDER,
+    ROOT,
+    Delegation,
+    Root,
+    contains,
+)
 from protocol.governance.in_force import CHANGES_TRUST, Ruling, ruling_of
 from protocol.governance.trust import Signed, Trust, ever, trust_of
 from protocol.records import record
@@ -81,6 +89,11 @@ class Known:
         """What is in force of a type and scope, or None."""
         digest = self.ruling.newest.get((type_, scope))
         return None if digest is None else self.documents[digest]
+
+    def binding(self, cluster: str) -> Iterator[StewardDocument]:
+        """What was signed for all of a cluster."""
+        held = self.documents.held()
+        return (self.documents[one.digest] for one in held if contains(one.scope, cluster))
 
     def _waiting(self, trust: Trust) -> _Waiting:
         found = self._joined.get(trust)

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 
-from peer.core.share import fetch_marker, open_share
-from peer.governance.verify import open_marker
 from peer.stewards.admission import sign_next
 from peer.stewards.confirmations import heads_of
-from peer.stewards.create_network import copy_documents, copy_network
+from peer.stewards.create_network import copy_network
 from peer.stewards.signing import Signing, roster_base
 from peer.storage.filesystem import lies_in
-from protocol.errors import ShareError, UsageError
+from protocol.errors import UsageError
 from protocol.governance.documents import ROSTER, Roster
 from protocol.records import record
 from registry.share import Share
@@ -40,11 +37,10 @@ def move_network(signing: Signing, to: str) -> Move:
         raise UsageError(f"{to} would be deleted with {before}; name a folder outside of it")
     copy_network(signing, to)
     _, changed = signing.settled(lambda: (None, _sign(signing, to)))
-    known, me = signing.known(), signing.identity
-    for place in (*me.former, to):  # whoever slept through several moves finds the way, too
-        with suppress(ShareError, UsageError):  # deleted, or put to another use
-            open_marker(fetch_marker(place), me.network, me.cluster)
-            copy_documents(known, me.cluster, open_share(place, me.name, signing.entropy))
+    if changed:
+        signing.known()  # follows, and leaves word in every place
+    else:
+        signing.leave_word(signing.known())
     return Move(before, to, changed)
 
 

@@ -7,12 +7,15 @@ together once they are enough. Not here: whether a document holds at a peer (`pe
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from hashlib import sha256
 from typing import TypeVar
 
 from peer.core.clock import Clock, Entropy
+from peer.core.share import open_share, quick_look
 from peer.governance.moved import move_stewards, moved
 from peer.governance.quotas import Quota
 from peer.governance.verify import open_marker
@@ -27,6 +30,7 @@ from protocol.errors import (
     RuleError,
     ShareError,
     ShareUnavailableError,
+    UsageError,
     WaitingError,
     WrongShareError,
 )
@@ -72,6 +76,8 @@ class Signing:
     # place them as soon as it is back.
     may_be_away: bool = False
     is_away: bool = field(default=False, init=False)
+    # Where the share is or went, though no marker there says that it is this network.
+    _doubted: set[str] = field(default_factory=set, init=False, repr=False)
     # What was placed last, and what others placed under the same number at the same time.
     _placed: StewardDocument | None = field(default=None, init=False, repr=False)
     _rival: StewardDocument | None = field(default=None, init=False, repr=False)
@@ -101,22 +107,44 @@ class Signing:
         except ShareUnavailableError:
             if not self.may_be_away:
                 raise
-            found = None
+            assert roster is not None
+            self._doubted.add(str(roster.share))
+            return False
         if found is not None:
-            move_stewards(self.home, self.identity, found.identity.share)
-            self.identity, self.share = found
+            before, (self.identity, self.share) = self.identity, found
+            self.leave_word(known)
+            move_stewards(self.home, before, self.identity.share)
         return found is not None
+
+    def leave_word(self, known: Known) -> None:
+        """Tell of a move in the new place, and in all former ones: some sleep through several."""
+        for place in (self.identity.share, *self.identity.former):
+            self._copy(known.binding(self.identity.cluster), place)
+
+    def spread(self, order: StewardDocument) -> None:
+        """Put a halt wherever else a peer may look: not all hear of a move, or can follow it."""
+        for place in (*sorted(self._doubted), *self.identity.former):
+            self._copy([order], place)
+
+    def _copy(self, documents: Iterable[StewardDocument], place: str) -> None:
+        """Nothing where the first root is gone: that folder was deleted, or put to another use."""
+        with suppress(ShareError, UsageError):
+            share = open_share(place, self.identity.name, self.entropy)
+            root = first_root(self.archive, self.identity.network)
+            if quick_look(partial(steward_documents.shows, share, root)):
+                steward_documents.place_missing(share, documents)
 
     def _known(self) -> Known:
         share: Share | None = self.share
         try:
             identity = self.identity
             _, first = open_marker(self._marker(), identity.network, identity.cluster)
-        except WrongShareError:
-            raise
-        except ShareError:
-            if not self.files and not self.may_be_away:
+        except ShareError as error:
+            is_wrong = isinstance(error, WrongShareError)
+            if not self.may_be_away and (is_wrong or not self.files):
                 raise
+            if is_wrong:
+                self._doubted.add(identity.share)
             share, first = None, first_root(self.archive, self.identity.network)
         kept = self.archive.everything()
         return gather_documents(kept, share, first, self.clock.wall_ms(), self.files)
@@ -275,13 +303,16 @@ class Signing:
         except RuleError as error:
             raise HumanNeededError(f"nobody would accept that: {error.reason}") from error
         # Placed first: what never came to the share was not signed as far as anybody knows.
+        self.is_away = bool(self._doubted)
         try:
-            steward_documents.place_document(self.share, document)
+            if self.identity.share not in self._doubted:
+                steward_documents.place_document(self.share, document)
         except ShareError:
             if not self.may_be_away:
                 raise
-            self.archive.keep(document)  # from here the peers of this machine know it
             self.is_away = True
+        if self.is_away:
+            self.archive.keep(document)  # from here the peers of this machine know it
             return document
         self._placed = document
         steward_documents.clear_leftovers(self.share, self.identity.name)

@@ -8,7 +8,7 @@ import click
 
 from peer.cli import output
 from peer.cli.options import common
-from peer.cli.signing import open_signing, passphrase_option
+from peer.cli.signing import key_ring, passphrase_option, signing_of
 from peer.cli.typed import because_option, duration, one_line
 from peer.cli.where import Where
 
@@ -40,8 +40,7 @@ def command(
 
     why = one_line(because, "the reason")
     ms = None if span is None else duration(span, "the pause")
-    signing = open_signing(where, passphrase_file)
-    signing.may_be_away = True
+    signing = signing_of(where, key_ring(where, passphrase_file), halts=True)
     named = find_scope(signing, scope)
     order = halt(signing, named, why, ms)
     value = {
@@ -61,6 +60,6 @@ def command(
     if signing.is_away:
         lines[:1] = [
             f"{whom} {how} for the peers of this machine",
-            "the shared folder is away; their next tick there tells the others",
+            "the shared folder is away or damaged; their next tick there tells the others",
         ]
     output.done(where, value, lambda: lines)
