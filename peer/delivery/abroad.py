@@ -5,16 +5,14 @@ A member who belongs to two clusters gets that page in an ordinary message, and 
 receipt on its way back. That receipt alone ends the duty: without it the page is given to the next
 such member, and more and more rarely, until the message's term ends.
 
-Rules: a receipt from another cluster counts under a key that the stewards there signed, and waits
-until that is known here. A message counts under such a key, too; only where no steward named their
-root under the first one that was seen. Not here: how it crosses (`peer.links.mail`), and who says
-who belongs there (`peer.governance.members_abroad`).
+Rules: a message or a receipt from another cluster counts under a key that the stewards there
+signed; any other is refused, and comes again if it was true. Not here: how it crosses
+(`peer.links.mail`), and who says who belongs there (`peer.governance.members_abroad`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
-from contextlib import suppress
 from hashlib import sha256
 from typing import Any
 
@@ -23,24 +21,17 @@ from peer.core.context import DAY_MS, Context
 from peer.core.validation import duration_days_max
 from peer.delivery.card import form_card
 from peer.governance.in_force import authorization
-from peer.governance.members_abroad import (
-    expect_members,
-    has_known_root,
-    look_at,
-    look_at_members,
-    member_abroad,
-)
-from peer.storage.correspondents import SAID, SAID_BY, WAY, Known, keep, known
+from peer.governance.members_abroad import look_at, member_abroad
+from peer.storage.correspondents import WAY, Known, keep, known
 from peer.storage.sent import OwnPage
-from protocol import canonical, wire
+from protocol import canonical
 from protocol.errors import RuleError
 from protocol.messages import Attachment, Head, Item, Relay, compose, stored_item
 from protocol.page import Page
 from protocol.relay import Mail, cluster_of, distance, linked_clusters, open_mail
-from protocol.self_signed import Receipt, predecessor
+from protocol.self_signed import predecessor
 
 PERIODS = 2  # of mine that a receipt may take before the next member is tried
-KEY_DAYS = 14  # for so long after it was seen last no other key of an author counts
 
 
 def ways(peer: Context, to: str, been: Collection[str] = (), turn: str = "") -> list[str]:
@@ -175,99 +166,63 @@ def take(peer: Context, relay: Item, key: str) -> None:
     elif not authorization(peer).carries:
         raise RuleError("LINK-13", f"it is for {mail.to}, and I carry nothing")
     else:  # those to whom it is carried want to know, too
-        expect_members(peer, cluster_of(mail.author), relay.head.author)
+        look_at(peer, cluster_of(mail.author), relay.head.author)
 
 
 def take_in(peer: Context, mail: Mail, relay: Item, by: str) -> None:
     """Take a message from abroad, or a receipt for mine, that `by` leads to; in a transaction."""
+    from peer.delivery import epochs
+    from peer.delivery.receipts import apply_receipt
     from peer.delivery.verify import journal
 
-    if cluster_of(mail.author) == peer.identity.cluster:
-        raise RuleError("LINK-13", f"{mail.author} is of this cluster, and is carried by nobody")
-    expect_members(peer, cluster_of(mail.author), by)
-    if not isinstance(mail.document, Page):
-        assert isinstance(relay.body, Relay)
-        with suppress(RuleError):
-            _note_key(peer, mail, by)
-        peer.home.state.put(SAID + mail.author, canonical.encode(relay.body.page))
-        peer.home.state.put(SAID_BY + mail.author, by)
-        _weigh(peer, mail.author)
-        return
-    _note_key(peer, mail, by)
-    journal(peer, mail.document)
-    ids = [item.id for item in mail.document.items if isinstance(item, Item)]
-    day = peer.home.state.days_lived
-    peer.home.relays.note(ids, mail.key, relay.id, relay.head.author, "", day)
+    assert isinstance(relay.body, Relay)
+    said, card, day = mail.document, mail.card, peer.home.state.days_lived
+    is_active = _check_key(peer, mail, by)
+    keep(peer.home.state, mail.author, Known(mail.key, card.network, card.encryption or "", by))
+    if isinstance(said, Page):
+        journal(peer, said)
+        ids = [item.id for item in said.items if isinstance(item, Item)]
+        peer.home.relays.note(ids, mail.key, relay.id, relay.head.author, "", day)
+    elif is_active and said.reader_epoch not in epochs.ended(peer, mail.author):
+        apply_receipt(peer, said, canonical.encode(relay.body.page))
 
 
-def hear(peer: Context) -> None:
-    """See who belongs to clusters from which something came, and what receipts are worth by now."""
-    look_at_members(peer)
-    for reader in list(peer.home.state.flags(SAID)):
-        with peer.home.transaction():
-            _weigh(peer, reader)
+def _check_key(peer: Context, mail: Mail, by: str) -> bool:
+    """Whether the key is its author's active one; RuleError where it is not known as its own."""
+    address, cluster = mail.author, cluster_of(mail.author)
+    if cluster == peer.identity.cluster:
+        raise RuleError("LINK-13", f"{address} is of this cluster, and is carried by nobody")
+    look_at(peer, cluster, by)
+    member = member_abroad(peer, address)
+    states = [member.state_of(key) for key in (mail.key, predecessor(mail.card)) if member and key]
+    if next(filter(None, states), None) not in ("active", "retired"):
+        mend = missing_root(peer, by) or "ask its owner"
+        raise RuleError("LINK-14", f"this key is not known as that of {address}; {mend}")
+    return states[0] == "active"
 
 
 def find_members(peer: Context, address: str) -> None:
-    """Look who belongs to the cluster of somebody to whom I never wrote."""
+    """Look who belongs to the cluster of somebody by now."""
     for way in ways(peer, address):
-        if member_abroad(peer, address) is None:
-            with peer.home.transaction(durable=False):
-                expect_members(peer, cluster_of(address), way)
-            look_at_members(peer)
+        look_at(peer, cluster_of(address), way)
+
+
+def missing_root(peer: Context, way: str) -> str | None:
+    """What to ask for where no steward named the root of a cluster from which `way` carries."""
+    roster = authorization(peer).roster
+    member = roster.member(peer.bare(way)) if roster else None
+    for link in linked_clusters(member.roles if member else ()):
+        if roster and roster.root_of(link) is None:
+            return (
+                f"ask a steward for `peer admit {peer.bare(way)} --link {link} --root ROOT`, with"
+                f" the root that `peer network show` prints in {link}"
+            )
+    return None
 
 
 def why_unknown(peer: Context, address: str) -> str:
     """That nothing can be encrypted for somebody abroad, and what to ask for."""
-    roster, way = authorization(peer).roster, next(iter(ways(peer, address)), "")
-    member = roster.member(peer.bare(way)) if roster else None
-    mend = "check the name, and send something without --encrypt first: the receipt brings it"
-    for link in linked_clusters(member.roles if member else ()):
-        if roster and roster.root_of(link) is None:
-            mend = (
-                f"ask a steward for `peer admit {peer.bare(way)} --link {link} --root ROOT`, with"
-                f" the root that `peer network show` prints in {link}"
-            )
+    mend = missing_root(peer, next(iter(ways(peer, address)), "")) or (
+        "check the name, and send something without --encrypt first: the receipt brings it"
+    )
     return f"no key of {address} that its stewards signed is known here; {mend}"
-
-
-def _weigh(peer: Context, reader: str) -> None:
-    """Take the last receipt of a reader abroad if its key is proved; inside a transaction.
-
-    Until then it waits, and what it covers goes on to be sent.
-    """
-    from peer.delivery import epochs
-    from peer.delivery.receipts import apply_receipt
-
-    data = peer.home.state.data(SAID + reader)
-    member = member_abroad(peer, reader)
-    if data is None or member is None:
-        return
-    receipt = wire.trusted(Receipt, canonical.decode(data)["signed"])
-    how = member.state_of(receipt.key)
-    if how is None:
-        return  # it may have a new key, of which I shall hear
-    peer.home.state.forget(SAID + reader)
-    peer.home.state.forget(SAID_BY + reader)
-    if how == "active" and receipt.reader_epoch not in epochs.ended(peer, reader):
-        apply_receipt(peer, receipt, data)
-
-
-def _note_key(peer: Context, mail: Mail, by: str) -> None:
-    """LINK-14: of whom no steward says which keys it has the first one counts."""
-    state, address = peer.home.state, mail.author
-    before, cluster, today = known(state, address), cluster_of(address), state.days_lived
-    keys = (mail.key, predecessor(mail.card))
-
-    def is_proved() -> bool:
-        member = member_abroad(peer, address)
-        said = [member.state_of(key) for key in keys if member and key]
-        return next(filter(None, said), None) in ("active", "retired")
-
-    is_right = is_proved() or (look_at(peer, cluster, by) and is_proved())
-    if not is_right and not has_known_root(peer, cluster):
-        is_right = before is None or before.key in keys or today >= before.day + KEY_DAYS
-    if not is_right:
-        raise RuleError("LINK-14", f"this key is not known as that of {address}; ask its owner")
-    card = mail.card
-    keep(state, address, Known(mail.key, today, card.network, card.encryption or "", by))

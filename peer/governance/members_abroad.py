@@ -1,9 +1,9 @@
 """Who belongs to other clusters, by what their own stewards signed.
 
 A member who carries shows in its folder who belongs to the other cluster, and to those from which
-it brought mail (`peer.links.mail`). Whoever gets mail from one of them looks there, once a day as
-long as some comes. Shown is a chain of signed documents (`protocol.governance.chain`), so it does
-not matter who shows it.
+it brought mail (`peer.links.mail`). Whoever gets mail from one of them looks there, and after that
+once a day. Shown is a chain of signed documents (`protocol.governance.chain`), so it does not
+matter who shows it. None is forgotten: an older one, or one of another root, could take its place.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from protocol.governance.documents import Member, Roster
     from protocol.governance.trust import Trust
 
-silent_days_max = 14  # without mail from there; then it is forgotten
+clusters_max = 1_000  # are kept, beside those that my own stewards name: others can invent any
 
 
 def member_abroad(peer: Context, address: str) -> Member | None:
@@ -32,12 +32,6 @@ def member_abroad(peer: Context, address: str) -> Member | None:
     name, _, cluster = address.partition("@")
     found = _opened(peer, cluster, peer.home.state.data(MEMBERS + cluster))
     return None if found is None else found[0].member(name)
-
-
-def has_known_root(peer: Context, cluster: str) -> bool:
-    """Whether it is known here whose word says who belongs to another cluster."""
-    own, kept = authorization(peer).roster, peer.home.state.data(MEMBERS + cluster)
-    return bool((own and own.root_of(cluster)) or _opened(peer, cluster, kept))
 
 
 def _opened(peer: Context, cluster: str, data: bytes | None) -> tuple[Roster, Trust] | None:
@@ -53,53 +47,46 @@ def _opened(peer: Context, cluster: str, data: bytes | None) -> tuple[Roster, Tr
     return without_void_keys(trust, roster), trust
 
 
-def expect_members(peer: Context, cluster: str, by: str) -> None:
-    """Something came from a cluster over the member `by`, who shows its members.
-
-    Inside a transaction.
-    """
-    if cluster != peer.identity.cluster:
-        today = peer.home.state.days_lived
-        peer.home.state.put(SHOWN_BY + cluster, f"{peer.bare(by)} {today} -1")
-
-
 def look_at_members(peer: Context) -> None:
-    """Read what is shown of every cluster from which something came, where that may be news."""
+    """Read once a day what is shown of every cluster that is known here."""
     state = peer.home.state
-    today = state.days_lived
     for cluster in list(state.flags(SHOWN_BY)):
-        by, came, looked = (state.text(SHOWN_BY + cluster) or "").split(" ")
-        if int(came) + silent_days_max < today:
+        by, _, looked = (state.text(SHOWN_BY + cluster) or "").partition(" ")
+        if looked != str(state.days_lived):
             with peer.home.transaction(durable=False):
-                state.forget(SHOWN_BY + cluster)
-                state.forget(MEMBERS + cluster)
-        elif int(looked) != today and look_at(peer, cluster, by):
-            with peer.home.transaction(durable=False):
-                state.put(SHOWN_BY + cluster, f"{by} {came} {today}")
+                state.put(SHOWN_BY + cluster, f"{by} {state.days_lived}")
+            look_at(peer, cluster, by)
 
 
-def look_at(peer: Context, cluster: str, by: str) -> bool:
-    """Read what the member `by` shows of a cluster; False: nothing, which may come yet."""
+def look_at(peer: Context, cluster: str, by: str) -> None:
+    """Keep what the member `by` shows of another cluster, where that is proved and no step back."""
+    if cluster == peer.identity.cluster:
+        return
+    state, name = peer.home.state, peer.bare(by)
     try:
-        data = peer_folder.fetch_members(peer.share, peer.bare(by), cluster)
+        data = peer_folder.fetch_members(peer.share, name, cluster)
     except ShareError:
-        return False
-    if _is_better(peer, cluster, data):
+        return
+    if data == state.data(MEMBERS + cluster) or _is_better(peer, cluster, data):
         with peer.home.db.part():
-            peer.home.state.put(MEMBERS + cluster, data)
-    return True
+            state.put(MEMBERS + cluster, data)
+            state.put(SHOWN_BY + cluster, f"{name} {state.days_lived}")
 
 
 def _is_better(peer: Context, cluster: str, data: bytes) -> bool:
     """Whether it says more than what is kept: nobody can go back to members who are none now."""
     from protocol.governance.chain import revocations
 
-    kept = peer.home.state.data(MEMBERS + cluster)
-    if data == kept:
-        return False
+    own, kept = authorization(peer).roster, peer.home.state.data(MEMBERS + cluster)
     known, found = _opened(peer, cluster, kept), _opened(peer, cluster, data)
-    if kept is None or known is None or found is None:
-        return found is not None
+    if own is None or found is None:
+        return False
+    if kept is None:
+        return bool(own.root_of(cluster)) or len(peer.home.state.flags(MEMBERS)) < clusters_max
+    if known is None:
+        return True
+    if known[1].network != found[1].network:
+        return False
     before, now = ((trust.root.version, roster.version) for roster, trust in (known, found))
     return now >= before and revocations(data, found[1]) >= revocations(kept, found[1])
 

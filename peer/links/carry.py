@@ -19,6 +19,7 @@ from peer.core.report import Report
 from peer.delivery.own_key import LINK_BEGAN
 from peer.governance.in_force import authorization
 from peer.governance.members_abroad import show_members
+from peer.governance.refresh import refresh_documents
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.muting import is_muted
 from peer.links.budget import weekly
@@ -72,7 +73,7 @@ def _carry_from(peer: Context, cluster: str, linked: tuple[str, ...]) -> int:
     with other_identity(peer, cluster) as other:
         if other is None or peer.home.state.text(LINK_BEGAN + cluster) is None:
             _begin(peer, cluster)
-        if other is None or not authorization(other).may_act:
+        if other is None or not _may_act(other):
             return 0
         link = Link(peer, other)
         with suppress(ShareError):  # first: by that its readers know who wrote the mail
@@ -84,6 +85,13 @@ def _carry_from(peer: Context, cluster: str, linked: tuple[str, ...]) -> int:
         if link.may_publish(Dispute.kind):
             count += check_others(link)
         return count
+
+
+def _may_act(other: Context) -> bool:
+    """By the orders of now: my other identity may not have ticked since a halt."""
+    with suppress(ShareError):  # a stick is away most of the time
+        refresh_documents(other, hasty=True)
+    return authorization(other).may_act
 
 
 def _begin(peer: Context, cluster: str) -> None:

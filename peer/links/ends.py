@@ -44,7 +44,7 @@ class End(Shown):
     `carries`: its other end may carry, too, so that something crosses (LINK-8). `judge` is the
     command that vouches for the claim on which a word of mine tells most, so that it goes sooner.
     `here`: else `carrier` is of another home, of which no more is known than that it may. `prove`
-    is what a steward of `cluster` has to run before a receipt from `source` proves anything.
+    is what a steward of `cluster` has to run before messages and receipts from `source` count.
     """
 
     source: str

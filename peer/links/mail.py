@@ -15,6 +15,7 @@ from hashlib import sha256
 
 from peer.delivery import abroad
 from peer.governance.in_force import authorization
+from peer.governance.members_abroad import look_at
 from peer.knowledge.muting import is_muted
 from peer.links.link import Link
 from peer.storage.correspondents import HANDED, HANDED_DAY, HANDED_ON
@@ -95,6 +96,8 @@ def _hand_on(link: Link, relay: Item, key: str) -> bool:
         return False
     if any(peer.blobs.size(file.sha256) != file.size for file in relay.head.attachments):
         return False  # its author tries again
+    if peer.address in ways:  # a third identity of mine shows on what I know
+        look_at(peer, cluster_of(mail.author), peer.address)
     ends = relay.head.expires
     abroad.give(
         peer, _in_turn(link, ways, what), relay.body.page, path=path, card=relay.body.card,

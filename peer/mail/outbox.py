@@ -24,7 +24,6 @@ from peer.health.failure_detector import judge
 from peer.mail.inbox import Mailbox
 from peer.mail.message import Message
 from peer.storage import statistics
-from peer.storage.correspondents import SAID
 from peer.storage.messages import Message as Stored
 from peer.storage.neighbours import Neighbour
 from peer.storage.sent import Line
@@ -181,20 +180,22 @@ class _Reader:
 
     def _abroad(self, message: Stored) -> Cause:
         """Its reader is in another cluster, of which nothing is known here but its receipts."""
-        from peer.delivery.abroad import ways  # few clusters are linked
+        from peer.delivery.abroad import missing_root, ways  # few clusters are linked
 
-        if not ways(self._peer, self._address):
+        peer, lead = self._peer, ways(self._peer, self._address)
+        if not lead:
             return Cause(
                 "no-link", f"no link leads to {self._name} any more",
                 "a steward makes one; `peer link list` shows those that there are",
             )  # fmt: skip
-        if self._peer.home.state.data(SAID + self._address) is not None:
-            cluster = self._name.partition("@")[2]
-            return Cause(
-                "unproved", f"a receipt of {self._name} came, and nothing proves it so far",
-                f"it is tried again until the stewards of {cluster} are known to have signed its"
-                " key; `peer link list` says what a steward can do",
-            )  # fmt: skip
+        if mend := missing_root(peer, lead[0]):
+            return Cause("unproved", f"no receipt of {self._name} can be proved here", mend)
+        for _, said in Mailbox(peer.home, peer.identity).answers(message):
+            if said.auto and said.text.startswith(f"{self._address} cannot be reached: "):
+                return Cause(
+                    "unreachable", f"{said.sender} says that {self._name} cannot be reached",
+                    f"`peer read {said.id[:8]}` says why; check the address, and send it again",
+                )  # fmt: skip
         return Cause(
             "abroad", f"no receipt of {self._name} has come back yet",
             f"all who lead there are tried in turn; `peer trace {message.id[:8]}` says who was",

@@ -16,10 +16,9 @@ from peer.core.rows import Shown, moment
 from peer.core.share import quick_look
 from peer.mail.inbox import ALL, Mailbox, open_mailbox
 from peer.storage import Home, statistics
-from peer.storage.correspondents import SAID, SAID_BY
 from peer.storage.messages import Message
 from peer.storage.paths import Identity, home_of, identities
-from protocol import canonical, wire
+from protocol import canonical
 from protocol.errors import (
     HomeError,
     MissingError,
@@ -84,8 +83,7 @@ class Trace(Shown):
     Events are queued, delivered, acknowledged, received, processed, read, answered, quarantined,
     expired and cancelled; published and carried of what came from another cluster, whose `way`
     names its author and who brought it from cluster to cluster, as the last of them says. Carried
-    is also what goes there, by each member who has it and belongs to another cluster, too; reported
-    is what such a member says that its reader has, without a proof.
+    is also what goes there, by each member who has it and belongs to another cluster, too.
     """
 
     id: str
@@ -106,7 +104,7 @@ def trace(home: Home, identity: Identity, message: Message) -> Trace:
     ]
     way, carried = _way(home, identity, message)
     if message.mine and _is_abroad(identity, message):
-        carried = [*_given(home, identity, message), *_reported(home, identity, message)]
+        carried = _given(home, identity, message)
     events = _events(identity, message, [*answered, *carried])
     held = "held" if message.state == "asked" else None
     return Trace(
@@ -132,18 +130,6 @@ def _given(home: Home, identity: Identity, message: Message) -> list[_At]:
         by = short(to, identity.cluster)
         found += [(placed, "delivered", f"shared folder, for {by}"), (received, "carried", by)]
     return found
-
-
-def _reported(home: Home, identity: Identity, message: Message) -> list[_At]:
-    """What a receipt says that may be made up by who brought it."""
-    data = home.state.data(SAID + message.audience)
-    position = statistics.position(home.db, message.n)
-    if data is None or position is None:
-        return []
-    receipt = wire.trusted(Receipt, canonical.decode(data)["signed"])
-    what, text = _covers(receipt, *position)
-    who = short(home.state.text(SAID_BY + message.audience) or "who brought it", identity.cluster)
-    return [] if what == "waits" else [(receipt.at, "reported", f"{text}, says {who}; not proved")]
 
 
 def _way(home: Home, identity: Identity, message: Message) -> tuple[tuple[str, ...], list[_At]]:

@@ -11,8 +11,6 @@ from typing import Final, NamedTuple
 from peer.storage.state import State
 
 KNOWN: Final = "abroad:"  # + full address: see `Known`
-SAID: Final = "abroad-said:"  # + full address: its last receipt, which nothing proves so far
-SAID_BY: Final = "abroad-said-by:"  # + full address: who brought that
 WAY: Final = "abroad-way:"  # + full address: whom mine was given to, see `peer.delivery.abroad`
 MEMBERS: Final = "members:"  # + cluster: by what I know who belongs to it
 SHOWN: Final = "members-shown:"  # + cluster: what I show of it myself, and since which day
@@ -22,14 +20,13 @@ HANDED: Final = "handed:"  # + full address: how many of its messages I handed o
 
 
 class Known(NamedTuple):
-    """A peer of another cluster; `day` of this home's life: when something came from it last.
+    """A peer of another cluster, as of the last that came from it.
 
     `key` signs, under the root `network`; `encryption` is to encrypt with, or empty; `by` is who
     brought it (full address).
     """
 
     key: str
-    day: int
     network: str
     encryption: str
     by: str
@@ -40,10 +37,10 @@ def known(state: State, address: str) -> Known | None:
     said = state.text(KNOWN + address)
     if said is None:
         return None
-    key, day, network, encryption, by = said.split(" ")
-    return Known(key, int(day), network, encryption, by)
+    key, *_, network, encryption, by = said.split(" ")  # older homes noted a day, too
+    return Known(key, network, encryption, by)
 
 
 def keep(state: State, address: str, said: Known) -> None:
     """Remember that."""
-    state.put(KNOWN + address, " ".join(map(str, said)))
+    state.put(KNOWN + address, " ".join(said))

@@ -285,9 +285,9 @@ def _write_results(
 
             carry(peer, report)
         if peer.home.state.flags(SHOWN_BY):
-            from peer.delivery.abroad import hear
+            from peer.governance.members_abroad import look_at_members
 
-            hear(peer)
+            look_at_members(peer)
         deliver(peer, report)
     else:
         report.state = "paused"

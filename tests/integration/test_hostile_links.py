@@ -9,6 +9,7 @@ import pytest
 from peer.core.context import Context
 from peer.delivery.verify import journal
 from peer.governance.members_abroad import member_abroad
+from peer.stewards.halts import halt
 from protocol import canonical, limits
 from protocol.governance.chain import form_chain
 from protocol.governance.documents import KeyState, Revocation
@@ -19,7 +20,7 @@ from protocol.self_signed import Card, sign
 from protocol.signing import Signer, root_start
 from registry import peer_folder
 from tests.integration.test_links import linked, rounds
-from tests.integration.test_mail_abroad import texts
+from tests.integration.test_mail_abroad import forged, texts
 from tests.network import Network
 
 THIEF = Signer(b"7" * 32)
@@ -89,6 +90,75 @@ def test_nor_as_anybody_of_a_cluster_whose_root_a_steward_named(author: str, sho
     assert lab.rules("ada") == {"LINK-14"}
 
 
+@pytest.mark.parametrize(("author", "roots"), [("core@eu", False), ("boss@invented", True)])
+def test_nor_as_anybody_of_a_cluster_whose_root_nobody_named(author: str, roots: bool) -> None:
+    """LINK-14."""
+    lab, region = linked("lab", "eu", roots=roots)
+    lab.send("to-eu", "ada", letter(region, author, "ada@lab", path=("to-lab@eu",)))
+    told = " ".join(lab.tick("ada").problems)
+    assert texts(lab.peers["ada"]) == []
+    assert lab.rules("ada") == {"LINK-14"}
+    assert roots or "peer admit to-eu --link eu --root" in told
+
+
+def test_receipts_of_invented_names_leave_nothing_but_quarantine() -> None:
+    """LINK-14."""
+    lab, _ = linked("lab", "eu")
+    lab.send("ada", "core@eu", "hello")
+    for reader in ("invented@eu", "core@invented"):
+        lab.send("to-eu", "ada", replace(forged(lab, reader), path=("to-lab@eu",)))
+    lab.tick("ada")
+    assert not lab.peers["ada"].home.db.read("SELECT name FROM self WHERE name LIKE '%invented%'")
+    assert lab.rules("ada") == {"LINK-14"}
+
+
+def test_weeks_of_silence_do_not_bring_a_stolen_key_back() -> None:
+    """LINK-18."""
+    lab, region = acquainted()
+    before, stolen = chain(region), region.peers["core"].signer
+    revoke(region, stolen.key)
+    peer_folder.place_members(lab.memory, "to-eu", "eu", chain(region))
+    lab.round(70, only=["ada"])
+    lab.send("to-eu", "ada", letter(region, "core@eu", "ada@lab", stolen))
+    peer_folder.place_members(lab.memory, "to-eu", "eu", before)
+    lab.tick("ada")
+    assert texts(lab.peers["ada"]) == ["hello"]
+
+
+@pytest.mark.parametrize("second", ["plant", "one-too-many"])
+def test_the_next_cluster_neither_replaces_one_behind_it_nor_invents_them_without_end(
+    second: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """LINK-18."""
+    monkeypatch.setattr("peer.governance.members_abroad.clusters_max", 1, raising=False)
+    lab, region = linked("lab", "eu")
+    for seed, cluster in enumerate(("plant", second), 8):
+        far = Network(("core",), cluster=cluster, seed=seed)
+        region.linked[cluster] = root_start(far.network)
+        region.roster(region.members())
+        peer_folder.place_members(lab.memory, "to-eu", cluster, chain(region, chain(far)))
+        body = letter(far, f"core@{cluster}", "ada@lab", far.peers["core"].signer, ("to-lab@eu",))
+        lab.send("to-eu", "ada", body)
+        lab.tick("ada")
+    assert texts(lab.peers["ada"]) == ["pay me"]
+    assert lab.rules("ada") == {"LINK-14"}
+
+
+def test_nothing_crosses_a_halt_that_only_one_end_of_the_link_has_ticked_since() -> None:
+    """LINK-8."""
+    lab, region = linked("lab", "eu")
+    lab.send("ada", "core@eu", "out")
+    region.send("core", "ada@lab", "in")
+    lab.tick("to-eu")
+    halt(lab.signing, "*", "")
+    rounds([region], 2)
+    rounds([lab, region], 2)
+    assert texts(region.peers["core"]) == texts(lab.peers["ada"]) == []
+    lab.resume_all()
+    rounds([lab, region], 3)
+    assert (texts(region.peers["core"]), texts(lab.peers["ada"])) == (["out"], ["in"])
+
+
 def test_a_stolen_key_of_another_cluster_signs_nothing_more() -> None:
     """LINK-14."""
     lab, region = acquainted()
@@ -138,7 +208,8 @@ def test_garbage_in_place_of_a_clusters_members_stops_nobody(garbage: bytes) -> 
     region.tick("to-plant")
     peer_folder.place_members(region.memory, "to-plant", "plant", garbage)
     region.tick("to-lab")
-    rounds([lab], 2)
+    rounds([lab], 1)
+    rounds([lab, region, plant], 10)
     assert texts(lab.peers["ada"]) == ["hello"]
 
 

@@ -12,6 +12,7 @@ from peer.mail.cancel import cancel
 from peer.mail.encryption import open_item
 from peer.mail.inbox import Mailbox
 from peer.mail.message import Message
+from peer.mail.outbox import outbox
 from peer.mail.replies import reply, wait
 from peer.mail.trace import trace
 from protocol import canonical
@@ -138,7 +139,7 @@ def forged(lab: Network, reader: str) -> Relay:
     """A receipt of somebody abroad for all that ada wrote, as nobody but its carrier signed it."""
     signer, network, now = Signer(b"7" * 32), "7" * 64, lab.clock.wall_ms()
     name, _, cluster = reader.partition("@")
-    last = homes.pages(lab.peers["ada"], reader)[-1]
+    last = homes.pages(lab.peers["ada"], "core@eu")[-1]
     page = canonical.decode(last.data)["signed"]
     line = StreamReceipt(
         key=page["key"], epoch=last.epoch, audience=reader, received=last.seq, processed=last.seq,
@@ -163,25 +164,39 @@ def test_who_carries_cannot_make_up_a_receipt(roots: bool) -> None:
     lab.round(1)
     assert homes.open_pages(ada, "core@eu") == 1
     told = trace(ada.home, ada.identity, ada.home.messages.get(sent))
-    assert told.state == "reported"
-    assert "says to-eu; not proved" in told.events[-1].where
+    assert told.state in ("delivered", "carried")
+    assert lab.rules("ada") == {"LINK-14"}
     rounds([lab, region], 7)
-    assert texts(region.peers["core"]) == ["hello"]
+    assert texts(region.peers["core"]) == (["hello"] if roots else [])
     assert homes.open_pages(ada, "core@eu") == (0 if roots else 1)
 
 
-def test_a_receipt_counts_as_soon_as_a_steward_named_the_other_root() -> None:
+def test_what_was_refused_arrives_once_stewards_named_the_other_root() -> None:
     """LINK-18."""
-    networks = linked("lab", "eu", "plant", roots=False)
-    lab, region, plant = networks
-    lab.send("ada", "core@plant", "hello")
-    rounds(networks, 10)
-    assert texts(plant.peers["core"]) == ["hello"]
-    for here, there in ((lab, region), (region, plant)):
-        assert homes.open_pages(lab.peers["ada"], "core@plant") == 1
+    lab, region = networks = linked("lab", "eu", roots=False)
+    lab.send("ada", "core@eu", "hello")
+    rounds(networks, 3)
+    assert texts(region.peers["core"]) == []
+    for here, there in ((region, lab), (lab, region)):
+        [waits] = outbox(lab.peers["ada"])
+        assert "peer admit to-eu --link eu --root" in waits.more["next"]
         here.linked[there.cluster] = root_start(there.network)
         here.roster(here.members())
-        rounds(networks, 5)
+        rounds(networks, 8)
+        assert texts(region.peers["core"]) == ["hello"]
+    assert homes.open_pages(lab.peers["ada"], "core@eu") == 0
+
+
+def test_one_member_with_two_links_proves_each_side_to_the_other() -> None:
+    """LINK-18."""
+    lab, region, plant = networks = linked("lab", "eu", "plant")
+    both, end = region.peers["to-lab"], plant.peers["to-eu"]
+    region.roles |= {"to-lab": ("link/lab", "link/plant"), "to-plant": ()}
+    region.roster(region.members())
+    both.linked["plant"], end.linked["eu"] = end, both
+    lab.send("ada", "core@plant", "hello")
+    rounds(networks, 7)
+    assert texts(plant.peers["core"]) == ["hello"]
     assert homes.open_pages(lab.peers["ada"], "core@plant") == 0
 
 
@@ -223,6 +238,9 @@ def test_an_unknown_name_comes_back_as_a_note() -> None:
     assert texts(ada)[0] == "cora@plant cannot be reached: plant has no member of that name"
     assert inbox(ada)[0].re == sent
     assert homes.open_pages(ada, "cora@plant") == 1, "a note proves nothing"
+    assert [one.more["why"] for one in outbox(ada) if one.id == sent] == [
+        "to-eu@plant says that cora@plant cannot be reached"
+    ]
     rounds(networks, 6)
     assert ada.home.messages.get(sent).state == "expired"
     assert cancel(ada.home, sent, lab.clock.wall_ms()).was == "expired"
@@ -273,10 +291,9 @@ def test_only_its_author_or_who_carries_can_bring_a_message() -> None:
     assert "LINK-13" in lab.rules("to-eu")
 
 
-@pytest.mark.parametrize("roots", [True, False])
-def test_a_new_key_of_somebody_abroad_counts_once_its_stewards_signed_it(roots: bool) -> None:
-    """LINK-14: or, where nobody knows them, once the old one is silent."""
-    lab, region = linked("lab", "eu", roots=roots)
+def test_a_new_key_of_somebody_abroad_counts_once_its_stewards_signed_it() -> None:
+    """LINK-14."""
+    lab, region = linked("lab", "eu")
     ada = lab.peers["ada"]
     lab.send("ada", "core@eu", "hello")
     rounds([lab, region], 7)
@@ -285,12 +302,10 @@ def test_a_new_key_of_somebody_abroad_counts_once_its_stewards_signed_it(roots: 
     lab.send("ada", "core@eu", "and again")
     rounds([lab, region], 8)
     assert texts(region.peers["core"]) == ["hello", "and again"]
-    assert homes.open_pages(ada, "core@eu") == (0 if roots else 2)
+    assert homes.open_pages(ada, "core@eu") == 0
     region.send("core", "ada@lab", "it is me")
     rounds([lab, region], 4)
-    assert texts(ada) == (["it is me"] if roots else [])
-    assert ("LINK-14" in lab.rules("ada")) != roots
-    rounds([lab, region], 0 if roots else 80)
+    assert "LINK-14" not in lab.rules("ada")
     assert texts(ada) == ["it is me"]
 
 

@@ -205,6 +205,6 @@ def _lines(found: list[End]) -> Iterator[str]:
         if end.more:
             yield output.dim(f"  and {end.more:,} more")
         if end.prove is not None:
-            yield f"  receipts from {end.source} prove nothing yet; a steward: {end.prove}"
+            yield f"  messages and receipts from {end.source} are refused; a steward: {end.prove}"
         if end.judge is not None:
             yield f"  to vouch for one, so that it goes sooner: {end.judge}"

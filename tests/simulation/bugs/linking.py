@@ -43,11 +43,10 @@ BUGS = (
         "any-receipt-from-abroad",
         "Takes a receipt for that of its reader, whoever signed it.",
         (
-            Edit("peer.delivery.abroad:_weigh", "or member is None:", "or not reader:"),
             Edit(
-                "peer.delivery.abroad:_weigh",
-                "how = member.state_of(receipt.key)",
-                'how = "active"',
+                "peer.delivery.abroad:take_in",
+                "is_active = _check_key(",
+                "is_active = not isinstance(said, Page) or _check_key(",
             ),
         ),
         weather="mail-abroad",
