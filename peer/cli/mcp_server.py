@@ -28,6 +28,7 @@ from peer.cli.items import is_urgent, message_lines, recalled_lines, text_lines
 from peer.cli.options import hinted
 from peer.core.context import own_files
 from peer.core.version import VERSION, how_to_install
+from peer.daemon.upgrade import is_replaced
 from peer.mail.send import Kind, Sent
 from peer.stewards.proof import signed_halts
 from peer.storage.task_options import Options
@@ -132,6 +133,11 @@ class Calls:
     def _run(self, work: Work) -> str:
         from mcp.server.mcpserver.exceptions import ToolError
 
+        if is_replaced():
+            raise ToolError(
+                "soma-network was upgraded or removed, so this call did nothing; ask your person"
+                " to restart this session, or its MCP server `peer`"
+            )
         with self._context.scope(cleanup=False):
             try:
                 self.check()

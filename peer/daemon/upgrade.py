@@ -1,4 +1,4 @@
-"""Noticing that the installation was replaced under `peer run`, and going on as the new one.
+"""Noticing that the installation was replaced under a process; `peer run` goes on as the new one.
 
 Rules: old code must not go on. It would import new modules beside its own, and misread a home that
 a new command has brought up to date. Nothing of ours is imported from then on.

@@ -35,6 +35,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.rows import Shown
+from peer.daemon.upgrade import is_replaced
 from peer.storage import open_home
 from peer.storage.paths import DATABASE, Identity
 from peer.web import a2a, access, actions, answers, live, pages
@@ -46,6 +47,10 @@ STATIC = os.path.join(os.path.dirname(__file__), "static")
 form_bytes_max = 1 << 20
 _forms_max = 1_000  # that are remembered
 _TOO_MUCH = PlainTextResponse("This is more than a form can hold", 413)
+_REPLACED = PlainTextResponse(
+    "soma-network was upgraded or removed, so nothing was done. End `peer web` with Ctrl-C, and"
+    " start it again", 503,
+)  # fmt: skip
 _COOKIE = "peer"
 _POLICY = (
     "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self';"
@@ -90,7 +95,7 @@ class Site:
 
     def is_over(self) -> bool:
         """Whether open streams have to end."""
-        return self.server is not None and self.server.should_exit
+        return is_replaced() or (self.server is not None and self.server.should_exit)
 
     def peer(self) -> Peer:
         """The peer, for one request, in its thread."""
@@ -148,6 +153,9 @@ class Guard:
                 message["headers"] = [*message["headers"], *_ALWAYS]
             await send(message)
 
+        if is_replaced():  # before a cookie is looked up: that opens the home
+            await _REPLACED(scope, receive, marked)
+            return
         refusal = await self._refusal(Request(scope))
         app = self._app if refusal is None else PlainTextResponse(refusal, 403)
         await app(scope, receive, marked)

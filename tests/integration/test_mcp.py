@@ -344,3 +344,15 @@ def test_a_client_starts_the_command_and_may_leave_while_it_waits(peer: Typist) 
 
     play(work)
     assert [row["text"] for row in peer("inbox", "--as", "scout", "--json").json] == ["hello"]
+
+
+def test_after_an_upgrade_it_does_nothing_and_asks_for_a_restart(
+    peer: Typist, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def work() -> None:
+        async with agent(peer, "core") as core:
+            monkeypatch.setattr("peer.daemon.upgrade._LOADED", (0, 0))
+            assert "restart" in await core("send_message", fails=True, to="scout", text="hello")
+
+    play(work)
+    assert peer("outbox", "--as", "core", "--json").json == []

@@ -463,3 +463,11 @@ def test_every_answer_is_made_of_records(kay: Visitor) -> None:
     plain = (Shown, str, dict)
     rows = [row for one in found for row in (one if isinstance(one, list) else [one])]
     assert [row for row in rows if not isinstance(row, plain)] == []
+
+
+def test_after_an_upgrade_it_does_nothing_and_asks_for_a_restart(
+    kay: Visitor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.daemon.upgrade._LOADED", (0, 0))
+    assert "start it again" in kay.get("/", 503)
+    kay.post("/messages", 503, to="core", text="hello")
