@@ -181,17 +181,24 @@ def _admissions(peer: Context) -> list[Row]:
         found, invited = quick_look(look, look_seconds)
     except ShareError:
         return []  # that it is away is said elsewhere
+    rows = [_waits(peer, one.name, one.text, one.mend, one.since, one.level) for one in invited]
+    # Who still has its old key tells of the new one itself; a machine that was lost cannot.
+    said = [one["mend"] for one in _told(peer) if one["key"].endswith(":rekey")]
+    coded = {one.name for one in invited}
     return [
-        _waits(
-            peer, one.name, f"{one.name} waits to be admitted, with the key {one.fingerprint}",
-            f"if its owner says the same: `{one.command}`; for a link, the line with --link"
-            " that its owner was shown", one.at,
-        )
+        _applies(peer, one)
         for one in found
-        if not one.member  # who asks for another key has told so itself
-    ] + [
-        _waits(peer, one.name, one.text, one.mend, one.since, one.level) for one in invited
-    ]  # fmt: skip
+        if not (one.member and (one.name in coded or any(one.command in text for text in said)))
+    ] + rows
+
+
+def _applies(peer: Context, one: Applicant) -> Row:
+    text = f"somebody asks to be {one.name}, with the new key {one.fingerprint}"
+    mend = f"if its owner says the same: `{one.command}`"
+    if not one.member:
+        text = f"{one.name} waits to be admitted, with the key {one.fingerprint}"
+        mend += "; for a link, the line with --link that its owner was shown"
+    return _waits(peer, one.name, text, mend, one.at)
 
 
 def _entrants(peer: Context, roster: Roster) -> tuple[list[Applicant], list[Due]]:

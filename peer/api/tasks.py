@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from peer.api.ticks import Living
 from peer.core.clock import pause
-from protocol.errors import ShareError, TimedOutError
+from protocol.errors import NotFoundError, ShareError, TimedOutError
 from protocol.tasks import OVER
 
 if TYPE_CHECKING:
@@ -52,11 +52,11 @@ class Working(Living):
         done = self._decided(task)
         return done if wait is None else self.wait_for(done, wait)
 
-    def wait_for(self, task: Task, seconds: float) -> Task:
+    def wait_for(self, task: Task, seconds: float, *, pauses: bool = True) -> Task:
         """A task once it is over or waits for a person; TimedOutError after so many seconds.
 
         Where its worker dies meanwhile another one is started. While another peer has it, this one
-        ticks when mail has come.
+        ticks when mail has come. Without `pauses` it also returns where the task is put off.
         """
         from peer.tasks.starting import start_worker
 
@@ -64,6 +64,8 @@ class Working(Living):
         began = cared = clock.monotonic_ms()
         news, looked = None, began - _MAIL_MS
         while not _is_settled(row := self.home.tasks.get(task.id)):
+            if row.state == "waiting" and not pauses:
+                break
             now = clock.monotonic_ms()
             if now - began >= seconds * 1000:
                 short = task.id[:8]
@@ -107,10 +109,19 @@ class Working(Living):
         return [self._as_task(one) for one in self.home.tasks.some(states, label, limit)]
 
     def task(self, id: str) -> Task:
-        """One task with all that is known of it; of its id the beginning is enough."""
+        """One task with all that is known of it; of its id the beginning is enough.
+
+        What is done for another peer is also found by the id that it has there.
+        """
         from peer.tasks.overview import details
 
-        row = self.home.tasks.get(id)
+        try:
+            row = self.home.tasks.get(id)
+        except NotFoundError:
+            theirs = self.home.tasks.called(id)
+            if len(theirs) != 1:
+                raise
+            row = theirs[0]
         return self._as_task(row, **details(self.running, row))
 
     def tell_task(self, id: str, text: str) -> Task:

@@ -169,9 +169,8 @@ class RootGroup(LazyGroup):
         with formatter.section("Commands"):
             formatter.write_dl([(name, lines[name]) for name in FIRST])
         with formatter.section("More"):
-            formatter.write_dl(
-                [("peer help --all", "List all commands"), ("peer help COMMAND", "Explain one")]
-            )
+            rest = "List all commands: tasks, report, halt and the rest"
+            formatter.write_dl([("peer help --all", rest), ("peer help COMMAND", "Explain one")])
 
     def format_all_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Every command, by section."""

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 
 import click
 
-from peer.cli.output import line, lost, prepared
+from peer.cli.output import line, lost, prepared, say
 from protocol.errors import SomaError
 
 INTERRUPTED, READER_GONE = 130, 141
@@ -81,9 +81,7 @@ def _warn_of_names() -> None:
     from peer.core.settings_recovery import mistyped
 
     for name, near in mistyped(os.environ):
-        click.echo(
-            f"peer: {line(name)} is no setting, and does nothing; is {near} meant?", err=True
-        )
+        say(f"peer: {line(name)} is no setting, and does nothing; is {near} meant?", err=True)
 
 
 def _columns() -> int:
@@ -101,7 +99,7 @@ def complain(text: str, code: int) -> int:
     if len(text) > fault_chars_max:
         half = fault_chars_max // 2
         text = f"{text[:half]} … {text[-half:]}"
-    click.echo(f"peer: {text}", err=True)
+    say(f"peer: {text}", err=True)
     return code
 
 

@@ -19,7 +19,7 @@ from peer.storage import paths
 from peer.storage.paths import Part
 
 # Between backticks, or after a colon, a gap or a dot up to the end of the line or the next dot.
-_COMMANDS = re.compile(
+COMMANDS = re.compile(
     r"(?<=`)peer [a-z][^`]*(?=`)"
     r"|(?:(?<=: )|(?<=  )|(?<=· )|(?<=m)|^)peer [a-z][^·`\x1b]*?(?=$| ·|\x1b)"
 )
@@ -38,7 +38,7 @@ def completed(text: str, context: click.Context) -> str:
     if not any(options.values()):
         return text
     running = context.command_path.partition(" ")[2]
-    return _COMMANDS.sub(lambda found: _completed(found[0], options, running), text)
+    return COMMANDS.sub(lambda found: _completed(found[0], options, running), text)
 
 
 def _completed(command: str, given: dict[str, str | None], running: str) -> str:

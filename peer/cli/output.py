@@ -47,13 +47,32 @@ def line(text: str) -> str:
     return harmless(" ".join(text.split()))
 
 
+class Verbatim(str):
+    """A line that is copied or compared as it stands, and is never folded."""
+
+    __slots__ = ()
+
+
+def say(text: str, *, err: bool = False) -> None:
+    """Print a line of ours; on a terminal, and only there, a long one is folded between words."""
+    columns = screen(err=err)
+    if columns is not None and len(text) > columns and MARGIN not in text:
+        from peer.cli.shown import fold_advice
+
+        text = "\n".join(row for one in text.split("\n") for row in fold_advice(one, columns))
+    click.echo(text, err=err)
+
+
 def answer(where: Where, value: Any, lines: Callable[[], Iterable[str]]) -> None:
     """The document `value`, records in it included, with `--json`; else the lines."""
     if where.json:
         document(value)
         return
     for text in lines():
-        click.echo(text if MARGIN in text else hinted(text))
+        if isinstance(text, Verbatim) or MARGIN in text:
+            click.echo(text)
+        else:
+            say(hinted(text))
 
 
 def done(where: Where, value: Any, lines: Callable[[], Iterable[str]]) -> None:
@@ -97,7 +116,7 @@ def _plain(record: Shown) -> Any:
 
 def aside(text: str) -> None:
     """A line for a person that is no result: it goes to stderr."""
-    click.echo(hinted(text), err=True)
+    say(hinted(text), err=True)
 
 
 def seen() -> None:
@@ -162,13 +181,15 @@ def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
     return [dim(joined(header)), *(joined(row) for row in cells)]
 
 
-def screen() -> int | None:
-    """The columns of the terminal that stdout is; None where it is something else."""
-    if not sys.stdout.isatty():
+def screen(*, err: bool = False) -> int | None:
+    """The columns of the terminal that stdout is, or stderr; None where it is something else."""
+    stream = sys.stderr if err else sys.stdout
+    if not stream.isatty():
         return None
-    from shutil import get_terminal_size
-
-    return get_terminal_size().columns
+    try:
+        return int(os.environ.get("COLUMNS") or os.get_terminal_size(stream.fileno())[0]) or 80
+    except (OSError, ValueError):
+        return 80
 
 
 def age(seconds: float | None) -> str:

@@ -25,7 +25,8 @@ _EMOJI = r"\u2190-\u2bff\ufe0f\U0001f000-\U0001faff"
 _find = re.compile(f"[{_HIDDEN}]|\u200d(?![{_EMOJI}])|(?<![{_EMOJI}])\u200d")
 _pieces = re.compile(r" +|[^ ]+")
 _command = re.compile("`[^`]*`")
-_sayings = re.compile("(?:`[^`]*`|[^ ])+")  # words, and commands in whole
+_colour = re.compile(r"\x1b\[\d+m")
+_PIP = r"(?:uv|'[^']*' -m|\S+ -m) pip install .*"
 
 
 def harmless(text: str) -> str:
@@ -71,17 +72,27 @@ def fold(line: str, columns: int | None) -> list[str]:
 
 
 def fold_advice(text: str, columns: int | None) -> list[str]:
-    """One harmless line of our own as rows; no word and no `command` in it is ever broken.
+    """One harmless line of our own as rows, indented; no word and no command in it is ever broken.
 
     A row that holds a long one is longer than `columns`: what is meant to be copied stays whole.
     """
-    rows = [""]
-    for piece in _sayings.findall(text):
-        longer = f"{rows[-1]} {piece}" if rows[-1] else piece
-        if columns is None or not rows[-1] or width(longer) <= columns:
-            rows[-1] = longer
+    from peer.cli.hints import COMMANDS
+
+    plain = _colour.sub("", text)
+    if columns is None or width(plain) <= columns:
+        return [text]
+    head = re.match(r".*\S  +(?=\S)| *[-!→] ", plain[: columns // 2])  # a label, or a mark
+    indent = width(head[0]) if head else len(plain) - len(plain.lstrip()) + 2
+    rows, used = [""], 0
+    for gap, word in re.findall(f"( *)((?:`[^`]*`|{COMMANDS.pattern}|{_PIP}|[^ ])+)", text):
+        size = width(_colour.sub("", word))
+        if used + len(gap) > indent and used + len(gap) + size > columns:
+            left = indent if indent + size <= columns else min(indent, 4)
+            rows.append(" " * left + word)
+            used = left + size
         else:
-            rows.append(piece)
+            rows[-1] += gap + word
+            used += len(gap) + size
     return rows
 
 

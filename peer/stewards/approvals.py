@@ -22,7 +22,7 @@ from protocol.governance.documents import DECISION, Decision, contains
 from protocol.governance.in_force import RUN, effect_to
 from protocol.governance.request import Asked, kind_of, open_request
 from protocol.governance.trust import grace_ms
-from protocol.messages import Encrypted, Item, Request, Task, item_hash, stored_item
+from protocol.messages import Encrypted, Item, Request, Task, stored_item
 from protocol.records import record
 
 answer_days = 7  # how long a yes permits what it names
@@ -223,7 +223,7 @@ def _words(peer: Context, body: Request, asked: Asked) -> tuple[str, ...]:
         wish = f"wants to run this on its own machine, by {asked.item.body.method}"
     words = [
         f"{asked.author} {wish}",
-        f"exactly these bytes, and once: item {asked.item.id}, sha256 {item_hash(asked.item.data)}",
+        f"exactly these bytes, and once: item {asked.item.id}, hash {asked.hash}",
     ]
     if encrypted:
         words.append("it is encrypted for its reader: what it says cannot be seen here")

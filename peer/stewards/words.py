@@ -80,16 +80,17 @@ class Statement(NamedTuple):
     """One thing that a document says; `place` finds it in another version.
 
     `allows`: a number, or a set, that is larger where more is allowed; or how many of which keys
-    are enough.
+    are enough. `detail` is said where it is new or has changed.
     """
 
     place: tuple[object, ...]
     label: str
     text: str = ""
     allows: float | frozenset[object] | tuple[int, frozenset[str]] = 0
+    detail: str = ""
 
     def __str__(self) -> str:
-        return f"{self.label}: {self.text}" if self.text else self.label
+        return f"{self.label}: {self.text}{self.detail}" if self.text else self.label
 
 
 Statements = dict[tuple[object, int], Statement]
@@ -229,8 +230,10 @@ def _changes(now: Statements, before: Statements) -> Iterator[str]:
             yield f"{_mark(one, was)}new: {one}"
         elif one.text != was.text and not one.text:
             yield f"{_mark(one, was)}{one}"
+        elif one.detail != was.detail:
+            yield f"{_mark(one, was)}changed: {one}; before: {was.text}{was.detail}"
         elif one.text != was.text:
-            yield f"{_mark(one, was)}changed: {one}; before: {was.text}"
+            yield f"{_mark(one, was)}changed: {one.label}: {one.text}; before: {was.text}"
     yield from (f"gone: {was}" for place, was in before.items() if place not in now)
     if [place for place in now if place in before] != [place for place in before if place in now]:
         yield "some of it stands in another order; of several rules that fit the first holds"
@@ -306,7 +309,7 @@ def _of_member(member: Member) -> Iterator[Statement]:
             said = f"{name}: the key in its code counts no more"
             yield Statement((name, known.key), said, allows=safe)
             continue
-        yield Statement((name, known.key), label, _STATES[known.state] + encryption, safe)
+        yield Statement((name, known.key), label, _STATES[known.state], safe, encryption)
     for role in member.roles:
         free = _OF_MEMBERS.get(role, "")
         if role.startswith(LINK):

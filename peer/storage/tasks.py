@@ -157,6 +157,11 @@ class Tasks:
         )
         return None if row is None else Task(*row)
 
+    def called(self, prefix: str) -> list[Task]:
+        """Up to two tasks of others whose id over there begins so."""
+        sql = f"{_TASK} WHERE {_FOREIGN} AND instr(key, ?) LIMIT 2"
+        return [Task(*row) for row in self._db.read(sql, f"/{prefix}")] if prefix else []
+
     def give_again(self, task: Task, key: str, cause: str, options: Options, now: int) -> None:
         """Go on with a task of somebody else, under the key of a later attempt."""
         self._db.write(

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from pathlib import Path
 
 import pytest
 
 from tests.integration.scheduling import Tools
-from tests.integration.typist import Typist, settled
+from tests.integration.test_cli_tasks import agent
+from tests.integration.typist import Typist, on_terminal, settled
 
 KAY, CORE = ("--as", "kay"), ("--as", "core")
 
@@ -152,3 +154,73 @@ def test_a_new_brain_gives_the_doctor_nothing_to_say(tmp_path: Path) -> None:
     peer("brain", "--as", "core")
     assert list(peer.home.rglob("SKILL.md"))
     assert ".md" not in peer("doctor", "--as", "core").out
+
+
+@pytest.mark.usefixtures("mailbox")
+def test_a_steward_is_told_of_a_machine_that_wants_to_come_back(
+    peer: Typist, laptop: Typist
+) -> None:
+    command = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json").json["admit"]
+    assert command in peer("status", *KAY).out
+    assert peer(*command.split()[1:]).err.count("encryption key") == 1, "only the new one"
+    assert "--rekey" not in peer("status", *KAY).out
+
+
+@pytest.mark.slow
+def test_a_script_beside_one_agent_hears_what_waits_for_the_person(laptop: Typist) -> None:
+    laptop("network", "create", "net", "--cluster", "lab", "--steward", "kay", "--no-passphrase")
+    laptop("join", "net", "--name", "core")
+    laptop("admit", "core")
+    laptop("join", "net", "--name", "guest", "--home", "elsewhere")
+    for command in ("status", "attention", "report"):
+        said = laptop(command).out
+        assert "`peer attention --as kay`" in said
+        assert "Nothing needs you" not in said
+    assert "--as kay" not in laptop("attention", *CORE).out
+
+
+def test_the_first_help_names_the_way_to_stop(laptop: Typist) -> None:
+    assert "tasks, report, halt" in laptop("--help").out
+
+
+def test_a_question_to_all_is_in_the_inbox_without_a_tick(peer: Typist) -> None:
+    peer("ask", "what conducts?", *CORE)
+    assert "what conducts?" in peer("inbox", "--as", "scout").out
+
+
+def test_a_terminal_gets_whole_words_and_commands_and_a_pipe_whole_lines(peer: Typist) -> None:
+    command = peer("join", str(peer.share), "--name", "guest", "--json").json["admit"]
+    piped, shown = peer("network", "show").out, on_terminal(peer, ["network", "show"], 50)
+    assert f"if its owner says the same: {command}\n" in piped
+    assert shown.split() == piped.split()
+    long = [one.strip() for one in shown.splitlines() if len(one) > 50 and "/" not in one]
+    assert long == [command]
+
+
+@pytest.mark.usefixtures("mailbox")
+def test_a_task_says_that_it_waits_for_a_yes_which_names_one_hash(peer: Typist) -> None:
+    rule = '[[policy]]\neffect = "run"\nkind = "echo"\nverdict = "approve"\n'
+    (peer.base / "charter.toml").write_text(f'scope = "*"\nreplaces = 1\n{rule}')
+    peer("charter", "sign", "charter.toml")
+    peer("do", "echo one", *CORE, code=6)
+    peer.round()
+    peer("tick", *KAY)
+    said = peer("approve", peer("approvals", "--json").json[0]["id"]).err
+    assert len(set(re.findall("[0-9a-f]{64}", said))) == 1
+    assert "waits for a steward's yes" in peer("tasks", *CORE).out
+
+
+def test_a_task_is_found_on_both_machines_by_the_id_that_was_printed(peer: Typist) -> None:
+    id_ = peer("do", "--on", "scout", "echo one", *CORE).out[:8]
+    peer.round()
+    assert f"who calls it {id_}" in peer("task", "show", id_, "--as", "scout").out
+    assert "unknown, done by scout" in peer("spend", *CORE).out
+
+
+@pytest.mark.slow
+def test_think_says_at_once_that_its_agent_failed(peer: Typist) -> None:
+    peer.env["PEER_NAME"] = "core"
+    agent(peer, "clerk", "exit 1")
+    peer("goal", "add", "dry", "Keep it dry")
+    assert "clerk came to no decision" in peer("think", code=1).err
+    assert peer("tasks", "--json").json == [], "nothing keeps a person from asking again"

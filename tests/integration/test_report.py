@@ -12,7 +12,7 @@ from peer.worker.methods import doing
 from tests.integration.test_api_agent import model
 from tests.integration.test_task_approvals import governed
 from tests.integration.test_task_tools import opened
-from tests.integration.typist import settled
+from tests.integration.typist import on_terminal, settled
 
 
 def test_a_steward_reads_what_the_peers_of_his_home_did_within_80_columns(tmp_path: Path) -> None:
@@ -23,7 +23,7 @@ def test_a_steward_reads_what_the_peers_of_his_home_did_within_80_columns(tmp_pa
             queue.add(core, f"echo {number} " + "many words " * 30)
         task = queue.add(core, "echo look", options=Options(review=True))
         in_slot(core, 0, doing(0))
-    said = typist("report", "--as", "kay").out
+    said = on_terminal(typist, ["report", "--as", "kay"], 80)
     assert "10 tasks were done.\n1 thing needs you." in said
     assert "2 earlier: `peer tasks --all --as core`" in said
     assert f"`peer task accept {task.id[:8]} --as core`" in said

@@ -9,6 +9,7 @@ import click
 
 from peer.cli import output
 from peer.cli.options import common
+from peer.cli.shown import fold
 from peer.cli.signing import open_signing, passphrase_option
 from peer.cli.typed import id_argument
 from peer.cli.where import Where
@@ -71,5 +72,7 @@ def _show(what: Answerable, *, yes: bool) -> None:
         output.aside(f"  {output.line(line)}")
     if what.quoted:
         output.aside(f"  {output.line(what.scope)} wrote:")
+    columns = output.screen(err=True)
     for line in what.quoted:
-        output.aside(f"{output.MARGIN}{output.harmless(line)}")
+        for row in fold(output.harmless(line), columns and columns - len(output.MARGIN)):
+            output.say(output.MARGIN + row, err=True)  # no command in it is ours to complete

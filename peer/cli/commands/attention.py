@@ -10,6 +10,8 @@ import click
 from peer.cli import output
 from peer.cli.options import common
 from peer.cli.where import Where
+from protocol.errors import SomaError
+from protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.api.states import Concern
@@ -19,8 +21,25 @@ if TYPE_CHECKING:
 @common
 def command(where: Where) -> None:
     """List what needs you (!), then what is only worth knowing (-), and what to do about each."""
-    concerns = where.peer().concerns()
+    concerns = [*for_steward(where), *where.peer().concerns()]
     output.answer(where, concerns, lambda: _lines(concerns))
+
+
+def for_steward(where: Where) -> list[Concern]:
+    """A script that names nobody means the agent: that something waits for the person beside it."""
+    from peer.api.peer import Peer
+
+    try:
+        mailbox = where.asker()
+        if mailbox[0] == where.identity()[0]:
+            return []
+        with Peer(*mailbox) as person:
+            urgent = [one for one in person.concerns() if one.level == "human"]
+    except SomaError:
+        return []  # what the agent has to say is told all the same
+    text = f"{output.counted(len(urgent), 'thing waits', 'things wait')} for {person.name}"
+    mend = f"`peer attention --as {person.name}`"
+    return [replace(one, key="steward", text=text, mend=mend) for one in urgent[:1]]
 
 
 def _lines(concerns: list[Concern]) -> Iterator[str]:

@@ -28,4 +28,4 @@ def command(where: Where, shell: str) -> None:
     assert form is not None
     variable = f"_{program.replace('-', '_').upper()}_COMPLETE"
     script = form(root.command, {}, program, variable).source()
-    output.answer(where, {"shell": shell, "script": script}, lambda: [script])
+    output.answer(where, {"shell": shell, "script": script}, lambda: [output.Verbatim(script)])

@@ -102,7 +102,7 @@ def path(where: Where) -> None:
     folder, _ = where.identity()
     file = os.path.join(folder, settings.FILE)
     value = {"path": file, "exists": os.path.exists(file)}
-    output.answer(where, value, lambda: [file])
+    output.answer(where, value, lambda: [output.Verbatim(file)])
 
 
 def _row(setting: Setting) -> dict[str, Any]:

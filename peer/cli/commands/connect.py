@@ -287,7 +287,7 @@ def _lines(found: dict[str, Any]) -> Iterator[str]:
         came = sum(1 for line in file["lines"] if line.startswith("+"))
         yield f"  {output.line(file['path'])}  +{came} -{len(file['lines']) - came}"
         if found["dry_run"]:
-            yield from (f"    {output.harmless(line)}" for line in file["lines"])
+            yield from (output.Verbatim(f"    {output.harmless(one)}") for one in file["lines"])
     if not found["files"] and agent.parts:
         yield "  its files are as they should be"
     for note in found["notes"]:

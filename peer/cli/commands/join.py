@@ -77,7 +77,7 @@ def command(
 
 def ask_for_root(joined: Joined) -> None:
     """Where nobody vouched for the network. The command is typed elsewhere, and stays as it is."""
-    click.echo(
+    output.say(
         "peer: the network is trusted as it was found; ask its steward whether"
         f" `peer network show` has the root {joined.root}", err=True,
     )  # fmt: skip

@@ -25,4 +25,4 @@ def command(where: Where) -> None:
         for family in found
         for labels, number in family.samples
     ]
-    output.answer(where, value, lambda: text(peer, found).splitlines())
+    output.answer(where, value, lambda: map(output.Verbatim, text(peer, found).splitlines()))

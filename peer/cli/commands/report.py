@@ -8,8 +8,10 @@ from collections.abc import Iterable, Iterator
 import click
 
 from peer.cli import output
-from peer.cli.options import common, hinted
+from peer.cli.commands.attention import for_steward
+from peer.cli.options import common
 from peer.cli.where import Where
+from protocol.records import replace
 
 
 @click.command(epilog=output.examples("peer report", 'peer report --every "0 7 * * *"'))
@@ -31,6 +33,7 @@ def command(where: Where, hours: float, every: str) -> None:
     peer = where.peer()
     if not every:
         found = report(peer.running, hours)
+        found = replace(found, needs=(*(one.as_json() for one in for_steward(where)), *found.needs))
         output.answer(where, found, lambda: _folded(found.lines()))
         return
     text, options = f"the last {hours} hours", Options(every=every, labels=("report",))
@@ -45,15 +48,13 @@ def command(where: Where, hours: float, every: str) -> None:
 
 
 def _folded(lines: Iterable[str]) -> Iterator[str]:
-    """Each within the screen, below its beginning; a margin stands before every row."""
-    from peer.cli.shown import fold, fold_advice
+    """What others wrote within the screen: a margin stands before every row."""
+    from peer.cli.shown import fold
 
+    columns = output.screen()
     for line in map(output.harmless, lines):
-        mark = found[0] if (found := re.match(r" +\S ", line)) else ""
-        text, room = line[len(mark) :], (output.screen() or 80) - len(mark)
-        if "|" in mark:
-            yield from (mark + row for row in fold(text, room))
-            continue
-        first, *rest = fold_advice(hinted(text), room)
-        yield mark + first
-        yield from (" " * len(mark) + row for row in rest)
+        if margin := re.match(r" +\| ", line):
+            rows = fold(line[margin.end() :], columns and columns - margin.end())
+            yield from (margin[0] + row for row in rows)
+        else:
+            yield line

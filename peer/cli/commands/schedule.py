@@ -413,7 +413,7 @@ def _show_lines(value: dict[str, Any]) -> Iterator[str]:
 
 def _advice_lines(value: dict[str, Any]) -> Iterator[str]:
     yield f"  log      {output.line(value['log'])}"
-    yield f"  try now  {output.line(value['test'])}"
+    yield output.Verbatim(f"  try now  {output.line(value['test'])}")
     for note in value["notes"]:
         yield f"  ! {output.line(note)}"
 
@@ -432,12 +432,12 @@ def _remove_lines(value: dict[str, Any]) -> Iterator[str]:
 def _step_lines(steps: list[dict[str, str]]) -> Iterator[str]:
     for step in steps:
         what = next(iter(step))
-        yield f"  {what} {output.line(step[what])}"
+        yield output.Verbatim(f"  {what} {output.line(step[what])}")
         for text in step.get("text", "").splitlines():
             yield f"    | {output.harmless(text)}"
 
 
 def _unit_lines(value: dict[str, Any]) -> Iterator[str]:
     for path, text in value["units"].items():
-        yield f"# {output.line(path)}"
-        yield output.harmless(text)
+        yield output.Verbatim(f"# {output.line(path)}")
+        yield output.Verbatim(output.harmless(text))

@@ -72,6 +72,11 @@ def _lines(value: Found, by: str, since: str) -> list[str]:
     if not value["by"]:
         return [f"no agent did a task in the last {since}"]
     rows = [(one[by], one["tokens"], one["cost"]) for one in value["by"]]
+    if by == "model":  # another peer tells what it used up, and not with what
+        rows = [
+            (f"unknown, done by {name}" if "@" in name.split(" ")[0] else name, used, cost)
+            for name, used, cost in rows
+        ]
     if len(rows) > 1:
         rows.append(("in all", value["tokens"], value["cost"]))
     cells = [(name, f"{used:,}", dollars(round(cost * 1_000_000))) for name, used, cost in rows]

@@ -9,9 +9,11 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
+from peer.cli.commands.attention import for_steward
 from peer.cli.options import common, hinted
 from peer.cli.where import Where
 from protocol.errors import UsageError
+from protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
@@ -43,6 +45,7 @@ def command(where: Where, watch: bool) -> None:
         _watch(where, peer)
         return
     found = peer.status()
+    found = replace(found, concerns=(*for_steward(where), *found.concerns))
     output.answer(where, found, lambda: lines(found, unkept=_is_unkept(where)))
 
 
@@ -251,8 +254,8 @@ def _concern(concern: Concern, columns: int | None) -> list[str]:
 
     mark = "!" if concern.level == "human" else "-"
     room = None if columns is None else columns - 4
-    mend = fold_advice(f"→ {hinted(output.line(concern.mend))}", room)
-    return [mark, _cut(concern.text, room), *(f"    {line}" for line in mend)]
+    mend = fold_advice(f"    → {hinted(output.line(concern.mend))}", columns)
+    return [mark, _cut(concern.text, room), *mend]
 
 
 def _cut(text: str, columns: int | None) -> str:

@@ -49,12 +49,15 @@ def command(where: Where, everything: bool, label: str, count: bool, limit: int)
 
 
 def _lines(found: list[Task], total: int, *, everything: bool) -> Iterator[str]:
-    from peer.cli.task_lines import rows
+    from peer.cli.task_lines import rows, words
 
     if not found:
         yield "No tasks; `peer do TEXT` adds one" if everything else "Nothing is to be done"
         return
     yield from rows(found)
+    for task in found:
+        if task.state == "waiting":
+            yield f"{task.id[: output.ID_CHARS]}: {words(task)}"
     if any(one.who == "nobody" for one in found):
         yield "what nobody does is yours with `peer task take ID`"
     if total > len(found):
