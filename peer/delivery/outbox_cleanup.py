@@ -75,4 +75,4 @@ def _check_place(peer: Context, to: str | None, name: PageName, header: Header) 
     if state is None:
         raise RuleError("PAGE-11", f"no steward admitted {header.author} with this key")
     if state == "compromised":
-        raise RuleError("PAGE-12", "of a former holder of this name; nobody may read it")
+        raise RuleError("PAGE-12", "signed with an earlier key of this name that counts no more")

@@ -150,7 +150,7 @@ def _steward_keys(home: str, clock: Clock) -> Findings:
         if agents:
             yield warn(
                 "steward key",
-                f"{text}, and agents use the same home: {agents}",
+                f"{text}, and peers use the same home: {agents}",
                 "fine for trying out; for real work keep stewards/ in the home of an account that"
                 " no agent uses",
             )

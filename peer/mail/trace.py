@@ -106,12 +106,15 @@ def trace(home: Home, identity: Identity, message: Message) -> Trace:
     if message.mine and _is_abroad(identity, message):
         carried = _given(home, identity, message)
     events = _events(identity, message, [*answered, *carried])
+    told = [one.what for one in events]
+    if {"acknowledged", "quarantined"} & set(told):  # a carrier may be heard of after the reader
+        told = [one for one in told if one not in ("delivered", "carried")]
     held = "held" if message.state == "asked" else None
     return Trace(
         id=message.id,
         sender=short(message.author, identity.cluster),
         to=short(message.audience, identity.cluster),
-        state=held or (message.state if message.state in _ENDED else events[-1].what),
+        state=held or (message.state if message.state in _ENDED else told[-1]),
         events=events,
         other_sides=(),
         share=None,

@@ -76,6 +76,9 @@ def take_in(peer: Context) -> bool:
         try:
             own_key.check_paused(peer)
             refresh.refresh_documents(peer)
+            own_key.keep_up(peer)
+            if own_key.is_change_due(peer):  # under the old key I am no member, and read nothing
+                own_key.change(peer)
             in_force.note_roster(peer)
             in_force.note_free(peer)
             if in_force.authorization(peer).member is not None:

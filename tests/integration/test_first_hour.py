@@ -8,8 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from peer.storage.task_options import Options
+from peer.tasks import queue, team
 from tests.integration.scheduling import Tools
 from tests.integration.test_cli_tasks import agent
+from tests.integration.test_task_tools import opened
 from tests.integration.typist import Typist, on_terminal, settled
 
 KAY, CORE = ("--as", "kay"), ("--as", "core")
@@ -183,9 +186,26 @@ def test_the_first_help_names_the_way_to_stop(laptop: Typist) -> None:
     assert "tasks, report, halt" in laptop("--help").out
 
 
-def test_a_question_to_all_is_in_the_inbox_without_a_tick(peer: Typist) -> None:
+def test_the_inbox_needs_no_tick_after_a_new_key_was_admitted(peer: Typist) -> None:
+    """As everybody's is who came with a code."""
+    peer("rekey", "--as", "scout")
+    peer("admit", "scout", "--rekey")
     peer("ask", "what conducts?", *CORE)
     assert "what conducts?" in peer("inbox", "--as", "scout").out
+
+
+def test_a_link_says_how_to_write_over_it(peer: Typist, plant: str) -> None:
+    assert "`peer send NAME@plant TEXT" in peer("link", "add", plant, *CORE).out
+    peer("send", "pia@plant", "hello", "--as", "scout")
+    assert "  under way  " in peer("outbox", "--as", "scout").out
+
+
+def test_who_misses_the_folder_is_told_how_to_follow_a_move(peer: Typist) -> None:
+    peer("network", "move", "new")
+    shutil.rmtree(peer.share)
+    assert "`peer join DIR --name core`" in peer("status", *CORE).out
+    peer("join", "new", "--name", "core")
+    peer("tick", *CORE)
 
 
 def test_a_terminal_gets_whole_words_and_commands_and_a_pipe_whole_lines(peer: Typist) -> None:
@@ -211,7 +231,9 @@ def test_a_task_says_that_it_waits_for_a_yes_which_names_one_hash(peer: Typist) 
 
 
 def test_a_task_is_found_on_both_machines_by_the_id_that_was_printed(peer: Typist) -> None:
-    id_ = peer("do", "--on", "scout", "echo one", *CORE).out[:8]
+    with opened(peer, "core") as core:  # where no worker was started
+        id_ = queue.add(core, "echo one", options=Options(on="scout")).id[:8]
+        team.hand_out(core)
     peer.round()
     assert f"who calls it {id_}" in peer("task", "show", id_, "--as", "scout").out
     assert "unknown, done by scout" in peer("spend", *CORE).out

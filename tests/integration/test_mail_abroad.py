@@ -58,6 +58,16 @@ def test_a_message_crosses_and_the_readers_receipt_comes_back() -> None:
     assert texts(core) == ["hello"]
 
 
+def test_a_trace_does_not_end_with_the_carrier_once_the_reader_has_it() -> None:
+    lab, region = linked("lab", "eu")
+    lab.send("ada", "core@eu", "hello")
+    ada = lab.peers.pop("ada")  # she hears of both in one tick
+    rounds([lab, region], 7)
+    lab.peers["ada"] = ada
+    rounds([lab], 1)
+    assert trace(ada.home, ada.identity, ada.home.messages.sent(1)[0]).state == "processed"
+
+
 def test_messages_cross_two_bridges_and_back_once_each() -> None:
     """LINK-15."""
     networks = linked("lab", "eu", "plant")

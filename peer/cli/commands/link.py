@@ -80,7 +80,8 @@ def add(where: Where, *, dir: str, name: str | None, passphrase_file: str | None
             _admit(side, end, roots[end.source], rings, passphrase_file)
     done = found()
     syncs = [*_in_step(where, mine, done, shares)]
-    output.done(where, done, lambda: [*_lines(done), *syncs])
+    write = f"to write to somebody there: `peer send NAME@{joined.identity.cluster} TEXT`"
+    output.done(where, done, lambda: [*_lines(done), *syncs, write])
 
 
 def _in_step(
@@ -196,7 +197,7 @@ def _lines(found: list[End]) -> Iterator[str]:
             make = "" if known else ": `peer link add DIR` makes it"
             yield f"{way} waits for its other end in {end.source}{make}"
             continue
-        last = "nothing so far" if end.last is None else f"last {minute(end.last)}"
+        last = "no knowledge yet" if end.last is None else f"knowledge last {minute(end.last)}"
         yield f"{way} carries: {last}, room for {end.left:,} this week{others}"
         for one in end.waiting:
             until = minute(one["until"])

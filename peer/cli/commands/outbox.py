@@ -57,7 +57,8 @@ def _of_one(messages: list[Message]) -> Iterator[str]:
             yield output.dim(f"    → {output.line(cause[1])}")
         text = output.line(one.text[:200])[:TEXT_CHARS]
         short = one.id[: output.ID_CHARS]
-        yield f"  {short}  {one.state:<9}  {minute(one.at)}  {one.kind}  {text}"
+        state = "under way" if one.state == "delivered" and "@" in one.to else one.state
+        yield f"  {short}  {state:<9}  {minute(one.at)}  {one.kind}  {text}"
 
 
 @command.command(epilog=output.examples("peer outbox cancel k3vab2c7"))

@@ -123,7 +123,7 @@ def _urgent(found: Status) -> Iterator[str]:
 
 def _facts(found: Status, room: int | None, unkept: bool) -> Iterator[str]:
     """One line for each thing to know about a peer, in so much room; None: for a pipe."""
-    yield f"  folder     {output.line(found.share)}"
+    yield from _folder(found)
     yield from (f"  halted     {_cut(halt['signed'], room)}" for halt in found.halts)
     if found.halts:
         yield " " * FACT_INDENT + "a steward lifts it: `peer resume`"
@@ -156,6 +156,12 @@ def _facts(found: Status, room: int | None, unkept: bool) -> Iterator[str]:
         yield f"  notices    {_cut('; '.join(found.notices), room)}"
     if found.quarantined:
         yield f"  refused    {found.quarantined} in quarantine: `peer quarantine list`"
+
+
+def _folder(found: Status) -> Iterator[str]:
+    yield f"  folder     {output.line(found.share)}"
+    if found.away_since:
+        yield " " * FACT_INDENT + f"if it has moved: `peer join DIR --name {found.peer}`"
 
 
 def _last(found: Status) -> str:
