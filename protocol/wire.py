@@ -62,7 +62,7 @@ _takers: dict[type[Any], dict[str, Build]] = {}
 _taken: dict[type[Any], int] = {}
 _NESTED = (list, dict)
 _PLAIN = (str, int, bool)
-taken_max = 500  # of one class; from then on pydantic, which is several times as fast, pays
+taken_max = 500  # KiB of one class; from then on pydantic, which is several times as fast, pays
 
 
 class _Limit:
@@ -156,7 +156,7 @@ class Checked:
 def validate(cls: type[T], body: bytes, rule: str) -> T:
     """The `cls` that the canonical JSON in `body` describes; RuleError `rule` where it does not."""
     if cls not in _validators:
-        _taken[cls] = count = _taken.get(cls, 0) + 1
+        _taken[cls] = count = _taken.get(cls, 0) + 1 + len(body) // 1024
         if count <= taken_max and (plain := _plainly(cls, body)) is not None:
             return plain
     return _judged(cls, body, rule)

@@ -29,7 +29,10 @@ ASKS = "I am new here; would you be my mentor?"
 def guide(peer: Context, authorization: Authorization) -> None:
     """Ask whoever seems best to be my mentor, if one is to be asked now."""
     ticks = peer.home.state.number("tick")
-    if not _is_due(peer, authorization) or not _unasked(peer, ticks):
+    if not _is_due(peer, authorization):
+        return
+    eldest = max((row.tick for row in peer.home.neighbours.all().values()), default=0)
+    if not is_older(eldest, ticks) or not _unasked(peer, ticks):
         return
     from peer.knowledge.beliefs import Beliefs
     from peer.storage import remember

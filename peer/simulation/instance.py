@@ -295,7 +295,7 @@ class Instance:
 
     def newest(self, mine: int) -> int:
         """The row of the newest item in the home, mine (1) or others' (0)."""
-        row = self.home.db.one("SELECT max(n) FROM item WHERE mine = ?", mine)
+        row = self.home.db.one(f"SELECT max(n) FROM item WHERE mine = {mine:d}")
         return 0 if row is None or row[0] is None else int(row[0])
 
     def _watched(self, handler: Handler | None) -> Handler:

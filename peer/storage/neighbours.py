@@ -94,7 +94,7 @@ class Neighbours:
         }
 
     def _letters(self) -> dict[str, tuple[int, str]]:
-        rows = self._db.held("SELECT name, slot, letters FROM beats")
+        rows = self._db.read("SELECT name, slot, letters FROM beats")
         return {name: (slot, letters) for name, slot, letters in rows}
 
     def _hold(self, rows: dict[str, Neighbour], changed: Iterable[Neighbour]) -> None:
