@@ -279,6 +279,7 @@ class Task:
     that does, after which another peer is given the next. `before`: what came of earlier tasks.
     `budget` in millionths of a dollar, 0 for as much as it needs. `epoch`: that of its reader, as
     its author last heard; in another one the reader may have forgotten that it did this.
+    `tokens`: how many this attempt may use up.
     """
 
     kind: ClassVar[str] = "task"
@@ -291,6 +292,7 @@ class Task:
     before: Text = ""
     level: Word = "normal"
     budget: Count = 0
+    tokens: Count | None = None
     epoch: Epoch | None = None
 
 

@@ -38,6 +38,7 @@ class Options:
     squad: str = ""
     keeper: str = ""
     lease: int = 0
+    tokens: int = 0  # that its keeper lets it use up
 
     @property
     def for_others(self) -> bool:

@@ -110,8 +110,9 @@ def receive(peer: Context, item: Item) -> bool:
     if not body.attempt and ("@" in peer.bare(keeper) or not rights.is_in_squad(peer)):
         return True  # nobody else has anything to show me
     id_ = there.id if there else canonical.b32(peer.entropy.draw(16))
+    options = Options(keeper=keeper, lease=body.lease, budget=body.budget, tokens=body.tokens or 0)
     tasks.add(
-        id_, body.text, body.method, Options(keeper=keeper, lease=body.lease), peer.clock.wall_ms(),
+        id_, body.text, body.method, options, peer.clock.wall_ms(),
         key=guests.key_of(keeper, body.task, body.attempt), priority=item.head.priority,
         cause=item.id, worker=keeper,
     )  # fmt: skip

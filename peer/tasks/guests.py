@@ -59,8 +59,9 @@ def take(peer: Context, item: Item) -> str | None:
     level: Level = next((one for one in LEVELS if one == body.level), "normal")
     files = item.head.attachments
     repo = os.path.join(folder_of(peer, id_), ORIGIN) if has_commits(files) else ""
+    tokens, micros = _budgets(peer, keeper, body)
     options = Options(
-        keeper=keeper, level=level, budget=_budget(peer, keeper, body), lease=body.lease,
+        keeper=keeper, level=level, budget=micros, tokens=tokens, lease=body.lease,
         repo=repo, files=names(files),
     )  # fmt: skip
     try:
@@ -85,11 +86,12 @@ def take(peer: Context, item: Item) -> str | None:
     return None
 
 
-def _budget(peer: Context, keeper: str, body: Wanted) -> int:
-    """For all attempts here: its keeper has taken off what the earlier ones cost."""
+def _budgets(peer: Context, keeper: str, body: Wanted) -> list[int]:
+    """Tokens and money for all attempts here: its keeper names those for this one."""
     last = peer.home.tasks.given(f"{keeper}/{body.task}:")
-    spent = peer.home.tasks.spent_on(last)[1] if last else 0
-    return body.budget and min(body.budget + spent, limits.int_abs_max)
+    spent = peer.home.tasks.spent_on(last) if last else (0, 0)
+    both = zip((body.tokens, body.budget), spent, strict=True)
+    return [min(more + before, limits.int_abs_max) if more else 0 for more, before in both]
 
 
 def _answer(peer: Context, keeper: str, body: Wanted, step: str, text: str) -> None:
@@ -107,7 +109,9 @@ def hear(peer: Context, item: Item) -> str | None:
         return None  # which I have said
     if body.step == "cancelled":
         peer.home.tasks.move(task, "cancelled", now, why=body.text or f"{keeper} stopped it")
-        if any(peer.home.tasks.spent_on(task)):
+        if task.options.budget or task.options.tokens:
+            report(peer, task, "declined", "")  # the rest of its share is free again
+        elif any(peer.home.tasks.spent_on(task)):
             report(peer, task, "note", "")  # what it has cost
     elif body.text:
         peer.home.tasks.tell(task, keeper, body.text, now)

@@ -33,6 +33,7 @@ from protocol.governance.documents import SQUAD
 from protocol.messages import Attachment, Item, Step
 from protocol.messages import Task as Wanted
 from protocol.page import ALL
+from protocol.records import replace
 from protocol.self_signed import Work
 from protocol.tasks import AT_HOME, PLAIN, is_name
 
@@ -154,6 +155,8 @@ def whom(peer: Context, task: Task) -> str | None:
     options, rows = task.options, peer.home.neighbours.all()
     if queue.is_for_agents(peer, task.method) and (budget := spending.used_up(peer, task)):
         return None if budget.refills else peer.name  # where it fails, and a person is told
+    if queue.is_for_agents(peer, task.method) and spending.is_shared_out(peer, task):
+        return None
     sessions = peer.home.tasks.sessions(task)
     had = [peer.bare(one.engine) if "@" in one.engine else peer.name for one in sessions]
     if options.on:
@@ -208,13 +211,17 @@ def give(peer: Context, task: Task, to: str) -> bool:
     body = Wanted(
         task=task.id, method=task.method, text=task.text, attempt=task.attempt + 1,
         lease=lease_ms(peer, row, peer.bare(to)), before=_before(peer, task, to),
-        level=options.level, budget=spending.micros_left(peer, task),
+        level=options.level,
         epoch=row.epoch if row else next(iter(home.receipts.epochs(to)), None),
     )  # fmt: skip
-    item = compose_automatic(peer, body, task.priority, files)
     with home.db.part(durable=True):
         if not home.tasks.give(task, to, now):
             return False
+        tokens, micros = spending.share(peer, task)  # here, for other workers give, too
+        if queue.is_for_agents(peer, task.method):
+            spending.reserve(peer, home.tasks.of(task.n), (tokens, micros))
+        body = replace(body, budget=micros, tokens=tokens or None)
+        item = compose_automatic(peer, body, task.priority, files)
         home.tasks.begin(home.tasks.of(task.n), to, "", None, now)
         home.tasks.told(notes)
         home.sent.add([item], to, now)
@@ -324,7 +331,8 @@ def hear(peer: Context, item: Item) -> str | None:
     theirs = [one for one in home.tasks.sessions(task) if one.engine == author]
     if not theirs:
         return f"{task.id[:8]} was never given to {author}"
-    _bill(peer, theirs, body)
+    cost = _bill(peer, theirs, body)
+    share = (0, 0) if body.step == "note" else spending.release(peer, task, author, body.attempt)
     if (task.state, task.worker, task.attempt) != ("running", author, body.attempt):
         if body.text:
             home.tasks.tell(task, author, body.text, now)
@@ -347,16 +355,20 @@ def hear(peer: Context, item: Item) -> str | None:
     else:
         budget = spending.used_up(peer, task)
         over = body.step != "failed" or (budget is not None and not budget.refills)
-        queue.fail(peer, task, why, for_good=over)
+        if not over and any(0 < may <= did for may, did in zip(share, cost, strict=True)):
+            queue.cut_off(peer, task, "it used up its share of the charter's budget")
+        else:
+            queue.fail(peer, task, why, for_good=over)
     return None
 
 
-def _bill(peer: Context, theirs: Sequence[Session], said: Step) -> None:
+def _bill(peer: Context, theirs: Sequence[Session], said: Step) -> tuple[int, int]:
     """Count what a peer has spent on a task since it last said so, also where that was in vain."""
     tokens = max(said.tokens - sum(one.tokens for one in theirs), 0)
     micros = max(said.micros - sum(one.micros for one in theirs), 0)
     last = next((one for one in theirs if one.attempt == said.attempt), theirs[-1])
     peer.home.tasks.heard(last.n, None, last.tokens + tokens, last.micros + micros)
+    return tokens, micros
 
 
 def _made(item: Item) -> str:
