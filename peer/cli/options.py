@@ -221,7 +221,7 @@ def _check_task(id_: str) -> None:
     from peer.tasks.rights import reach
 
     with _where().peer() as peer:
-        if reach(peer.running, peer.home.tasks.get(id_).options) != "own":
+        if reach(peer.running, peer.home.tasks.get(id_)) != "own":
             raise HumanNeededError("who works for somebody else sees no tasks, and adds none")
 
 

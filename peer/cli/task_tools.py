@@ -48,7 +48,7 @@ def tools_of(where: Where, attempt: str) -> list[Tool]:
     one = _Attempt(name, keeper, speaker)
     keeper.check = one.check
     work: list[mcp_server.Work] = [one.finish, one.read_notes]
-    if one.task.method == THINK or reach(keeper.peer().running, one.task.options) != "own":
+    if one.task.method == THINK or reach(keeper.peer().running, one.task) != "own":
         return [*map(keeper.tool, work), keeper.tool(recall)]
     work += [one.add_task, one.tell_task, mcp_server.recall, read_skill]
     if speaker is None:
@@ -94,7 +94,7 @@ class _Attempt:
             )
         if learned.strip():
             made["learned"] = learned = checked_text(learned)
-            if self._speaker is not None and reach(peer.running, task.options) == "own":
+            if self._speaker is not None and reach(peer.running, task) == "own":
                 yield from _publish(self._speaker.peer(), task, learned)
         with peer.home.transaction():
             done = peer.home.tasks.hand_in(

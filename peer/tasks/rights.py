@@ -8,7 +8,7 @@ steers only what it added. All of it is judged again when a task begins.
 
 What another peer wants done needs that yes, too, unless a plain method does it, or we are in one
 squad and an agent does. That agent sees nothing but its folder and what everybody may know, where
-the owner does not say otherwise (`work.full`).
+the owner does not say otherwise (`work.full`). So it is with my own task once another peer had it.
 
 A program with a shell under this account can do whatever the account can: this guards against
 mistakes and injected orders, `work.wrap` against the rest.
@@ -59,7 +59,7 @@ def judge(
     HumanNeededError where it may not; the verdict `approve`: once a steward says yes.
     """
     if by is not None:
-        if reach(peer, by.options) != "own":
+        if reach(peer, by) != "own":
             raise HumanNeededError("a task that somebody else caused adds no others")
         if by.depth >= depth_max:
             raise HumanNeededError(f"tasks add tasks {depth_max} deep at most; finish this one")
@@ -169,15 +169,18 @@ def squads_with(peer: Context, other: str) -> set[str]:
     return {role.removeprefix(SQUAD) for role in mine & theirs if role.startswith(SQUAD)}
 
 
-def reach(peer: Context, options: Options) -> Reach:
-    """How far the agent of a task may reach, by who caused it."""
-    if options.question:
+def reach(peer: Context, task: Task) -> Reach:
+    """How far the agent of a task may reach, by who caused it and who had it before."""
+    if task.options.question:
         return "answer"
-    if options.keeper and not squads_with(peer, options.keeper) & {
-        *peer.settings.work.full.split()
-    }:
-        return "folder"
-    return "own"
+    full = {*peer.settings.work.full.split()}
+    return "own" if all(squads_with(peer, one) & full for one in others(peer, task)) else "folder"
+
+
+def others(peer: Context, task: Task) -> set[str]:
+    """The other peers whose words or commits may be in a task: who gave it, or was given it."""
+    had = [one.engine for one in peer.home.tasks.sessions(task)]
+    return {one for one in (task.options.keeper, *had) if "@" in one and one != peer.address}
 
 
 def _is_freed(peer: Context) -> bool:

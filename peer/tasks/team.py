@@ -26,7 +26,7 @@ from peer.storage.neighbours import Neighbour
 from peer.storage.statistics import SILENT
 from peer.storage.task_options import Options
 from peer.storage.tasks import Session, Task
-from peer.tasks import guests, queue, spending
+from peer.tasks import guests, queue, rights, spending
 from protocol import canonical, limits
 from protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 from protocol.governance.documents import SQUAD
@@ -188,7 +188,7 @@ def _has(work: Work, method: str) -> bool:
 def _free(peer: Context, name: str, row: Neighbour | None, task: Task) -> int:
     """How many more tasks like this one a peer can begin; of mine I know more than its beat."""
     tasks, asked = peer.home.tasks, task.options.labels
-    work = guests.my_work(peer, "own") if name == peer.name else _work(row)
+    work = guests.my_work(peer, rights.reach(peer, task)) if name == peer.name else _work(row)
     if not _has(work, task.method) or (asked and work.labels and not {*asked} & {*work.labels}):
         return 0
     if name == peer.name:

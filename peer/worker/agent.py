@@ -144,7 +144,7 @@ class _Conversation:
     def _as_turn(self, prompt: str) -> Turn:
         peer, task = self._peer, self._one.task
         thinks, files = task.method == THINK, os.path.join(self._one.folder, FILES)
-        how = "answer" if thinks else reach(peer, task.options)
+        how = "answer" if thinks else reach(peer, task)
         who = speaker(peer, self._choice.name) if how == "own" else ""
         return Turn(
             prompt=prompt, folder=self._one.workdir, session=self._session, resumed=self._resumed,

@@ -49,7 +49,7 @@ def told(peer: Context, task: Task, note: Note) -> str:
     if not note.sender or any(one.id.startswith(note.sender) for one in above):
         return note.text
     if note.sender == task.options.keeper:
-        own = reach(peer, task.options) == "own"
+        own = reach(peer, task) == "own"
         return note.text if own else "\n".join([f"{note.sender} adds:", *_data(note.text)])
     return "\n".join(
         [f"The agent of {note.sender}, which works for you, says. {NOTE}", *_data(note.text)]
@@ -76,14 +76,15 @@ def _lines(one: Attempt) -> Iterator[str]:
     if task.method == THINK:
         yield brain.page_now(peer, task.text)
         return
-    own = reach(peer, options) == "own"
+    own = reach(peer, task) == "own"
     if own:
         for name in brain.FILES[:2]:
             if said := brain.text_of(peer, name):
                 yield f"{said}\n"
         yield task.text
     else:
-        yield f"{options.keeper} wants this done. Do it in your folder alone. {_GUEST}"
+        who = options.keeper or peer.address
+        yield f"{who} wants this done. Do it in your folder alone. {_GUEST}"
         yield from _data(task.text)
     if task.method != AGENT:
         skill = os.path.join(peer.folder or "", SKILLS, task.method, "SKILL.md")

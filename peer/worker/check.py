@@ -19,7 +19,7 @@ from typing import Any
 from peer.core.context import HOUR_MS
 from peer.core.rows import one_line
 from peer.storage.paths import write_private
-from peer.tasks import parcels, repository
+from peer.tasks import parcels, repository, rights
 from peer.tasks.fetching import RESULT
 from peer.tasks.guests import short
 from peer.tasks.queue import PACKED
@@ -79,7 +79,7 @@ def _checked(one: Attempt, tree: repository.Worktree | None, done: Outcome) -> O
         return done
     with one.peer.home.transaction():
         one.peer.home.tasks.hand_in(task.id, task.attempt, done.result, done.made)
-    if "by" in made and not one.peer.settings.work.wrap:
+    if ("by" in made or rights.others(one.peer, task)) and not one.peer.settings.work.wrap:
         return Outcome(fault=UNGUARDED, for_good=True)
     one.say(f"--- {task.options.check}")
     came = "by" in made and "files" in made  # what another peer handed in

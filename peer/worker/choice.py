@@ -39,7 +39,8 @@ def choose(peer: Context, task: Task) -> Choice | Outcome:
     goes_on = before is not None and (before.ended is None or not before.why)
     if before is not None and goes_on and before.handle and can(peer, before.engine):
         return Choice(before.engine, engine(peer, before.engine), before.model, before)
-    named = wanted(peer, task.options, task.tries)
+    how = reach(peer, task)
+    named = [one for one in wanted(peer, task.options, task.tries) if can_reach(peer, one[0], how)]
     for name, model in named:
         if can(peer, name):
             return Choice(name, engine(peer, name), model)
@@ -61,8 +62,7 @@ def wanted(peer: Context, options: Options, tries: int = 0) -> list[tuple[str, s
     levels = dict.fromkeys(level_after(options.level, more) for more in range(tries, -1, -1))
     listed = options.engine or " ".join(getattr(peer.settings.work, one) for one in levels)
     found = [(name, model) for name, _, model in (one.partition(":") for one in listed.split())]
-    how = reach(peer, options)
-    return [(name, options.model or model) for name, model in found if can_reach(peer, name, how)]
+    return [(name, options.model or model) for name, model in found]
 
 
 def expected(peer: Context, options: Options) -> str:
