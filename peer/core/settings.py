@@ -138,6 +138,10 @@ OPEN = {
     ),
 }  # fmt: skip
 FILE, LOCK = "settings.toml", "settings.lock"
+_GUARDED = (
+    "PEER_WORK_", "PEER_ANSWER_", "PEER_API_", "PEER_BRAIN_", "PEER_REPORT_", "PEER_TELEGRAM_",
+    "PEER_PING_", "PEER_METRICS_", "PEER_CHECKS_COMMAND",
+)  # fmt: skip
 Origin = Literal["default", "file", "environment"]
 
 
@@ -294,6 +298,7 @@ class Work:
         some_labels,
     )  # fmt: skip
     full: str = setting("", "squads whose tasks may do here what your own may")
+    secrets: str = setting("", "variables with keys that restricted agents need for their login")
     wrap: str = setting(
         "", "program behind which agents and commands run, such as bwrap with its options",
         a_command,
@@ -400,6 +405,17 @@ def environment_name(name: str) -> str:
     return "PEER_" + name.upper().replace(".", "_")
 
 
+def unguarded(environment: Mapping[str, str]) -> dict[str, str]:
+    """An environment without the settings that say what runs, at what cost, and who is told."""
+    return {name: value for name, value in environment.items() if not name.startswith(_GUARDED)}
+
+
+def counting(environment: Mapping[str, str]) -> Mapping[str, str]:
+    """What counts of an environment: an agent writes its own, and gains no rights by that."""
+    is_agents = environment.get("PEER_TASK") or environment.get("PEER_AGENT")
+    return unguarded(environment) if is_agents else environment
+
+
 def names() -> list[str]:
     """Every setting, by section and in the order of their definition."""
     return [name for name, _ in _known()]
@@ -433,7 +449,7 @@ def explain(folder: str | None, environment: Mapping[str, str]) -> list[Setting]
     """Every setting with its value and where that came from; UsageError as in `load`."""
     path = None if folder is None else os.path.join(folder, FILE)
     written = {} if path is None else check_all(path, text_of(path))
-    found = []
+    found, environment = [], counting(environment)
     for name, known in _known():
         variable = environment_name(name)
         value, origin = known.default, _DEFAULT

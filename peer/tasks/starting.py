@@ -11,6 +11,7 @@ import subprocess
 
 from peer.core import lock
 from peer.core.context import HOUR_MS, Context
+from peer.core.settings import counting
 from peer.core.version import PEER_COMMAND
 from peer.storage.paths import home_of
 
@@ -35,7 +36,7 @@ def start_worker(peer: Context) -> bool:
     """Start one where a task can begin, or will soon; False: there is no need, or it cannot be."""
     if peer.folder is None or not _is_needed(peer):
         return False
-    home, mine = home_of(peer.folder), dict(os.environ)
+    home, mine = home_of(peer.folder), dict(counting(os.environ))
     for name in (TASK, AGENT):  # an agent's `peer do` starts a worker of its owner
         mine.pop(name, None)
     quiet = subprocess.DEVNULL

@@ -106,7 +106,7 @@ class _Conversation:
         turn = self._as_turn(prompt)
         try:
             mine = {**turn.environment, **engine.environment(turn)}
-            process = one.start(engine.command(turn), turn.folder, **mine)
+            process = one.start(engine.command(turn), turn.folder, self._choice.name, **mine)
         except OSError as error:
             why = f"{engine.program} cannot be run ({error.strerror})"
             return Outcome(fault=why, for_good=True)

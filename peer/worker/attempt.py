@@ -11,13 +11,16 @@ from typing import IO
 
 from peer.core import lock
 from peer.core.context import HOUR_MS, Context
+from peer.core.settings import unguarded
 from peer.governance.in_force import authorization
 from peer.governance.refresh import read_signed_here
 from peer.storage.paths import home_of, identities, make_private_folder
 from peer.storage.tasks import Task
+from peer.tasks import rights
 from peer.tasks.queue import LOG, folder_of
 from peer.tasks.repository import FOLDER
 from peer.tasks.starting import AGENT, TASK
+from peer.worker.choice import API
 from peer.worker.outcome import Outcome
 from peer.worker.process import Process
 from peer.worker.wrap import check_wrap
@@ -31,6 +34,7 @@ log_bytes_max = 256 * 1024 * 1024  # of a task; what comes later is not written 
 # A hook of git that types `peer do` names its own repository.
 _DROPPED = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
 _SECRET = re.compile(r"(?i)KEY|TOKEN|SECRET|PASS|CREDENTIAL|AUTH|^PEER_").search
+_LOGINS = {"claude": ("ANTHROPIC_", "CLAUDE_"), "codex": ("OPENAI_", "CODEX_")}
 
 
 class Attempt:
@@ -101,23 +105,34 @@ class Attempt:
             AGENT: speaker, TASK: self.name,
         }  # fmt: skip
 
-    def environment(self, **more: str) -> dict[str, str]:
-        """What its programs find in their environment."""
-        mine = {name: value for name, value in os.environ.items() if name not in _DROPPED}
-        if self._runs_for_others():
-            named = (self.peer.settings.api.key, self.peer.settings.telegram.token)
-            mine = {name: mine[name] for name in mine if name not in named and not _SECRET(name)}
-        return mine | self.who(speaker(self.peer)) | more
+    def _environment(self, engine: str) -> dict[str, str]:
+        """What its programs inherit; where others have a say, no secret but an engine's login."""
+        mine, settings = unguarded(os.environ), self.peer.settings
+        hidden = {*_DROPPED, *(name for name in mine if "PASSPHRASE" in name.upper())}
+        if self._runs_for_others(engine):
+            secret = {settings.api.key, settings.telegram.token, *filter(_SECRET, mine)}
+            login = {name for name in secret if name.startswith(_LOGINS.get(engine, ()))}
+            if engine:
+                login |= {*settings.work.secrets.split(), *[settings.api.key] * (engine == API)}
+            hidden |= secret - login
+        return {name: value for name, value in mine.items() if name not in hidden}
 
-    def _runs_for_others(self) -> bool:
-        """Whether another peer wrote what runs, and hears what it prints: a check, or a shell."""
+    def _runs_for_others(self, engine: str) -> bool:
+        """Whether another peer has a say in what runs: a restricted agent, a check, or a shell."""
         task = self.task
-        is_check = task.result is not None and "by" in canonical.decode(task.made.encode())
-        return is_check or (task.method == SHELL and bool(task.options.keeper))
+        if engine:
+            return rights.reach(self.peer, task) != "own"
+        if task.options.check:
+            made = canonical.decode(task.made.encode())
+            return "by" in made or bool(rights.others(self.peer, task))
+        return task.method == SHELL and bool(task.options.keeper)
 
-    def start(self, command: Sequence[str], folder: str, **more: str) -> Process:
+    def start(
+        self, command: Sequence[str], folder: str, engine: str = "", /, **more: str
+    ) -> Process:
         """Run a program, behind `work.wrap` where that is set; OSError where it cannot be run."""
-        wrap, mine = split(self.peer.settings.work.wrap), self.environment(**more)
+        wrap = split(self.peer.settings.work.wrap)
+        mine = self._environment(engine) | self.who(speaker(self.peer)) | more
         if wrap and self.held is not None:
             check_wrap(wrap, folder, mine, self.held)
         words = [word.replace("\0", "") for word in command]  # which no program can be given
