@@ -19,6 +19,7 @@ from contextlib import contextmanager, suppress
 
 from peer.core.rows import one_line
 from peer.storage.paths import write_private
+from peer.tasks import packs
 from protocol.errors import SomaError, UsageError
 from protocol.records import record
 
@@ -38,6 +39,8 @@ _ENVIRONMENT = {
 _PROGRAM = re.compile(r"(filter|lfs\.extension)\.").match
 _HOOK = re.compile(r"(hook\..*)\.").match  # since git 2.54 settings have hooks, too
 _LINK = "160000"  # the mode of another repository within one
+# Of a commit of others: its files on a disk, and their list, which has room for some 250,000.
+tree_bytes_max, list_bytes_max, _BLOCK_BYTES = 4 << 30, 32 << 20, 4_096
 
 
 @record
@@ -104,6 +107,16 @@ class Git:
             why = fatal[1] if fatal else said or f"it ended with {ran.returncode}"
             raise SomaError(f"git {words[0]}: {one_line(why, 300)}")
         return os.fsdecode(ran.stdout).removesuffix("\n")
+
+    def at_most(self, bytes_max: int, *words: str) -> bytes | None:
+        """What a call prints; None where it fails, or prints more: then it is ended."""
+        with subprocess.Popen(
+            ["git", *words], cwd=self._folder, env=self._environment, stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+        ) as process:  # fmt: skip
+            assert process.stdout is not None
+            said = process.stdout.read(bytes_max + 1)
+        return None if process.returncode or len(said) > bytes_max else said
 
     def maybe(self, *words: str) -> str:
         """The same; nothing where git finds nothing."""
@@ -313,9 +326,20 @@ def _unbundled(git: Git, path: str, *, strict: bool) -> str:
     with open(path, "rb") as file:
         while file.readline() not in (b"\n", b""):
             continue
-        git("index-pack", "--stdin", "--fix-thin", *["--strict"] * strict, given=file.read())
+        pack = file.read()
+    packs.check_size(pack, 20 if git("rev-parse", "--show-object-format") == "sha1" else 32)
+    git("index-pack", "--stdin", "--fix-thin", *["--strict"] * strict, given=pack)
     if not heads or git.commit(heads[0]) != heads[0]:
         raise SomaError("the bundle that came names no commit")
+    # A few small folders that name each other many times are millions of files.
+    listed = git.at_most(list_bytes_max, "ls-tree", "-r", "-t", "-l", "--full-tree", heads[0])
+    sizes = (line.split()[3] for line in (listed or b"").splitlines())
+    total = sum(_BLOCK_BYTES + (int(size) if size.isdigit() else 0) for size in sizes)
+    if listed is None or total > tree_bytes_max:
+        raise SomaError(
+            "the commit that came is too large or not whole: it may have some 250,000 files, of"
+            f" {tree_bytes_max >> 30} GiB together"
+        )
     return heads[0]
 
 
