@@ -35,6 +35,11 @@ def take(peer: Context, prefix: str = "") -> Task:
     tasks = peer.home.tasks
     task = tasks.get(prefix) if prefix else _most_urgent(peer)
     rights.check_steers(peer, task)
+    if not _may_take(peer, task):
+        raise UsageError(
+            f"{task.id[:8]} is a task of {task.options.keeper}, who is in no squad with you; it"
+            " cannot be taken without a steward's yes"
+        )
     with peer.home.transaction():
         task = tasks.of(task.n)
         if (task.state, task.worker) == ("running", peer.address):
@@ -48,8 +53,14 @@ def take(peer: Context, prefix: str = "") -> Task:
     return tasks.of(task.n)
 
 
+def _may_take(peer: Context, task: Task) -> bool:
+    """Whatever method a task names, whoever takes it follows its words as an agent does."""
+    keeper = task.options.keeper
+    return bool(not keeper or rights.squads_with(peer, keeper) or peer.home.approvals.allows(task.id))
+
+
 def _most_urgent(peer: Context) -> Task:
-    found = peer.home.tasks.some(("open",))
+    found = [one for one in peer.home.tasks.some(("open",)) if _may_take(peer, one)]
     if not found:
         raise NotFoundError("no task waits for somebody; `peer tasks` lists what there is")
     return min(found, key=lambda one: (one.priority, one.n))
@@ -107,7 +118,7 @@ def receive(peer: Context, item: Item) -> bool:
     is_claimed = there is not None and is_open and there.worker == peer.address
     if body.attempt and not is_claimed:
         return False
-    if not body.attempt and ("@" in peer.bare(keeper) or not rights.is_in_squad(peer)):
+    if not body.attempt and not rights.squads_with(peer, keeper):
         return True  # nobody else has anything to show me
     id_ = there.id if there else canonical.b32(peer.entropy.draw(16))
     options = Options(keeper=keeper, lease=body.lease, budget=body.budget, tokens=body.tokens or 0)

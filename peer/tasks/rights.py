@@ -155,12 +155,6 @@ def _strange(peer: Context, method: str, keeper: str) -> str:
     return ""
 
 
-def is_in_squad(peer: Context) -> bool:
-    """Whether I am in any squad, whose members are shown what waits for them."""
-    member = authorization(peer).member
-    return member is not None and any(role.startswith(SQUAD) for role in member.roles)
-
-
 def squads_with(peer: Context, other: str) -> set[str]:
     """The squads in which I am with a peer (full address)."""
     holds = authorization(peer)

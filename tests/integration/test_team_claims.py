@@ -21,7 +21,8 @@ class Squad(Network):
 
     def __init__(self) -> None:
         super().__init__(("core", "librarian", "scout"))
-        self.roles = dict.fromkeys(("librarian", "scout"), ("squad/dev",))
+        self.roles = dict.fromkeys(("librarian", "scout"), ("squad/dev", "squad/lab"))
+        self.roles["core"] = ("squad/lab",)  # else it has nothing to show them
         self.roster(self.members())
         for name in ("librarian", "scout"):  # no slot is free
             for _ in range(2):
