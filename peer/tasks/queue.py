@@ -85,7 +85,7 @@ def add(
         raise UsageError("what comes again and again waits for no other task; leave out --after")
     earlier = [peer.home.tasks.get(prefix) for prefix in after]
     _check_order(method, earlier)
-    permit = rights.judge(peer, method, text, by, options)
+    permit = rights.judge(peer, method, text, by, replace(options, files=tuple(files)))
     # What comes again and again asks each time, when it begins.
     held = permit.verdict == "approve" and not options.every
     id_ = canonical.b32(peer.entropy.draw(16))

@@ -73,6 +73,11 @@ def judge(
         peer, method, options, is_agents=by is not None, is_elsewhere=options.for_others
     )
     _check(peer, permit)
+    if method == SHELL and options.files and (options.for_others or permit.verdict == "approve"):
+        raise UsageError(
+            "a shell that needs a steward's yes takes no files, as no steward sees them; write all"
+            " of it into the command"
+        )
     if options.keeper:
         _check_guest(peer, method, options, permit)
     return permit
