@@ -7,6 +7,8 @@ again. Only what the protocol, version 1.0, cannot do without: no streams, no fi
 
 from __future__ import annotations
 
+import hashlib
+import threading
 from collections import Counter
 from typing import Any
 
@@ -18,7 +20,9 @@ from peer.core.version import VERSION
 from peer.mail.message import Message
 from protocol.errors import NotFoundError, SomaError, UsageError
 
-_topics_max = 10
+_topics_max, _sent_max = 10, 1_000
+_SENT = "a2a"  # in the home's state: the last calls, and the message that each became
+_SENDING = threading.Lock()  # a program may call again while its first call waits for the drive
 _STATES = {"held": "TASK_STATE_AUTH_REQUIRED", "expired": "TASK_STATE_FAILED"}  # of the outbox
 _INVALID, _NO_METHOD, _INTERNAL, _NO_TASK = -32602, -32601, -32603, -32001
 
@@ -75,7 +79,16 @@ def _send(peer: Peer, name: str, params: Row) -> str:
     if not said or len(said) < len(texts):
         raise UsageError("a message is text, and nothing else")
     before = message.get("taskId") or message.get("contextId")
-    return peer.send(name, "\n".join(said), reply_to=str(before) if before else None).ids[0]
+    re = str(before) if before else None
+    call = orjson.dumps([name, str(message.get("messageId")), said, re])
+    key = hashlib.sha256(call).hexdigest()[:32]
+    with _SENDING:
+        sent: dict[str, str] = orjson.loads(peer.home.state.data(_SENT) or b"{}")
+        if key not in sent or not message.get("messageId"):
+            sent[key] = peer.send(name, "\n".join(said), reply_to=re).ids[0]
+            with peer.home.transaction():
+                peer.home.state.put(_SENT, orjson.dumps(dict([*sent.items()][-_sent_max:])))
+    return sent[key]
 
 
 def _task(peer: Peer, name: str, id_: str) -> Row:

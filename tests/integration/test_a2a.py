@@ -58,6 +58,16 @@ def test_a_message_reaches_the_inbox_and_its_task_ends_with_the_answer(
     assert call(scout, "GetTask", "librarian", id=task["id"])["error"]["code"] == -32001
 
 
+def test_a_repeated_call_sends_nothing(typist: Typist, scout: Visitor) -> None:
+    def sent(by: Visitor, id_: str) -> Any:
+        message = {"messageId": id_, "parts": [{"text": "pay the bill"}]}
+        return call(by, "SendMessage", message=message)["result"]["task"]["id"]
+
+    assert sent(scout, "1") == sent(Visitor(typist, "scout").enter(), "1") != sent(scout, "2")
+    with Peer.open(home=str(typist.home), name="core") as core:
+        assert len(core.inbox()) == 2
+
+
 def test_a_card_says_what_a_peer_published_about(typist: Typist, scout: Visitor) -> None:
     with Peer.open(home=str(typist.home), name="core") as core:
         core.share("copper conducts", topics=["metal"])
