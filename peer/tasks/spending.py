@@ -78,6 +78,8 @@ def _part(peer: Context, task: Task, budget: Budget) -> int:
     """As much for each slot of all who work for each other; more for what turned out dear."""
     if not budget.amount:
         return budget.left
+    if task.options.budget and budget.what == "money":
+        return task.options.budget - peer.home.tasks.spent_on(task)[1]
     roster = authorization(peer).roster
     others = sum(
         one.active and one.name != peer.name and any(role.startswith(SQUAD) for role in one.roles)
