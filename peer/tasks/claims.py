@@ -56,7 +56,9 @@ def take(peer: Context, prefix: str = "") -> Task:
 def _may_take(peer: Context, task: Task) -> bool:
     """Whatever method a task names, whoever takes it follows its words as an agent does."""
     keeper = task.options.keeper
-    return bool(not keeper or rights.squads_with(peer, keeper) or peer.home.approvals.allows(task.id))
+    return bool(
+        not keeper or rights.squads_with(peer, keeper) or peer.home.approvals.allows(task.id)
+    )
 
 
 def _most_urgent(peer: Context) -> Task:

@@ -353,13 +353,19 @@ def hear(peer: Context, item: Item) -> str | None:
     elif body.step == "declined":  # somebody else goes first
         queue.cut_off(peer, task, f"{peer.bare(author)} declined: {why}")
     else:
-        budget = spending.used_up(peer, task)
-        over = body.step != "failed" or (budget is not None and not budget.refills)
-        if not over and any(0 < may <= did for may, did in zip(share, cost, strict=True)):
-            queue.cut_off(peer, task, "it used up its share of the charter's budget")
-        else:
-            queue.fail(peer, task, why, for_good=over)
+        is_spent = any(0 < may <= did for may, did in zip(share, cost, strict=True))
+        _fail(peer, task, body.step, why, is_spent=is_spent)
     return None
+
+
+def _fail(peer: Context, task: Task, step: str, why: str, *, is_spent: bool) -> None:
+    """An attempt of another peer failed; that costs no try where its share was too small."""
+    budget = spending.used_up(peer, task)
+    over = step != "failed" or (budget is not None and not budget.refills)
+    if is_spent and not over:
+        queue.cut_off(peer, task, "it used up its share of the charter's budget")
+    else:
+        queue.fail(peer, task, why, for_good=over)
 
 
 def _bill(peer: Context, theirs: Sequence[Session], said: Step) -> tuple[int, int]:
