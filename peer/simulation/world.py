@@ -174,7 +174,8 @@ class World:
             share="memory",
             key=signer.key,
         )
-        entropy, many = chance.fork("entropy"), len(self.instances) > crowd
+        entropy = chance.fork("entropy")
+        many = max(len(self.instances), self.plan.peers or self.plan.scenario.peers[0]) > crowd
         if home is None:
             home = Home(WatchedDatabase(12 if many else 128))
             with home.transaction():
