@@ -16,6 +16,7 @@ import os
 import re
 import ssl
 import threading
+from collections import deque
 from collections.abc import Callable, Coroutine, Sequence, Set
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
@@ -57,7 +58,7 @@ class Connection:
         self._client: Client | None = None
         self._opening = asyncio.Lock()
         self._asked: dict[asyncio.Task[Any], str] = {}
-        self._fault: Exception | None = None
+        self._faults = deque[Exception](maxlen=1)  # the last that the client noticed
         self._heard: dict[str, Subscription] = {}  # what `_told_by` tells of
         self._told_by: Client | None = None
         self._changed: Callable[[], Coroutine[Any, Any, None]] | None = None
@@ -131,7 +132,7 @@ class Connection:
         from nats.aio.client import Client
 
         client, context = Client(), _context(self.stream)
-        self._fault = None
+        self._faults.clear()
         if context and not {*self.servers} <= {*_servers(context.get("url", ""))}:
             raise ShareDeniedError(
                 f"{_context_path(self.stream)} is not meant for {self.hosts}; if these servers are"
@@ -147,7 +148,7 @@ class Connection:
                 **_credentials(context),
             )  # fmt: skip
         except (errors.Error, OSError) as error:
-            fault = self._fault or error
+            fault = self._faults.pop() if self._faults else error
             what = " ".join((str(fault) or type(fault).__name__).split())
             if re.search("ssl|tls|secure", what, re.IGNORECASE):
                 raise ShareDeniedError(
@@ -172,7 +173,8 @@ class Connection:
 
     async def _complain(self, error: Exception) -> None:
         """What the client notices; a refused question gets no other answer."""
-        self._fault, said = error, str(error).lower()
+        self._faults.append(error)
+        said = str(error).lower()
         if "permissions violation" in said:
             for request, subject in self._asked.items():
                 if f'"{subject}"' in said:
