@@ -6,7 +6,7 @@ import sys
 from importlib.util import find_spec
 from shlex import quote
 
-VERSION = "0.1.0"
+VERSION = "0.2.0"
 NAME = f"soma-network {VERSION}"
 PEER_COMMAND = (sys.executable, "-P", "-m", "peer")  # -P: no imports from the current folder
 
