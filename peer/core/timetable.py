@@ -82,10 +82,10 @@ class Timetable:
         where = zone(self.zone)
         if self._every_hour:
             return self._elapsing(until_ms, where, forwards=False)
-        begin = _naive(until_ms, where) + _SECOND
+        begin = _naive(until_ms, where)
         if begin.fold:  # of the hour that comes twice, everything was due in its first pass
             begin += _offset(begin, where, 0) - _offset(begin, where, 1)
-        for local_ in self._slots(begin, forwards=False):
+        for local_ in self._slots(begin + _SECOND, forwards=False):
             at = _instant(local_, where)
             if at <= until_ms:
                 return Slot(_said(local_), at)

@@ -277,3 +277,10 @@ def test_schedules_that_are_drawn_anew_are_refused(text: str) -> None:
 @pytest.mark.parametrize("text", ["0 9 * mar fri", "*/5 8-20 * * thu,fri", "0 0 L * *"])
 def test_names_of_days_and_months_are_understood(text: str) -> None:
     check_cron(text)
+
+
+def test_who_wakes_in_the_hour_that_comes_twice_catches_up_on_its_first_pass() -> None:
+    """RUN-1."""
+    table = Timetable("30 2 * * *", "Europe/Berlin", "", 60, "core@lab")
+    due = at("2026-10-25T02:30", "Europe/Berlin")
+    assert table.last(due + 40 * MINUTE) == Slot("2026-10-25T02:30", due)
