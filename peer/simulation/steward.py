@@ -91,9 +91,10 @@ class Steward:
             entropy=chance,
         )
 
-        def placed(_: str, data: bytes) -> None:
+        def placed(path: str, data: bytes) -> None:
             # Whatever was placed is signed, also where the process died before it was kept.
-            ledger.signed[canonical.decode(data)["head"]["signed"]["hash"]] = data
+            if path != layout.MARKER:
+                ledger.signed[canonical.decode(data)["head"]["signed"]["hash"]] = data
 
         view.wrote = placed
 

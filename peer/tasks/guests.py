@@ -29,6 +29,7 @@ from protocol.tasks import AT_HOME, LEVELS, PLAIN, SHELL, Level, Reach
 
 _TEXT_BYTES = 24_000  # as JSON; with the rest of a step that goes over a link, too
 WORK = "work"  # the key of what my heartbeats say of this
+_OVERTAKEN = "overtaken:"  # + keeper: its last attempts that were cancelled before they came
 
 
 def key_of(keeper: str, task: str, attempt: int) -> str:
@@ -52,6 +53,9 @@ def take(peer: Context, item: Item) -> str | None:
         return None
     if body.epoch not in (None, peer.home.state.epoch):  # what is still wanted is given again
         _answer(peer, keeper, body, "declined", f"{peer.name} has begun anew since this was given")
+        return None
+    if f"{body.task}:{body.attempt}" in _overtaken(peer, keeper):
+        _answer(peer, keeper, body, "declined", "")
         return None
     earlier = peer.home.tasks.given(key_of(keeper, body.task, 0).removesuffix("0"))
     earlier = earlier if earlier and rights.may_go_on(peer, earlier, body) else None
@@ -86,6 +90,10 @@ def take(peer: Context, item: Item) -> str | None:
     return None
 
 
+def _overtaken(peer: Context, keeper: str) -> list[str]:
+    return (peer.home.state.text(_OVERTAKEN + keeper) or "").split()
+
+
 def _budgets(peer: Context, keeper: str, body: Wanted) -> list[int]:
     """Tokens and money for all attempts here: its keeper names those for this one."""
     last = peer.home.tasks.given(f"{keeper}/{body.task}:")
@@ -104,6 +112,9 @@ def hear(peer: Context, item: Item) -> str | None:
     assert isinstance(body, Step)
     task = peer.home.tasks.of_key(key_of(keeper, body.task, body.attempt))
     if task is None:
+        if body.step == "cancelled" and body.attempt:  # it may yet come, on an older epoch's page
+            last = [*_overtaken(peer, keeper), f"{body.task}:{body.attempt}"]
+            peer.home.state.put(_OVERTAKEN + keeper, " ".join(last[-limits.held_tasks_max :]))
         return f"no task {body.task[:8]} of {keeper} is done here"
     if task.is_over:
         return None  # which I have said

@@ -142,3 +142,14 @@ def test_who_was_halted_gives_its_tasks_again() -> None:
     team.hand_out(core)
     network.round()
     assert work(network.peers["scout"]) == ["mend it"]
+
+
+def test_a_task_that_comes_after_its_own_end_never_begins() -> None:
+    """TEAM-44: pages of two epochs of a keeper come in any order."""
+    network = team_of()
+    lie(network.peers["core"], "scout", Step(task=ID, attempt=1, step="cancelled"))
+    network.round(2)
+    want(network, "echo", "too late")
+    assert work(network.peers["scout"]) == []
+    want(network, "echo", "again", attempt=2)
+    assert work(network.peers["scout"]) == ["again"]

@@ -34,7 +34,8 @@ def test_each_task_is_done_once_in_any_weather(first: int) -> None:
     """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44: and two were seldom at one of them."""
     like, weather = load(SCENARIO), load("any-weather")
     scenario = replace(like, peers=weather.peers, faults=weather.faults, drive=weather.drive)
-    outcomes = [run(Plan(scenario, seed)) for seed in range(first, first + BATCH)]
+    # Hostile members stay so in the quiet phase: each attempt with one of them takes a lease.
+    outcomes = [run(Plan(scenario, seed, quiet=36)) for seed in range(first, first + BATCH)]
     assert not [one.violations for one in outcomes if one.violations]
     count = sum((Counter(one.totals) for one in outcomes), Counter[str]())
     assert count["agents_rounds_double"] * 20 < count["agents_rounds"]
