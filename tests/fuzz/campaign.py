@@ -256,7 +256,7 @@ class _Case:
         if kind == "attachment" or not met:  # whether all came, and came whole, is told elsewhere
             # Nothing of its owner belongs there yet; or, SEND-11, it goes when its owner writes
             # to that reader again.
-            none_yet = not isinstance(struck.node, bytes) and path not in self.world.genuine
+            none_yet = not isinstance(struck.node, bytes) and not self.world.genuine.get(path)
             if none_yet or (kind in ("mail", "attachment") and stays):
                 return UNREAD
             assert not stays, f"{path} ({struck.how}) is never written anew by its owner"

@@ -80,7 +80,9 @@ def vote(world: World, author: str) -> None:
     open_ = [one for one in proposals.proposals(peer) if one.state == "open"]
     peer.looked.clear()
     if open_:
-        proposals.vote(peer, str(open_[0].id), yes=True)
+        # Two may have proposed at once, and a yes to one of them is final.
+        mine = [one for one in open_ if {author, peer.address} & {*one.yes}]
+        proposals.vote(peer, (mine or open_)[0].id, yes=True)
     else:
         proposals.propose(peer, KEY, f"value {before}")
     for _ in range(_own(world, author) - before):
