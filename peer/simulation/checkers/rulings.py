@@ -108,7 +108,8 @@ class Halted(Checker):
     signed head of an order that it cannot find, or hears one from an honest neighbour in this tick.
     What a trouble of its drive kept it from reading, it could not see; a heartbeat of an epoch that
     existed in two homes may be over for it. The covered form no page, place none, act on no item
-    and write no message; the paused, besides, write nothing at all.
+    and write no message; the paused, besides, write nothing but a missing marker (LAYOUT-12),
+    without which they could not look for that order.
     """
 
     def __init__(self, world: World) -> None:
@@ -161,7 +162,7 @@ class Halted(Checker):
                 self._demand(instance, what)
 
     def wrote(self, instance: Instance, path: str, data: bytes) -> None:
-        if self._is_bound(instance):
+        if self._is_bound(instance) and path != "NETWORK.json":
             if page_file(path) is not None:
                 self._demand(instance, f"placed {path}")
             bound = self._under_way[instance][-1]
