@@ -6,3 +6,7 @@ words; every rule that can be broken from outside has an id there, carried by `R
 
 What it does *not* do: find, store or send anything. That is `registry` (the share) and `peer`.
 """
+
+# Times are milliseconds, on the wire and everywhere else.
+HOUR_MS = 3_600_000
+DAY_MS = 24 * HOUR_MS

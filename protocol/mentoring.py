@@ -12,13 +12,13 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final, Literal
 
+from protocol import DAY_MS
 from protocol.messages import Item, Mentoring
 from protocol.records import record
 
 Role = Literal["mentor", "mentee"]
 State = Literal["asked", "active", "declined", "refused", "silent", "ended"]
 
-DAY_MS: Final = 24 * 3_600_000
 NEW_DAYS: Final = 7  # so long a home counts as new
 PATIENCE_DAYS: Final = 2  # who has not answered by then is asked no more
 TERM_DAYS: Final = 30  # so long somebody is guided

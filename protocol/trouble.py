@@ -12,12 +12,12 @@ from __future__ import annotations
 import re
 from typing import Final, Literal
 
-from protocol import limits
+from protocol import DAY_MS, HOUR_MS, limits
 from protocol.messages import Severity
 from protocol.records import record
 
-again_ms: Final = 24 * 3_600_000
-gone_ms: Final = 3_600_000
+again_ms: Final = DAY_MS
+gone_ms: Final = HOUR_MS
 times_max: Final = 8  # the first time, and then seven times more
 text_chars_max: Final = 300
 RANK: Final[dict[Severity, int]] = {"info": 0, "warn": 1, "critical": 2}

@@ -17,6 +17,8 @@ from peer.core.settings import Settings, load
 from peer.core.share import HurriedShare, open_share, quick_look, watch
 from peer.storage import Home, open_home
 from peer.storage.paths import DATABASE, Identity
+from protocol import DAY_MS as DAY_MS
+from protocol import HOUR_MS as HOUR_MS
 from protocol import canonical
 from protocol.names import full, short
 from protocol.records import record, replace
@@ -29,8 +31,6 @@ if TYPE_CHECKING:
     from protocol.trouble import Trouble
 
 Look = Callable[[], Iterable["Trouble"]]
-HOUR_MS = 3_600_000
-DAY_MS = 24 * HOUR_MS
 LATELY_MS = 1_000
 UNSEEN_MS_MAX = 7 * DAY_MS  # what a home ages by at most while its machine was off
 _OWN = (DATABASE, "key", "identity.json", SETTINGS)

@@ -16,6 +16,7 @@ from dataclasses import field
 from keyword import iskeyword
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
+from protocol import HOUR_MS
 from protocol.errors import UsageError
 from protocol.records import declared, field_names, record
 
@@ -386,7 +387,7 @@ class Settings:
 
 
 _DEFAULTS = Settings()
-_DEFAULT_PERIOD_MS = 6 * 3_600_000
+_DEFAULT_PERIOD_MS = 6 * HOUR_MS
 _DEFAULT: Origin = "default"
 
 

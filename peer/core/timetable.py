@@ -17,13 +17,13 @@ from hashlib import sha256
 from typing import NoReturn
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
+from protocol import DAY_MS
 from protocol.records import record
 
 DAY_MINUTES = 24 * 60
 DONE_AHEAD = timedelta(days=1)
 SEARCH = timedelta(days=8 * 366)  # 29 February may be eight years away
 _SECOND = timedelta(seconds=1)
-_DAY_MS = 86_400_000
 _drawn = re.compile(r"(?:^|[\s,])[rRhH](?:[\s,/(]|$)").search
 _HOURS = re.compile(r"([01]\d|2[0-3]):([0-5]\d)-([01]\d|2[0-4]):([0-5]\d)\Z").match
 
@@ -56,7 +56,7 @@ class Timetable:
         where = zone(self.zone)
         if self._every_hour:
             until = _beaten_ms(done, where)
-            begin_ms = until if after_ms < until <= after_ms + _DAY_MS else after_ms
+            begin_ms = until if after_ms < until <= after_ms + DAY_MS else after_ms
             return self._elapsing(begin_ms, where, forwards=True) or self._never()
         begin = _naive(after_ms, where)
         beaten = _parse(done)
@@ -100,7 +100,7 @@ class Timetable:
         if self._every_hour:
             beaten_ms = _beaten_ms(done, zone(self.zone))
             at_ms = slot.at_ms if slot else 0
-            return done if at_ms <= beaten_ms <= until_ms + _DAY_MS else slot.local if slot else ""
+            return done if at_ms <= beaten_ms <= until_ms + DAY_MS else slot.local if slot else ""
         if beaten is not None and beaten <= _naive(until_ms, zone(self.zone)) + DONE_AHEAD:
             return max(done, slot.local if slot else "")
         return slot.local if slot else ""

@@ -8,12 +8,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from protocol import limits
+from protocol import DAY_MS, HOUR_MS, limits
 from protocol.errors import UsageError
 
 seconds_max = 30 * 86_400
 duration_days_max = 365
-UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": HOUR_MS, "d": DAY_MS}
 _WORD = r"[a-z0-9][a-z0-9._/-]*"
 
 

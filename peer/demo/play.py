@@ -16,7 +16,7 @@ import tempfile
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.demo.narrator import Narrator, Say
 from peer.demo.stage import CLUSTER, NEWCOMER, PEERS, STEWARD, PlayedClock, Stage
-from peer.demo.story import DAY_MS, EARLY_MS, Said, Story
+from peer.demo.story import EARLY_MS, STORY_MS, Said, Story
 from protocol.errors import UsageError
 
 
@@ -27,7 +27,7 @@ def run(path: str | None, say: Say) -> int:
     """
     folder = fresh_folder(path)
     home, share = os.path.join(folder, "home"), os.path.join(folder, "share")
-    clock = PlayedClock(SystemClock(), DAY_MS + EARLY_MS)
+    clock = PlayedClock(SystemClock(), STORY_MS + EARLY_MS)
     stage = Stage(home, share, clock, lambda name: SystemEntropy(), lambda name: None)
     try:
         _introduce(stage, folder, say)

@@ -31,7 +31,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from peer.demo.stage import STEWARD, PlayedClock, Stage
-from peer.demo.story import DAY_MS, EARLY_MS, Story
+from peer.demo.story import EARLY_MS, STORY_MS, Story
 from peer.storage.paths import Part, identities, save_identity
 from protocol.errors import SomaError, UsageError
 from protocol.signing import Signer
@@ -51,7 +51,7 @@ class StoppedClock:
 
     def monotonic_ms(self) -> int:
         """See `Clock.monotonic_ms`."""
-        return DAY_MS + EARLY_MS
+        return STORY_MS + EARLY_MS
 
     def boot(self) -> str:
         """See `Clock.boot`."""
@@ -109,7 +109,7 @@ def write_home(home: str, copy: str) -> None:
 def _play(scratch: str) -> tuple[str, str]:
     """The story up to its last round, below `scratch`; returns (home, share)."""
     home, share = os.path.join(scratch, "home"), os.path.join(scratch, "share")
-    clock = PlayedClock(StoppedClock(), DAY_MS + EARLY_MS)
+    clock = PlayedClock(StoppedClock(), STORY_MS + EARLY_MS)
     stage = Stage(home, share, clock, CountedChance, demo_seed)
     try:
         Story(stage, lambda event: None).until_last_round()

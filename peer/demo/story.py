@@ -28,7 +28,7 @@ from protocol.records import record
 
 ROUND_HOURS = 6
 ROUNDS = 5
-DAY_MS = (ROUNDS - 1) * ROUND_HOURS * HOUR_MS
+STORY_MS = (ROUNDS - 1) * ROUND_HOURS * HOUR_MS
 # A round begins this long before its full hour, so that the last one is over by then.
 EARLY_MS = 300_000
 # scout falls asleep after half a day.

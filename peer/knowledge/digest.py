@@ -15,6 +15,7 @@ from peer.knowledge import claims
 from peer.knowledge.beliefs import TOPIC_NODES_MAX, Beliefs
 from peer.knowledge.muting import heard
 from peer.storage.knowledge import Node, Spoken
+from protocol import DAY_MS
 from protocol.knowledge import Belief
 from protocol.messages import Answer, Insight, Question
 from protocol.records import record
@@ -23,7 +24,6 @@ lines_max = 5  # of each part of a topic
 topics_max = 20
 contributors_max = 8
 nodes_max = 5_000  # of what came in these days, the newest of each author
-_DAY_MS = 86_400_000
 _TAKEN = ("superseded", "retracted")
 ID_CHARS = 8
 
@@ -229,7 +229,7 @@ def _expired_since(node: Node, since_day: int, knowing: Beliefs) -> bool:
     body = node.item.body
     if not isinstance(body, Insight) or body.valid_until is None:
         return False
-    begin = knowing.now_ms - (knowing.day - since_day + 1) * _DAY_MS
+    begin = knowing.now_ms - (knowing.day - since_day + 1) * DAY_MS
     return begin <= body.valid_until <= knowing.now_ms
 
 

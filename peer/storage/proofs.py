@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from peer.storage.database import Database
-
-_DAY_MS = 24 * 3_600_000
+from protocol import DAY_MS
 
 
 class Proof(NamedTuple):
@@ -32,7 +31,7 @@ class Proofs:
         self._db.write(
             "INSERT OR IGNORE INTO evidence (about, kind, by, data, at, day) VALUES (?, ?, ?, ?, ?,"
             " coalesce((SELECT CAST(value AS INTEGER) / ? FROM self WHERE name = 'lived_ms'), 0))",
-            *(about, kind, by, data, at, _DAY_MS),
+            *(about, kind, by, data, at, DAY_MS),
         )
 
     def of(self, about: str) -> list[Proof]:

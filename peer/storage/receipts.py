@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 
 from peer.storage.database import Database
 from peer.storage.sent import WITHDRAWN
-from protocol import canonical, wire
+from protocol import DAY_MS, canonical, wire
 
 if TYPE_CHECKING:
     from protocol.self_signed import Receipt, StreamReceipt
 
 OFFERED_AGAIN_DAYS = 15  # at least
-_AGAIN_MS = OFFERED_AGAIN_DAYS * 86_400_000
+_AGAIN_MS = OFFERED_AGAIN_DAYS * DAY_MS
 
 
 class Receipts:

@@ -9,12 +9,11 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from peer.storage.database import Database
-from protocol import canonical
+from protocol import DAY_MS, canonical
 from protocol.errors import HomeError
 
 # + cluster: who shows its members; the days when mail came, and I looked. Every tick asks for it.
 SHOWN_BY = "members-by:"
-_DAY_MS = 24 * 3_600_000
 _VALUES_MAX = 200  # from here on only what there is, is held, not what there is not
 
 
@@ -43,7 +42,7 @@ class State:
     @property
     def days_lived(self) -> int:
         """How many days this home has lived; no wrong clock makes it older."""
-        return self.number("lived_ms") // _DAY_MS
+        return self.number("lived_ms") // DAY_MS
 
     def begin_epoch(self, draw: Callable[[int], bytes], earlier: tuple[str, ...] = ()) -> str:
         """Start an epoch; the current one and `earlier` are over from now on."""

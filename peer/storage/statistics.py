@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from peer.storage.database import Database
 from peer.storage.state import State
+from protocol import DAY_MS
 
 _TOTAL = "total:"
 SILENT = "was not heard of"  # why a task was taken from its peer
@@ -34,7 +35,7 @@ def left_tasks(db: Database, since: int) -> list[tuple[int, str, int]]:
     return db.read(
         "SELECT task, engine, ended FROM session WHERE began >= ? AND ended >= ?"
         " AND instr(why, ?) AND task IN (SELECT n FROM task) ORDER BY n DESC LIMIT 5",
-        *(since - 7 * 86_400_000, since, SILENT),  # `began` has an index
+        *(since - 7 * DAY_MS, since, SILENT),  # `began` has an index
     )
 
 

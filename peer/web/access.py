@@ -11,9 +11,9 @@ from hashlib import sha256
 
 from peer.core.clock import Clock, Entropy
 from peer.storage import Home
-from protocol import canonical
+from protocol import DAY_MS, canonical
 
-LINK_MS, SESSION_MS = 2 * 60_000, 30 * 24 * 3_600_000
+LINK_MS, SESSION_MS = 2 * 60_000, 30 * DAY_MS
 _HOST, _ADDRESS = "web_host", "web_address"
 _LINK, _SESSION = "web_link:", "web_session:"
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from protocol import limits
+from protocol import HOUR_MS, limits
 from protocol.cache import remembered
 from protocol.errors import RuleError
 from protocol.governance.documents import (
@@ -61,7 +61,7 @@ RIGHTS: Final = {
 }
 STOPS: Final = ("halt", "pause")  # what any one of them can do, and also under a root that ended
 ROLES: Final = tuple(dict.fromkeys(right.role for right in RIGHTS.values()))
-grace_ms: Final = 48 * 3_600_000  # clocks may be wrong
+grace_ms: Final = 48 * HOUR_MS  # clocks may be wrong
 
 
 @record

@@ -21,6 +21,7 @@ from peer.cli.typed import (
     whole_text,
 )
 from peer.cli.where import Where
+from protocol import DAY_MS
 
 if TYPE_CHECKING:
     from peer.knowledge.mentoring import Guide, Mentorship
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
     from peer.knowledge.ranking import Expert
 
 PREVIEW_LINES = 4
-_DAY_MS = 86_400_000
 
 
 @click.group(
@@ -197,7 +197,7 @@ def digest(where: Where, topics: tuple[str, ...], since: str) -> None:
     It shows new insights, what became contested or outdated, questions, and who contributed. Only
     days on which this peer was running count. Without --topic it shows the busiest topics.
     """
-    about, days = checked_topics(topics), -(-duration(since, "--since") // _DAY_MS)
+    about, days = checked_topics(topics), -(-duration(since, "--since") // DAY_MS)
     found = where.peer().digest(about, days=days)
     output.answer(where, found, lambda: map(output.harmless, found.lines()))
 

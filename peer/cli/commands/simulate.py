@@ -16,6 +16,7 @@ from peer.cli.options import common
 from peer.cli.progress import Progress
 from peer.cli.where import Where
 from peer.storage.paths import expanded
+from protocol import DAY_MS, HOUR_MS
 from protocol.errors import UsageError
 
 if TYPE_CHECKING:
@@ -251,7 +252,7 @@ def _size(count: float) -> str:
 
 
 def _span(ms: int) -> str:
-    for unit, size in (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000)):
+    for unit, size in (("days", DAY_MS), ("hours", HOUR_MS), ("minutes", 60_000)):
         if ms >= 2 * size:
             return f"{ms / size:.3g} {unit}"
     return f"{ms / 1000:.3g} s"
