@@ -13,7 +13,7 @@ from contextlib import closing
 from peer.api.overview import needs
 from peer.api.story import ROUTINE, Sentence, story
 from peer.core.context import HOUR_MS, Context, open_peer
-from peer.core.rows import Row, Shown, moment, one_line
+from peer.core.rows import Row, Shown, minute, moment, one_line
 from peer.governance.in_force import authorization
 from peer.stewards.approvals import own_requests
 from peer.storage.paths import home_of, identities
@@ -51,7 +51,7 @@ class Report(Shown):
         cost = f"{dollars(round(self.cost * 1_000_000))} and " if self.cost else ""
         how = ", for" if self.done else "; agents used up"
         used = f"{how} {cost}{self.tokens:,} tokens" if self.tokens or cost else ""
-        yield f"Since {self.since[:16].replace('T', ' ')} UTC {done} done{used}."
+        yield f"Since {minute(self.since)} UTC {done} done{used}."
         yield f"{_counted(len(urgent), 'Nothing needs', 'thing needs', 'things need')} you."
         yield from _needs(urgent, "!")
         news = [*_needs([one for one in self.needs if one not in urgent], "-"), *self._news()]

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from peer.cli.output import ID_CHARS, MARGIN, aside, bold, bytes_, dim, harmless, line, screen
 from peer.cli.shown import fold
+from peer.core.rows import minute
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
@@ -78,11 +79,6 @@ def tell_muted(peer: Peer) -> None:
 def is_urgent(message: Message) -> bool:
     """Whether its author says that a message is more urgent than others."""
     return message.priority < _USUAL_PRIORITY
-
-
-def minute(at: str) -> str:
-    """An instant of JSON, to the minute."""
-    return at[:16].replace("T", " ")
 
 
 def _marks(message: Message) -> list[str]:

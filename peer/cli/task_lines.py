@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from peer.cli.items import minute, text_lines
+from peer.cli.items import text_lines
 from peer.cli.output import ID_CHARS, age, bold, counted, dim, line, table
 from peer.cli.where import now
+from peer.core.rows import minute
 from peer.tasks.spending import dollars
 from protocol.tasks import OVER
 

@@ -17,6 +17,11 @@ def moment(at_ms: int) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(min(at_ms, _last_ms) // 1000))
 
 
+def minute(at: str) -> str:
+    """Such a time as people read it, `2026-11-21 09:00`."""
+    return at[:16].replace("T", " ")
+
+
 def one_line(text: str, chars_max: int) -> str:
     """The beginning of a text, on one line, with nothing in it that could not be seen."""
     line = "".join(c if c.isprintable() else "?" for c in " ".join(text.split()))

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from peer.core.clock import read
 from peer.core.context import Context
-from peer.core.rows import moment
+from peer.core.rows import minute, moment
 from peer.core.share import fetch_marker
 from peer.delivery.outbox import has_room
 from peer.governance.in_force import authorization
@@ -258,4 +258,4 @@ class _Reader:
 
 def _shown(at_ms: int) -> str:
     """An instant to the minute."""
-    return f"{moment(at_ms)[:16].replace('T', ' ')} UTC"
+    return f"{minute(moment(at_ms))} UTC"

@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from peer.core.context import HOUR_MS, Context
-from peer.core.rows import moment
+from peer.core.rows import minute, moment
 from peer.tasks.agents import REST
 
 _found = partial(re.compile, flags=re.IGNORECASE)
@@ -57,7 +57,7 @@ def rest(peer: Context, engine: str, fault: str, until_ms: int, login: str) -> N
     """Let an engine rest, for every task; `login`: what a person types where that is missing."""
     key, said, mend = f"{REST}{engine}", "", ""
     if _LIMIT.search(fault):
-        said, at = f"{engine} has used up its limit", moment(until_ms)[:16].replace("T", " ")
+        said, at = f"{engine} has used up its limit", minute(moment(until_ms))
         mend = f"it is tried again at {at} UTC; with a higher limit at once:"
         mend += f" `peer engines --retry --as {peer.name}`"
     elif login and _LOGIN.search(fault):

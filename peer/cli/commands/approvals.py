@@ -10,6 +10,7 @@ import click
 from peer.cli import output
 from peer.cli.options import common
 from peer.cli.where import Where
+from peer.core.rows import minute
 
 if TYPE_CHECKING:
     from peer.api.states import Approval
@@ -70,4 +71,4 @@ def _one(one: Approval) -> Iterator[str]:
         yield f"    {one.signed}"
     request = f", request {one.request[: output.ID_CHARS]}" if one.request else ""
     rule = f"{output.line(one.rule)}; " if one.rule else ""
-    yield output.dim(f"    {rule}until {one.until[:16].replace('T', ' ')} UTC{request}")
+    yield output.dim(f"    {rule}until {minute(one.until)} UTC{request}")

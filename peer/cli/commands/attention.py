@@ -10,6 +10,7 @@ import click
 from peer.cli import output
 from peer.cli.options import common
 from peer.cli.where import Where
+from peer.core.rows import minute
 from protocol.errors import SomaError
 from protocol.records import replace
 
@@ -48,5 +49,5 @@ def _lines(concerns: list[Concern]) -> Iterator[str]:
     for one in concerns:
         mark = output.bad("!") if one.level == "human" else "-"
         yield f"  {mark} {output.line(one.text)}"
-        since = one.since[:16].replace("T", " ")
+        since = minute(one.since)
         yield output.dim(f"    → {output.line(one.mend)} (since {since} UTC)")

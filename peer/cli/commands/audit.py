@@ -11,6 +11,7 @@ from peer.cli import output
 from peer.cli.options import common
 from peer.cli.where import Where
 from peer.core.clock import SystemClock
+from peer.core.rows import minute
 from peer.core.share import open_share
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ def _lines(found: History, details: bool) -> Iterator[str]:
     for row in found.rows:
         state = row["state"]
         shown = output.dim(state) if state != "void" else output.bad(state)
-        by, at = ", ".join(row["signed_by"]), row["at"][:16].replace("T", " ")
+        by, at = ", ".join(row["signed_by"]), minute(row["at"])
         signed = output.dim(f"{by}, {row['hash'][:8]}")
         yield f"{at}  {output.line(row['says'])}  {shown}  {signed}"
         if details:

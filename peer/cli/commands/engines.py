@@ -79,7 +79,7 @@ def _levels(peer: Context) -> Found:
 
 
 def _lines(value: Found) -> Iterator[str]:
-    from peer.cli.items import minute
+    from peer.core.rows import minute
 
     for one in value["engines"]:
         name, state = f"{one['name']:<8}", output.good("ready")

@@ -10,6 +10,7 @@ import click
 from peer.cli import output
 from peer.cli.options import common
 from peer.cli.where import Where
+from peer.core.rows import minute
 
 
 @click.command(epilog=output.examples("peer heartbeat", "peer heartbeat librarian --json"))
@@ -69,4 +70,4 @@ def coming(at: str | None, seconds: int | None) -> str:
 
 def shown(at: str | None) -> str:
     """An instant of JSON, to the minute."""
-    return "never" if at is None else f"{at[:16].replace('T', ' ')} UTC"
+    return "never" if at is None else f"{minute(at)} UTC"

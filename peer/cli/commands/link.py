@@ -176,7 +176,7 @@ def _spare(where: Where) -> Iterator[str]:
 
 
 def _lines(found: list[End]) -> Iterator[str]:
-    from peer.cli.items import minute
+    from peer.core.rows import minute
 
     if not found:
         yield "No links; `peer link add DIR` links your cluster with the one in DIR"

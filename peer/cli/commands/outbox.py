@@ -47,7 +47,7 @@ def _lines(messages: list[Message], name: str) -> Iterator[str]:
 
 def _of_one(messages: list[Message]) -> Iterator[str]:
     """The messages for one reader; a cause is told once for those that follow one another."""
-    from peer.cli.items import minute
+    from peer.core.rows import minute
 
     last = None
     for one in messages:

@@ -11,6 +11,7 @@ from peer.cli import output
 from peer.cli.commands.attention import for_steward
 from peer.cli.options import common
 from peer.cli.where import Where
+from peer.core.rows import minute
 from protocol.records import replace
 
 
@@ -40,7 +41,7 @@ def command(where: Where, hours: float, every: str) -> None:
     task = peer.do(text, method="report", options=options, key=f"report {hours} {every}")
     if task.state == "cancelled":
         task = peer.retry_task(task.id)
-    at, settings = (task.begins or "")[:16].replace("T", " "), peer.running.settings
+    at, settings = minute(task.begins or ""), peer.running.settings
     said = [f"the next report is made at {at} UTC", f"to end that: `peer task stop {task.id[:8]}`"]
     if not settings.report.url and not settings.telegram.chat:
         said.append("it is sent nowhere before `peer config set report.url URL`")

@@ -93,7 +93,7 @@ def lines(found: Status, *, unkept: bool = False) -> Iterator[str]:
 
 def _wrong(found: Status) -> Iterator[str]:
     """What keeps this peer from working."""
-    from peer.cli.items import minute
+    from peer.core.rows import minute
     from protocol.governance.documents import describe_halt
 
     if found.away_since:

@@ -11,6 +11,7 @@ from peer.cli import output
 from peer.cli.options import common
 from peer.cli.typed import because_option, item_id
 from peer.cli.where import Where
+from peer.core.rows import minute
 
 if TYPE_CHECKING:
     from peer.voting.proposals import Proposed
@@ -89,7 +90,7 @@ def _proposal(one: Proposed) -> Iterator[str]:
     short = one.id[: output.ID_CHARS]
     state = output.good(one.state) if one.state == "agreed" else one.state
     yield f"{output.bold(short)}  {output.line(one.key)} = {output.line(one.value)}  {state}"
-    at = one.at[:16].replace("T", " ")
+    at = minute(one.at)
     yield output.dim(
         f"    by {output.line(one.sender)}, {at}, vote {one.version} on {output.line(one.key)}"
     )

@@ -62,7 +62,7 @@ def _lines(found: Explained) -> Iterator[str]:
     yield from _more(found, "replaced_by")
     yield from (f"  led to {_named(one)}" for one in found.led_to)
     yield from _more(found, "led_to")
-    from peer.cli.items import minute
+    from peer.core.rows import minute
 
     for one in found.carried:
         if one["until"] is None:
