@@ -10,14 +10,12 @@ folder was never bound to this home and is refused, never used. Not here: what t
 
 from __future__ import annotations
 
-import os
 from _thread import get_ident
 from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from peer.storage import open_home, paths
-from peer.storage.paths import DATABASE
+from peer.storage import home_in, paths
 from protocol.errors import HomeError, NotFoundError, ShareError, UsageError, WrongShareError
 from protocol.records import replace
 
@@ -253,5 +251,5 @@ class Opened:
                 "a Peer belongs to the thread that made it; open another one in this thread"
             )
         if self._home is None:
-            self._home = open_home(os.path.join(self.folder, DATABASE))
+            self._home = home_in(self.folder)
         return self._home

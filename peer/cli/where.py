@@ -54,10 +54,10 @@ class Where(Locator):
 
     def mailbox(self) -> tuple[Home, Identity]:
         """The home of the identity: quick to open, and without its key."""
-        from peer.mail.inbox import open_mailbox
+        from peer.storage import home_in
 
         folder, identity = self.identity()
-        return open_mailbox(folder), identity
+        return home_in(folder), identity
 
 
 def now() -> int:

@@ -15,7 +15,7 @@ from peer.core.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.core.settings import FILE as SETTINGS
 from peer.core.settings import Settings, load
 from peer.core.share import HurriedShare, open_share, quick_look, watch
-from peer.storage import Home, open_home
+from peer.storage import Home, home_in
 from peer.storage.paths import DATABASE, Identity
 from protocol import DAY_MS as DAY_MS
 from protocol import HOUR_MS as HOUR_MS
@@ -203,7 +203,7 @@ def open_peer(
     entropy = entropy or SystemEntropy()
     share = open_share(identity.share, identity.name, entropy)
     settings = load(folder, os.environ)
-    home = home or open_home(os.path.join(folder, DATABASE))
+    home = home or home_in(folder)
     # The files may lag behind the database, which says which key signs
     # (`peer.delivery.own_key`).
     key = home.state.text("key")

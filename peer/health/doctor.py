@@ -20,9 +20,9 @@ from peer.delivery.own_key import mend_of
 from peer.governance.verify import open_marker
 from peer.health import drives, fixes, streams, textfile
 from peer.health.findings import Finding, Findings, bad, fault, ok, warn
-from peer.storage import Home, open_home
+from peer.storage import Home, home_in
 from peer.storage.filesystem import check_home, kind_of, network_kind
-from peer.storage.paths import DATABASE, Identity, home_of, identities, is_stream, refusal
+from peer.storage.paths import Identity, home_of, identities, is_stream, refusal
 from protocol.errors import (
     HomeError,
     ShareDeniedError,
@@ -190,7 +190,7 @@ def _settings(folder: str, identity: Identity) -> Findings:
 def _database(folder: str, identity: Identity, clock: Clock) -> Findings:
     check = f"{identity.name}: database"
     try:
-        home = open_home(os.path.join(folder, DATABASE))
+        home = home_in(folder)
         try:
             home.db.check()
             yield ok(check, "intact")
@@ -276,7 +276,7 @@ def _own_part(share: Share, identity: Identity, folder: str, clock: Clock) -> Fi
     on_drive = not is_stream(identity.share)
     if on_drive:
         yield from fixes.root_of_share(identity)
-    with suppress(HomeError), closing(open_home(os.path.join(folder, DATABASE))) as home:
+    with suppress(HomeError), closing(home_in(folder)) as home:
         yield from fixes.heartbeat(share, identity, home)
     if on_drive:
         yield from fixes.leftovers(identity, folder)

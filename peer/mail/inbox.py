@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from peer.core.rows import Row, moment
 from peer.mail.message import Message
-from peer.storage import Home, open_home
+from peer.storage import Home
 from peer.storage.messages import Message as Stored
-from peer.storage.paths import DATABASE
 from protocol import canonical
 from protocol.errors import ShareError, WrongShareError
 from protocol.names import full, short
@@ -38,11 +37,6 @@ _SAID_BY_SOME = (
 )  # fmt: skip
 
 Progress = Callable[[int, int, str], None]
-
-
-def open_mailbox(folder: str) -> Home:
-    """The home in an identity's directory."""
-    return open_home(os.path.join(folder, DATABASE))
 
 
 class Look(NamedTuple):

@@ -14,8 +14,8 @@ from typing import Any
 
 from peer.core.rows import Shown, moment
 from peer.core.share import quick_look
-from peer.mail.inbox import ALL, Mailbox, open_mailbox
-from peer.storage import Home, statistics
+from peer.mail.inbox import ALL, Mailbox
+from peer.storage import Home, home_in, statistics
 from peer.storage.messages import Message
 from peer.storage.paths import Identity, home_of, identities
 from protocol import canonical
@@ -174,7 +174,7 @@ def other_sides(where: str, identity: Identity, message: Message) -> Iterator[Si
         if other.network != identity.network or other.address == identity.address or not is_party:
             continue
         try:
-            seen = open_mailbox(folder).messages.get(message.id)
+            seen = home_in(folder).messages.get(message.id)
         except NotFoundError:
             yield Side(other.name, ())
         except HomeError:

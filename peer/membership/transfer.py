@@ -18,7 +18,7 @@ from typing import IO
 
 from peer.core import keys, lock
 from peer.core.clock import Clock
-from peer.storage import open_home
+from peer.storage import home_in, open_home
 from peer.storage.blobs import FOLDER, FolderBlobs, part_bytes
 from peer.storage.paths import (
     DATABASE,
@@ -54,7 +54,7 @@ def export_peer(folder: str, identity: Identity, path: str, clock: Clock) -> Non
     with lock.held(folder) as mine:
         if not mine:
             raise HomeError("a tick of this peer is running; try again when it has ended")
-        with closing(open_home(os.path.join(folder, DATABASE))) as home, home.transaction():
+        with closing(home_in(folder)) as home, home.transaction():
             if home.state.text("moved") is None:
                 home.state.put("moved", clock.wall_ms())
         try:
@@ -133,7 +133,7 @@ def _image(folder: str) -> bytes:
     """The database as it is, except that it has not moved."""
     temporary = os.path.join(folder, f"{DATABASE}.{os.getpid()}.export")
     try:
-        with closing(open_home(os.path.join(folder, DATABASE))) as home:
+        with closing(home_in(folder)) as home:
             home.db.copy_to(temporary)
         with closing(open_home(temporary)) as copy, copy.transaction():
             copy.state.forget("moved")

@@ -17,11 +17,10 @@ from typing import Any
 
 from peer.core.rows import moment
 from peer.governance.verify import open_marker
-from peer.mail.inbox import open_mailbox
 from peer.stewards.known import Known, former_trusts, gather_documents, order_of_signing
 from peer.stewards.signed_documents import DocumentFolder
 from peer.stewards.words import describe_next, one_line
-from peer.storage import Home
+from peer.storage import Home, home_in
 from peer.storage.paths import Identity, identities
 from protocol.errors import HomeError, NotFoundError, RuleError, ShareError
 from protocol.governance.authority import StewardDocument, open_document
@@ -54,7 +53,7 @@ def homes_in(folder: str, network: str) -> Iterator[Homes]:
         for at, identity in identities(folder, "peers", None, []):
             if identity.network == network:
                 with suppress(HomeError):
-                    home = open_mailbox(at)
+                    home = home_in(at)
                     opened.callback(home.close)
                     found.append((home, identity))
         yield found

@@ -30,9 +30,8 @@ from peer.stewards.admission import (
 )
 from peer.stewards.signing import Signing, roster_base
 from peer.stewards.words import key_fingerprint
-from peer.storage import open_home
+from peer.storage import home_in
 from peer.storage.paths import (
-    DATABASE,
     Identity,
     home_of,
     identities,
@@ -146,7 +145,7 @@ def _heard(home: str, identity: Identity) -> set[str]:
     for folder, mine in identities(home, "peers", faults=[]):
         if (mine.network, mine.cluster) != (identity.network, identity.cluster):
             continue
-        with suppress(HomeError), closing(open_home(os.path.join(folder, DATABASE))) as known:
+        with suppress(HomeError), closing(home_in(folder)) as known:
             row = known.neighbours.all().get(identity.name)
             found |= {row.epoch} if row is not None else set()
     return found

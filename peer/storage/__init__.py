@@ -6,12 +6,14 @@ whatever belongs together.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from functools import cached_property
 from typing import TYPE_CHECKING
 
 from peer.storage.database import Database
+from peer.storage.paths import DATABASE
 
 if TYPE_CHECKING:
     from peer.storage.approvals import Approvals
@@ -234,6 +236,11 @@ class Home:
 def open_home(path: str) -> Home:
     """The home in an existing database file."""
     return Home(Database(path))
+
+
+def home_in(folder: str) -> Home:
+    """The home in an identity's directory."""
+    return open_home(os.path.join(folder, DATABASE))
 
 
 def create_home(path: str, draw: Callable[[int], bytes], *, statements_max: int = 128) -> Home:

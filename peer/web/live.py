@@ -9,8 +9,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Callable
 
-from peer.storage import open_home
-from peer.storage.paths import DATABASE
+from peer.storage import home_in
 from peer.tasks.queue import FOLDER, LOG
 
 LOOK_SECONDS = 0.5
@@ -20,7 +19,7 @@ _CHANGED = "data: changed\n\n"
 async def changes(folder: str, page: str, is_over: Callable[[], bool]) -> AsyncIterator[str]:
     """A server-sent event at once, and whenever the home changed, or the log of a task's page."""
     log = os.path.join(folder, FOLDER, os.path.basename(page), LOG)
-    home = open_home(os.path.join(folder, DATABASE))
+    home = home_in(folder)
     try:
         seen = None
         while not is_over():

@@ -36,8 +36,8 @@ from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.rows import Shown
 from peer.daemon.upgrade import is_replaced
-from peer.storage import open_home
-from peer.storage.paths import DATABASE, Identity
+from peer.storage import home_in
+from peer.storage.paths import Identity
 from peer.web import a2a, access, actions, answers, live, pages
 from peer.web.page import Act, Asked, Done, Make
 from protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
@@ -103,7 +103,7 @@ class Site:
 
     def enter(self, link: str) -> str | None:
         """The session for a link; None: it was used, or is too old."""
-        home = open_home(os.path.join(self.folder, DATABASE))
+        home = home_in(self.folder)
         try:
             return access.enter(home, link, self.clock, self.entropy)
         finally:
@@ -113,7 +113,7 @@ class Site:
         """Whether a cookie is that of somebody who had a link."""
         if session in self._sessions:
             return True
-        home = open_home(os.path.join(self.folder, DATABASE))
+        home = home_in(self.folder)
         try:
             if found := access.is_known(home, session, self.clock):
                 self._sessions.add(session)

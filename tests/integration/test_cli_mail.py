@@ -12,6 +12,7 @@ import pytest
 
 from peer.core.context import open_peer
 from peer.mail import inbox, replies
+from peer.storage import home_in
 from peer.storage.paths import choose
 from protocol.errors import SomaError
 from tests import homes
@@ -308,7 +309,7 @@ def test_a_share_that_stands_still_keeps_no_reader_waiting(
         "registry.steward_documents.fetch_marker", lambda share: frozen.wait(20) and b""
     )
     folder, identity = choose(str(peer.home), "peers", "core", None)
-    home = inbox.open_mailbox(folder)
+    home = home_in(folder)
     warning = inbox.look(home, identity).warning
     home.close()
     frozen.set()

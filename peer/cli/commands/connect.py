@@ -213,11 +213,11 @@ def _name(where: Where, agent: Agent) -> str:
 def _whom(where: Where) -> str:
     """The stewards of the networks that this home knows."""
     from peer.governance.in_force import ruling
-    from peer.mail.inbox import open_mailbox
+    from peer.storage import home_in
 
     names: set[str] = set()
     for folder, identity in paths.identities(where.home, "peers", faults=[]):
-        home = open_mailbox(folder)
+        home = home_in(folder)
         names |= {one.name for one in ruling(home, identity.network).trust.root.stewards}
         home.close()
     return " or ".join(sorted(names)) or "a steward of the network"

@@ -53,7 +53,7 @@ def command(where: Where, by: str, since: str) -> None:
 
 def _bills(where: Where, since_ms: int, *, everybody: bool) -> Iterator[tuple[str, Bill]]:
     """Whose agent each was, and what it used up."""
-    from peer.mail.inbox import open_mailbox
+    from peer.storage import home_in
 
     if not everybody:
         peer = where.peer()
@@ -61,7 +61,7 @@ def _bills(where: Where, since_ms: int, *, everybody: bool) -> Iterator[tuple[st
         return
     everywhere = Where(home=where.home, network=where.network, name=None, json=where.json)
     for folder, identity in everywhere.identities([]):
-        home = open_mailbox(folder)
+        home = home_in(folder)
         yield from ((identity.address, bill) for bill in home.tasks.bills(since_ms))
         home.close()
 

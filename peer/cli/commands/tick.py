@@ -16,7 +16,6 @@ from peer.cli.options import common
 from peer.cli.progress import Progress
 from peer.cli.where import Where
 from peer.core.clock import pause
-from peer.storage.paths import DATABASE
 from protocol.errors import HomeError, SomaError, UsageError
 
 if TYPE_CHECKING:
@@ -85,10 +84,10 @@ def _tick_all(where: Where, spread: bool) -> None:
 
 def _lives_here(folder: str) -> bool:
     """Whether an identity neither left the network nor moved; its tick says what else is wrong."""
-    from peer.storage import open_home
+    from peer.storage import home_in
 
     try:
-        with closing(open_home(os.path.join(folder, DATABASE))) as home:
+        with closing(home_in(folder)) as home:
             return not home.state.some("left", "moved")
     except HomeError:
         return True
