@@ -259,9 +259,10 @@ class Authorization:
         return self.member is not None and STEWARD in self.member.roles
 
     @property
-    def carries(self) -> bool:
-        """Whether I may bring knowledge from another cluster."""
-        return self.member is not None and any(r.startswith(LINK) for r in self.member.roles)
+    def carries(self) -> tuple[str, ...]:
+        """The clusters from which I may bring knowledge."""
+        roles = self.member.roles if self.member else ()
+        return tuple(role.removeprefix(LINK) for role in roles if role.startswith(LINK))
 
     @property
     def halts(self) -> list[Order]:

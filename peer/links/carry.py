@@ -45,7 +45,6 @@ from protocol.relay import (
     STAYS,
     cluster_of,
     fate,
-    linked_clusters,
     weight,
 )
 
@@ -56,8 +55,7 @@ PERIODS = 2  # of mine that everybody has to look at a claim before it leaves
 
 def carry(peer: Context, report: Report) -> None:
     """Bring to my cluster what my other identities know, as far as stewards and merits let it."""
-    member = authorization(peer).member
-    linked = linked_clusters(member.roles if member else ())
+    linked = authorization(peer).carries
     for cluster in {*peer.home.state.flags(LINK_BEGAN)}.difference(linked):
         with peer.home.transaction(durable=False):
             _forget(peer, cluster)

@@ -189,17 +189,12 @@ def _opened(folder: str, identity: Identity) -> Iterator[Context]:
 
 def _sources(peer: Context) -> list[str]:
     """The clusters from which a peer may carry, or waits to."""
-    return sorted({*_may(peer), *peer.home.state.flags(LINKED)})
-
-
-def _may(peer: Context) -> tuple[str, ...]:
-    member = authorization(peer).member
-    return linked_clusters(member.roles if member else ())
+    return sorted({*authorization(peer).carries, *peer.home.state.flags(LINKED)})
 
 
 def _hear_yes(peer: Context) -> None:
     """What a steward said yes to is waited for no more: should it be taken back, it is over."""
-    heard = {*_may(peer)}.intersection(peer.home.state.flags(LINKED))
+    heard = {*authorization(peer).carries}.intersection(peer.home.state.flags(LINKED))
     if heard:
         with peer.home.transaction():
             for source in heard:

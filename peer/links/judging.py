@@ -7,7 +7,7 @@ from peer.governance.in_force import authorization
 from peer.knowledge.beliefs import CLAIM_KINDS, Beliefs
 from peer.links.link import other_identity
 from peer.storage.knowledge import Node
-from protocol.relay import linked_clusters, telling
+from protocol.relay import telling
 
 JUDGED_MAX = 3
 
@@ -17,9 +17,8 @@ def worth_judging(peer: Context, most: int = JUDGED_MAX) -> list[Node]:
 
     Who carries vouches, so its word decides what other clusters hear.
     """
-    member = authorization(peer).member
     waiting: set[str] = set()
-    for cluster in linked_clusters(member.roles if member else ()):
+    for cluster in authorization(peer).carries:
         with other_identity(peer, cluster) as other:
             crossings = other.home.relays.crossings() if other else []
             waiting |= {one.id for source, one in crossings if source == peer.identity.cluster}

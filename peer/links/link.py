@@ -17,7 +17,7 @@ from peer.storage.relays import Source
 from protocol import canonical, limits
 from protocol.messages import Body, Head, Item, compose, item_hash
 from protocol.page import ALL
-from protocol.relay import form_relay, linked_clusters
+from protocol.relay import form_relay
 
 
 class Bundle(NamedTuple):
@@ -113,8 +113,7 @@ def other_identity(peer: Context, cluster: str) -> Iterator[Context | None]:
 
 
 def _is_linked(other: Context, peer: Context) -> bool:
-    member = authorization(other).member
-    return member is not None and peer.identity.cluster in linked_clusters(member.roles)
+    return peer.identity.cluster in authorization(other).carries
 
 
 def is_whole(node: Node) -> bool:

@@ -23,7 +23,7 @@ from protocol import canonical, limits
 from protocol.errors import RuleError
 from protocol.messages import Item, Note, Relay, stored_item
 from protocol.page import Page
-from protocol.relay import Mail, cluster_of, distance, linked_clusters
+from protocol.relay import Mail, cluster_of, distance
 
 looks_max = 1_000  # at relays, in a tick
 _MORE_BYTES = 512  # what one more member in its path, and its term, may take in a relay
@@ -135,8 +135,7 @@ def _is_kept_back(link: Link, mail: Mail) -> bool:
 
 def _best(link: Link, to: str, been: set[str], turn: str) -> str | None:
     """Which of my other identity's links leads closest to a cluster; of equal ones one in turn."""
-    member = authorization(link.other).member
-    links = set(linked_clusters(member.roles if member else ())) - been
+    links = set(authorization(link.other).carries) - been
 
     def order(one: str) -> tuple[tuple[int, int], bytes]:
         return distance(one, to, link.source), sha256(f"{turn} {one}".encode()).digest()
