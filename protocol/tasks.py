@@ -56,6 +56,7 @@ LEVELS: Final[tuple[Level, ...]] = ("light", "normal", "hard")
 
 # Plain methods run by themselves; an owner's programs are plain, too, and have names of their own.
 PLAIN: Final = ("noop", "echo", "sleep", "aggregate", "report")
+WITHOUT_TEXT: Final = ("noop", "aggregate", "report")  # which need none
 AGENT, SHELL, THINK = "agent", "shell", "think"
 AT_HOME: Final = ("aggregate", "report", THINK)  # they tell what a home knows, so never to others
 tries_max = 3

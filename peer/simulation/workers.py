@@ -17,7 +17,7 @@ from peer.simulation.world import World
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import queue, rights, team
-from peer.worker import limits, loop
+from peer.worker import loop, resting
 from peer.worker.attempt import Attempt, obstacle
 from peer.worker.choice import choose
 from peer.worker.outcome import Outcome
@@ -124,7 +124,7 @@ def _outcome(world: World, peer: Context, grant: str) -> Outcome:
         return Outcome(fault="it failed")
     if not world.quiet and world.chance("limit", grant, world.round).hits(limit_permille):
         now = peer.clock.wall_ms()
-        limits.rest(peer, ENGINE, "usage limit", now + rounds_max * world.every_ms, "")
+        resting.rest(peer, ENGINE, "usage limit", now + rounds_max * world.every_ms, "")
         world.totals["agents_at_limit"] += 1
         return Outcome(fault="usage limit", rest_ms=now)
     return Outcome(result=result_of(grant, peer.address))

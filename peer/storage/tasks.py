@@ -116,6 +116,7 @@ _MINE = "state = 'open' AND worker IS NULL"
 _FOREIGN = "json_extract(options, '$.keeper') IS NOT NULL"
 _OVER = "state IN ('done', 'failed', 'cancelled')"  # in the words of the index `task_over`
 _LABELLED = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
+_AFRESH = {"tries": 0, "cuts": 0, "result": None, "made": "{}", "why": "", "not_before": 0}
 _ENDED = {"failed": "failed", "cancelled": "was stopped"}
 _SESSION = (
     "SELECT n, task, attempt, engine, model, handle, began, ended, tokens, micros, why, state"
@@ -168,8 +169,7 @@ class Tasks:
             "UPDATE task SET key = ?, cause = ?, options = ? WHERE n = ?",
             *(key, cause, options.as_text(), task.n),
         )
-        more = {"tries": 0, "cuts": 0, "result": None, "made": "{}", "why": "", "not_before": 0}
-        self.move(task, "given again", now, **more, day=None)
+        self.move(task, "given again", now, **_AFRESH, day=None)
 
     def get(self, prefix: str) -> Task:
         """The task whose id begins so; NotFoundError, UsageError where several do."""
@@ -380,8 +380,7 @@ class Tasks:
 
         False: it is not over.
         """
-        more = {"tries": 0, "cuts": 0, "result": None, "made": "{}", "why": "", "not_before": 0}
-        if not self.move(task, "retried", now, **more, day=None):
+        if not self.move(task, "retried", now, **_AFRESH, day=None):
             return False
         if task.options.every:
             self._db.write("UPDATE task SET state = 'scheduled' WHERE n = ?", task.n)

@@ -130,7 +130,7 @@ def _checked(
         raise UsageError(f"a priority is 0 (most urgent) to 4, not {priority}")
     checked_topics(options.labels)
     method = method or tasks.method_of(text)
-    if method not in ("noop", "aggregate", "report") or text:
+    if method not in tasks.WITHOUT_TEXT or text:
         text = checked_text(text)
     if method == "sleep" and tasks.seconds_of(text) is None:
         raise UsageError(f"{text[:40]!r} is no time to sleep; write 5 seconds, or 2 minutes")

@@ -24,8 +24,8 @@ from peer.worker.attempt import Attempt, listen, speaker
 from peer.worker.brief import brief, notes_text, told
 from peer.worker.choice import API, Choice, choose
 from peer.worker.engines.engine import Heard, Turn
-from peer.worker.limits import rest, rest_ms
 from peer.worker.outcome import Outcome
+from peer.worker.resting import rest, rest_ms
 from protocol.tasks import THINK, Lifecycle
 
 _COMPACTED = "Your context was shortened. This is your task again; go on where you were."

@@ -17,7 +17,7 @@ from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.core.settings import load
 from peer.storage.tasks import Task
-from peer.tasks.queue import FILES
+from peer.tasks.queue import FILES, is_for_agents
 from peer.worker.attempt import Attempt, attempt, listen
 from peer.worker.check import judged
 from peer.worker.outcome import Outcome
@@ -42,7 +42,7 @@ def doing(slot: int) -> Callable[[Context, Task], Outcome]:
         with attempt(peer, slot, task) as one:
             if one.held is None:
                 return Outcome(fault=_LEFT, rest_ms=peer.clock.wall_ms() + _LEFT_MS)
-            return judged(one, _program if _is_program(peer, task) else _agent)
+            return judged(one, _agent if is_for_agents(peer, task.method) else _program)
 
     return do
 
@@ -52,10 +52,6 @@ def _read_settings(peer: Context) -> None:
     if peer.folder is not None:
         with suppress(UsageError):
             peer.settings = load(peer.folder, os.environ)
-
-
-def _is_program(peer: Context, task: Task) -> bool:
-    return task.method == SHELL or task.method in peer.settings.methods
 
 
 def _noop(peer: Context, task: Task) -> Outcome:

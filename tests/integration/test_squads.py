@@ -15,7 +15,7 @@ from peer.stewards.approvals import approval_rows
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import overview, queue, spending, team
-from peer.worker import brief, limits
+from peer.worker import brief, resting
 from peer.worker.choice import choose
 from peer.worker.loop import in_slot, rescue
 from peer.worker.outcome import Outcome
@@ -292,7 +292,7 @@ def _fresh(network: Network, task: Task) -> Task:
 def test_who_is_named_and_rests_is_waited_for() -> None:
     network = team_of("core", "scout")
     core, scout = network.peers["core"], network.peers["scout"]
-    limits.rest(scout, "mine", "usage limit", scout.clock.wall_ms() + 3 * DAY_MS, "")
+    resting.rest(scout, "mine", "usage limit", scout.clock.wall_ms() + 3 * DAY_MS, "")
     task = give(network, "mend it", on="scout")
     in_slot(scout, 0, choose)  # type: ignore[arg-type]
     network.round(2)

@@ -11,7 +11,7 @@ from peer.worker.engines.claude import Claude
 from peer.worker.engines.codex import Codex
 from peer.worker.engines.engine import Heard
 from peer.worker.engines.program import Program
-from peer.worker.limits import rest_ms
+from peer.worker.resting import rest_ms
 
 NOON = round(datetime(2026, 12, 21, 12).astimezone().timestamp() * 1000)
 MINUTE = 60_000

@@ -12,7 +12,7 @@ from peer.cli.typed import seconds, text_options
 from peer.cli.where import Where
 from peer.storage.paths import expanded
 from protocol.errors import HumanNeededError, SomaError, UsageError
-from protocol.tasks import OVER, method_of
+from protocol.tasks import OVER, WITHOUT_TEXT, method_of
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from peer.storage.task_options import Options
     from protocol.tasks import Level
 
-_WITHOUT_TEXT = ("noop", "aggregate", "report")
 budget_dollars_max = 1_000_000
 
 
@@ -88,7 +87,7 @@ def command(
     from peer.storage.task_options import Options
 
     patience = seconds(timeout)
-    if text is None and method not in _WITHOUT_TEXT:
+    if text is None and method not in WITHOUT_TEXT:
         raise UsageError("say what is to be done, or name a file with --file F")
     if wait and every:
         raise UsageError("what comes again and again has no end to wait for; leave out --wait")
