@@ -109,7 +109,7 @@ class Mail:
 def open_mail(relay: Relay, by: str, key: str, roles: Collection[str]) -> Mail:
     """What is in a relay that came as a message of `by`, who signed with `key` and has these roles.
 
-    Everybody hands in what is his own; what is of others only who may carry from there. RuleError
+    Everybody hands in its own; what is of others only who may carry from there. RuleError
     (LINK-2, LINK-13, or a rule that the document itself breaks) where it does not count.
     """
     from protocol.self_signed import RECEIPT, open_card, open_receipt

@@ -1,6 +1,6 @@
 """The night as a short story: one sentence for all of it, what needs a person, what was done.
 
-Rules: a steward hears of the tasks of every peer in his home. What an agent or another peer wrote
+Rules: a steward hears of the tasks of every peer in that home. What an agent or another peer wrote
 stands behind a margin. What is left out is counted, beside the command that shows it.
 """
 

@@ -234,7 +234,7 @@ def _weekdays(trigger: ElementTree.Element, slots: Slots) -> None:
 def _windowless(program: str) -> str:
     """The Python that opens no console, where it stands beside the other one.
 
-    A task of a user who is logged in runs on his screen, where each beat would show a window.
+    A task of a user who is logged in runs on the screen, where each beat would show a window.
     """
     folder, name = os.path.split(program)
     other = os.path.join(folder, "pythonw.exe")

@@ -14,9 +14,9 @@ from protocol.errors import NotFoundError
 
 def send(peer: Peer, form: Form) -> Done:
     """`peer send`."""
-    to, seal = form.get("to", ""), "seal" in form
-    sent = peer.send(to, typed(form), encrypt=seal)
-    command = f"peer send {to} TEXT{' --encrypt' * seal}"
+    to, encrypt = form.get("to", ""), "encrypt" in form
+    sent = peer.send(to, typed(form), encrypt=encrypt)
+    command = f"peer send {to} TEXT{' --encrypt' * encrypt}"
     return Done(f"/messages/{sent.ids[0]}", f"Your message to {to} is on its way.", command)
 
 
@@ -70,7 +70,7 @@ def decide(peer: Peer, form: Form, id: str, what: str) -> Done:
 def order(peer: Peer, form: Form, name: str, what: str) -> Done:
     """`peer halt`, `resume`, and `mute`."""
     if what == "mute":
-        _, fresh = peer.mute(name, remove="show" in form)
+        _, fresh = peer.mute(name)
         return Done(
             "/network", f"{name} is muted" if fresh else "It was so already", f"peer mute {name}"
         )

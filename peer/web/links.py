@@ -9,8 +9,6 @@ from peer.links.ends import End, ends
 from peer.storage.paths import home_of, identities
 from peer.web import pictures
 
-LETTERS = {"alive": "|", "late": ":", "dead": "x", "suspect": "x", "revoked": "x"}
-
 
 def linked(peer: Peer) -> Row:
     """The `links` of this home and a `map` of its clusters; nothing where there is only one."""
@@ -22,7 +20,9 @@ def linked(peer: Peer) -> Row:
     groups = []
     for cluster in sorted(members, key=lambda one: (one != here, one)):
         with Peer(*members[cluster]) as there:
-            states = "".join(LETTERS.get(one.state, "-") for one in there.peers() if not one.left)
+            states = "".join(
+                pictures.LETTERS.get(one.state, "-") for one in there.peers() if not one.left
+            )
             if not authorization(there.running).is_mailbox:  # which is nobody's neighbour
                 states = f"|{states}"
         groups.append((cluster, states, *_way(found, here, cluster)))

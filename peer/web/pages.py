@@ -23,7 +23,7 @@ from peer.mail.inbox import Mailbox
 from peer.mail.message import Message
 from peer.stewards.words import key_fingerprint
 from peer.web import pictures, stewards, tasks, words
-from peer.web.links import LETTERS, linked
+from peer.web.links import linked
 from peer.web.page import Asked, Done, Make, Page
 from protocol import canonical
 from protocol.errors import SomaError
@@ -213,11 +213,13 @@ def _listed(people: list[Row]) -> list[Row]:
 def _field(people: list[Row]) -> str:
     """A letter for each, where there are too many to name them."""
     rows = sorted(people, key=lambda row: str(row["name"]))
-    return "".join(LETTERS.get(row["state"], "-") for row in rows) * (len(people) > listed_max)
+    return "".join(pictures.LETTERS.get(row["state"], "-") for row in rows) * (
+        len(people) > listed_max
+    )
 
 
 def network(peer: Peer, asked: Asked) -> Page:
-    """Everybody, how he was for four weeks, and what can be done about him."""
+    """Every peer, how it was for four weeks, and what can be done about it."""
     people = _people(peer, peer.peers())
     there = len([one for one in people if one["state"] in ("alive", "late")])
     title = (

@@ -14,10 +14,11 @@ from markupsafe import Markup, escape
 
 from peer.core.rows import cut
 
-Word = tuple[str, str, float]  # who, what he does, and how much that weighs here, 0 to 1
+Word = tuple[str, str, float]  # who, what they do, and how much that weighs here, 0 to 1
 Try = tuple[str, float, float, str]  # label, from, to (minutes), and done, failed or running
 # A letter of `Peer.beats` → the class of its stroke, where that begins, how long it is.
 _STROKES = {"|": ("s", 1, 13), ":": ("s", 8, 6), "x": ("s-bad", 11, 3), "-": ("s-soft", 6, 3)}
+LETTERS = {"alive": "|", "late": ":", "dead": "x", "suspect": "x", "revoked": "x"}  # else "-"
 _DOTS = {"|": "f", ":": "f-soft", "x": "f-bad", "-": "f-line"}
 
 
@@ -100,13 +101,10 @@ def claim(good: float, bad: float, says: Sequence[Word], no: Sequence[Word]) -> 
     return _svg(440, high, f"{len(says)} stand behind it, {len(no)} dispute it", parts)
 
 
-def attempts(tries: Sequence[Try], until: float, ticks: Sequence[tuple[float, str]]) -> Markup:
+def attempts(tries: Sequence[Try], until: float) -> Markup:
     """Each try as a bar on one axis of minutes."""
     width, parts = 696, list[str]()
     scale, low = (width - 2) / max(until, 1), len(tries) * 34
-    for at, word in ticks:
-        x = at * scale + 1
-        parts += [_path("s-line", f"M{x:.1f} 0v{low + 4}"), _text(x + 4, low + 16, word, "t-soft")]
     for n, (label, start, end, state) in enumerate(tries):
         x, y, long = start * scale + 1, n * 34 + 20, max((end - start) * scale, 3)
         late = x > width * 0.7

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from collections import OrderedDict
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from socket import SO_REUSEADDR, SOL_SOCKET, socket
 from threading import Lock
@@ -103,23 +103,17 @@ class Site:
 
     def enter(self, link: str) -> str | None:
         """The session for a link; None: it was used, or is too old."""
-        home = home_in(self.folder)
-        try:
+        with closing(home_in(self.folder)) as home:
             return access.enter(home, link, self.clock, self.entropy)
-        finally:
-            home.close()
 
     def knows(self, session: str) -> bool:
         """Whether a cookie is that of somebody who had a link."""
         if session in self._sessions:
             return True
-        home = home_in(self.folder)
-        try:
+        with closing(home_in(self.folder)) as home:
             if found := access.is_known(home, session, self.clock):
                 self._sessions.add(session)
             return found
-        finally:
-            home.close()
 
     def done(self, form: str) -> Done | None:
         """What was done for the form of this number; None: nothing yet."""

@@ -84,7 +84,7 @@ def _tries(peer: Peer, task: Task) -> object:
         )
         for one in rows
     ]  # fmt: skip
-    return pictures.attempts(tries, max(one[2] for one in tries), [])
+    return pictures.attempts(tries, max(one[2] for one in tries))
 
 
 def spending(peer: Peer, asked: Asked) -> Page:

@@ -327,7 +327,7 @@ def test_forms_do_what_their_commands_do(typist: Typist, kay: Visitor, core: Pee
     said = kay.post(f"/messages/{asked}/reply", form=number, text="so that\r\nit works", back="/")
     assert f"peer reply {asked[:8]}" in said
     assert "asks you" not in said
-    kay.post("/messages", form="a", to="core", text="a secret", seal="on")
+    kay.post("/messages", form="a", to="core", text="a secret", encrypt="on")
     kay.post(f"/knowledge/{claim}/endorse", form="b")
     core.tick()
     assert [(one.text, one.encrypted) for one in core.inbox()] == [
