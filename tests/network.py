@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from peer.core import keys
-from peer.core.context import HOUR_MS, Context, open_peer
+from peer.core.context import Context, open_peer
 from peer.core.report import Report
 from peer.core.share import open_share
 from peer.delivery.card import CARD
@@ -44,7 +44,7 @@ from peer.storage.messages import Message
 from peer.storage.paths import Identity, choose
 from peer.tick import dispatch
 from peer.tick.session import tick
-from protocol import canonical, self_signed
+from protocol import HOUR_MS, canonical, self_signed
 from protocol.effect import Effect
 from protocol.encryption import opener_of
 from protocol.errors import NotFoundError

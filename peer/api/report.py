@@ -12,13 +12,14 @@ from contextlib import closing
 
 from peer.api.overview import needs
 from peer.api.story import ROUTINE, Sentence, story
-from peer.core.context import HOUR_MS, Context, open_peer
+from peer.core.context import Context, open_peer
 from peer.core.rows import Row, Shown, minute, moment, one_line
 from peer.governance.in_force import authorization
 from peer.stewards.approvals import own_requests
 from peer.storage.paths import home_of, identities
 from peer.tasks import overview, rights
 from peer.tasks.spending import dollars
+from protocol import HOUR_MS
 from protocol.errors import SomaError
 from protocol.records import record
 

@@ -14,11 +14,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from peer.api.restart import NOTE
-from peer.core.context import HOUR_MS, Context
+from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.core.version import PEER_COMMAND
 from peer.storage.paths import home_of
 from peer.storage.statistics import SESSION
+from protocol import HOUR_MS
 from protocol.errors import HomeError
 from protocol.records import record
 

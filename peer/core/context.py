@@ -17,9 +17,7 @@ from peer.core.settings import Settings, load
 from peer.core.share import HurriedShare, open_share, quick_look, watch
 from peer.storage import Home, home_in
 from peer.storage.paths import DATABASE, Identity
-from protocol import DAY_MS as DAY_MS
-from protocol import HOUR_MS as HOUR_MS
-from protocol import canonical
+from protocol import DAY_MS, HOUR_MS, canonical
 from protocol.names import full, short
 from protocol.records import record, replace
 from protocol.signing import Signer, fingerprint, show_fingerprint

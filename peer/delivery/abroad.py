@@ -17,14 +17,14 @@ from hashlib import sha256
 from typing import Any
 
 from peer.core import keys
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.validation import duration_days_max
 from peer.delivery.card import form_card
 from peer.governance.in_force import authorization
 from peer.governance.members_abroad import look_at, member_abroad
 from peer.storage.correspondents import WAY, Known, keep, known
 from peer.storage.sent import OwnPage
-from protocol import canonical
+from protocol import DAY_MS, canonical
 from protocol.errors import RuleError
 from protocol.messages import Attachment, Head, Item, Relay, compose, stored_item
 from protocol.page import Page

@@ -11,13 +11,13 @@ import shlex
 import textwrap
 
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.context import HOUR_MS
 from peer.demo.narrator import Say
 from peer.demo.play import fresh_folder, program
 from peer.demo.servers import Servers
 from peer.demo.stage import STEWARD, PlayedClock, Stage
 from peer.stewards.admission import sign_members, with_root
 from peer.stewards.signing import roster_base
+from protocol import HOUR_MS
 from protocol.governance.documents import LINK
 from protocol.messages import Answer, Body, Dispute, Insight, Question, stored_item
 from protocol.page import ALL

@@ -10,7 +10,6 @@ import os
 import textwrap
 from collections.abc import Callable
 
-from peer.core.context import HOUR_MS
 from peer.core.report import Report
 from peer.demo.stage import NEWCOMER, PEERS, STEWARD, Stage
 from peer.demo.story import Event, Forged, Joined, Ordered, Round, Said, Ticked, Wanted
@@ -18,6 +17,7 @@ from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.mentoring import mentoring
 from peer.knowledge.provenance import Provenance
 from peer.storage.messages import Message
+from protocol import HOUR_MS
 from protocol.errors import NotFoundError
 
 Say = Callable[[str], None]

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.context import HOUR_MS
 from peer.core.report import Report
 from peer.demo.stage import NEWCOMER, PEERS, Stage
+from protocol import HOUR_MS
 from protocol.messages import (
     Alert,
     Announcement,

@@ -15,10 +15,10 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.governance.in_force import Authorization, authorization
 from peer.governance.policy import Permit, has_room, is_news, judge, rules
-from protocol import canonical, limits, wire
+from protocol import DAY_MS, canonical, limits, wire
 from protocol.governance.in_force import RUN
 from protocol.messages import (
     Attachment,

@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.governance import approvals
 from peer.governance.in_force import authorization
 from peer.governance.policy import has_room
 from peer.storage.concerns import Concern
 from peer.storage.escalations import Report
-from protocol import limits
+from protocol import DAY_MS, limits
 from protocol.messages import Alert, Digest, Escalation
 from protocol.page import ALL
 

@@ -13,8 +13,9 @@ import hashlib
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from peer.core.context import HOUR_MS, Context
+from peer.core.context import Context
 from peer.governance.in_force import Authorization, authorization
+from protocol import HOUR_MS
 from protocol.governance.in_force import RUN, STRICTNESS, Ruled, Verdict, effect_to
 from protocol.messages import Digest, Erasure, Escalation, Relay, Request
 from protocol.page import ALL

@@ -16,7 +16,7 @@ from functools import partial
 from os.path import join
 from typing import TYPE_CHECKING
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.governance import in_force, quotas, unknown_files, withheld
 from peer.governance.in_force import (
     authorization,
@@ -28,7 +28,7 @@ from peer.storage import open_home
 from peer.storage.documents import Stored
 from peer.storage.paths import DATABASE, in_other_clusters, read_private, signed_here
 from peer.storage.quarantine import BY_TRUST, unreadable
-from protocol import limits
+from protocol import DAY_MS, limits
 from protocol.errors import (
     HomeError,
     MissingError,

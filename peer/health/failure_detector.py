@@ -11,12 +11,13 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import Moment, read
-from peer.core.context import HOUR_MS, Context
+from peer.core.context import Context
 from peer.delivery.neighbours import elapsed
 from peer.governance.in_force import Authorization
 from peer.governance.refresh import read_marker
 from peer.storage import mentoring
 from peer.storage.neighbours import Neighbour
+from protocol import HOUR_MS
 from protocol.failure_detector import own_fault, suspicion, verdict
 
 if TYPE_CHECKING:

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.report import Report
 from peer.governance.in_force import authorization
 from peer.governance.policy import has_room, judge, over_budget
 from peer.health.checks import FoundTroubles, examine
 from peer.storage.troubles import Lasting
-from protocol import canonical, trouble
+from protocol import DAY_MS, canonical, trouble
 from protocol.messages import Alert, Head, Severity, compose
 from protocol.page import ALL
 from protocol.trouble import Trouble

@@ -10,11 +10,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.governance import policy
 from peer.governance.approvals import compose_automatic
 from peer.governance.in_force import Authorization, living_members
 from peer.storage import mentoring
+from protocol import DAY_MS
 from protocol.mentoring import ASKED_MAX, NEW_DAYS, Tie, best, is_older
 from protocol.messages import Mentoring
 

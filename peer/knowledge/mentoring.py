@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.rows import Row, Shown, moment
 from peer.governance.in_force import authorization
 from peer.knowledge.beliefs import Beliefs
@@ -12,7 +12,7 @@ from peer.knowledge.mentor_search import UNWANTED, asking, candidate
 from peer.mail.send import Sent, send
 from peer.storage import mentoring as stored
 from peer.storage.messages import Message
-from protocol import canonical
+from protocol import DAY_MS, canonical
 from protocol.errors import NotFoundError, UsageError
 from protocol.mentoring import Role, Tie, room
 from protocol.messages import Mentoring

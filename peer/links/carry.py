@@ -14,7 +14,7 @@ from collections import defaultdict
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.report import Report
 from peer.delivery.own_key import LINK_BEGAN
 from peer.governance.in_force import authorization
@@ -29,6 +29,7 @@ from peer.links.link import Link, about, is_whole, other_identity
 from peer.links.mail import hand_on
 from peer.storage.knowledge import Node
 from peer.storage.relays import Crossing
+from protocol import DAY_MS
 from protocol.errors import HomeError, ShareError
 from protocol.knowledge import OPINIONS as OPINION_LINKS
 from protocol.knowledge import Said

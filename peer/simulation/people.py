@@ -8,11 +8,11 @@ yes.
 
 from __future__ import annotations
 
-from peer.core.context import DAY_MS
 from peer.simulation.chance import Chance
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
 from peer.simulation.world import World
+from protocol import DAY_MS
 from protocol.messages import Alert, Announcement, Body, Insight, Note, Question, Task
 from protocol.tasks import AGENT
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from operator import itemgetter
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.rows import Row, moment, one_line
 from peer.governance.in_force import authorization
 from peer.stewards.proof import signed_answer
 from peer.stewards.signing import Signing
 from peer.storage.approvals import Approval
 from peer.voting.proposals import find_proposal
-from protocol import canonical
+from protocol import DAY_MS, canonical
 from protocol.errors import NotFoundError, RuleError, SomaError, UsageError
 from protocol.governance.documents import DECISION, Decision, contains
 from protocol.governance.in_force import RUN, effect_to

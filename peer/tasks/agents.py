@@ -8,8 +8,9 @@ import sys
 from shlex import quote, split
 from typing import Final
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.tasks.starting import path_of
+from protocol import DAY_MS
 from protocol.tasks import Reach
 
 REST: Final = "rest:"  # before the name of an engine, in the home's state and its concerns

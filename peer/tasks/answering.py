@@ -8,7 +8,7 @@ many a day, and no question that went to everybody.
 
 from __future__ import annotations
 
-from peer.core.context import DAY_MS, HOUR_MS, Context
+from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.governance import policy
 from peer.governance.policy import BOUND_KEY
@@ -16,7 +16,7 @@ from peer.mail.replies import reply
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import queue, rights
-from protocol import canonical
+from protocol import DAY_MS, HOUR_MS, canonical
 from protocol.errors import HumanNeededError, NotFoundError, SomaError
 from protocol.messages import Answer, Item, Question
 from protocol.tasks import AGENT

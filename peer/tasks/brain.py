@@ -20,7 +20,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.governance.in_force import authorization
 from peer.mail.inbox import Mailbox
@@ -29,7 +29,7 @@ from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import queue, rights
 from peer.tasks.spending import dollars
-from protocol import canonical
+from protocol import DAY_MS, canonical
 from protocol.errors import HumanNeededError, NotFoundError, UsageError
 from protocol.tasks import AGENT, OVER, THINK
 

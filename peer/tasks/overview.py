@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.lock import is_held
 from peer.core.rows import Row, moment, one_line
 from peer.storage import statistics
 from peer.storage.tasks import Session, Task
 from peer.tasks.queue import PACKED, folder_of
 from peer.tasks.starting import slot_lock
-from protocol import canonical
+from protocol import DAY_MS, canonical
 from protocol.records import field_names
 from protocol.tasks import OVER, Lifecycle
 

@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.core.validation import check_utf8, checked_text, checked_topics
 from peer.delivery.own_key import check_moved
@@ -19,7 +19,7 @@ from peer.storage.paths import make_private_folder
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import rights
-from protocol import canonical, tasks
+from protocol import DAY_MS, canonical, tasks
 from protocol.errors import HomeError, SomaError, UsageError
 from protocol.records import replace
 from protocol.tasks import AGENT, PLAIN, SHELL, THINK, Event, State

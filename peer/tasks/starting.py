@@ -10,10 +10,11 @@ import os
 import subprocess
 
 from peer.core import lock
-from peer.core.context import HOUR_MS, Context
+from peer.core.context import Context
 from peer.core.settings import counting
 from peer.core.version import PEER_COMMAND
 from peer.storage.paths import home_of
+from protocol import HOUR_MS
 
 WAITING = "waiting.lock"  # of the worker that waits until a task's time comes
 TASK, AGENT = "PEER_TASK", "PEER_AGENT"  # the task, and the name, of an agent that a worker runs

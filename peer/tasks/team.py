@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from peer.core.clock import read
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.delivery.outbox import send_messages
 from peer.governance.approvals import compose_automatic
@@ -27,7 +27,7 @@ from peer.storage.statistics import SILENT
 from peer.storage.task_options import Options
 from peer.storage.tasks import Session, Task
 from peer.tasks import guests, queue, rights, spending
-from protocol import canonical, limits
+from protocol import DAY_MS, canonical, limits
 from protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 from protocol.governance.documents import SQUAD
 from protocol.messages import Attachment, Item, Step

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 
-from peer.core.context import HOUR_MS, Context
+from peer.core.context import Context
 from peer.core.report import Report
 from peer.core.safe_call import attempt
 from peer.governance import approvals, policy
@@ -26,6 +26,7 @@ from peer.tick.dispatch import handlers_of
 from peer.tick.turns import in_turn
 from peer.voting import tally
 from peer.voting.electorate import polls
+from protocol import HOUR_MS
 from protocol.errors import RuleError
 from protocol.expertise import Candidate
 from protocol.governance.documents import Goal

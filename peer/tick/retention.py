@@ -12,11 +12,12 @@ from __future__ import annotations
 from collections.abc import Container, Iterator
 from contextlib import contextmanager
 
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.report import Report
 from peer.governance.policy import BOUND_KEY
 from peer.storage import statistics
 from peer.storage.retention import NOTHING, Ages, Retention, Retired
+from protocol import DAY_MS
 from protocol.errors import (
     MissingError,
     OversizedError,

@@ -12,13 +12,13 @@ from collections.abc import Iterable
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from peer.core.context import HOUR_MS, Context
+from peer.core.context import Context
 from peer.governance.in_force import authorization
 from peer.governance.policy import auto_sends_hourly_max
 from peer.storage import statistics
 from peer.storage.votes import Certified
 from peer.voting.electorate import Poll, denied, electors_by, lost_keys, polls
-from protocol import canonical, wire
+from protocol import HOUR_MS, canonical, wire
 from protocol.errors import RuleError
 from protocol.messages import Certificate, Head, compose, id_of_hash, stored_item
 from protocol.page import ALL

@@ -16,7 +16,6 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from peer.api.peer import Peer
 from peer.api.states import Concern, Neighbour, Status
 from peer.core.clock import SystemEntropy
-from peer.core.context import HOUR_MS
 from peer.core.rows import Row
 from peer.governance.in_force import authorization
 from peer.mail.inbox import Mailbox
@@ -25,7 +24,7 @@ from peer.stewards.words import key_fingerprint
 from peer.web import pictures, stewards, tasks, words
 from peer.web.links import linked
 from peer.web.page import Asked, Done, Make, Page
-from protocol import canonical
+from protocol import HOUR_MS, canonical
 from protocol.errors import SomaError
 from protocol.records import replace
 

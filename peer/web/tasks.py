@@ -8,7 +8,6 @@ from typing import cast
 
 from peer.api.peer import Peer
 from peer.api.states import Task
-from peer.core.context import DAY_MS
 from peer.core.rows import Row
 from peer.storage.paths import expanded
 from peer.storage.task_options import Options
@@ -16,6 +15,7 @@ from peer.tasks import queue
 from peer.web import pictures, words
 from peer.web.page import Asked, Done, Form, Page, typed
 from peer.worker import choice
+from protocol import DAY_MS
 from protocol.errors import NotFoundError
 from protocol.tasks import Level, method_of
 

@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable
 from uuid import UUID
 
-from peer.core.context import HOUR_MS, Context
+from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.core.version import PEER_COMMAND
 from peer.storage.tasks import Task
@@ -26,6 +26,7 @@ from peer.worker.choice import API, Choice, choose
 from peer.worker.engines.engine import Heard, Turn
 from peer.worker.outcome import Outcome
 from peer.worker.resting import rest, rest_ms
+from protocol import HOUR_MS
 from protocol.tasks import THINK, Lifecycle
 
 _COMPACTED = "Your context was shortened. This is your task again; go on where you were."

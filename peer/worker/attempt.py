@@ -10,7 +10,7 @@ from shlex import split
 from typing import IO
 
 from peer.core import lock
-from peer.core.context import HOUR_MS, Context
+from peer.core.context import Context
 from peer.core.settings import unguarded
 from peer.governance.in_force import authorization
 from peer.governance.refresh import read_signed_here
@@ -24,7 +24,7 @@ from peer.worker.choice import API
 from peer.worker.outcome import Outcome
 from peer.worker.process import Process
 from peer.worker.wrap import check_wrap
-from protocol import canonical
+from protocol import HOUR_MS, canonical
 from protocol.tasks import SHELL
 
 WORKDIR = "work"  # in the folder of a task without a repository

@@ -16,7 +16,6 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from typing import Any
 
-from peer.core.context import HOUR_MS
 from peer.core.rows import one_line
 from peer.storage.paths import write_private
 from peer.tasks import parcels, repository, rights
@@ -26,7 +25,7 @@ from peer.tasks.queue import PACKED
 from peer.tasks.team import UNGUARDED
 from peer.worker.attempt import Attempt, listen
 from peer.worker.outcome import Outcome
-from protocol import canonical, wire
+from protocol import HOUR_MS, canonical, wire
 from protocol.errors import SomaError, UsageError
 from protocol.records import replace
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import shutil
 
-from peer.core.context import HOUR_MS, Context
+from peer.core.context import Context
 from peer.storage.task_options import Options
 from peer.storage.tasks import Session, Task
 from peer.tasks.agents import can_reach, resting
@@ -16,6 +16,7 @@ from peer.tasks.rights import reach
 from peer.worker.engines import ENGINES, Engine, Program
 from peer.worker.engines.api import Api
 from peer.worker.outcome import Outcome
+from protocol import HOUR_MS
 from protocol.errors import HumanNeededError, UsageError
 from protocol.records import record
 from protocol.tasks import level_after

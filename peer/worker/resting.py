@@ -10,9 +10,10 @@ import re
 from datetime import datetime, timedelta
 from functools import partial
 
-from peer.core.context import HOUR_MS, Context
+from peer.core.context import Context
 from peer.core.rows import minute, moment
 from peer.tasks.agents import REST
+from protocol import HOUR_MS
 
 _found = partial(re.compile, flags=re.IGNORECASE)
 _LIMIT = _found(

@@ -13,7 +13,7 @@ from typing import Any
 
 from peer.api.report import report, waiting
 from peer.core import lock
-from peer.core.context import DAY_MS, Context
+from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.mail.inbox import Mailbox
 from peer.mail.replies import reply
@@ -21,7 +21,7 @@ from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import queue
 from peer.worker.post import FaultError, called, secret
-from protocol import canonical
+from protocol import DAY_MS, canonical
 from protocol.errors import SomaError
 
 LABEL = "telegram"

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from peer.core.context import DAY_MS
+from protocol import DAY_MS
 from protocol.page import ALL
 from registry.faulty import Fault, FaultyShare
 from registry.share import Share

@@ -10,7 +10,7 @@ import shutil
 from collections.abc import Callable
 from typing import NamedTuple
 
-from peer.core.context import DAY_MS
+from protocol import DAY_MS
 from protocol.page import ALL
 from tests import homes
 from tests.crash.ledger import watch

@@ -16,7 +16,7 @@ from typing import Any
 
 from peer.core import keys
 from peer.core.clock import Clock, SystemClock
-from peer.core.context import DAY_MS, Context, open_peer
+from peer.core.context import Context, open_peer
 from peer.core.share import open_share
 from peer.health.doctor import examine
 from peer.knowledge.beliefs import Beliefs
@@ -32,6 +32,7 @@ from peer.stewards.signing import Signing
 from peer.storage.paths import choose, identities
 from peer.tick.session import tick
 from peer.voting import proposals, tally
+from protocol import DAY_MS
 from protocol.errors import NotFoundError
 from protocol.governance.documents import Rule, Votable
 from protocol.messages import Body, Dispute, Note, Question, Retraction

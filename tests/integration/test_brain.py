@@ -14,7 +14,6 @@ import pytest
 
 from peer.api.report import report
 from peer.core import settings
-from peer.core.context import HOUR_MS
 from peer.mail.replies import reply
 from peer.stewards.approvals import open_requests
 from peer.storage.task_options import Options
@@ -22,6 +21,7 @@ from peer.storage.tasks import Task
 from peer.tasks import brain, queue, starting
 from peer.worker.methods import think
 from peer.worker.outcome import Outcome
+from protocol import HOUR_MS
 from protocol.errors import HumanNeededError
 from protocol.tasks import THINK
 from tests.integration.test_task_approvals import decide, governed, ruled

@@ -7,12 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.context import HOUR_MS
 from peer.delivery.heartbeat import compose
 from peer.membership.join import leave
 from peer.stewards.delegation import revoke
 from peer.stewards.halts import halt, resume
-from protocol import self_signed
+from protocol import HOUR_MS, self_signed
 from registry import layout
 from tests import homes
 from tests.integration.typist import settled as typed

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from peer.core.context import DAY_MS
+from protocol import DAY_MS
 from protocol.messages import Question
 from registry.faulty import Fault
 from tests import homes

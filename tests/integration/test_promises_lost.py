@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from peer.core.context import HOUR_MS
 from peer.core.share import quick_look
 from peer.mail.outbox import outbox
 from peer.mail.send import send
+from protocol import HOUR_MS
 from protocol.errors import (
     HomeError,
     MissingError,

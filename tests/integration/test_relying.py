@@ -9,7 +9,6 @@ import pytest
 from peer.api.restart import for_restart
 from peer.cli.items import message_lines
 from peer.core import settings
-from peer.core.context import HOUR_MS
 from peer.governance.in_force import authorization, living_members
 from peer.governance.policy import auto_sends_hourly_max
 from peer.health import failure_detector
@@ -22,7 +21,7 @@ from peer.mail.replies import judged, reply
 from peer.reputation.evidence import DECLARED, FORMER, ReputationEvidence
 from peer.tick import effects
 from peer.tick.act import lookups_hourly_max
-from protocol import canonical, limits
+from protocol import HOUR_MS, canonical, limits
 from protocol.effect import Effect, Send
 from protocol.errors import NotFoundError, UsageError
 from protocol.governance.documents import Rule

@@ -11,7 +11,6 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from peer.core.context import HOUR_MS
 from peer.core.settings import Schedule, Settings
 from peer.daemon.beats import SLOT, Beats
 from peer.daemon.resident import (
@@ -26,6 +25,7 @@ from peer.daemon.watching import Hints, NoHints, Watching
 from peer.delivery import fetch_attachments
 from peer.mail.attachments import Source
 from peer.stewards.halts import halt
+from protocol import HOUR_MS
 from registry import layout
 from registry.faulty import Call, Fault, FaultyShare
 from registry.memory import MemoryShare

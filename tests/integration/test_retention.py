@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from peer.core import settings_editor
-from peer.core.context import DAY_MS, HOUR_MS
 from peer.mail.inbox import Mailbox
 from peer.mail.trace import trace
 from peer.storage.task_options import Options
@@ -17,6 +16,7 @@ from peer.tasks import queue
 from peer.tick import retention
 from peer.worker.loop import in_slot
 from peer.worker.methods import doing
+from protocol import DAY_MS, HOUR_MS
 from protocol.errors import NotFoundError
 from protocol.messages import stored_item
 from protocol.page import ALL, Stream

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.context import DAY_MS, HOUR_MS, USUAL_MS
+from peer.core.context import USUAL_MS
 from peer.core.settings import Messages, Settings
 from peer.mail.inbox import Mailbox
 from peer.membership import repair
 from peer.storage import database
 from peer.storage.database import Database
 from peer.tick import retention
-from protocol import canonical
+from protocol import DAY_MS, HOUR_MS, canonical
 from protocol.limits import stream_pages_unreceipted_max
 from tests import homes
 from tests.network import Network, failing, settled

@@ -6,12 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from peer.core.context import DAY_MS
 from peer.mail.erase import erase
 from peer.tick import dispatch
 from peer.voting import proposals
 from peer.voting.electorate import polls
-from protocol import canonical, voting
+from protocol import DAY_MS, canonical, voting
 from protocol.effect import Effect, Publish
 from protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from protocol.governance import authority

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from peer.core.context import HOUR_MS
 from peer.mail.attachments import Source
 from peer.mail.outbox import outbox
 from peer.stewards.halts import halt
 from peer.tick.monitored import monitored_tick
-from protocol import limits
+from protocol import HOUR_MS, limits
 from protocol.errors import ShareUnavailableError
 from registry.faulty import Fault
 from tests import homes

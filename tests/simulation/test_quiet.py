@@ -8,10 +8,10 @@ from typing import Any
 import orjson
 import pytest
 
-from peer.core.context import DAY_MS
 from peer.simulation.checkers.bounds import Quiet
 from peer.simulation.outcome import Violation
 from peer.simulation.world import Broken
+from protocol import DAY_MS
 
 PAGE, YOUNGER = (f"peers/core/outbox/feed/aaaaaaaa.{seq}.page" for seq in (1, 2))
 OWN, SHARED = "a" * 64, "b" * 64

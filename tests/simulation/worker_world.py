@@ -25,7 +25,7 @@ from threading import Semaphore, Thread, current_thread
 from types import SimpleNamespace
 from unittest import mock
 
-from peer.core.context import DAY_MS, HOUR_MS, Context
+from peer.core.context import Context
 from peer.simulation.chance import Chance
 from peer.simulation.machine import VirtualClock
 from peer.storage import Home, statistics
@@ -37,6 +37,7 @@ from peer.worker import loop
 from peer.worker.attempt import name_of
 from peer.worker.methods import doing
 from peer.worker.outcome import Outcome
+from protocol import DAY_MS, HOUR_MS
 from protocol.errors import SomaError
 from protocol.records import replace
 from protocol.tasks import AGENT, OVER, PLAIN, tries_max

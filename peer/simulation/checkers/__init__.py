@@ -11,10 +11,10 @@ from functools import cache
 from importlib import import_module
 from typing import NoReturn
 
-from peer.core.context import DAY_MS
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import Message
 from peer.simulation.world import Broken, World, crowd
+from protocol import DAY_MS
 
 SUBJECTS = ("bounds", "effects", "health", "links", "messages", "rulings", "signatures", "tasks")
 

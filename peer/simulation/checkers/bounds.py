@@ -7,7 +7,6 @@ from collections import Counter
 
 import orjson
 
-from peer.core.context import DAY_MS
 from peer.simulation.checkers import Checker
 from peer.simulation.drive import count_files
 from peer.simulation.instance import Instance
@@ -15,6 +14,7 @@ from peer.simulation.reading import PageFile, document, is_beat, page_file, rece
 from peer.simulation.world import World
 from peer.storage.correspondents import SHOWN
 from peer.storage.state import SHOWN_BY
+from protocol import DAY_MS
 
 window_pages = 100
 aside_entries, aside_bytes = 10_000 + 2_000, (64 + 16) * 1024 * 1024

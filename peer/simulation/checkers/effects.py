@@ -7,10 +7,10 @@ from typing import Any
 
 import orjson
 
-from peer.core.context import DAY_MS
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.reading import bare
+from protocol import DAY_MS
 
 confident, looked_at, deepest, allowance = 500, 30, 4, 20
 working_days = 25  # for so long a plan certainly stands; after 30 it does not

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from peer.core.context import HOUR_MS
 from peer.simulation.chance import Chance
 from peer.simulation.drive import DRIVES, View, peek
 from peer.simulation.faults import fault, honest_min
 from peer.simulation.faults.files import spans, store_of
 from peer.simulation.instance import Action, Instance, Killed
 from peer.simulation.world import World
+from protocol import HOUR_MS
 from protocol.errors import RuleError
 from protocol.messages import Note
 from protocol.self_signed import open_heartbeat
