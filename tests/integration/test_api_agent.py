@@ -91,7 +91,9 @@ def test_a_model_does_a_task_with_its_tools_and_is_paid(
     with model(mind) as (url, asked):
         configure(typist, url, shape=shape)
         env = {"MY_KEY": "secret"}
-        done = typist("do", "--as", "core", "--wait", "what is it?", "--json", env=env).json
+        words = ("do", "--as", "core", "--wait", "--model", "tiny", "what is it?", "--json")
+        done = typist(*words, env=env).json
+        assert asked[0]["model"] == "tiny"
         assert (done["result"], done["tokens"], done["cost"]) == (says, 2_200, 0.009)
         assert "secret" in str(asked[0]["headers"])
         assert "add_task" in str(asked[0]["tools"])

@@ -102,3 +102,5 @@ def test_what_means_the_same_is_found(peer: Typist) -> None:
     answer = peer("recall", "--as", "core", "what carries warmth?", "--hybrid", "--json").json
     assert answer["hits"][0]["text"] == "copper conducts heat"
     assert answer["unembedded"] == 0
+    answer = peer("recall", "--as", "core", "--embed-all", "--json").json
+    assert (answer["hits"], answer["unembedded"]) == ([], 0)

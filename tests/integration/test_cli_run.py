@@ -10,16 +10,19 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from peer.core import lock
 from peer.core.clock import SystemClock
 from peer.daemon.supervisor import COMMAND, Job, Patience, Supervisor
 from peer.health.log import newest
-from peer.storage import open_home
+from peer.storage import home_in, open_home
 from peer.storage.paths import choose
+from peer.web.access import own_address
 from tests import homes
 from tests.integration.typist import Typist, settled
 
@@ -102,6 +105,22 @@ def messages(typist: Typist, name: str) -> list[str]:
         return homes.processed(home)
     finally:
         home.close()
+
+
+@pytest.mark.slow
+def test_the_pages_are_there_as_long_as_it_runs(
+    typist: Typist, run: Callable[..., Running]
+) -> None:
+    core, folder = run("--as", "core", "--web"), str(typist.folder("core"))
+    try:
+        with closing(home_in(folder)) as home:
+            eventually(lambda: own_address(home) or "is taken" in core.err)
+        if "is taken" in core.err:
+            pytest.skip("somebody on this machine has the port of the pages")
+        assert lock.is_held(folder, lock.WEB)
+    finally:
+        assert core.stop() == 0
+    assert not lock.is_held(folder, lock.WEB)
 
 
 def test_two_residents_write_to_each_other(typist: Typist, run: Callable[..., Running]) -> None:

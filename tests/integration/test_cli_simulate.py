@@ -6,6 +6,7 @@ import os
 import pty
 import subprocess
 from contextlib import suppress
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -147,3 +148,11 @@ def test_a_terminal_sees_progress_that_is_gone_in_the_end(peer: Typist) -> None:
     assert said.endswith("\r"), "the line is empty again"
     assert said.split("\r")[-2].strip() == ""
     assert b"round 18" not in out
+
+
+def test_a_run_is_drawn_or_the_extra_is_named(peer: Typist) -> None:
+    if find_spec("matplotlib"):
+        peer(*SMALL, "--plot", "run.svg")
+        assert "<svg" in (peer.base / "run.svg").read_text()
+    else:
+        assert "soma-network[plot]" in peer(*SMALL, "--plot", "run.svg", code=2).err

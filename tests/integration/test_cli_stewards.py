@@ -257,6 +257,13 @@ def test_who_has_not_heard_a_halt_is_named(peer: Typist) -> None:
     assert "not confirmed yet by core, librarian, scout" in peer("status", "--as", "kay").out
 
 
+def test_audit_tells_on_asking_all_that_a_document_says(peer: Typist) -> None:
+    said = [one for row in peer("audit", "--json").json["history"] for one in row["details"]]
+    assert said
+    below = [one for one in peer("audit", "--details").out.splitlines() if one.startswith(" ")]
+    assert [one.split() for one in below] == [one.split() for one in said]
+
+
 def test_audit_tells_what_somebody_deleted(peer: Typist) -> None:
     peer("audit")
     peer("halt")

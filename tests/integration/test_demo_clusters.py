@@ -6,16 +6,16 @@ from pathlib import Path
 
 import pytest
 
-from peer.demo import clusters
+from tests.integration.typist import Typist
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("nats", [False, True])
 def test_three_clusters_help_each_other_and_a_lie_stays_at_home(tmp_path: Path, nats: bool) -> None:
-    lines: list[str] = []
-    assert clusters.run(str(tmp_path / "demo"), lines.append, nats=nats) == 0
-    told = "\n".join(lines)
+    told = Typist(tmp_path)("demo", "demo", "--clusters", "3", *["--nats"] * nats).out
+    lines = told.splitlines()
+    assert ("nats-server -c" in told) == nats
     answered, lie, bridge = told.index("finds its answer"), told.index("A lie"), told.index("dies")
     assert "    ada@lab: The seal of pump 7" in told[answered:lie]
     assert "none of 4 know it" in told[lie:bridge]

@@ -138,6 +138,11 @@ def test_the_doctor_reminds_of_the_backup_until_there_is_one(kay: Machine, tmp_p
     kay("invite", "codex")  # what was restored signs
 
 
+def test_a_backup_that_was_made_otherwise_ends_the_reminder(kay: Machine) -> None:
+    assert kay("steward", "backup", "--done", "--json").json["copy"] is None
+    assert "backup" not in {c["check"] for c in kay("doctor", "--json").json["checks"]}
+
+
 def test_what_a_steward_signs_next_replaces_the_key_of_the_code(
     kay: Machine, tmp_path: Path
 ) -> None:

@@ -421,9 +421,12 @@ def test_only_the_passphrase_signs_as_a_steward_and_it_stays_nowhere(tmp_path: P
 # ------------------------------------------------------------------------------ the command
 
 
-def test_the_command_prints_a_link_and_another_one_where_it_runs_already(typist: Typist) -> None:
+@pytest.mark.parametrize("plain", [False, True])
+def test_the_command_prints_a_link_and_another_one_where_it_runs_already(
+    typist: Typist, plain: bool
+) -> None:
     port = free_port()
-    words = ("web", "--as", "kay", "--no-open", "--json")
+    words = ("web", "--as", "kay", "--no-open", "--json", *["--plain-address"] * plain)
     with subprocess.Popen(
         typist.command(*words, "--port", port), env=typist.environment, cwd=typist.base,
         stdout=subprocess.PIPE, stderr=subprocess.PIPE,
@@ -435,7 +438,7 @@ def test_the_command_prints_a_link_and_another_one_where_it_runs_already(typist:
         assert first != second
         assert first.partition("?")[0] == second.partition("?")[0]
         host = first.split("/")[2]
-        assert host.endswith(f".localhost:{port}")
+        assert host.endswith(f"127.0.0.1:{port}" if plain else f".localhost:{port}")
         there = urllib.request.Request(
             first.replace(host, f"127.0.0.1:{port}"), headers={"Host": host}
         )
