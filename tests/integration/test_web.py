@@ -17,6 +17,7 @@ import pytest
 from peer.api.peer import Peer
 from peer.api.states import Neighbour, Status
 from peer.api.ticks import Living
+from peer.core import lock
 from peer.core.rows import Shown
 from peer.web import access, answers, live, pages, server
 from protocol.records import replace
@@ -452,6 +453,14 @@ def test_the_command_prints_a_link_and_another_one_where_it_runs_already(
         served.send_signal(signal.SIGINT)
         assert served.wait(20) == 0
         assert b"Traceback" not in served.stderr.read()
+
+
+def test_who_asks_for_the_plain_address_hears_that_the_pages_have_another(
+    typist: Typist, core: Peer
+) -> None:
+    access.own_address(core.home, "lab-k3vab2c7qx.localhost:8420")
+    with lock.held(core.folder, lock.WEB):
+        assert "open under another address" in typist("web", "--as", "core", "--plain-address").err
 
 
 @pytest.mark.parametrize("who", [{"PEER_TASK": "kay@lab/k3vab2c7:1"}, {"PEER_AGENT": "core@lab"}])

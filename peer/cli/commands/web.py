@@ -50,6 +50,11 @@ def command(where: Where, port: int, *, no_open: bool, plain_address: bool) -> N
             address = access.own_address(peer.home, here if mine else None) or here
             link = f"http://{address}/enter?t={access.new_link(peer.home, clock, entropy)}"
         output.done(where, {"link": link, "name": identity.name}, lambda: [link])
+        if plain_address and not address.startswith(f"{server.ADDRESS}:"):
+            output.aside(
+                "peer: the pages are open under another address; end the `peer web` or `peer run"
+                " --web` that keeps them, and type this again"
+            )
         if not no_open and sys.stdout.isatty():
             _open(link)
         if listening is not None:
