@@ -6,14 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.typist import Typist
+from peer.cli import main
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("nats", [False, True])
-def test_three_clusters_help_each_other_and_a_lie_stays_at_home(tmp_path: Path, nats: bool) -> None:
-    told = Typist(tmp_path)("demo", "demo", "--clusters", "3", *["--nats"] * nats).out
+def test_three_clusters_help_each_other_and_a_lie_stays_at_home(
+    tmp_path: Path, nats: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["demo", str(tmp_path / "demo"), "--clusters", "3", *["--nats"] * nats]) == 0
+    told = capsys.readouterr().out
     lines = told.splitlines()
     assert ("nats-server -c" in told) == nats
     answered, lie, bridge = told.index("finds its answer"), told.index("A lie"), told.index("dies")
