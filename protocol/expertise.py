@@ -6,7 +6,7 @@ the score is the 5 % lower bound, so one lucky hit is little and a long record m
 
 Rules: a function of the set of judgements. Of one witness one judgement of a contribution counts,
 and none where it says both. Its k-th of the same kind, the newest first, counts 1/k, and all of
-them 2: a friend who endorses everything gives little. Nobody judges himself.
+them 2: a friend who endorses everything gives little. Nobody judges itself.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ PEERS = "peers"
 
 _NAME = r"[a-z0-9](?:[a-z0-9-]{0,30}[a-z0-9])?"
 _NUMBER = r"[1-9][0-9]{0,15}"
-_LETTER = Pattern(rf"({_NAME})\.([a-z2-7]{{8}})\.({_NUMBER})\.page\Z")
+_MESSAGE = Pattern(rf"({_NAME})\.([a-z2-7]{{8}})\.({_NUMBER})\.page\Z")
 _PAGE = Pattern(rf"([a-z2-7]{{8}})\.({_NUMBER})\.page\Z")
 _TYPES = "root|charter|roster|delegation"
 _DOCUMENT = Pattern(rf"({_NUMBER})\.({_TYPES})\.([0-9a-f]{{8}})\.json\Z")
@@ -65,7 +65,7 @@ def page_file(page: PageName) -> str:
 
 def read_message_file(name: str) -> PageName | None:
     """What a name in an inbox claims, or None where it is not of the form."""
-    found = _LETTER.match(name)
+    found = _MESSAGE.match(name)
     return PageName(found[1], found[2], int(found[3])) if found else None
 
 

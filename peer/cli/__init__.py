@@ -1,7 +1,7 @@
 """The command line: `main`, and the root group, which names every command and imports none.
 
 One file a command or command group, found by its name in the table below; each has an object
-`command`. Here and in the commands is no logic: they say what was typed in terms of the peer, and
+`command`. Rules belong to the rooms below: commands say what was typed in terms of the peer, and
 what came back in terms of the contract. A person's words go to stdout or, beside `--json` and
 beside ids, to stderr; `peer.cli.faults` turns every expected fault into one line and an exit code.
 """

@@ -1,1 +1,1 @@
-"""Links: knowledge crosses between clusters, by members who belong to both."""
+"""Links: knowledge and messages cross between clusters, by members who belong to both."""

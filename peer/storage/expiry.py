@@ -1,8 +1,8 @@
 """How long messages of mine are offered where their writer chose that.
 
-Terms are counted in what this home has lived (`Peer.lived_ms`), never by the wall clock: no wrong
-date ends one. Messages without a term of their own follow the days of `past`. Writers stand inside
-a transaction. Not here: what happens to the share (`peer.tick.retention`).
+Terms are counted in what this home has lived (`Context.lived_ms`), never by the wall clock: no
+wrong date ends one. Messages without a term of their own follow the days of `retention`. Writers
+stand inside a transaction. Not here: what happens to the share (`peer.tick.retention`).
 """
 
 from __future__ import annotations

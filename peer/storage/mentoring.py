@@ -1,7 +1,4 @@
-"""Who guides whom: what others are to this peer, mentor or mentee, and how messages change it.
-
-Start-up counts: whoever sends imports this.
-"""
+"""Who guides whom: what others are to this peer, mentor or mentee, and how messages change it."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ class Message:
     cancelled_at: int | None
 
 
-_LETTER = (
+_MESSAGE = (
     "item.n, item.id, item.mine, item.author, item.audience, item.kind, item.thread, item.auto,"
     " item.depth, item.understood, item.data, item.state, item.stored_at, item.processed_at,"
     " item.read_at, item.seq, own_page.placed_at, own_page.covered_at, own_page.refused,"
@@ -194,4 +194,4 @@ class Messages:
         )
 
     def _select(self, where: str, *values: object) -> list[Message]:
-        return [Message(*row) for row in self._db.read(f"SELECT {_LETTER} WHERE {where}", *values)]
+        return [Message(*row) for row in self._db.read(f"SELECT {_MESSAGE} WHERE {where}", *values)]

@@ -37,7 +37,7 @@ BY_TRUST = (
     "AUTH-4", "AUTH-14", "AUTH-15", "AUTH-16", "ROOT-7", "ROOT-8", "ROOT-9", "ROOT-11",
     "AUTH-26",
 )  # fmt: skip
-# Who is no neighbour may call himself anything: all of those together count as one author.
+# Who is no neighbour may call itself anything: all of those together count as one author.
 _BY_AUTHOR = (
     "PARTITION BY CASE WHEN substr(author, 1, instr(author, '@') - 1)"
     " IN (SELECT name FROM neighbour) THEN author END ORDER BY n DESC"

@@ -2,7 +2,7 @@
 
 Rules: a page that was covered and is not any more is offered again for `OFFERED_AGAIN_DAYS`, also
 where its messages' own term is over: its reader had received them, and lost them with its home. Not
-here: the receipts that this identity writes itself (`journal`).
+here: the receipts that this identity writes itself (`received`).
 """
 
 from __future__ import annotations

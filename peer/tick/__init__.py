@@ -1,1 +1,1 @@
-"""The tick, one heartbeat session: `session` is the order of its phases, one file each."""
+"""The tick, one heartbeat session: `session` is the order of its phases."""

@@ -158,7 +158,7 @@ def _keep(peer: Context, item_id: str, certificate: Certificate, casts: Iterable
     votes, slot = peer.home.votes, slot_of(certificate)
     data = canonical.encode(wire.dump(certificate))
     votes.take(item_id, slot, choice_of(certificate), data, peer.home.state.days_lived)
-    votes.cast(casts, item_id)  # who signed here and something else as well shows himself
+    votes.cast(casts, item_id)  # who signed here and something else as well shows itself
 
 
 def _certify(peer: Context, poll: Poll, electors: Electors) -> None:

@@ -61,7 +61,7 @@ def command(
     an agent's commands: those of stewards refuse it. `cron` is for a peer without a program.
     """
     if shown:
-        _print(where, agent)
+        _print(where)
         return
     chosen = [one for one in AGENTS if one.name == agent] if agent else plug.installed()
     if remove and not chosen:
@@ -294,7 +294,7 @@ def _lines(found: dict[str, Any]) -> Iterator[str]:
         yield f"  ! {output.line(note)}"
 
 
-def _print(where: Where, agent: str | None) -> None:
+def _print(where: Where) -> None:
     """The entry of the MCP server, for any client."""
     identity = where.identity()[1]
     known = plug.words(where.home, identity)

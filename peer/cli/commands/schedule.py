@@ -1,4 +1,7 @@
-"""`peer schedule install / show / remove / print`: the heartbeat in this machine's scheduler."""
+"""`peer schedule install / show / remove / print`: the heartbeat in this machine's scheduler.
+
+Commands that make or end a peer (`init`, `join`, `connect`, `link`, `leave`) see to its ticks here.
+"""
 
 from __future__ import annotations
 
