@@ -6,8 +6,8 @@ from itertools import product
 
 import pytest
 
+from protocol import DAY_MS
 from protocol.mentoring import (
-    DAY_MS,
     PATIENCE_DAYS,
     SHARED_ENOUGH,
     TERM_DAYS,
