@@ -171,7 +171,22 @@ def signing_of(where: Where, ring: KeyRing, *, reads: bool = False, halts: bool 
         signing.identity = ring.settle([steward.key for steward in root.stewards])
     if not reads:
         click.get_current_context().call_on_close(lambda: _settle_also(signing, folder))
+        click.get_current_context().call_on_close(lambda: _tell_unreached(signing))
     return signing
+
+
+def _tell_unreached(signing: Signing) -> None:
+    """Where an order did not get, whichever command gave it its last signature."""
+    if not signing.unreached:
+        return
+    from peer.stewards.move_network import have_all_followed
+
+    if signing.is_away or not have_all_followed(signing):
+        places = output.line(", ".join(sorted(signing.unreached)))
+        output.aside(
+            f"peer: the order could not be put into {places}, so peers that are still there do not"
+            " hear of it; `peer network show` names them. Give it again once that can be written"
+        )
 
 
 def _settle_also(signing: Signing, folder: str) -> None:

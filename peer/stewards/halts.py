@@ -6,7 +6,7 @@ from peer.stewards.signing import Signing, newest_roster
 from protocol import canonical, limits
 from protocol.errors import NotFoundError
 from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import ROSTER, Order, Roster, contains
+from protocol.governance.documents import ORDER, ROSTER, Order, Roster, contains
 
 
 def find_scope(signing: Signing, word: str | None) -> str:
@@ -45,9 +45,7 @@ def halt(signing: Signing, scope: str, because: str, ms: int | None = None) -> S
         because=because,
         ms=ms,
     )
-    order = signing.sign(body)
-    signing.spread(order)
-    return order
+    return signing.sign(body)
 
 
 def resume(signing: Signing, scope: str) -> list[StewardDocument]:
@@ -59,6 +57,8 @@ def resume(signing: Signing, scope: str) -> list[StewardDocument]:
     lifts = sorted(digest for digest, halt in halts.items() if contains(scope, halt.scope))
     if not lifts:
         signing.put_back()
+        if orders := signing.documents(ORDER):
+            signing.spread(orders)
         raise NotFoundError("nothing is halted there; `peer network show` lists what is")
     bodies = [
         Order(

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from peer.stewards.admission import sign_next
 from peer.stewards.confirmations import heads_of
 from peer.stewards.create_network import copy_network
-from peer.stewards.signing import Signing, roster_base
+from peer.stewards.signing import Signing, newest_roster, roster_base
 from peer.storage.filesystem import lies_in
-from protocol.errors import UsageError
+from protocol.errors import ShareError, UsageError
 from protocol.governance.documents import ROSTER, Roster
 from protocol.records import record
 from registry.share import Share
@@ -53,6 +53,18 @@ def _sign(signing: Signing, to: str) -> bool:
         raise signing.still_waits(draft)
     sign_next(signing, current, draft, share=to)
     return True
+
+
+def have_all_followed(signing: Signing) -> bool:
+    """Whether it is certain that nobody looks into a former folder any more."""
+    try:
+        roster = newest_roster(signing).body
+        assert isinstance(roster, Roster)
+        bodies = (one.body for one in reversed(signing.documents(ROSTER)))
+        earlier = (one for one in bodies if isinstance(one, Roster))
+        return not (roster.share and not_here(signing.share, roster, earlier))
+    except ShareError:
+        return False
 
 
 def not_here(share: Share, roster: Roster, earlier: Iterable[Roster]) -> list[str]:

@@ -42,7 +42,7 @@ from protocol.governance.authority import (
     open_document,
     open_part,
 )
-from protocol.governance.documents import ROSTER, Roster
+from protocol.governance.documents import ORDER, ROSTER, Roster
 from protocol.governance.in_force import votes_rest_on
 from protocol.governance.trust import StewardBody, Trust, fault_under
 from protocol.signing import Signer
@@ -76,6 +76,8 @@ class Signing:
     # place them as soon as it is back.
     may_be_away: bool = False
     is_away: bool = field(default=False, init=False)
+    # Former places of the share into which an order could not be put.
+    unreached: set[str] = field(default_factory=set, init=False)
     # Where the share is or went, though no marker there says that it is this network.
     _doubted: set[str] = field(default_factory=set, init=False, repr=False)
     # What was placed last, and what others placed under the same number at the same time.
@@ -121,18 +123,21 @@ class Signing:
         for place in (self.identity.share, *self.identity.former):
             self._copy(known.binding(self.identity.cluster), place)
 
-    def spread(self, order: StewardDocument) -> None:
-        """Put a halt wherever else a peer may look: not all hear of a move, or can follow it."""
-        for place in (*sorted(self._doubted), *self.identity.former):
-            self._copy([order], place)
+    def spread(self, orders: Sequence[StewardDocument]) -> None:
+        """Put orders wherever else a peer may look: not all hear of a move, or can follow it."""
+        for place in sorted(self._doubted):
+            self._copy(orders, place)
+        self.unreached.update(one for one in self.identity.former if not self._copy(orders, one))
 
-    def _copy(self, documents: Iterable[StewardDocument], place: str) -> None:
-        """Nothing where the first root is gone: that folder was deleted, or put to another use."""
+    def _copy(self, documents: Iterable[StewardDocument], place: str) -> bool:
+        """Whether they are there now; not where the first root is gone, as in a deleted folder."""
         with suppress(ShareError, UsageError):
             share = open_share(place, self.identity.name, self.entropy)
             root = first_root(self.archive, self.identity.network)
             if quick_look(partial(steward_documents.shows, share, root)):
                 steward_documents.place_missing(share, documents)
+                return True
+        return False
 
     def _known(self) -> Known:
         share: Share | None = self.share
@@ -313,6 +318,9 @@ class Signing:
             self.is_away = True
         if self.is_away:
             self.archive.keep(document)  # from here the peers of this machine know it
+        if document.type == ORDER:
+            self.spread([document])
+        if self.is_away:
             return document
         self._placed = document
         steward_documents.clear_leftovers(self.share, self.identity.name)

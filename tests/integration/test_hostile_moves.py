@@ -40,6 +40,20 @@ def test_a_halt_reaches_a_peer_from_which_the_move_was_hidden(team: Typist, kay:
     hidden(kay, "network", "move", "new")
     kay("halt")
     assert is_halted(team)
+    kay("resume")
+    assert not is_halted(team)
+
+
+def test_a_steward_hears_where_an_order_did_not_get_and_repeats_it(
+    team: Typist, kay: Typist
+) -> None:
+    hidden(kay, "network", "move", "new")
+    for order, code in (("halt", 0), ("resume", 3)):
+        team.share.rename(team.base / "aside")
+        assert f"could not be put into {team.share}" in kay(order, "core").err
+        (team.base / "aside").rename(team.share)
+        assert "could not" not in kay(order, "core", code=code).err
+        assert is_halted(team) == (order == "halt")
 
 
 def test_where_the_halt_is_hidden_too_the_steward_sees_from_whom(team: Typist, kay: Typist) -> None:
@@ -87,3 +101,4 @@ def test_a_move_that_two_must_sign_needs_both_and_then_holds(team: Typist, kay: 
     team.round()
     shutil.rmtree(team.share)
     assert ann("network", "show", "--json").json["behind"] == []
+    assert "could not" not in kay("halt").err, "nobody looks there any more"
