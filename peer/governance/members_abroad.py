@@ -22,7 +22,6 @@ from registry.share import digest
 if TYPE_CHECKING:
     from peer.core.context import Context
     from protocol.governance.documents import Member, Roster
-    from protocol.governance.trust import Trust
 
 clusters_max = 1_000  # are kept, beside those that my own stewards name: others can invent any
 
@@ -30,11 +29,16 @@ clusters_max = 1_000  # are kept, beside those that my own stewards name: others
 def member_abroad(peer: Context, address: str) -> Member | None:
     """The member of another cluster who has this full address, where that is proved."""
     name, _, cluster = address.partition("@")
-    found = _opened(peer, cluster, peer.home.state.data(MEMBERS + cluster))
-    return None if found is None else found[0].member(name)
+    roster = roster_abroad(peer, cluster)
+    return None if roster is None else roster.member(name)
 
 
-def _opened(peer: Context, cluster: str, data: bytes | None) -> tuple[Roster, Trust] | None:
+def roster_abroad(peer: Context, cluster: str) -> Roster | None:
+    """The members of another cluster, where they are proved."""
+    return _opened(peer, cluster, peer.home.state.data(MEMBERS + cluster))
+
+
+def _opened(peer: Context, cluster: str, data: bytes | None) -> Roster | None:
     from protocol.governance.chain import open_chain  # few clusters are linked
 
     own = authorization(peer).roster
@@ -44,7 +48,7 @@ def _opened(peer: Context, cluster: str, data: bytes | None) -> tuple[Roster, Tr
         roster, trust = open_chain(data, cluster, own, peer.clock.wall_ms())
     except RuleError:
         return None
-    return without_void_keys(trust, roster), trust
+    return without_void_keys(trust, roster)
 
 
 def look_at_members(peer: Context) -> None:
@@ -75,20 +79,14 @@ def look_at(peer: Context, cluster: str, by: str) -> None:
 
 def _is_better(peer: Context, cluster: str, data: bytes) -> bool:
     """Whether it says more than what is kept: nobody can go back to members who are none now."""
-    from protocol.governance.chain import revocations
+    from protocol.governance.chain import follows
 
     own, kept = authorization(peer).roster, peer.home.state.data(MEMBERS + cluster)
-    known, found = _opened(peer, cluster, kept), _opened(peer, cluster, data)
-    if own is None or found is None:
+    if own is None or _opened(peer, cluster, data) is None:
         return False
     if kept is None:
         return bool(own.root_of(cluster)) or len(peer.home.state.flags(MEMBERS)) < clusters_max
-    if known is None:
-        return True
-    if known[1].network != found[1].network:
-        return False
-    before, now = ((trust.root.version, roster.version) for roster, trust in (known, found))
-    return now >= before and revocations(data, found[1]) >= revocations(kept, found[1])
+    return follows(data, kept, own, peer.clock.wall_ms())
 
 
 def show_members(peer: Context, other: Context, direct: tuple[str, ...]) -> None:

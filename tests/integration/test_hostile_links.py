@@ -10,9 +10,10 @@ from peer.core.context import Context
 from peer.delivery.verify import journal
 from peer.governance.members_abroad import member_abroad
 from peer.stewards.halts import halt
-from protocol import canonical, limits
+from protocol import DAY_MS, canonical, limits
+from protocol.governance.authority import sign_document
 from protocol.governance.chain import form_chain
-from protocol.governance.documents import KeyState, Revocation
+from protocol.governance.documents import Delegation, KeyState, Revocation, Steward
 from protocol.messages import Body, Head, Note, Relay, compose
 from protocol.page import Header, form_page, open_page
 from protocol.records import replace
@@ -20,8 +21,9 @@ from protocol.self_signed import Card, sign
 from protocol.signing import Signer, root_start
 from registry import peer_folder
 from tests.integration.test_links import linked, rounds
-from tests.integration.test_mail_abroad import forged, texts
+from tests.integration.test_mail_abroad import forged, inbox, texts
 from tests.network import Network
+from tests.stewards import changed
 
 THIEF = Signer(b"7" * 32)
 
@@ -182,6 +184,58 @@ def test_nobody_takes_back_a_revocation_by_showing_less() -> None:
         member = member_abroad(lab.peers["ada"], "core@eu")
         assert member is not None
         assert not member.active
+
+
+def delegated(region: Network, *bodies: Any) -> list[bytes]:
+    """Somebody becomes a steward for a day, and signs these."""
+    now, deputy = region.clock.wall_ms(), Signer(b"8" * 32)
+    delegation = Delegation(
+        network=region.network, scope="eu", version=1, at=now, until=now + DAY_MS,
+        stewards=(Steward(name="dee", key=deputy.key),), roles=("revocation", "roster"),
+    )  # fmt: skip
+    signed = [sign_document(one, region.network, deputy) for one in bodies]
+    return [region.signing.signed(delegation).data, *signed]
+
+
+def is_believed(lab: Network, region: Network, name: str, *documents: bytes) -> bool:
+    """Whether a member of eu counts at ada, who is shown these."""
+    shown = form_chain("eu", [region.root.data, *documents])
+    peer_folder.place_members(lab.memory, "to-eu", "eu", shown)
+    lab.send("to-eu", "ada", letter(region, f"{name}@eu", "ada@lab", region.peers[name].signer))
+    lab.tick("ada")
+    member = member_abroad(lab.peers["ada"], f"{name}@eu")
+    return member is not None and bool(member.active)
+
+
+@pytest.mark.parametrize("padded", [False, True])
+def test_the_end_of_a_stewards_term_brings_no_stolen_key_back(padded: bool) -> None:
+    """LINK-18: `padded`, the older list was slipped in beforehand."""
+    lab, region = linked("lab", "eu")
+    old = region.roster(region.members()).data
+    lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
+    members = region.members() | {"core": lost}
+    body = region.roster(members, place=False).body
+    new = delegated(region, changed(body, version=99))
+    assert is_believed(lab, region, "to-lab", *new, *[old] * padded)
+    for network in (lab, region):
+        network.clock.go(4 * DAY_MS)
+    assert not is_believed(lab, region, "core", old)
+    assert [one.sender for one in inbox(lab.peers["ada"])] == ["to-lab@eu"]
+    assert is_believed(lab, region, "to-lab", region.roster(members).data), "signed anew"
+
+
+@pytest.mark.parametrize("days", [0, 4])
+def test_what_a_delegated_steward_revoked_stays_revoked(days: int) -> None:
+    """LINK-18."""
+    lab, region = linked("lab", "eu")
+    roster, key = region.roster(region.members()).data, region.peers["core"].signer.key
+    right, revoked = delegated(
+        region, Revocation(network=region.network, scope="eu", key=key, at=0)
+    )
+    assert is_believed(lab, region, "to-lab", roster, right, revoked)
+    lab.clock.go(days * DAY_MS)
+    for less in (right, revoked):
+        assert not is_believed(lab, region, "core", roster, less)
 
 
 def test_no_other_cluster_overrules_the_root_that_my_stewards_named() -> None:
