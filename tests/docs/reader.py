@@ -10,9 +10,11 @@ import atexit
 import difflib
 import os
 import shutil
+import sqlite3
 import subprocess
 import sys
 import tempfile
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
@@ -143,6 +145,8 @@ def read(page: Path, write: bool = False) -> list[str]:
             wrong.append(f"{_place(page, step)}: {error}")
             break
     reader.close()
+    if any(map(_has_work_ahead, home.rglob("home.db"))):
+        wrong.append(f"{page.name} leaves a task that a worker would stay for; `peer task stop` it")
     for step, should in reversed(done):  # what stands above keeps its line
         if should is None:
             continue
@@ -153,6 +157,11 @@ def read(page: Path, write: bool = False) -> list[str]:
     if write and wrong:
         page.write_text("\n".join(lines), encoding="utf-8")
     return wrong[::-1]
+
+
+def _has_work_ahead(database: Path) -> bool:
+    with closing(sqlite3.connect(database)) as db:
+        return bool(db.execute("SELECT 1 FROM task WHERE state = 'scheduled'").fetchall())
 
 
 def _place(page: Path, step: Step) -> str:
