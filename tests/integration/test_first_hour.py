@@ -96,6 +96,18 @@ def test_a_link_syncs_as_often_as_the_peer_that_made_it(peer: Typist, plant: str
     assert peer("schedule", "show", "--as", "lab", "--json").json["installed"]
 
 
+def test_a_link_of_two_new_peers_warns_of_cron_once(laptop: Typist) -> None:
+    tools = Tools(laptop.base / "tools")
+    laptop.env |= tools.environment
+    next(laptop.base.glob("tools/**/systemctl")).write_text("#!/bin/sh\nexit 1\n")
+    other = Typist(laptop.base)
+    other("network", "create", "plant", "--cluster", "plant", "--steward", "pia", "--no-passphrase")
+    laptop("init", "net", "--cluster", "lab", "--no-passphrase", "--every", "6h")
+    said = laptop("link", "add", "plant")
+    assert said.out.count("syncs every 6 hours") == 2
+    assert said.err.count("cron ticks only while") == 1
+
+
 def test_a_steward_with_a_link_still_sees_who_heard_a_halt(peer: Typist, plant: str) -> None:
     added = peer("link", "add", plant, *CORE).out
     peer("halt")

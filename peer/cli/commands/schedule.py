@@ -194,8 +194,11 @@ def scheduled(where: Where, identity: Identity, every: str | None) -> str | None
             cron, told = kept_in_step(mine, every)
     except SomaError as error:
         told = [f"{identity.name} does not sync by itself: {error}"]
+    said = click.get_current_context().meta.setdefault(__name__, set())  # a link makes two peers
     for text in told:
-        output.aside(f"peer: {output.line(text)}")
+        if text not in said:
+            output.aside(f"peer: {output.line(text)}")
+    said.update(told)
     return cron
 
 
