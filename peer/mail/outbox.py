@@ -30,6 +30,7 @@ from peer.storage.sent import Line
 from protocol import limits
 from protocol.errors import ShareError
 from protocol.governance.documents import Member, describe_halts
+from registry import layout
 
 _STOPS = "see `peer attention`"
 
@@ -133,6 +134,11 @@ class _Reader:
         return self._peer.home.neighbours.all().get(self._name)
 
     @cached_property
+    def _has_refused_receipt(self) -> bool:
+        folder = layout.receipts(self._name, self._peer.identity.cluster)
+        return bool(self._peer.home.quarantine.files([folder]))
+
+    @cached_property
     def _stopped(self) -> Cause | None:
         """What stops everything for this reader."""
         name, line = self._name, self._line
@@ -234,8 +240,11 @@ class _Reader:
         assert row is not None
         coming = _shown(row.seen_wall + row.next_ms)
         if page.pulled:
+            why = f"the inbox of {name} cannot be written"
+            if self._peer.identity.followed:
+                why = f"{name} had not followed to this folder yet, or its inbox is closed to you"
             return Cause(
-                "pull", f"the inbox of {name} cannot be written, so {name} has to fetch it",
+                "pull", f"{why}, so {name} has to fetch it",
                 f"its next tick is expected about {coming}",
             )  # fmt: skip
         # Seen after it was placed may be older than that; by its own clock, then, too.
@@ -244,6 +253,11 @@ class _Reader:
             return Cause(
                 "fetching", f"{name} is still copying the attached files",
                 f"large ones take several ticks; `peer trace {message.id[:8]}` checks now",
+            )  # fmt: skip
+        if beaten and self._has_refused_receipt:
+            return Cause(
+                "no-receipt", f"{name} may have it, but a receipt of {name} could not be used",
+                "if it stays so, `peer quarantine list` says why; compare versions, too",
             )  # fmt: skip
         if beaten:
             return Cause(

@@ -166,3 +166,11 @@ def test_nonsense_in_a_heartbeat_confirms_nothing_and_stops_no_steward(
     monkeypatch.setattr("peer.delivery.heartbeat.heads_in_force", lambda peer: ({}, {"signed": 1}))
     typist.round()
     assert behind(typist) == ["core", "librarian", "scout"]
+
+
+def test_the_outbox_says_that_a_reader_may_not_have_followed(typist: Typist) -> None:
+    typist.round()
+    typist("network", "move", "new")
+    typist("tick", "--as", "core")
+    typist("send", "scout", "hello", "--as", "core")
+    assert "scout had not followed" in typist("outbox", "--as", "core").out

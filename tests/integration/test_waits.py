@@ -118,6 +118,15 @@ def test_a_reader_who_fetches_its_files(network: Network) -> None:
     assert reasons(network) == ["attachment-lost"]
 
 
+def test_a_receipt_that_cannot_be_read_is_named(network: Network) -> None:
+    network.send("core", "librarian", "one")
+    network.round(1, only=["librarian"])
+    network.memory.place(f"peers/librarian/receipts/{network.cluster}/core.json", b"{}")
+    network.round(1, only=["core"])
+    (row,) = outbox(network.peers["core"])
+    assert "a receipt of librarian could not be used" in row.more["why"]
+
+
 def test_an_inbox_that_cannot_be_written_is_fetched_from_mine(network: Network) -> None:
     denied = Fault(name="denied", op="place", path="peers/librarian/inbox/*", times=-1)
     network.send("core", "librarian", "one", denied)
