@@ -134,7 +134,7 @@ def sent(where: Where, what: Sent, **more: Any) -> None:
     done(where, value, lambda: what.ids)
     if what.state == "held":
         raise HumanNeededError(what_became(what))
-    if not where.json:
+    if what.warnings or not where.json:
         aside(what_became(what))
 
 
@@ -143,6 +143,9 @@ def what_became(what: Sent) -> str:
     to = line(", ".join(what.to))
     if what.state == "held":
         return _held(what)
+    if what.warnings:
+        why = line(", and ".join(what.warnings))
+        return f"{why}; check the address. It is tried all the same for {to}"
     if what.state == "queued":
         return f"queued for {to}; every tick tries to deliver it"
     if what.to == ("all",):

@@ -21,7 +21,7 @@ from peer.core.context import Context
 from peer.core.validation import duration_days_max
 from peer.delivery.card import form_card
 from peer.governance.in_force import authorization
-from peer.governance.members_abroad import look_at, member_abroad
+from peer.governance.members_abroad import look_at, member_abroad, roster_abroad
 from peer.storage.correspondents import WAY, Known, keep, known
 from peer.storage.sent import OwnPage
 from protocol import DAY_MS, canonical
@@ -205,6 +205,25 @@ def find_members(peer: Context, address: str) -> None:
     """Look who belongs to the cluster of somebody by now."""
     for way in ways(peer, address):
         look_at(peer, cluster_of(address), way)
+
+
+def doubt(peer: Context, address: str, *, look: bool) -> str | None:
+    """Why an address may be mistyped; no more than that, for what is known here may be old.
+
+    `look`: the share can be asked.
+    """
+    if member_abroad(peer, address) is not None:
+        return None
+    if look:
+        find_members(peer, address)
+    name, _, cluster = address.partition("@")
+    if (roster := roster_abroad(peer, cluster)) is not None:
+        return None if roster.member(name) else f"no peer {name} is known in {cluster}"
+    own = authorization(peer).roster
+    links = {link for one in (own.members if own else ()) for link in linked_clusters(one.roles)}
+    if cluster in links:
+        return None
+    return f"no cluster {cluster} is known here (it may lie behind {', '.join(sorted(links))})"
 
 
 def missing_root(peer: Context, way: str) -> str | None:

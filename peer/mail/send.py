@@ -252,7 +252,7 @@ class Sent:
     """What `send` did: one id for each recipient and body.
 
     `flag`: see `Peer.announce`; `first`: see `Peer.ask`. `held`: some of it waits for a steward's
-    approval; `waiting` has the ids of that.
+    approval; `waiting` has the ids of that. `warnings`: why an address abroad may be mistyped.
     """
 
     ids: tuple[str, ...]
@@ -261,6 +261,7 @@ class Sent:
     flag: Flag | None = None
     waiting: tuple[str, ...] = ()
     first: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 def send(
@@ -308,6 +309,11 @@ def send(
             }
             _check_size(peer, written)
             _check_forbidden(peer, written)
+        warnings: tuple[str, ...] = ()
+        if abroad := [a for a in recipients if "@" in peer.bare(a)]:
+            from peer.delivery.abroad import doubt  # few clusters are linked
+
+            warnings = tuple(filter(None, (doubt(peer, a, look=reachable) for a in abroad)))
         views = {a: _look_around(peer, a) if reachable else None for a in recipients}
         pages, complete, waiting = _keep(peer, written, views, peer.due_ms(term_ms), along)
         peer.foresee("what was written is kept, and the next tick sends it")
@@ -319,7 +325,7 @@ def send(
             state = "delivered"
         ids = tuple(one.item.id for audience in recipients for one in written[audience])
         to = tuple(peer.bare(audience) for audience in recipients)
-        return Sent(ids, to, state, waiting=waiting)
+        return Sent(ids, to, state, waiting=waiting, warnings=warnings)
 
 
 def _enclosed(peer: Context, files: Sequence[Source], encrypt: bool) -> list[KeptAttachment]:

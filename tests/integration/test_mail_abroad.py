@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from peer.cli.output import what_became
 from peer.core.context import Context
 from peer.mail.attachments import Source
 from peer.mail.cancel import cancel
@@ -237,6 +238,14 @@ def test_where_no_link_leads_nothing_is_written() -> None:
     lab.round(1)
     with pytest.raises(NotFoundError, match="no link leads from lab to eu"):
         lab.send("ada", "core@eu", "hello")
+
+
+def test_who_mistypes_an_address_is_told_at_once() -> None:
+    lab, region = linked("lab", "eu")
+    rounds([lab, region], 1)
+    for to, said in (("cora@eu", "no peer cora is known in eu"), ("core@ue", "no cluster ue")):
+        assert said in what_became(lab.send("ada", to, "hello"))
+    assert lab.send("ada", "core@eu", "hello").warnings == ()
 
 
 def test_an_unknown_name_comes_back_as_a_note() -> None:
