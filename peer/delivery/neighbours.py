@@ -54,7 +54,8 @@ def listen(peer: Context, authorization: Authorization, report: Report) -> list[
                 if beat is not None:
                     fresh.append(beat)
                     _hear_feed(peer, beat, data)
-                    _compare_feed(peer, beat.seen)
+                    if beat.seen is not None:
+                        _compare_feed(peer, beat.seen)
                     changed.append(_row(peer, member.name, beat, data, row, now))
             elif isinstance(data, ShareError) and not isinstance(data, MissingError):
                 _cannot_read(peer, member.name, data, report)
@@ -134,10 +135,9 @@ def _row(
     state = row.state if row else "unknown"
     work = "" if beat.work is None else canonical.encode(wire.dump(beat.work)).decode()
     return Neighbour(
-        *(name, digest(data), beat.epoch, beat.seq, beat.tick, beat.at, beat.lifecycle),
-        *(beat.next_beat_ms, mean, now.boot, now.monotonic_ms, now.wall_ms, flagged, state),
-        work=work,
-    )
+        name, digest(data), beat.epoch, beat.seq, beat.tick, beat.at, beat.lifecycle,
+        beat.next_beat_ms, mean, now.boot, now.monotonic_ms, now.wall_ms, flagged, state, work,
+    )  # fmt: skip
 
 
 def _hear_feed(peer: Context, beat: Heartbeat, data: bytes) -> None:
@@ -159,24 +159,19 @@ def _hear_feed(peer: Context, beat: Heartbeat, data: bytes) -> None:
         freeze(peer, stream, "STREAM-8", beat.feed.seq)
 
 
-def _compare_feed(peer: Context, seen: dict[str, Any] | None) -> None:
+def _compare_feed(peer: Context, seen: dict[str, Any]) -> None:
     """STREAM-1: who controls the drive may show each reader another feed of the same author.
 
     Nothing is believed but the two signatures of that author.
     """
-    signed = None if seen is None else seen.get("signed")
+    signed = seen.get("signed")
     if not isinstance(signed, dict) or not isinstance(seq := signed.get("seq"), int):
         return
-    place = Stream(*(str(signed.get(part)) for part in Stream._fields))
-    stream = peer.home.received.stream(place)
-    held = None if stream is None else peer.home.received.page(stream.n, seq)
-    if stream is None or stream.frozen or held is None:
-        return
-    data = canonical.encode(seen)
-    if data == held.bare:
-        return
-    with suppress(RuleError):  # what proves nothing changes nothing
-        record_fork(peer, stream, seq, held.bare, data)
+    place, data = Stream._make(map(str, map(signed.get, Stream._fields))), canonical.reencode(seen)
+    held = peer.home.received.other_page(place, seq, data)
+    if held is not None and (stream := peer.home.received.stream(place)):
+        with suppress(RuleError):  # what proves nothing changes nothing
+            record_fork(peer, stream, seq, held, data)
 
 
 def elapsed(row: Neighbour, now: Moment) -> int:

@@ -229,6 +229,9 @@ class Instance:
             self.power_may_go = False
             if not self.power_will_go:
                 self.durable = None
+            if self.one_of_many:  # each would hold all the others in memory: a million rows
+                self.home.unload()
+                self._process = None
 
     def arm(self, at: int, action: Action) -> None:
         """Let something happen at the `at`-th step of what it does next."""

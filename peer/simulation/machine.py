@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from peer.storage import Home
-from peer.storage.database import Database
+from peer.storage.database import STATEMENTS_MAX, Database
 
 START_MS = 1_790_000_000_000
 
@@ -59,7 +59,7 @@ class WatchedDatabase(Database):
     mark: Callable[[], int] | None = None
     undone_to: Callable[[int], None] | None = None
 
-    def __init__(self, statements_max: int = 128) -> None:
+    def __init__(self, statements_max: int = STATEMENTS_MAX) -> None:
         super().__init__(":memory:", create=True, statements_max=statements_max)
 
     @contextmanager

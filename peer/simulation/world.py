@@ -177,7 +177,7 @@ class World:
         entropy = chance.fork("entropy")
         many = max(len(self.instances), self.plan.peers or self.plan.scenario.peers[0]) > crowd
         if home is None:
-            home = Home(WatchedDatabase(12 if many else 128))
+            home = Home(WatchedDatabase(12) if many else WatchedDatabase())
             with home.transaction():
                 home.state.begin_epoch(entropy.draw)
         instance = Instance(

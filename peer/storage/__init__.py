@@ -228,6 +228,11 @@ class Home:
         """All or nothing; see `Database.transaction`."""
         return self.db.transaction(durable=durable)
 
+    def unload(self) -> None:
+        """Let go of the stores and all that they hold in memory, as a process that ends does."""
+        for store in vars(self).keys() - {"db"}:
+            delattr(self, store)
+
     def close(self) -> None:
         """Let go of the database."""
         self.db.close()
@@ -243,9 +248,9 @@ def home_in(folder: str) -> Home:
     return open_home(os.path.join(folder, DATABASE))
 
 
-def create_home(path: str, draw: Callable[[int], bytes], *, statements_max: int = 128) -> Home:
+def create_home(path: str, draw: Callable[[int], bytes]) -> Home:
     """A new home (`:memory:` too) with an epoch of its own; see `Database`."""
-    home = Home(Database(path, create=True, statements_max=statements_max))
+    home = Home(Database(path, create=True))
     with home.transaction():
         if home.state.text("epoch") is None:
             home.state.begin_epoch(draw)

@@ -82,7 +82,7 @@ class Concerns:
 
     def all(self) -> list[Concern]:
         """Every open concern, oldest first."""
-        rows = self._db.read(
+        rows = self._db.held(
             "SELECT key, level, text, mend, since FROM concern WHERE resolved IS NULL"
             " ORDER BY since, key"
         )

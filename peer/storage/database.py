@@ -50,6 +50,7 @@ _SMALL_PAGES = "PRAGMA page_size = 1024"  # most tables of a home in memory hold
 # KiB, taken as needed. With the usual 2,000 a thousand messages do not fit: they push out the
 # indices, and are written before the commit and again with it.
 _CACHE = "PRAGMA cache_size = -8000"
+STATEMENTS_MAX = 512  # a peer that stays uses several hundred, in a cycle: fewer would keep none
 _HELD_MAX = 200  # answers; those of a tick are some twenty
 _named = re.compile(r"\b(?:FROM|JOIN|INTO|UPDATE) (\w+)").findall
 
@@ -64,7 +65,7 @@ class Database:
     must not keep for every one.
     """
 
-    def __init__(self, path: str, *, create: bool = False, statements_max: int = 128) -> None:
+    def __init__(self, path: str, *, create: bool = False, statements_max: int = STATEMENTS_MAX) -> None:
         """Open it; DamagedHomeError where there is none (unless `create`), else HomeError."""
         self.path = path
         self._version: int | None = None  # see `version`
@@ -153,8 +154,9 @@ class Database:
         """
         if self._version is not None:
             return self._version
-        row = None if self.path == _MEMORY else self.one("PRAGMA data_version")
-        version = 0 if row is None else int(row[0])
+        if self.path == _MEMORY:
+            return 0
+        version: int = self.read("PRAGMA data_version")[0][0]
         if self._glancing or self._connection.in_transaction:
             self._version = version
         return version

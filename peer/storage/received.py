@@ -59,6 +59,7 @@ class New(NamedTuple):
 
 
 _ADVANCED_AT_ONCE = 32
+_WHICH = "WHERE author = ? AND key = ? AND epoch = ? AND audience = ?"
 _STREAM = (
     "n, author, key, epoch, audience, received, head, floor, frozen, over, kept,"
     " announced, announced_hash"
@@ -73,11 +74,7 @@ class Received:
 
     def stream(self, stream: Stream) -> StreamState | None:
         """What is known of a stream, or None."""
-        row = self._db.one(
-            f"SELECT {_STREAM} FROM stream"
-            " WHERE author = ? AND key = ? AND epoch = ? AND audience = ?",
-            *stream,
-        )
+        row = self._db.one(f"SELECT {_STREAM} FROM stream {_WHICH}", *stream)
         return None if row is None else StreamState(*row)
 
     def open_stream(self, stream: Stream, *, over: bool) -> StreamState:
@@ -124,6 +121,15 @@ class Received:
     def page(self, stream: int, seq: int) -> Held | None:
         """The journalled page at a position, or None."""
         return self.around(stream, seq).get(seq)
+
+    def other_page(self, stream: Stream, seq: int, bare: bytes) -> bytes | None:
+        """The page held at a position of a stream that is not frozen, unless it is `bare`."""
+        row = self._db.one(
+            f"SELECT bare FROM stream JOIN page ON page.stream = stream.n {_WHICH}"
+            " AND frozen IS NULL AND seq = ? AND bare <> ?",
+            *(*stream, seq, bare),
+        )
+        return None if row is None else row[0]
 
     def around(self, stream: int, seq: int) -> dict[int, Held]:
         """The journalled pages at a position, before and after it, by seq."""
@@ -267,10 +273,8 @@ class Received:
 
     def announced(self, feed: Stream) -> tuple[int, str | None, int]:
         """(seq, digest, floor) of a feed by its author's word; seq 0: none."""
-        found = self.stream(feed)
-        return (
-            (0, None, 1) if found is None else (found.announced, found.announced_hash, found.floor)
-        )
+        row = self._db.one(f"SELECT announced, announced_hash, floor FROM stream {_WHICH}", *feed)
+        return row or (0, None, 1)
 
     def announce(self, stream: StreamState, seq: int, digest: str) -> None:
         """A feed's author says that this is its newest page."""

@@ -117,8 +117,10 @@ class Sent:
 
         Relays and what is said of tasks have bounds of their own.
         """
+        # Left to choose an index by the value of `since`, SQLite compiles this at every call.
         row = self._db.one(
-            "SELECT count(*) FROM item WHERE audience = ? AND stored_at > ? AND mine = 1"
+            "SELECT count(*) FROM item INDEXED BY item_auto"
+            " WHERE audience = ? AND stored_at > ? AND mine = 1"
             " AND auto = 1 AND kind NOT IN ('relay', 'task', 'step')",
             audience,
             since,
