@@ -172,6 +172,10 @@ class Instance:
     def look_away(self) -> None:
         """What it saw then is of no more use."""
         self.seen, self.beats = {}, {}
+        if self.one_of_many and not self.depth:  # each would hold all others: a million rows
+            self.home.unload()
+            if self.report is not None:
+                self.report.health = list
 
     def move_in(self, home: Home) -> None:
         """Live in another home from now on; every process of it is over."""
@@ -229,9 +233,6 @@ class Instance:
             self.power_may_go = False
             if not self.power_will_go:
                 self.durable = None
-            if self.one_of_many:  # each would hold all the others in memory: a million rows
-                self.home.unload()
-                self._process = None
 
     def arm(self, at: int, action: Action) -> None:
         """Let something happen at the `at`-th step of what it does next."""
