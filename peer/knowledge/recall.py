@@ -182,7 +182,8 @@ class KnowledgeSearch:
         else:
             cosines = by_meaning.find(by_meaning.vector(asked.text), which, pool)
             lists = [recalled.find(words, which, pool, least=WORDS_LEAST), list(cosines)]
-        hits = self._knowing.ranked(lists)
+        with self._home.db.glance():
+            hits = self._knowing.ranked(lists)
         return _Found(hits, len(hits), newest, cosines=cosines, unembedded=left)
 
     def _unasked(self, asked: Query, which: Filter, newest: int) -> _Found:

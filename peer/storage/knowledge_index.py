@@ -10,7 +10,7 @@ Nodes leave the index when they are forgotten.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from peer.storage.database import Database, Row
@@ -27,9 +27,12 @@ turn_hits = 5  # of one author, before the next ones of others
 supported_max = 1_000  # of those that most others vouch for, on whatever
 below_max = 100_000  # numbers below those places in which others than the loudest are looked for
 few_max = 5_000  # nodes that are told one by one, where a filter leaves no more
-_BATCH = 500
+_BATCH, _AUTHORS_AT_ONCE = 500, 100
 _KINDS = ", ".join(map(repr, RECALLABLE))
 _MADE = "SELECT 1 FROM sqlite_master WHERE name = 'known_words'"
+_AMONG = (
+    "known_words MATCH ? AND rowid BETWEEN ? AND ? AND +rowid IN (SELECT value FROM json_each(?))"
+)
 Scored = tuple[int, float]  # number of a node, how well it fits
 Progress = Callable[[int, int, str], None]
 
@@ -124,7 +127,7 @@ class KnowledgeIndex:
         as the best are left out. So many places at the end are for those that most others vouch
         for, however well they fit: what many stand for is not hidden by how much others say.
         """
-        scored = self._scored(words, which)[:hits_max]
+        scored = self._in_turns(self._scored(words, which), which, hits_max)
         found = [n for n, score in scored if score >= least * scored[0][1]]
         more = self._supported(words, which, supported) if supported else []
         missing = [n for n in more if n not in set(found)]
@@ -149,33 +152,47 @@ class KnowledgeIndex:
         return [row[0] for row in best]
 
     def _scored(self, words: Sequence[str], which: Filter) -> list[Scored]:
-        """The same, with what bm25 says of each."""
+        """Nodes with what bm25 says of each, the best first; not all of them pass the filter."""
         self.catch_up()
         told, above = self._telling(words)
         if not told:
             return []
         few = self.few(which)
         if few is not None:
-            ranked = self._among(few, told)
-        else:
-            ranked = self._db.read(
-                "SELECT rowid, -rank FROM known_words WHERE known_words MATCH ? AND rowid > ?"
-                " ORDER BY rank, rowid DESC",
-                *(" OR ".join(told), above),
-            )
-            if above:
-                ranked = self._with_others(ranked, told, above)
-        authors = self._authors([one[0] for one in ranked], which)
-        return _in_turns([(n, score) for n, score in ranked if n in authors], authors)
+            return self._among(few, told)
+        ranked = self._db.read(  # `rank` is reckoned anew wherever it is named
+            "SELECT rowid, -rank AS fits FROM known_words WHERE known_words MATCH ? AND rowid > ?"
+            " ORDER BY fits DESC, rowid DESC",
+            *(" OR ".join(told), above),
+        )
+        return self._with_others(ranked, told, above) if above else ranked
+
+    def _in_turns(self, ranked: Sequence[Scored], which: Filter, hits_max: int) -> list[Scored]:
+        """Of those that pass the best few of every author, then the next few, in the given order.
+
+        Each author costs a page of the file, so none is looked up once the first turn is enough.
+        """
+        places: Counter[str] = Counter()
+        turns: dict[int, list[Scored]] = defaultdict(list)
+        for start in range(0, len(ranked), _AUTHORS_AT_ONCE):
+            part = ranked[start : start + _AUTHORS_AT_ONCE]
+            authors = self._authors([n for n, _ in part], which)
+            for one in part:
+                if (author := authors.get(one[0])) is not None:
+                    turns[places[author] // turn_hits].append(one)
+                    places[author] += 1
+            if len(turns[0]) >= hits_max:
+                break
+        return [one for turn in sorted(turns) for one in turns[turn]][:hits_max]
 
     def _among(self, few: frozenset[int], told: Sequence[str]) -> list[Row]:
         """Those of these nodes in which one of the words stands, ranked; no other is ranked."""
         if not few:
             return []
         rows = self._db.read(
-            "SELECT rowid, -rank FROM known_words WHERE known_words MATCH ?"
-            " AND rowid BETWEEN ? AND ? AND +rowid IN (SELECT value FROM json_each(?))",
-            *(" OR ".join(told), min(few), max(few), canonical.encode(sorted(few)).decode()),
+            f"SELECT rowid, -rank FROM known_words WHERE {_AMONG}",
+            " OR ".join(told),
+            *_numbers(few),
         )
         return sorted(rows, key=lambda one: (-one[1], -one[0]))
 
@@ -214,10 +231,9 @@ class KnowledgeIndex:
             if _quoted(word) not in told:
                 continue
             rows = self._db.read(
-                "SELECT rowid FROM known_words WHERE known_words MATCH ? AND rowid BETWEEN ? AND ?",
-                *(_quoted(word), min(ns), max(ns)),
+                f"SELECT rowid FROM known_words WHERE {_AMONG}", _quoted(word), *_numbers(ns)
             )
-            for n in {row[0] for row in rows} & found.keys():
+            for (n,) in rows:
                 found[n].append(word)
         return found
 
@@ -328,17 +344,6 @@ class KnowledgeIndex:
             )
 
 
-def _in_turns(ranked: Sequence[Scored], authors: Mapping[int, str]) -> list[Scored]:
-    """The best few of every author, then the next few, each turn in the order that was given."""
-    places: Counter[str] = Counter()
-    turns: dict[int, list[Scored]] = defaultdict(list)
-    for one in ranked:
-        author = authors[one[0]]
-        turns[places[author] // turn_hits].append(one)
-        places[author] += 1
-    return [one for turn in sorted(turns) for one in turns[turn]]
-
-
 def forget(db: Database, n: int, data: bytes) -> None:
     """A node has no words any more; `data` is as it was. Inside a transaction."""
     if db.one(_MADE) is not None and db.one("SELECT 1 FROM known_words_docsize WHERE id = ?", n):
@@ -346,6 +351,11 @@ def forget(db: Database, n: int, data: bytes) -> None:
             "INSERT INTO known_words (known_words, rowid, text) VALUES ('delete', ?, ?)",
             *(n, _words(data)),
         )
+
+
+def _numbers(ns: Collection[int]) -> tuple[int, int, str]:
+    """Nodes as `_AMONG` takes them."""
+    return min(ns), max(ns), canonical.encode(sorted(ns)).decode()
 
 
 def _quoted(word: str) -> str:
