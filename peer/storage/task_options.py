@@ -52,15 +52,17 @@ class Options:
 
     def as_text(self) -> str:
         """What differs from the defaults, as JSON."""
+        if self is USUAL:
+            return "{}"
         said = {name: getattr(self, name) for name in field_names(Options)}
-        changed = {name: value for name, value in said.items() if value != getattr(_USUAL, name)}
+        changed = {name: value for name, value in said.items() if value != getattr(USUAL, name)}
         return canonical.encode(changed).decode() if changed else "{}"
 
     @classmethod
     def of_text(cls, text: str) -> Options:
         """What `as_text` said."""
         if text == "{}":
-            return _USUAL
+            return USUAL
         said: Json = canonical.decode(text.encode())
         return cls(**{name: _tuple(value) for name, value in said.items()})
 
@@ -69,4 +71,4 @@ def _tuple(value: Any) -> Any:
     return tuple(value) if isinstance(value, list) else value
 
 
-_USUAL = Options()
+USUAL = Options()

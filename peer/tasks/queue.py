@@ -16,7 +16,7 @@ from peer.core.rows import one_line
 from peer.core.validation import check_utf8, checked_text, checked_topics
 from peer.delivery.own_key import check_moved
 from peer.storage.paths import make_private_folder
-from peer.storage.task_options import Options
+from peer.storage.task_options import USUAL, Options
 from peer.storage.tasks import Task
 from peer.tasks import rights
 from protocol import DAY_MS, canonical, tasks
@@ -67,8 +67,9 @@ def add(
     task whose agent wants it; None: whoever runs this process does (`rights.caller`). Raises
     UsageError for what cannot be meant, HumanNeededError where policy forbids it.
     """
-    options, by = options or Options(), by or rights.caller(peer)
-    check_moved(peer)
+    options, by = options or USUAL, by or rights.caller(peer)
+    with peer.home.db.glance():
+        check_moved(peer)
     if key is not None:
         check_utf8(key, "the key")
         if (there := peer.home.tasks.of_key(key)) is not None:
@@ -85,7 +86,9 @@ def add(
         raise UsageError("what comes again and again waits for no other task; leave out --after")
     earlier = [peer.home.tasks.get(prefix) for prefix in after]
     _check_order(method, earlier)
-    permit = rights.judge(peer, method, text, by, replace(options, files=tuple(files)))
+    if files or options.files:
+        options = replace(options, files=tuple(files))
+    permit = rights.judge(peer, method, text, by, options)
     # What comes again and again asks each time, when it begins.
     held = permit.verdict == "approve" and not options.every
     id_ = canonical.b32(peer.entropy.draw(16))
@@ -94,7 +97,8 @@ def add(
     if by is not None:  # whose agent may wait for it
         priority = min(priority, max(by.priority - 1, 0))
     with _given(peer, id_, files) as names, peer.home.transaction():
-        options = replace(options, files=names)
+        if names != options.files:
+            options = replace(options, files=names)
         if key is not None and (there := peer.home.tasks.of_key(key)) is not None:
             return there  # another command was quicker
         rights.check_room(peer, by)
@@ -106,7 +110,7 @@ def add(
         )  # fmt: skip
         if held:
             rights.ask(peer, id_, text, method, permit, options.check)
-    return peer.home.tasks.get(id_)
+        return peer.home.tasks.get(id_)
 
 
 def _check_order(method: str, before: Sequence[Task]) -> None:
@@ -278,7 +282,7 @@ def refuse(peer: Context, task: Task, result: str, made: str, why: str) -> bool:
     """Its check did not accept a result: the agent is told; after all tries a person decides."""
     home, tries, now = peer.home, task.tries + 1, peer.clock.wall_ms()
     more = {"tries": tries, "made": made, "why": one_line(why, 300)}
-    with home.transaction():
+    with home.db.part(durable=True):
         if tries >= tasks.tries_max:
             return home.tasks.move(task, "handed in", now, result=result, **more)
         if moved := home.tasks.move(task, "refused", now, result=None, **more):

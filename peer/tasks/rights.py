@@ -17,14 +17,13 @@ mistakes and injected orders, `work.wrap` against the rest.
 from __future__ import annotations
 
 import os
-from typing import Final
 
 from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.governance import approvals
 from peer.governance.in_force import authorization
 from peer.governance.policy import Permit, judge_run
-from peer.storage.task_options import Options
+from peer.storage.task_options import USUAL, Options
 from peer.storage.tasks import Task
 from peer.tasks.starting import TASK
 from protocol import limits
@@ -34,7 +33,6 @@ from protocol.governance.in_force import RUN
 from protocol.messages import Task as Wanted
 from protocol.tasks import AGENT, SHELL, THINK, Reach, depth_max
 
-_PLAIN_OPTIONS: Final = Options()
 brain_open_max = 5  # with all that their agents add
 
 
@@ -52,7 +50,7 @@ def caller(peer: Context) -> Task | None:
 
 
 def judge(
-    peer: Context, method: str, text: str, by: Task | None, options: Options = _PLAIN_OPTIONS
+    peer: Context, method: str, text: str, by: Task | None, options: Options = USUAL
 ) -> Permit:
     """Whether a task may be added by its owner, or by the agent of another one.
 
