@@ -13,6 +13,7 @@ from peer.storage.state import State
 from protocol import DAY_MS
 
 _TOTAL = "total:"
+_ANY_TASK = "SELECT 1 FROM task LIMIT 1"
 SILENT = "was not heard of"  # why a task was taken from its peer
 SESSION = "session"  # in a home's state: what the last hook said, and when
 _SESSION_MS = 15 * 60_000  # no hook tells that a window was closed
@@ -20,14 +21,16 @@ _SESSION_MS = 15 * 60_000  # no hook tells that a window was closed
 
 def is_work_left(db: Database) -> bool:
     """Whether a task is not over: most ticks need to know no more of tasks."""
+    if db.one(_ANY_TASK) is None:  # compiling the next question costs more than its answer
+        return False
     states = ("open", "running", "waiting", "scheduled")
     one = " UNION ALL ".join(f"SELECT 1 FROM task WHERE state = '{state}'" for state in states)
-    return bool(db.held(f"{one} LIMIT 1"))
+    return db.one(f"{one} LIMIT 1") is not None
 
 
 def had_tasks(db: Database) -> bool:
     """Whether any task is here, over or not."""
-    return bool(db.held("SELECT 1 FROM task LIMIT 1"))
+    return bool(db.held(_ANY_TASK))
 
 
 def left_tasks(db: Database, since: int) -> list[tuple[int, str, int]]:
