@@ -251,6 +251,8 @@ class Received:
                 if seq > received + 1:
                     break
                 received, head = seq, digest
+            if len(rows) < _ADVANCED_AT_ONCE:
+                break
         self._db.write(
             "UPDATE stream SET received = ?, head = ?, floor = ? WHERE n = ?",
             *(received, head, floor, stream.n),
