@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 
 from peer.core.context import Context
 from peer.core.report import Report
@@ -23,12 +24,16 @@ from protocol.errors import (
     ShareError,
     SpecialFileError,
 )
+from protocol.page import Page, open_page
 from registry import inbox, layout, outbox
 from registry.layout import PageName
 
 inbox_ms_max = 120_000  # in one tick; then others have their turn, and the rest waits
 crowd = 1_000  # messages; fewer are read by author and number
 shown_every = 500
+ahead_max, ahead_ms_max = 32, 50  # of a crowd, read before the first of them is journalled
+ahead_bytes_max = 16 * 1024  # larger pages gain nothing, and take much memory once opened
+Ahead = tuple[bytes, Page | None]  # a file, and its page where that was opened
 
 
 def receive(
@@ -121,14 +126,17 @@ def _read_inbox(
         found.pages.sort(key=lambda page: (not is_awaited(page), page))
     began, done, looked = peer.clock.monotonic_ms(), list[PageName](), 0
     stuck = Counter[str]()  # of each author, what waits for its attachments
-    for name in found.pages:
+    ahead: dict[PageName, Ahead] = {}
+    for place, name in enumerate(found.pages):
         if peer.clock.monotonic_ms() - began >= inbox_ms_max or not peer.goes_on():
             break
         if stuck[name.author] == awaiting_max:
             continue
+        if len(found.pages) > crowd and place % ahead_max == 0:
+            ahead = _read_ahead(peer, found.pages[place : place + ahead_max])
         looked += 1
         before = len(awaiting)
-        if _read_message(peer, authorization, report, name, awaiting, ignores):
+        if _read_message(peer, authorization, report, name, awaiting, ignores, ahead.get(name)):
             done.append(name)
         stuck[name.author] += len(awaiting) - before
         if looked % shown_every == 0:
@@ -142,6 +150,24 @@ def _read_inbox(
     return done
 
 
+def _read_ahead(peer: Context, names: list[PageName]) -> dict[PageName, Ahead]:
+    """Read some files, then open them: a step is quicker while it is in the processor's cache.
+
+    Each step ends at its first fault, which `_read_message` meets again and deals with.
+    """
+    until, ahead = peer.clock.monotonic_ms() + ahead_ms_max, dict[PageName, Ahead]()
+    with suppress(ShareError):
+        for name in names:
+            ahead[name] = inbox.fetch(peer.share, peer.name, name), None
+            if peer.clock.monotonic_ms() >= until:
+                break
+    with suppress(RuleError):
+        for name, (data, _) in ahead.items():
+            if len(data) <= ahead_bytes_max:
+                ahead[name] = data, open_page(data, peer.identity.network)
+    return ahead
+
+
 def _read_message(
     peer: Context,
     authorization: Authorization,
@@ -149,12 +175,13 @@ def _read_message(
     name: PageName,
     awaiting: list[Awaiting],
     ignores: Callable[[str], bool] | None = None,
+    ahead: Ahead | None = None,
 ) -> bool:
     """Take one file of my inbox; whether it need not lie there any more."""
     found = FoundPage(inbox.path(peer.name, name), name, peer.address, own_folder=False)
     try:
-        data = inbox.fetch(peer.share, peer.name, name)
-        taken = accept_page(peer, authorization, found, data, ignores=ignores)
+        data, page = ahead or (inbox.fetch(peer.share, peer.name, name), None)
+        taken = accept_page(peer, authorization, found, data, ignores=ignores, opened=page)
     except (OversizedError, SpecialFileError) as error:
         taken = _clear(peer, found, error)
     except MissingError:

@@ -73,17 +73,18 @@ def accept_page(
     data: bytes,
     *,
     ignores: Callable[[str], bool] | None = None,
+    opened: Page | None = None,
 ) -> Accepted:
     """Verify the bytes of a found page and journal it, in one transaction.
 
     Where nothing is to be done about any of it (`ignores`, by kind), and its turn has come, it is
-    processed with that.
+    processed with that. `opened`: what `open_page` has made of these bytes already.
 
     That need not be durable yet: its author offers the page until my receipt covers it, and before
     a receipt is shared its number is durable, with all that was written earlier.
     """
     try:
-        page = _open(peer, found, data)
+        page = opened or _open(peer, found, data)
         _check_place(peer, page, found)
         _check_author(peer, authorization, page)
     except RuleError as error:

@@ -100,6 +100,21 @@ def test_on_a_slow_drive_awaited_messages_are_read_first(monkeypatch: pytest.Mon
     assert network.processed("scout") == ["core: one"]
 
 
+@pytest.mark.parametrize("size", [4, 600_000], ids=["torn", "oversized"])
+def test_a_bad_file_in_a_crowd_keeps_no_other_from_being_read(
+    monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    """PAGE-16: also not those that are read ahead with it."""
+    monkeypatch.setattr(inbox_module, "crowd", 1)
+    network = settled("core", "scout", "smith")
+    for author, text in (("core", "one"), ("core", "two"), ("smith", "three")):
+        network.send(author, "scout", text)
+    nodes = network.memory.nodes(layout.inbox("scout"))
+    nodes[sorted(nodes)[1]] = b"x" * size
+    network.tick("scout")
+    assert network.processed("scout") == ["core: one", "smith: three"]
+
+
 def test_more_items_than_a_tick_acts_on_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     """TICK-3: they are told, and processed in the next one."""
     monkeypatch.setattr(act, "tick_items_max", 3)

@@ -133,8 +133,8 @@ BUGS = (
             ),
             Edit(
                 "peer.delivery.inbox:_read_inbox",
-                "        if _read_message(peer, authorization, report, name, awaiting, ignores)"
-                ":\n"
+                "        if _read_message(peer, authorization, report, name, awaiting, ignores,"
+                " ahead.get(name)):\n"
                 "            done.append(name)\n",
                 "        try:\n"
                 "            is_done = _read_message(\n"
