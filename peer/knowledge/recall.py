@@ -147,7 +147,8 @@ class KnowledgeSearch:
     def answer(self, asked: Query, progress: Progress, size: Size) -> Recall:
         """The hits, where to go on, and how much was left out; within the budget by `size`."""
         found = self._find(asked, progress)
-        hits = self._hits(asked, found)
+        with self._home.db.glance():
+            hits = self._hits(asked, found)
         frame = Recall(
             hits=(),
             cursor=cursor(self._home, found.newest),

@@ -34,7 +34,6 @@ AGAIN = "said again since"
 FORMER = "of a former holder of the name"
 DECLARED = "a steward declared the key compromised"
 _TABLES = ("node", "edge", "evidence", "document", "carried")
-_Scores = dict[str, Reputation]  # by full address
 
 
 @record
@@ -80,16 +79,19 @@ class ReputationEvidence:
 
     def of(self, author: str) -> Reputation:
         """The reputation of somebody (full address)."""
-        return self.everybody().get(author, NOTHING)
+        return self._scores()[0].of(author)
 
     def as_author(self, author: str) -> Reputation:
         """The same by what somebody said, or brought from another cluster, and by no opinions."""
-        self.everybody()
-        assert self._made is not None
-        return self._made[2].get(author, NOTHING)
+        return self._scores()[1].of(author)
 
     def everybody(self) -> dict[str, Reputation]:
         """The reputation of all with whom there was anything, by full address."""
+        scores = self._scores()[0]
+        return {author: scores.of(author) for author in scores.evidence}
+
+    def _scores(self) -> tuple[_Scores, _Scores]:
+        """Those by everything, and those as authors."""
         stamp = (self.home.db.stamp(*_TABLES), self.home.state.days_lived)
         if self._made is None or self._made[0] != stamp:
             found: dict[str, list[Evidence]] = defaultdict(list)
@@ -99,11 +101,11 @@ class ReputationEvidence:
                 found[opined.author].append(one)
             for proof in self.home.proofs.everything():
                 found[proof.about].append(self._proved(proof))
-            own = _scores(self._with_brought(found, weighed))
+            own = _Scores(self._with_brought(found, weighed))
             for author, several in self._along(weighed).items():
                 found[author] += several
-            self._made = (stamp, _scores(found), own)
-        return self._made[1]
+            self._made = (stamp, _Scores(found), own)
+        return self._made[1:]
 
     def _with_brought(
         self, found: Mapping[str, list[Evidence]], weighed: list[Evidence]
@@ -127,7 +129,8 @@ class ReputationEvidence:
             spoke[target][carriers[0]] = True  # others only said again what was here
         found: dict[str, list[Evidence]] = defaultdict(list)
         for target, mine in judged.items():
-            words = spoke[target].items()
+            if not (words := spoke[target].items()):
+                continue
             stances = {author: stance for author, stance in words if stance is not None}
             for author, one in answering(stances, mine.experience).items():
                 if author != self.address:
@@ -140,7 +143,8 @@ class ReputationEvidence:
         opinions = self.home.knowledge.opinions_of(author)
         mine = [one for one in opinions if one.witness == self.address]
         others = [one for one in opinions if one.witness != self.address][-OTHERS_MAX:]
-        told = [self._opinion(one, OF_OTHERS) for one in others]
+        today = self.home.state.days_lived
+        told = [self._opinion(one, today, OF_OTHERS) for one in others]
         proofs = [self._proved(proof) for proof in self.home.proofs.of(author)]
         weighed = self._weighed(self.home.knowledge.opinions_by(self.address))
         found = [*self._weighed(mine), *told, *proofs, *self._along(weighed).get(author, ())]
@@ -154,10 +158,10 @@ class ReputationEvidence:
     def _weighed(self, mine: list[Opined]) -> list[Evidence]:
         """My own opinions, the oldest first, each with why it does not count."""
         newest = {one.target: one.opinion for one in mine}
-        foreign = self.of_former_holders(mine)
+        foreign, today = self.of_former_holders(mine), self.home.state.days_lived
         return [
             self._opinion(
-                one,
+                one, today,
                 FORMER if one.target in foreign
                 else "" if newest[one.target] == one.opinion else AGAIN,
             )
@@ -179,23 +183,21 @@ class ReputationEvidence:
             and member.state_of(keys.get(one.target, "")) in (None, "compromised")
         }
 
-    def _opinion(self, one: Opined, why_not: str) -> Evidence:
+    def _opinion(self, one: Opined, today: int, why_not: str) -> Evidence:
         accepted = one.kind == Answer.kind and one.good
         return Evidence(
             "acceptance" if accepted else "endorsement" if one.good else "dispute",
-            one.good, one.witness, one.opinion, one.target, self._age(one.seen), why_not,
+            one.good, one.witness, one.opinion, one.target, max(today - one.seen, 0), why_not,
         )  # fmt: skip
 
     def _proved(self, proof: Proof) -> Evidence:
         member = self._member(proof.about)
         declared = member is not None and member.state_of(proof.by) == "compromised"
         return Evidence(
-            proof.kind, False, self.address, None, proof.by, self._age(proof.day),
+            proof.kind, False, self.address, None, proof.by,
+            max(self.home.state.days_lived - proof.day, 0),
             DECLARED if declared else "", PROOF_WEIGHT,
         )  # fmt: skip
-
-    def _age(self, day: int) -> int:
-        return max(self.home.state.days_lived - day, 0)
 
     def _member(self, address: str) -> Member | None:
         """What the roster in force says of somebody of my own cluster."""
@@ -217,8 +219,15 @@ class ReputationEvidence:
         )
 
 
-def _scores(evidence: Mapping[str, Iterable[Evidence]]) -> _Scores:
-    return {
-        author: reputation(one.experience for one in several if one.counts)
-        for author, several in evidence.items()
-    }
+class _Scores:
+    """Reputations by some evidence, each worked out when it is first asked for."""
+
+    def __init__(self, evidence: Mapping[str, Iterable[Evidence]]) -> None:
+        self.evidence = evidence
+        self._known: dict[str, Reputation] = {}
+
+    def of(self, author: str) -> Reputation:
+        if author in self.evidence and author not in self._known:
+            counting = (one.experience for one in self.evidence[author] if one.counts)
+            self._known[author] = reputation(counting)
+        return self._known.get(author, NOTHING)

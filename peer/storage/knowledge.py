@@ -310,9 +310,9 @@ class Knowledge:
         rows = self._db.read(
             "SELECT target.id, other.author, word.link = 'supports' FROM node AS mine"
             " JOIN edge AS judged ON judged.source = mine.n"
-            " JOIN node AS target ON target.id = judged.target"
-            " JOIN edge AS word ON word.target = target.id JOIN node AS other"
-            " ON other.n = word.source AND other.seen < mine.seen"
+            " JOIN edge AS word ON word.target = judged.target AND word.source <> mine.n"
+            " JOIN node AS other ON other.n = word.source AND other.seen < mine.seen"
+            " CROSS JOIN node AS target ON target.id = judged.target"  # last: few get this far
             " WHERE mine.author = ?1 AND mine.kind IN ('dispute', 'endorsement')"
             " AND judged.link IN ('supports', 'refutes') AND word.link IN ('supports', 'refutes')"
             f" AND other.author NOT IN (?1, target.author) AND {_STANDS.format('other')}"
