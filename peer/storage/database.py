@@ -65,7 +65,9 @@ class Database:
     must not keep for every one.
     """
 
-    def __init__(self, path: str, *, create: bool = False, statements_max: int = STATEMENTS_MAX) -> None:
+    def __init__(
+        self, path: str, *, create: bool = False, statements_max: int = STATEMENTS_MAX
+    ) -> None:
         """Open it; DamagedHomeError where there is none (unless `create`), else HomeError."""
         self.path = path
         self._version: int | None = None  # see `version`
