@@ -108,7 +108,7 @@ soak: $(RUNTIME)  ## networks nobody has played yet, on all cores; HOURS=8 for a
 drives: $(DEV)  ## the promises on real drives, all that this machine can mount; as root
 	DRIVES=all $(BIN)/python -m pytest -v tests/integration/drives
 
-crash: $(DEV)  ## 10,000 kills, failing calls and power cuts; an hour, and as root for all of it
+crash: $(DEV)  ## 10,000 kills, failing calls and power cuts; hours, and as root for all of it
 	$(BIN)/python -m tests.crash $(if $(KILLS),--kills $(KILLS)) $(if $(SEED),--seed $(SEED))
 
 agents: $(DEV)  ## real Claude Code and Codex, fetched by npm, at a model on this machine; A2A's own client

@@ -76,7 +76,7 @@ def _recall(path: str, rounds: int) -> None:
 
         turns[HYBRID] = hybrid
     else:
-        print("  by meaning: skipped, the extra `embed` is not installed")
+        print("  by meaning: skipped, it needs", ", ".join(embedding.missing()))
     title = f"Recall over {KNOWN:,} insights of {AUTHORS} authors"
     medians = contest(title, FTS, turns, [], rounds)
     for name, most in ((WORDS, WORDS_MS), (HYBRID, HYBRID_MS)):

@@ -52,7 +52,7 @@ class Case(NamedTuple):
 def run(rounds: int) -> None:
     """Print a table for each set; `rounds` changes nothing, for nothing here is chance."""
     if embedding.missing():
-        print("  skipped: the extra `embed` is not installed")
+        print("  skipped: it needs", ", ".join(embedding.missing()))
         return
     if find_spec("gensim") is None:
         print("  skipped: the package gensim, which has the labelled texts, is not installed")

@@ -2,6 +2,7 @@
 
 `make crash` calls it, and it takes long. `--kills` is how many processes it kills at random
 instants, besides those at every call; `--cuts` how often the power goes, on each kind of drive.
+`--thin 40 --kills 100 --cuts 1` is some of everything, in a quarter of an hour.
 """
 
 from __future__ import annotations
@@ -52,6 +53,10 @@ def main(words: Sequence[str] | None = None) -> int:
 
 
 def _play(campaign: Campaign, asked: argparse.Namespace) -> None:
+    # What a process builds at first use is built once, here, and not in each of the forks.
+    campaign.stage("tick")
+    campaign.world.heal()
+    campaign.world.doctor()
     for name in EACH:
         if campaign.wants(name):
             campaign.thin = SHORT[name] if asked.short else asked.thin
