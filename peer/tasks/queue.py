@@ -282,7 +282,7 @@ def refuse(peer: Context, task: Task, result: str, made: str, why: str) -> bool:
     """Its check did not accept a result: the agent is told; after all tries a person decides."""
     home, tries, now = peer.home, task.tries + 1, peer.clock.wall_ms()
     more = {"tries": tries, "made": made, "why": one_line(why, 300)}
-    with home.db.part(durable=True):
+    with home.transaction():
         if tries >= tasks.tries_max:
             return home.tasks.move(task, "handed in", now, result=result, **more)
         if moved := home.tasks.move(task, "refused", now, result=None, **more):

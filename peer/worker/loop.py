@@ -54,38 +54,28 @@ def _in_a_slot(peer: Context, do: Callable[[int], Do]) -> int | None:
 
 def in_slot(peer: Context, slot: int, do: Do) -> int:
     """Do tasks in a slot whose lock this process has; returns how many ended."""
-    done, look_at = 0, 0
-    claimed: Task | None = None
+    done, looked = 0, -_LOOK_MS
     while True:
-        if claimed is None and (now := peer.clock.monotonic_ms()) >= look_at:
+        now = peer.clock.monotonic_ms()
+        if now - looked >= _LOOK_MS:
             if obstacle(peer) or slot not in slots(peer):
                 return done
             queue.add_due(peer)
-            look_at = now + _LOOK_MS
-        task, claimed = claimed, None
-        if task is None:
-            with peer.home.transaction(durable=False):
-                task = peer.home.tasks.claim(slot, peer.clock.wall_ms())
+            looked = now
+        with peer.home.transaction(durable=False):
+            task = peer.home.tasks.claim(slot, peer.clock.wall_ms())
         if task is None:
             return done
-        options = task.options
-        if options.question and not answering.is_wanted(peer, task):
+        if task.options.question and not answering.is_wanted(peer, task):
             continue
         if not rights.may_begin(peer, task):
             continue
-        outcome = do(peer, task)
-        done += 1
-        is_told = options.question or options.keeper or options.labels
-        if not is_told and peer.clock.monotonic_ms() < look_at:
-            with peer.home.transaction():  # nothing comes between the two, so one commit does
-                settle(peer, task, outcome)
-                claimed = peer.home.tasks.claim(slot, peer.clock.wall_ms())
-            continue
-        settle(peer, task, outcome)
-        if options.keeper:
-            team.send_to(peer, [options.keeper])
-        if options.labels:  # as all have that are told there
+        settle(peer, task, do(peer, task))
+        if task.options.keeper:
+            team.send_to(peer, [task.options.keeper])
+        if task.options.labels:  # as all have that are told there
             _chat(peer)
+        done += 1
 
 
 def _chat(peer: Context) -> None:
