@@ -48,6 +48,10 @@ def halt(signing: Signing, scope: str, because: str, ms: int | None = None) -> S
     return signing.sign(body)
 
 
+def _is_resume(document: StewardDocument) -> bool:
+    return isinstance(document.body, Order) and document.body.order == "resume"
+
+
 def resume(signing: Signing, scope: str) -> list[StewardDocument]:
     """Lift every halt and pause in force whose scope lies within `scope`.
 
@@ -57,8 +61,9 @@ def resume(signing: Signing, scope: str) -> list[StewardDocument]:
     lifts = sorted(digest for digest, halt in halts.items() if contains(scope, halt.scope))
     if not lifts:
         signing.put_back()
-        if orders := signing.documents(ORDER):
-            signing.spread(orders)
+        if signing.identity.former and (orders := signing.documents(ORDER)):
+            # Resumes first: where copying ends half-way, no lifted halt stands alone.
+            signing.spread(sorted(orders, key=_is_resume, reverse=True))
         raise NotFoundError("nothing is halted there; `peer network show` lists what is")
     bodies = [
         Order(

@@ -316,12 +316,17 @@ class Signing:
             if not self.may_be_away:
                 raise
             self.is_away = True
+        try:
+            self._keep_signed(document, known)
+        finally:  # last, for a former folder may hang
+            if document.type == ORDER:
+                self.spread([document])
+        return document
+
+    def _keep_signed(self, document: StewardDocument, known: Known) -> None:
         if self.is_away:
             self.archive.keep(document)  # from here the peers of this machine know it
-        if document.type == ORDER:
-            self.spread([document])
-        if self.is_away:
-            return document
+            return
         self._placed = document
         steward_documents.clear_leftovers(self.share, self.identity.name)
         steward_documents.clear_parts(self.share, document)
@@ -335,7 +340,6 @@ class Signing:
             raise HomeError(
                 f"what was signed stands in the shared folder, and holds; yet {error}"
             ) from error
-        return document
 
     def keep(self, known: Known) -> None:
         """Remember what is in force: whoever changes keys has to sign it again.
