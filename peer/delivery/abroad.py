@@ -178,13 +178,14 @@ def take_in(peer: Context, mail: Mail, relay: Item, by: str) -> None:
     assert isinstance(relay.body, Relay)
     said, card, day = mail.document, mail.card, peer.home.state.days_lived
     is_active = _check_key(peer, mail, by)
-    keep(peer.home.state, mail.author, Known(mail.key, card.network, card.encryption or "", by))
-    if isinstance(said, Page):
-        journal(peer, said)
-        ids = [item.id for item in said.items if isinstance(item, Item)]
-        peer.home.relays.note(ids, mail.key, relay.id, relay.head.author, "", day)
-    elif is_active and said.reader_epoch not in epochs.ended(peer, mail.author):
-        apply_receipt(peer, said, canonical.encode(relay.body.page))
+    with peer.home.db.savepoint():  # what showed a key to be stolen stays, whatever is refused
+        keep(peer.home.state, mail.author, Known(mail.key, card.network, card.encryption or "", by))
+        if isinstance(said, Page):
+            journal(peer, said)
+            ids = [item.id for item in said.items if isinstance(item, Item)]
+            peer.home.relays.note(ids, mail.key, relay.id, relay.head.author, "", day)
+        elif is_active and said.reader_epoch not in epochs.ended(peer, mail.author):
+            apply_receipt(peer, said, canonical.encode(relay.body.page))
 
 
 def _check_key(peer: Context, mail: Mail, by: str) -> bool:

@@ -118,8 +118,7 @@ def _carried(peer: Context, item: Item, key: str) -> Item | RuleError:
         from peer.delivery.abroad import take  # few clusters are linked
 
         try:
-            with peer.home.db.savepoint():
-                take(peer, item, key)
+            take(peer, item, key)
         except RuleError as error:
             return error
     return item

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from peer.governance.in_force import authorization, ruling, without_void_keys
-from peer.storage.correspondents import MEMBERS, SHOWN
+from peer.storage.correspondents import MEMBERS, MEMBERS_AT, SHOWN
 from peer.storage.state import SHOWN_BY
 from protocol import limits
 from protocol.errors import RuleError, ShareError
@@ -71,22 +71,27 @@ def look_at(peer: Context, cluster: str, by: str) -> None:
         data = peer_folder.fetch_members(peer.share, name, cluster)
     except ShareError:
         return
-    if data == state.data(MEMBERS + cluster) or _is_better(peer, cluster, data):
-        with peer.home.db.part():
-            state.put(MEMBERS + cluster, data)
-            state.put(SHOWN_BY + cluster, f"{name} {state.days_lived}")
+    known_ms = state.number(MEMBERS_AT + cluster)
+    if data != state.data(MEMBERS + cluster):
+        roster = _opened(peer, cluster, data)
+        if roster is None or not _is_better(peer, cluster, data, known_ms):
+            return
+        known_ms = max(known_ms, min(roster.at, peer.clock.wall_ms()))
+    with peer.home.db.part():
+        state.put_all({MEMBERS + cluster: data, MEMBERS_AT + cluster: known_ms})
+        state.put(SHOWN_BY + cluster, f"{name} {state.days_lived}")
 
 
-def _is_better(peer: Context, cluster: str, data: bytes) -> bool:
+def _is_better(peer: Context, cluster: str, data: bytes, known_ms: int) -> bool:
     """Whether it says more than what is kept: nobody can go back to members who are none now."""
     from protocol.governance.chain import follows
 
     own, kept = authorization(peer).roster, peer.home.state.data(MEMBERS + cluster)
-    if own is None or _opened(peer, cluster, data) is None:
+    if own is None:
         return False
     if kept is None:
         return bool(own.root_of(cluster)) or len(peer.home.state.flags(MEMBERS)) < clusters_max
-    return follows(data, kept, own, peer.clock.wall_ms())
+    return follows(data, kept, own, peer.clock.wall_ms(), known_ms)
 
 
 def show_members(peer: Context, other: Context, direct: tuple[str, ...]) -> None:
@@ -114,6 +119,8 @@ def show_members(peer: Context, other: Context, direct: tuple[str, ...]) -> None
 
 def _documents(peer: Context) -> list[bytes]:
     """All by which the members' list of my cluster holds, the first root first."""
+    from protocol.governance.chain import overlaps
+
     cluster, documents = peer.identity.cluster, peer.home.documents
     found = ruling(peer.home, peer.identity.network, peer.clock.wall_ms())
     newest = [
@@ -121,10 +128,12 @@ def _documents(peer: Context) -> list[bytes]:
         for (type_, scope), digest in found.newest.items()
         if type_ in (DELEGATION, ROSTER) and contains(scope, cluster)
     ]
-    revoked = [
+    revoked = [one for one in documents.all(REVOCATION) if overlaps(one.scope, cluster)]
+    # Who revoked may be a steward no more: then a former delegation shows that it had the right.
+    former = [
         one
-        for one in documents.all(REVOCATION)
-        if contains(one.scope, cluster) or contains(cluster, one.scope)
+        for one in documents.all(DELEGATION)
+        if revoked and one.digest not in newest and overlaps(one.scope, cluster)
     ]
-    held = [*map(documents.get, (*found.roots, *newest)), *revoked]
+    held = [*map(documents.get, (*found.roots, *newest)), *former, *revoked]
     return [one.data for one in held if one is not None]

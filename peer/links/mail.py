@@ -173,8 +173,7 @@ def _take(link: Link, mail: Mail, relay: Item) -> bool:
     """It is for myself."""
     peer = link.peer
     try:
-        with peer.home.db.savepoint():
-            abroad.take_in(peer, mail, relay, peer.address)
+        abroad.take_in(peer, mail, relay, peer.address)
     except RuleError as error:
         now = peer.clock.wall_ms()
         peer.home.quarantine.add(f"item:{relay.id}", relay.data, error, now, author=mail.author)

@@ -13,6 +13,7 @@ from peer.storage.state import State
 KNOWN: Final = "abroad:"  # + full address: see `Known`
 WAY: Final = "abroad-way:"  # + full address: whom mine was given to, see `peer.delivery.abroad`
 MEMBERS: Final = "members:"  # + cluster: by what I know who belongs to it
+MEMBERS_AT: Final = "members-at:"  # + cluster: the date of the latest list that I kept, ms
 SHOWN: Final = "members-shown:"  # + cluster: what I show of it myself, and since which day
 HANDED_ON: Final = "handed-on:"  # + cluster: up to where I looked at the mail of my other identity
 HANDED_DAY: Final = "handed-day"  # when I handed on anything last, and for how many days it counts

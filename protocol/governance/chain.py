@@ -16,9 +16,9 @@ from typing import Annotated, Any
 from protocol import canonical, limits, wire
 from protocol.errors import RuleError
 from protocol.governance.authority import StewardDocument, open_document, open_root
-from protocol.governance.documents import REVOCATION, ROSTER, Roster, contains
+from protocol.governance.documents import REVOCATION, ROSTER, Delegation, Roster, contains
 from protocol.governance.in_force import Held, Ruling, holds, ruling_of
-from protocol.governance.trust import Trust
+from protocol.governance.trust import Signed, Trust, ever
 from protocol.records import record
 from protocol.signing import root_start
 from protocol.wire import AtMost, ClusterName
@@ -61,38 +61,37 @@ def open_chain(data: bytes, cluster: str, own: Roster, now_ms: int) -> tuple[Ros
         first = open_root(canonical.encode(one.documents[0]) if one.documents else b"")
         if root_start(first.digest) != root:
             raise RuleError("LINK-18", f"{one.cluster} has another root than a steward named")
-        roster, trust = _members(one, now_ms)
+        document, trust = _members(one, now_ms)
+        assert isinstance(document.body, Roster)
+        roster = document.body
     if trust is None or roster.cluster != cluster:
         raise RuleError("LINK-18", f"it does not lead to {cluster}")
     return roster, trust
 
 
-def follows(data: bytes, kept: bytes, own: Roster, now_ms: int) -> bool:
-    """Whether a chain that opens now is no step back from one that did, and may have expired."""
+def follows(data: bytes, kept: bytes, own: Roster, now_ms: int, known_ms: int) -> bool:
+    """Whether a chain that opens now is no step back from one that did, and may have expired.
+
+    `known_ms` is the latest date of a roster that the reader ever kept of that cluster, and no
+    later than its own clock said then: a steward can write any date.
+    """
     new, old = (wire.validate(Chain, one, "LINK-18").clusters[-1] for one in (data, kept))
     (roster, trust), (before, trusted) = _members(new), _members(old)
     if trust.network != trusted.network:
         return own.root_of(new.cluster) is not None
-    is_newer = (trust.root.version, roster.version) >= (trusted.root.version, before.version)
-    try:
-        _members(old, now_ms)
-    except RuleError:  # the versions that a steward used up are free again when its term is over
-        is_newer |= (trust.root.version, roster.at) > (trusted.root.version, before.at)
-    # By both: to leave out a steward's delegation takes back nothing that it revoked.
-    both = _ruling(*_verified((*new.documents, *old.documents))).trust
-    return is_newer and _revocations(new, trust) >= _revocations(old, both)
+    # By both: to leave out a document takes back nothing that it gave, ended or revoked.
+    both = _ruling(*_verified((*new.documents, *old.documents)), now_ms).trust
+    is_newer = (trust.root.version, roster.number) >= (trusted.root.version, before.number)
+    if not holds(_held(before), both):  # the versions that a former steward used are free again
+        is_newer |= (trust.root.version, roster.body.at) > (trusted.root.version, known_ms)
+    left_out = (trusted.void & both.void) - trust.void
+    takes_back = any(overlaps(scope, new.cluster) for _, scope in left_out)
+    return is_newer and holds(_held(roster), both) and not takes_back
 
 
-def _revocations(shown: Shown, trust: Trust) -> set[str]:
-    """The hashes of those that hold by `trust`."""
-    found = set[str]()
-    for one in shown.documents:
-        with suppress(RuleError):
-            document, cluster = open_document(canonical.encode(one), trust), shown.cluster
-            is_near = contains(document.scope, cluster) or contains(cluster, document.scope)
-            if document.type == REVOCATION and is_near:
-                found.add(document.digest)
-    return found
+def overlaps(scope: str, cluster: str) -> bool:
+    """Whether a scope covers a cluster, or somebody in it."""
+    return contains(scope, cluster) or contains(cluster, scope)
 
 
 def _verified(documents: Iterable[dict[str, Any]]) -> tuple[str, dict[str, StewardDocument]]:
@@ -102,24 +101,33 @@ def _verified(documents: Iterable[dict[str, Any]]) -> tuple[str, dict[str, Stewa
     known = {first.digest: first}
     while True:  # what one says may make others valid
         ruling, before = _ruling(first.digest, known), len(known)
+        delegations = [
+            Signed(one.body, one.keys, one.digest)
+            for one in known.values()
+            if isinstance(one.body, Delegation)
+        ]
+        once = ever(ruling.trust, delegations)  # a revocation outlasts its signer's office
         for data in files:
             with suppress(RuleError):
-                document = open_document(data, ruling.trust)
+                try:
+                    document = open_document(data, ruling.trust)
+                except RuleError:
+                    if (document := open_document(data, once)).type != REVOCATION:
+                        continue
                 known.setdefault(document.digest, document)
         if len(known) == before:
             return first.digest, known
 
 
-def _members(shown: Shown, now_ms: int = 0) -> tuple[Roster, Trust]:
+def _members(shown: Shown, now_ms: int = 0) -> tuple[StewardDocument, Trust]:
     """The newest list, while it holds: no older one takes its place when a term ends."""
     network, known = _verified(shown.documents)
-    ever, ruling = _ruling(network, known), _ruling(network, known, now_ms)
+    timeless, ruling = _ruling(network, known), _ruling(network, known, now_ms)
     place = (ROSTER, shown.cluster)
-    newest = known.get(ever.newest.get(place, ""))
-    if newest is None or place in ever.unsure or not holds(_held(newest), ruling.trust):
+    newest = known.get(timeless.newest.get(place, ""))
+    if newest is None or place in timeless.unsure or not holds(_held(newest), ruling.trust):
         raise RuleError("LINK-18", f"no steward of {shown.cluster} signed its members")
-    assert isinstance(newest.body, Roster)
-    return newest.body, ruling.trust
+    return newest, ruling.trust
 
 
 def _ruling(network: str, known: Mapping[str, StewardDocument], now_ms: int = 0) -> Ruling:

@@ -11,7 +11,7 @@ from peer.delivery.verify import journal
 from peer.governance.members_abroad import member_abroad
 from peer.stewards.halts import halt
 from protocol import DAY_MS, canonical, limits
-from protocol.governance.authority import sign_document
+from protocol.governance.authority import open_document, sign_document
 from protocol.governance.chain import form_chain
 from protocol.governance.documents import Delegation, KeyState, Revocation, Steward
 from protocol.messages import Body, Head, Note, Relay, compose
@@ -25,7 +25,7 @@ from tests.integration.test_mail_abroad import forged, inbox, texts
 from tests.network import Network
 from tests.stewards import changed
 
-THIEF = Signer(b"7" * 32)
+THIEF, DEPUTY = Signer(b"7" * 32), Signer(b"8" * 32)
 
 
 def lie(peer: Context, to: str, body: Body, **head: Any) -> None:
@@ -188,12 +188,12 @@ def test_nobody_takes_back_a_revocation_by_showing_less() -> None:
 
 def delegated(region: Network, *bodies: Any) -> list[bytes]:
     """Somebody becomes a steward for a day, and signs these."""
-    now, deputy = region.clock.wall_ms(), Signer(b"8" * 32)
+    now = region.clock.wall_ms()
     delegation = Delegation(
         network=region.network, scope="eu", version=1, at=now, until=now + DAY_MS,
-        stewards=(Steward(name="dee", key=deputy.key),), roles=("revocation", "roster"),
+        stewards=(Steward(name="dee", key=DEPUTY.key),), roles=("revocation", "roster"),
     )  # fmt: skip
-    signed = [sign_document(one, region.network, deputy) for one in bodies]
+    signed = [sign_document(one, region.network, DEPUTY) for one in bodies]
     return [region.signing.signed(delegation).data, *signed]
 
 
@@ -295,3 +295,60 @@ def test_a_receipt_for_very_much_does_not_stop_its_reader() -> None:
         if n > 1_600 and n % 16 == 0:
             lab.tick("ada")
     assert texts(ada) == ["pay me"]
+
+
+def successor(region: Network, right: bytes) -> bytes:
+    """The delegation that takes the place of this one, and names somebody else."""
+    before = open_document(right, region.signing.known().trust)
+    stewards = (Steward(name="eve", key=THIEF.key),)
+    body = changed(before.body, version=2, prev=before.digest, stewards=stewards)
+    return region.signing.signed(body).data
+
+
+def test_a_stewards_successor_brings_no_revoked_key_back() -> None:
+    """LINK-18: neither for who knew of it, nor for who hears all of it at once."""
+    for knew in (True, False):
+        lab, region = linked("lab", "eu")
+        roster, key = region.roster(region.members()).data, region.peers["core"].signer.key
+        right, revoked = delegated(
+            region, Revocation(network=region.network, scope="eu", key=key, at=0)
+        )
+        after = successor(region, right)
+        assert is_believed(lab, region, "to-lab", roster, right, revoked, *[after] * (not knew))
+        assert not is_believed(lab, region, "core", roster, after, revoked)
+
+
+@pytest.mark.parametrize("end", ["term", "revoked", "replaced"])
+@pytest.mark.parametrize("at", [0, 2**42])
+def test_a_former_steward_keeps_no_hold_by_versions_or_dates(end: str, at: int) -> None:
+    """LINK-18: what it signed neither outlasts it, nor opens the way for an older list."""
+    lab, region = linked("lab", "eu")
+    old = region.roster(region.members())
+    lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
+    members = region.members() | {"core": lost}
+    for network in (lab, region):
+        network.clock.go(1_000)
+    assert is_believed(lab, region, "to-lab", region.roster(members).data)
+    right, false = delegated(region, changed(old.body, version=99, at=at))
+    assert is_believed(lab, region, "core", right, false)
+    revocation = Revocation(network=region.network, scope="eu", key=DEPUTY.key, at=0)
+    ended = {
+        "term": right,
+        "revoked": region.signing.signed(revocation).data,
+        "replaced": successor(region, right),
+    }[end]
+    for network in (lab, region):
+        network.clock.go(4 * DAY_MS if end == "term" else 1_000)
+    if end == "term":
+        assert not is_believed(lab, region, "core", old.data)
+    assert is_believed(lab, region, "to-lab", right, ended, region.roster(members).data)
+    assert not is_believed(lab, region, "core", right, false)
+
+
+def test_what_proved_a_key_stolen_is_not_forgotten_with_the_thiefs_message() -> None:
+    """LINK-18."""
+    lab, region = linked("lab", "eu")
+    old = region.roster(region.members()).data
+    lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
+    for roster in (region.roster(region.members() | {"core": lost}).data, old):
+        assert not is_believed(lab, region, "core", roster)
