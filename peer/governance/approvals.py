@@ -70,7 +70,7 @@ def keep_request(
 def _ask(
     peer: Context, item: str, data: bytes, audience: str, permit: Permit, due_ms: int | None,
     cause: str | None,
-) -> None:  # fmt: skip
+) -> Approval:  # fmt: skip
     from protocol.governance.request import asked_hash
 
     now, end = peer.clock.wall_ms(), peer.lived_ms + term_days * DAY_MS
@@ -83,6 +83,7 @@ def _ask(
         item, digest, permit.effect, audience, permit.kind, permit.rule, now, until, term
     )
     peer.home.approvals.add(ask, cause)
+    return ask
 
 
 def cause_of(effect: Send | Publish, item: Item) -> str:
@@ -222,9 +223,20 @@ def _judge_again(peer: Context, item: Unpaged) -> None:
             "`peer network show` tells the charter; ask a steward",
             now,
         )
-    elif permit.verdict == "approve":
+    elif permit.verdict == "approve" or _is_denied(peer, item):
         peer.home.approvals.hold(item.id)
-        _ask(peer, item.id, item.data, item.audience, permit, item.due_ms, None)
+        ask = _ask(peer, item.id, item.data, item.audience, permit, item.due_ms, None)
+        if _is_denied(peer, item):
+            _answer(peer, authorization(peer), ask)
+
+
+def _is_denied(peer: Context, item: Unpaged) -> bool:
+    """ASK-5: a restored home may have forgotten that it asked, and the no holds all the same."""
+    from protocol.governance.request import asked_hash
+
+    digest = asked_hash(peer.identity.network, peer.address, item.audience, item_hash(item.data))
+    said = authorization(peer).decided(digest, peer.address)
+    return said is not None and said.decision == "deny"
 
 
 def _kinds(peer: Context, data: bytes) -> list[str]:

@@ -315,6 +315,25 @@ def test_a_stricter_charter_stops_what_waits_and_a_milder_one_frees_nothing() ->
     assert published(network) == []
 
 
+@pytest.mark.parametrize("rule", [FREE, APPROVE])
+def test_a_no_holds_for_a_restored_home_that_has_forgotten_it_asked(rule: Rule) -> None:
+    """ASK-5: whatever the charter says by then."""
+    network, away = governed(FREE), Fault(name="unavailable", times=-1)
+    id_ = network.send("core", "all", insight("queued"), away).ids[0]
+    backup = network.backup("core")
+    network.charter(APPROVE)
+    network.round(2)
+    decide(network, id_, yes=False)
+    network.charter(rule)
+    network.restart("core", backup)
+    network.tick("core")
+    network.repair("core")
+    network.round(3)
+    assert published(network) == []
+    assert ask(network).state == "denied"
+    assert f"item:approval:{id_}" in network.concerns("core")
+
+
 def test_nobody_is_answered_from_what_a_stricter_charter_holds_back() -> None:
     """ASK-9: nobody learns it in an answer, either, until a steward says yes."""
     network, away = governed(FREE), Fault(name="unavailable", times=-1)
