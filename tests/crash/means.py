@@ -19,13 +19,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from peer.core import clock
 from protocol import DAY_MS
 from protocol.page import ALL
 from registry.faulty import Fault, FaultyShare
 from registry.share import Share
 from tests.crash.campaign import Campaign
-from tests.crash.ledger import databases, watch
-from tests.crash.processes import READS, End, Point, Process, Strace, calmly, together
+from tests.crash.ledger import Verdict, databases, watch
+from tests.crash.processes import READS, End, Point, Process, Strace, Work, calmly, together
 from tests.crash.world import PEERS, QUARTER_MS, Act
 
 LIFE_STEPS = 40
@@ -176,30 +177,41 @@ def _each_point(campaign: Campaign, means: str, injections: Callable[[Point], li
         campaign.skipped.append(f"{means}: {strace.missing}")
         return
     for name, act in campaign.acts(means):
-        points = _points(campaign, strace, act, name.partition("/")[2])
+        work = _repeatable(campaign, act, name.partition("/")[2])
+        points = strace.points(work)
+        assert points, f"{act} makes no calls"
         trials = [inject for point in points for inject in injections(point)]
         skip = campaign.number(name) % campaign.thin
+        # Most trials leave the very bytes that another has left, and healing costs the most.
+        well: set[object] = set()
         for inject in trials[skip :: campaign.thin]:
             trial = f"{name}/{inject}"
             if not campaign.wants(trial):
                 continue
             campaign.reset()
             world.intend(act)
-            # The same chance as when the points were listed: the same calls.
-            end = strace.run(campaign.work(act, name.partition("/")[2]), inject)
-            odd = campaign.conclude(act, end, campaign.number(trial), again=means == "lie")
-            verdict = campaign.look(odd, strict=means != "lie")
-            struck = int(end.killed) if means == "call" else 1
+            end = strace.run(work, inject)
+            seed = campaign.number(trial)
+            outcome = (world.digest(), str(end.said), end.trace, act.what == "repair" and seed % 2)
+            verdict = Verdict()
+            if outcome not in well:
+                odd = campaign.conclude(act, end, seed, again=means == "lie")
+                verdict = campaign.look(odd, strict=means != "lie")
+            if not verdict:
+                well.add(outcome)
+            struck = int(end.killed if means == "call" else strace.has_injected())
             campaign.count(means, trial, {act.scene: struck}, verdict)
 
 
-def _points(campaign: Campaign, strace: Strace, act: Act, name: str) -> list[Point]:
-    """The system calls of an act, looked at once."""
-    if name not in campaign.points:
-        campaign.reset()
-        campaign.points[name] = strace.points(campaign.work(act, name))
-        assert campaign.points[name], f"{act} makes no calls"
-    return campaign.points[name]
+def _repeatable(campaign: Campaign, act: Act, seed: str) -> Work:
+    """An act with the same chance and time whenever it is done: the same calls, the same bytes."""
+    start = clock.read(campaign.world.clock())
+
+    def work(say):
+        campaign.world.make_repeatable(start)
+        campaign.world.run(act, seed=seed, say=say)
+
+    return work
 
 
 def short(campaign: Campaign) -> None:

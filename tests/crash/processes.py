@@ -184,11 +184,17 @@ class Strace:
                     break
         return found
 
+    def has_injected(self) -> bool:
+        """Whether a call of the last act was really made to fail, or to lie."""
+        return b"(INJECTED)" in self._log.read_bytes()
+
     def run(self, work: Work, *inject: str) -> End:
         """An act under strace, with these injections."""
         child = Process(work, held=True)
-        words = [self._program, "-p", str(child.pid), "-y", "-s0", "-o", str(self._log)]
-        words += ["-e", f"trace={','.join(CALLS)}", "-e", "signal=none"]
+        words = [self._program, "-p", str(child.pid), "-s0", "-o", str(self._log)]
+        calls = [one.partition(":")[0] for one in inject] or CALLS
+        words += ["-e", f"trace={','.join(calls)}", "-e", "signal=none"]
+        words += [] if inject else ["-y"]
         words += [word for one in inject for word in ("-e", f"inject={one}")]
         tracer = subprocess.Popen(words, stderr=subprocess.DEVNULL)
         status = Path(f"/proc/{child.pid}/status")

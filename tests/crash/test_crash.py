@@ -131,6 +131,22 @@ def test_the_judge_sees_an_admission_that_nobody_heard_of(world: World) -> None:
     assert len(world.judge().lost) == 3
 
 
+def test_worlds_that_differ_in_a_byte_a_mode_or_a_name_are_not_the_same(world: World) -> None:
+    file = world.share / ".hidden"
+    seen = [world.digest()]
+    for change in (
+        lambda: file.write_bytes(b"a"),
+        lambda: file.write_bytes(b"b"),
+        lambda: file.chmod(0o400),
+        lambda: file.rename(world.home / file.name),
+        file.mkdir,
+    ):
+        change()
+        assert world.digest() not in seen
+        seen.append(world.digest())
+    assert world.digest() == seen[-1]
+
+
 def test_a_new_home_is_watched_once(world: World) -> None:
     watch(world.home)
     world.do(Act("", "send", "core", ("scout",), "two"))

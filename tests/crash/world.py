@@ -7,15 +7,21 @@ process; `World.run` does it in this one, and says on `say` what a command would
 
 from __future__ import annotations
 
+import _sqlite3
+import ctypes
+import hashlib
+import itertools
+import os
 import shutil
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from peer.core import keys
-from peer.core.clock import Clock, SystemClock
+from peer.core.clock import Clock, Moment, SystemClock
 from peer.core.context import Context, open_peer
 from peer.core.share import open_share
 from peer.health.doctor import examine
@@ -46,6 +52,8 @@ MAILBOX = "kay"
 VOTED_ON = "pace"
 QUARTER_MS = DAY_MS // 4
 ROUNDS_MAX = 10
+_NO_PROCESS = 2**22 + 1
+_SQLITE_TESTCTRL_PRNG_SEED = 28
 
 Say = Callable[..., None]
 Through = Callable[[Share], Share]
@@ -66,6 +74,30 @@ class LaterClock(SystemClock):
 
     def boot(self) -> str:
         return "the only one"
+
+
+class CountingClock:
+    """A clock that moves by a ms whenever it is read: the same act sees the same times again."""
+
+    def __init__(self, start: Moment) -> None:
+        self._start = start
+        self._readings = itertools.count()
+
+    def wall_ms(self) -> int:
+        return self._start.wall_ms + next(self._readings)
+
+    def monotonic_ms(self) -> int:
+        return self._start.monotonic_ms + next(self._readings)
+
+    def boot(self) -> str:
+        return self._start.boot
+
+
+def _seed_sqlite() -> None:
+    """SQLite salts its log by chance. Where this cannot be done no two worlds are the same."""
+    with suppress(OSError, AttributeError):
+        library = ctypes.CDLL(getattr(_sqlite3, "__file__", None))
+        library.sqlite3_test_control(_SQLITE_TESTCTRL_PRNG_SEED, 1, None)
 
 
 @dataclass(frozen=True)
@@ -102,6 +134,7 @@ class World:
         self.home, self.share = base / "home", base / "share"
         self.ledger = Ledger(base / "ledger")
         self._time = base / "later_ms"
+        self._clock: Clock | None = None
 
     # ------------------------------------------------------------------------------ making
 
@@ -138,7 +171,22 @@ class World:
 
     def clock(self) -> Clock:
         """What processes of this world take for the time."""
-        return LaterClock(int(self._time.read_text()))
+        return self._clock or LaterClock(int(self._time.read_text()))
+
+    def make_repeatable(self, start: Moment) -> None:
+        """In this process, from now on, the same act writes the same bytes."""
+        self._clock = CountingClock(start)
+        _seed_sqlite()
+        os.getpid = lambda: _NO_PROCESS  # it stands in the names of temporary files
+
+    def digest(self) -> bytes:
+        """SHA-256 of every name, mode and byte in it."""
+        whole = hashlib.sha256()
+        for path in sorted(self.base.rglob("*"), key=str):
+            data = path.read_bytes() if path.is_file() else b""
+            whole.update(f"{path}\0{path.lstat().st_mode} {len(data)}\0".encode())
+            whole.update(data)
+        return whole.digest()
 
     def copy_to(self, base: Path) -> None:
         """Everything as it is now, in place of whatever stands at `base`."""
