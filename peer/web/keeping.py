@@ -6,6 +6,8 @@ module is cheap to import.
 
 from __future__ import annotations
 
+import os
+import signal
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -29,20 +31,28 @@ def kept(where: Sequence[str]) -> Iterator[None]:
         keeper.join(2 * END_SECONDS)
 
 
+def end_with_keeper() -> None:
+    """End this process when its input ends: a keeper that was killed could not say so."""
+
+    def wait() -> None:
+        os.read(0, 1)
+        signal.raise_signal(signal.SIGTERM)
+
+    Thread(target=wait, daemon=True).start()
+
+
 def _keep(where: Sequence[str], over: Event) -> None:
     while not over.is_set():
-        process = subprocess.Popen(
-            [*PEER_COMMAND, "web", "--no-open", *where],
-            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, start_new_session=True,
-        )  # fmt: skip
-        while process.poll() is None and not over.wait(1):
-            pass
-        if over.is_set():
+        with subprocess.Popen(
+            [*PEER_COMMAND, "web", "--no-open", "--kept", *where],
+            stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, start_new_session=True,
+        ) as process:  # fmt: skip
+            while process.poll() is None and not over.wait(1):
+                pass
             process.terminate()
             try:
                 process.wait(END_SECONDS)
             except subprocess.TimeoutExpired:
                 process.kill()
-                process.wait()
-        elif process.returncode >= 0 or over.wait(PAUSE_SECONDS):
+        if process.returncode >= 0 or over.wait(PAUSE_SECONDS):
             return  # it has said why it cannot, or is served by another one

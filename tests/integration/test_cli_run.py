@@ -108,8 +108,9 @@ def messages(typist: Typist, name: str) -> list[str]:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("killed", [False, True])
 def test_the_pages_are_there_as_long_as_it_runs(
-    typist: Typist, run: Callable[..., Running]
+    typist: Typist, run: Callable[..., Running], killed: bool
 ) -> None:
     core, folder = run("--as", "core", "--web"), str(typist.folder("core"))
     try:
@@ -119,7 +120,10 @@ def test_the_pages_are_there_as_long_as_it_runs(
             pytest.skip("somebody on this machine has the port of the pages")
         assert lock.is_held(folder, lock.WEB)
     finally:
-        assert core.stop() == 0
+        code = core.stop(signal.SIGKILL if killed else signal.SIGTERM)
+    if killed:
+        eventually(lambda: not lock.is_held(folder, lock.WEB))
+    assert code == (-signal.SIGKILL if killed else 0)
     assert not lock.is_held(folder, lock.WEB)
 
 

@@ -24,8 +24,9 @@ PORT = 8420
     help="Use 127.0.0.1, for Safari; then every program with a page on this machine is sent your"
     " cookie",
 )  # fmt: skip
+@click.option("--kept", is_flag=True, hidden=True)  # by `peer run --web`
 @common
-def command(where: Where, port: int, *, no_open: bool, plain_address: bool) -> None:
+def command(where: Where, port: int, *, no_open: bool, plain_address: bool, kept: bool) -> None:
     """Open your network in a browser: who is well, what needs you, what was said, known and done.
 
     The link lets one browser in, once, within two minutes; that browser stays welcome for 30 days.
@@ -38,7 +39,7 @@ def command(where: Where, port: int, *, no_open: bool, plain_address: bool) -> N
         raise SomaError(f"this needs a web server: {how_to_install('web')}") from error
     from peer.api.peer import Peer
     from peer.core import lock
-    from peer.web import access
+    from peer.web import access, keeping
 
     folder, identity = where.asker()
     with lock.held(folder, lock.WEB) as mine:
@@ -60,6 +61,8 @@ def command(where: Where, port: int, *, no_open: bool, plain_address: bool) -> N
         if listening is not None:
             if sys.stdin.isatty():
                 output.aside("Ctrl-C ends it")
+            if kept:
+                keeping.end_with_keeper()
             server.serve(server.Site(folder, identity, address), listening)
 
 
