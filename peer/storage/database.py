@@ -188,13 +188,6 @@ class Database:
             self._count(sql)
         return touched
 
-    def changed(self, sql: str, *values: object) -> list[Row]:
-        """What a change with RETURNING gives, inside a transaction."""
-        rows = self._connection.execute(sql, values).fetchall()
-        if rows:
-            self._count(sql)
-        return rows
-
     def write_many(self, sql: str, rows: Sequence[Row]) -> int:
         """One change for each row, inside a transaction; returns how many rows they touched."""
         if not rows:

@@ -134,7 +134,7 @@ class Tasks:
         self, id_: str, text: str, method: str, options: Options, now: int, *,
         key: str | None = None, priority: int = 2, after: Sequence[Task] = (), not_before: int = 0,
         held: bool = False, cause: str | None = None, depth: int = 0, worker: str | None = None,
-    ) -> None:  # fmt: skip
+    ) -> Task:  # fmt: skip
         """A new task. `held`: it waits for a steward's yes, too; `worker`: it is with somebody."""
         state: State = "waiting" if held or not_before > now else "open"
         n = self._db.insert(
@@ -150,6 +150,7 @@ class Tasks:
             self._db.write_many("INSERT OR IGNORE INTO task_after VALUES (?, ?)", rows)
             self._db.write(f"UPDATE task SET {_WAITS} WHERE n = ?", n)
             self._db.write("UPDATE task SET state = 'waiting' WHERE n = ? AND waits > 0", n)
+        return self.of(n)
 
     def given(self, grants: str) -> Task | None:
         """The last task whose key begins so: an earlier attempt at the same task of somebody."""
@@ -196,7 +197,7 @@ class Tasks:
 
     def of(self, n: int) -> Task:
         """A task by its number, as it is now."""
-        return Task(*self._db.held(f"{_TASK} WHERE n = ?", n)[0])
+        return Task(*self._db.read(f"{_TASK} WHERE n = ?", n)[0])
 
     def some(self, states: Iterable[State], label: str = "", limit: int = -1) -> list[Task]:
         """Tasks in these states, of a label where one is named; the newest first."""
@@ -269,13 +270,15 @@ class Tasks:
 
     def claim(self, slot: int, now: int) -> Task | None:
         """Give the most urgent open task, of these the oldest, to a worker; None: there is none."""
-        rows = self._db.changed(
+        row = self._db.one(f"SELECT n FROM task WHERE {_MINE} ORDER BY priority, n LIMIT 1")
+        if row is None:
+            return None
+        self._db.write(
             "UPDATE task SET state = 'running', attempt = attempt + 1, slot = ?, since = ?"
-            f" WHERE n = (SELECT n FROM task WHERE {_MINE} ORDER BY priority, n LIMIT 1)"
-            f" RETURNING {_COLUMNS}",
-            *(slot, now),
+            " WHERE n = ?",
+            *(slot, now, *row),
         )
-        return Task(*rows[0]) if rows else None
+        return self.of(*row)
 
     def waiting_for_own(self) -> int:
         """How many are being done while something that their agents added is not over."""

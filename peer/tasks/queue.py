@@ -103,14 +103,14 @@ def add(
             return there  # another command was quicker
         rights.check_room(peer, by)
         _check_order(method, [peer.home.tasks.of(one.n) for one in earlier])
-        peer.home.tasks.add(
+        added = peer.home.tasks.add(
             id_, text, method, options, now, key=key, priority=priority, after=earlier,
             not_before=at, held=held, cause=by and by.id,
             depth=by.depth + 1 if by else 0,
         )  # fmt: skip
         if held:
             rights.ask(peer, id_, text, method, permit, options.check)
-        return peer.home.tasks.get(id_)
+        return peer.home.tasks.of(added.n) if held else added
 
 
 def _check_order(method: str, before: Sequence[Task]) -> None:
