@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import field
 from typing import NamedTuple, TypeVar
 
 from peer.storage import knowledge_index, vectors
@@ -26,6 +27,7 @@ from protocol.messages import (
     stored_item,
 )
 from protocol.page import ALL
+from protocol.records import record
 
 T = TypeVar("T")
 
@@ -47,7 +49,8 @@ _JUDGED = (
 )
 
 
-class Node(NamedTuple):
+@record(frozen=False)
+class Node:
     """An item as it is known; `seen`: the day of this home's life on which it came."""
 
     n: int
@@ -58,11 +61,13 @@ class Node(NamedTuple):
     at: int
     seen: int
     data: bytes
+    _item: Item | None = field(default=None, compare=False, repr=False)
 
     @property
     def item(self) -> Item:
         """The item itself; never of an opinion, of which an erasure leaves less than an item."""
-        return stored_item(self.data, understood=True)
+        self._item = self._item or stored_item(self.data, understood=True)
+        return self._item
 
     @property
     def said(self) -> str:
