@@ -166,7 +166,7 @@ def _open_regular(spot: Spot, name: str, path: str) -> int:
             raise _not_regular(path)
         if before is not None and not os.path.samestat(before, status):
             raise OSError(errno.ESTALE, "replaced while it was opened")
-    except BaseException:
+    except BaseException:  # also an interruption: nobody else could close it
         os.close(fd)
         raise
     return fd

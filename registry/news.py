@@ -7,17 +7,18 @@ reads and never writes.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import NamedTuple
 
 from protocol import canonical
 from protocol.errors import MissingError, RuleError
+from protocol.records import record
 from registry import layout, peer_folder, steward_documents
 from registry.share import Share, digest
 
 names_max = 20_000
 
 
-class Found(NamedTuple):
+@record
+class Found:
     """The marker, and a digest of everything that is new; b"" where nothing is."""
 
     marker: bytes

@@ -46,20 +46,21 @@ class Reading(Opened):
 
         began = SystemClock().monotonic_ms()
         try:
-            self.warning, news = look(self.home, self.identity)
+            found = look(self.home, self.identity)
         except WrongShareError:
             from peer.governance.refresh import read_marker
 
             read_marker(self.running, hasty=True)  # unless only the marker was deleted
-            self.warning, news = look(self.home, self.identity)
-        if not news:
+            found = look(self.home, self.identity)
+        self.warning = found.warning
+        if not found.news:
             return
         from peer.tick.session import take_in
 
         try:
             if take_in(self.running.in_haste(began + LOOK_MS)):
                 with self.home.transaction(durable=False):
-                    self.home.state.put(TAKEN_IN, news)
+                    self.home.state.put(TAKEN_IN, found.news)
         except HomeError as error:  # what was taken in before can still be read
             self.warning = str(error)
 

@@ -83,7 +83,7 @@ class Working(Living):
         from peer.mail.inbox import look
 
         with suppress(ShareError):
-            _, news = look(self.home, self.identity)
+            news = look(self.home, self.identity).news
             if news != before and self.tick().state != "busy":
                 return news
         return before

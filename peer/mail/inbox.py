@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from peer.core.rows import Row, moment
 from peer.mail.message import Message
@@ -18,6 +18,7 @@ from peer.storage.messages import Message as Stored
 from protocol import canonical
 from protocol.errors import ShareError, WrongShareError
 from protocol.names import full, short
+from protocol.records import record
 
 if TYPE_CHECKING:
     from peer.storage.paths import Identity
@@ -39,7 +40,8 @@ _SAID_BY_SOME = (
 Progress = Callable[[int, int, str], None]
 
 
-class Look(NamedTuple):
+@record
+class Look:
     """What a short look at the share found: why it cannot be reached, else what is new there.
 
     `news` is a digest of what this home does not know yet; b"" where it knows everything.

@@ -16,7 +16,6 @@ import stat
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from shlex import quote
 from typing import IO, Literal
 
 from protocol import canonical, names
@@ -280,6 +279,8 @@ def check_owner(home: str) -> None:
         except OSError:
             continue
         if owner != 0:
+            from shlex import quote  # every command comes by, and hardly any comes here
+
             who = _user(owner)
             raise HomeError(
                 f"{home} belongs to {who}, who could not change any more what root writes; put"

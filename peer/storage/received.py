@@ -7,16 +7,18 @@ same item in another page is not received twice. Not here: whether a page may be
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from peer.storage.database import Database, next_item
+from protocol.records import record
 
 if TYPE_CHECKING:
     from protocol.messages import Item
     from protocol.page import Header, Stream
 
 
-class StreamState(NamedTuple):
+@record(frozen=False)
+class StreamState:
     """A stream of somebody else as far as it is known here; `n` is its row."""
 
     n: int
@@ -34,7 +36,8 @@ class StreamState(NamedTuple):
     announced_hash: str | None
 
 
-class Held(NamedTuple):
+@record(frozen=False)
+class Held:
     """A journalled page; `bare` are its signed header and signature."""
 
     digest: str
@@ -43,7 +46,8 @@ class Held(NamedTuple):
     refused: str | None
 
 
-class New(NamedTuple):
+@record(frozen=False)
+class New:
     """An item to act on; `seq` and `place` say where in its stream it stands."""
 
     n: int
