@@ -102,6 +102,11 @@ class Database:
             self._migrate(version)
         except sqlite3.DatabaseError as error:
             raise self._fault(error) from error
+        except OSError as error:  # of our scripts: SQLite has errors of its own
+            raise HomeError(
+                f"{error.filename or _MIGRATIONS} cannot be read ({error.strerror}); try again, or"
+                " install soma-network anew, nothing is lost"
+            ) from error
 
     def copy_to(self, path: str) -> None:
         """Everything that is committed, as a database of its own in a new file."""

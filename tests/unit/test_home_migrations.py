@@ -55,6 +55,18 @@ def test_a_home_of_a_newer_version_is_refused(
     assert not isinstance(refused.value, DamagedHomeError), "no repair puts it aside"
 
 
+def test_a_step_that_cannot_be_read_is_no_damage_to_the_home(
+    home: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    next_version(tmp_path, monkeypatch, LATER)
+    step = max(tmp_path.rglob("*.sql"))
+    step.unlink()
+    step.mkdir()
+    with pytest.raises(HomeError, match=f"{step.name} cannot be read") as refused:
+        Database(home)
+    assert not isinstance(refused.value, DamagedHomeError), "no repair puts it aside"
+
+
 def test_a_step_is_taken_as_a_whole_or_not_at_all(
     home: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
