@@ -196,19 +196,14 @@ class Strace:
         words += ["-e", f"trace={','.join(calls)}", "-e", "signal=none"]
         words += [] if inject else ["-y"]
         words += [word for one in inject for word in ("-e", f"inject={one}")]
-        tracer = subprocess.Popen(words, stderr=subprocess.DEVNULL)
-        status = Path(f"/proc/{child.pid}/status")
-        try:
-            until = time.monotonic() + SECONDS_MAX
-            while "TracerPid:\t0" in status.read_text() and tracer.poll() is None:
-                assert time.monotonic() < until, "strace does not attach"
-                time.sleep(0.0005)
-            if tracer.poll() is not None:
+        with subprocess.Popen(words, stderr=subprocess.PIPE) as tracer:
+            # The kernel names the tracer a moment earlier, and calls of that moment go uncounted.
+            if not any(line.endswith(b" attached\n") for line in tracer.stderr or ()):
                 child.kill()
             child.go()
-            return child.end()
-        finally:
-            tracer.wait(SECONDS_MAX)
+            end = child.end()
+            tracer.communicate(timeout=SECONDS_MAX)
+        return end
 
 
 def together(works: Sequence[Work], delays: Sequence[float | None]) -> list[End]:
