@@ -56,6 +56,19 @@ def test_a_steward_hears_where_an_order_did_not_get_and_repeats_it(
         assert is_halted(team) == (order == "halt")
 
 
+def test_a_lifted_halt_is_not_copied_where_its_resume_cannot_be(team: Typist, kay: Typist) -> None:
+    hidden(kay, "network", "move", "new")
+    aside, orders = team.share.rename(team.base / "aside"), team.base / "new" / "orders"
+    kay("halt")
+    halts = set(orders.iterdir())
+    kay("resume")
+    (resume,) = set(orders.iterdir()) - halts
+    (aside / "orders" / resume.name / "in the way").mkdir(parents=True)
+    aside.rename(team.share)
+    assert f"could not be put into {team.share}" in kay.run(["resume"]).err
+    assert not is_halted(team)
+
+
 def test_where_the_halt_is_hidden_too_the_steward_sees_from_whom(team: Typist, kay: Typist) -> None:
     hidden(kay, "network", "move", "new")
     hidden(kay, "halt")
