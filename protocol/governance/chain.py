@@ -81,7 +81,7 @@ def follows(data: bytes, kept: bytes, own: Roster, now_ms: int, known_ms: int) -
         return own.root_of(new.cluster) is not None
     # By both: to leave out a document takes back nothing that it gave, ended or revoked.
     both = _ruling(*_verified((*new.documents, *old.documents)), now_ms).trust
-    is_newer = (trust.root.version, roster.number) >= (trusted.root.version, before.number)
+    is_newer = trust.root.version >= trusted.root.version and roster.number >= before.number
     if not holds(_held(before), both):  # the versions that a former steward used are free again
         is_newer |= (trust.root.version, roster.body.at) > (trusted.root.version, known_ms)
     left_out = (trusted.void & both.void) - trust.void

@@ -352,3 +352,16 @@ def test_what_proved_a_key_stolen_is_not_forgotten_with_the_thiefs_message() -> 
     lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
     for roster in (region.roster(region.members() | {"core": lost}).data, old):
         assert not is_believed(lab, region, "core", roster)
+
+
+def test_a_renewed_root_brings_no_older_list_back() -> None:
+    """LINK-18."""
+    lab, region = linked("lab", "eu")
+    old = region.roster(region.members()).data
+    lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
+    new = region.roster(region.members() | {"core": lost}).data
+    assert not is_believed(lab, region, "core", new)
+    body = changed(region.root.body, version=2, network=region.network, prev=region.root.digest)
+    renewed = sign_document(body, region.network, region.steward)
+    assert not is_believed(lab, region, "core", renewed, old)
+    assert is_believed(lab, region, "to-lab", renewed, new)
