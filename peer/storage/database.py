@@ -51,6 +51,10 @@ _SMALL_PAGES = "PRAGMA page_size = 1024"  # most tables of a home in memory hold
 # indices, and are written before the commit and again with it.
 _CACHE = "PRAGMA cache_size = -8000"
 STATEMENTS_MAX = 512  # a peer that stays uses several hundred, in a cycle: fewer would keep none
+# A commit that makes the log longer takes twice as long as one that overwrites it: the disk must
+# be told the new length, too. So who commits often gives it its full length at once.
+_LOG_BYTES = 4 * 1024 * 1024  # at 1,000 pages SQLite begins it from the start again
+_COMMITS_FEW = 32  # durable ones; a command ends before that
 _HELD_MAX = 200  # answers; those of a tick are some twenty
 _named = re.compile(r"\b(?:FROM|JOIN|INTO|UPDATE) (\w+)").findall
 
@@ -72,7 +76,7 @@ class Database:
         self.path = path
         self._version: int | None = None  # see `version`
         self._glancing = False
-        self._rollbacks = 0
+        self._commits = self._rollbacks = 0
         self._writes: dict[str, int] = defaultdict(int)  # by table
         self._held: dict[tuple[object, ...], tuple[Stamp, list[Row]]] = {}
         if path != _MEMORY and not create and not os.path.exists(path):
@@ -226,6 +230,9 @@ class Database:
             execute("BEGIN IMMEDIATE")
             self._version = None
             try:
+                self._commits += durable
+                if durable and self._commits == _COMMITS_FEW and self.path != _MEMORY:
+                    _preallocate(f"{self.path}-wal")
                 yield
                 execute("COMMIT")
             except BaseException:  # also a death in the block: nothing of it may stay
@@ -321,6 +328,21 @@ class Database:
                 # Another process may have done this step while we waited for our turn.
                 if self._connection.execute("PRAGMA user_version").fetchone()[0] < number:
                     _run(self._connection, number, path)
+
+
+def _preallocate(log: str) -> None:
+    """Fill the log with zeros, in which SQLite finds no frame; whoever calls may write to it.
+
+    Where the disk has no room for that, the log stays as it was, and grows as it is needed.
+    """
+    with suppress(OSError), open(log, "r+b", buffering=0) as file:
+        size = file.seek(0, os.SEEK_END)
+        zeros, written = bytes(max(_LOG_BYTES - size, 0)), 0
+        try:
+            written = file.write(zeros)
+        finally:
+            if written < len(zeros):
+                file.truncate(size)
 
 
 def _copy(path: str, to: sqlite3.Connection) -> None:
