@@ -18,6 +18,7 @@ from dataclasses import field
 from typing import Annotated, Any, ClassVar, Literal
 
 from protocol import canonical, limits, wire
+from protocol.cache import remembered
 from protocol.errors import RuleError
 from protocol.records import record
 from protocol.wire import (
@@ -461,6 +462,11 @@ def read_body(kind: str, value: Any) -> Body | None:
 
 def stored_item(data: bytes, understood: bool) -> Item:
     """The item of bytes that this home verified before: no validation, so no pydantic."""
+    return _stored_item(data, understood)
+
+
+@remembered
+def _stored_item(data: bytes, understood: bool) -> Item:
     value = canonical.decode(data)
     head = wire.trusted(Head, value)
     form = KINDS.get(head.kind) if understood else None

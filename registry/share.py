@@ -58,8 +58,9 @@ collisions and the marker of the network are its callers' business.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, lru_cache
+from itertools import chain, islice
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from protocol.cache import remembered
@@ -252,11 +253,19 @@ def smallest(
     names: Iterable[str], names_max: int, rank: Rank | None, is_shown: Callable[[str], bool]
 ) -> list[str]:
     """What a listing shows of the names in a folder (SHARE-3): a flood costs time, never memory."""
-    from heapq import nsmallest  # not to read one file
-
     if rank is None:
-        return nsmallest(names_max, filter(is_shown, names))
+        return _first(filter(is_shown, names), names_max)
     ranked = (
         (place, name) for name in names if (place := rank(name)) is not None and is_shown(name)
     )
-    return [name for _, name in nsmallest(names_max, ranked)]
+    return [name for _, name in _first(ranked, names_max)]
+
+
+def _first(values: Iterator[Any], count: int) -> list[Any]:
+    """So many of the smallest, in order."""
+    some = sorted(islice(values, count))
+    if len(some) < count:
+        return some
+    from heapq import nsmallest  # few folders are crowded
+
+    return nsmallest(count, chain(some, values))

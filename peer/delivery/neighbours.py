@@ -47,6 +47,7 @@ def listen(peer: Context, authorization: Authorization, report: Report) -> list[
     now = read(peer.clock)
     fresh: list[Heartbeat] = []
     changed: list[Neighbour] = []
+    compared: set[bytes] = set()  # who tick in step show the same pages
     with peer.home.transaction(durable=False):
         for member, data, row in news:
             if isinstance(data, bytes):
@@ -55,7 +56,7 @@ def listen(peer: Context, authorization: Authorization, report: Report) -> list[
                     fresh.append(beat)
                     _hear_feed(peer, beat, data)
                     if beat.seen is not None:
-                        _compare_feed(peer, beat.seen)
+                        _compare_feed(peer, beat.seen, compared)
                     changed.append(_row(peer, member.name, beat, data, row, now))
             elif isinstance(data, ShareError) and not isinstance(data, MissingError):
                 _cannot_read(peer, member.name, data, report)
@@ -159,15 +160,19 @@ def _hear_feed(peer: Context, beat: Heartbeat, data: bytes) -> None:
         freeze(peer, stream, "STREAM-8", beat.feed.seq)
 
 
-def _compare_feed(peer: Context, seen: dict[str, Any]) -> None:
+def _compare_feed(peer: Context, seen: dict[str, Any], compared: set[bytes]) -> None:
     """STREAM-1: who controls the drive may show each reader another feed of the same author.
 
     Nothing is believed but the two signatures of that author.
     """
+    data = canonical.reencode(seen)
+    if data in compared:
+        return
+    compared.add(data)
     signed = seen.get("signed")
     if not isinstance(signed, dict) or not isinstance(seq := signed.get("seq"), int):
         return
-    place, data = Stream._make(map(str, map(signed.get, Stream._fields))), canonical.reencode(seen)
+    place = Stream._make(map(str, map(signed.get, Stream._fields)))
     held = peer.home.received.other_page(place, seq, data)
     if held is not None and (stream := peer.home.received.stream(place)):
         with suppress(RuleError):  # what proves nothing changes nothing

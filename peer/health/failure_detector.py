@@ -51,7 +51,7 @@ def judge_neighbours(peer: Context, authorization: Authorization, report: Report
         peer.home.neighbours.judge([(judged[row.name], row.name) for row in changed])
         for row in changed:
             _tell(peer, row.name, row.state, judged[row.name])
-        peer.home.neighbours.note(judged, now.wall_ms)
+        peer.home.neighbours.note(now.wall_ms)
         _remember_time(peer)
     report.problems += [
         f"{row.name} is revoked: a steward withdrew its key, and nothing that it signs counts"

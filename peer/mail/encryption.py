@@ -41,28 +41,13 @@ def reader_key(peer: Context, address: str) -> str | None:
     Of a peer of another cluster it is the one that its stewards signed, or that it told me under
     a key that they signed: any other one may be that of who carries.
     """
-    if "@" not in peer.bare(address):
-        return _reader_keys(peer).get(address)
-    from peer.governance.members_abroad import member_abroad  # few clusters are linked
+    if "@" in peer.bare(address):
+        from peer.governance.members_abroad import member_abroad  # few clusters are linked
 
-    told, member = known(peer.home.state, address), member_abroad(peer, address)
+        told, member = known(peer.home.state, address), member_abroad(peer, address)
+    else:
+        told, member = None, in_force.authorization(peer).find(peer.bare(address))
     keys = [one.encryption for one in (member.keys if member else ()) if one.state == "active"]
     if told and member and member.state_of(told.key) == "active":
         keys.append(told.encryption)
     return next((key for key in keys if key and can_encrypt(key)), None)
-
-
-def _reader_keys(peer: Context) -> dict[str, str]:
-    return peer.home.documents.derived("encryption", lambda: _read_keys(peer))
-
-
-def _read_keys(peer: Context) -> dict[str, str]:
-    found = in_force.roster_in_force(peer.home, peer.identity.network, peer.identity.cluster)
-    return {
-        peer.full(member.name): known.encryption
-        for member in (found.members if found else ())
-        for known in member.keys
-        if known.state == "active"
-        and known.encryption is not None
-        and can_encrypt(known.encryption)
-    }

@@ -85,6 +85,7 @@ def item_id(data: bytes) -> str:
     return hash_id(sha256(data).digest())
 
 
+@lru_cache(maxsize=2_048)
 def hash_id(digest: bytes) -> str:
     """The id of an item by its hash."""
     return b32encode(digest).decode().lower()[:ID_CHARS]

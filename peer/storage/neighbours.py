@@ -6,7 +6,7 @@ which nobody looked. Nothing is decided by these.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from peer.storage.database import Database, Stamp
@@ -32,12 +32,30 @@ class Neighbour(NamedTuple):
     work: str = ""
 
 
-_PUT = f"INSERT OR REPLACE INTO neighbour VALUES ({', '.join('?' * len(Neighbour._fields))})"
+# Not REPLACE, which takes a row out and puts it in again: this writes over it where it stands.
+_PUT = (
+    f"INSERT INTO neighbour VALUES ({', '.join('?' * len(Neighbour._fields))}) ON CONFLICT (name)"
+    f" DO UPDATE SET {', '.join(f'{one} = excluded.{one}' for one in Neighbour._fields[1:])}"
+)
 
 
 SLOT_MS, SLOTS = 6 * 3_600_000, 112
 LETTERS = {"alive": "|", "late": ":", "halted": "-", "suspect": "x", "dead": "x"}
 _RANK = " |:-x"  # of two letters for one slot the later one of these stands
+_LETTER = " ".join(f"WHEN '{state}' THEN '{letter}'" for state, letter in LETTERS.items())
+_WORSE = f"instr('{_RANK}', excluded.letters) > instr('{_RANK}', substr(letters, -1))"
+# In a later slot a letter is added; else, also where a clock was set back, the last may get worse.
+_NOTE = f"""
+    INSERT INTO beats SELECT name, ?1, CASE state {_LETTER} END AS letter
+    FROM neighbour WHERE letter IS NOT NULL
+    ON CONFLICT (name) DO UPDATE SET slot = ?1, letters = CASE
+        WHEN ?1 > slot THEN substr(
+            letters || substr('{" " * SLOTS}', 1, min(?1 - slot - 1, {SLOTS})) || excluded.letters,
+            -{SLOTS})
+        WHEN {_WORSE} THEN substr(letters, 1, length(letters) - 1) || excluded.letters
+        ELSE letters END
+    WHERE slot <> ?1 OR {_WORSE}
+"""
 
 
 class Neighbours:
@@ -47,7 +65,7 @@ class Neighbours:
         self._db = db
         self._stamp: Stamp | None = None
         self._rows: dict[str, Neighbour] = {}
-        self._noted: tuple[Stamp, int, Mapping[str, str]] | None = None
+        self._noted: tuple[Stamp | None, int] | None = None
 
     def all(self) -> dict[str, Neighbour]:
         """Everybody whose heartbeat was ever seen, by name. Not to be changed."""
@@ -69,42 +87,23 @@ class Neighbours:
         self._db.write_many("UPDATE neighbour SET state = ? WHERE name = ?", states)
         self._hold(rows, [rows[name]._replace(state=state) for state, name in states])
 
-    def note(self, states: Mapping[str, str], now: int) -> None:
+    def note(self, now: int) -> None:
         """Remember for people how neighbours are; what is noted already is not written again."""
-        slot = now // SLOT_MS
-        if self._noted == (self._db.stamp("beats"), slot, states):
-            return
-        known, changed = self._letters(), []
-        for name, state in states.items():
-            if (letter := LETTERS.get(state)) is None:
-                continue
-            last, letters = known.get(name, (slot, ""))
-            grown = _with(letters, letter, slot - last)
-            if (slot, grown) != (last, letters):
-                changed.append((name, slot, grown))
-        self._db.write_many("INSERT OR REPLACE INTO beats VALUES (?, ?, ?)", changed)
-        self._noted = (self._db.stamp("beats"), slot, dict(states))
+        rows, slot = self.all(), now // SLOT_MS
+        if self._noted != (self._stamp, slot):
+            self._db.write(_NOTE, slot)
+            self._hold(rows, ())
+            self._noted = (self._stamp, slot)
 
     def beats(self, now: int) -> dict[str, str]:
         """Name → `SLOTS` letters, of which the last one is for now."""
         slot = now // SLOT_MS
         return {
             name: (letters + " " * min(max(slot - last, 0), SLOTS))[-SLOTS:].rjust(SLOTS)
-            for name, (last, letters) in self._letters().items()
+            for name, last, letters in self._db.read("SELECT name, slot, letters FROM beats")
         }
-
-    def _letters(self) -> dict[str, tuple[int, str]]:
-        rows = self._db.read("SELECT name, slot, letters FROM beats")
-        return {name: (slot, letters) for name, slot, letters in rows}
 
     def _hold(self, rows: dict[str, Neighbour], changed: Iterable[Neighbour]) -> None:
         """What was written is what would be read."""
         self._rows = rows | {row.name: row for row in changed}
         self._stamp = self._db.stamp("neighbour")
-
-
-def _with(letters: str, letter: str, passed: int) -> str:
-    """The letters after one more look, so many slots later; where a clock was set back, none."""
-    if passed > 0 or not letters:
-        return (letters + " " * min(passed - 1, SLOTS) + letter)[-SLOTS:]
-    return letters[:-1] + max(letters[-1], letter, key=_RANK.index)

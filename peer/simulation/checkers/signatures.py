@@ -272,16 +272,14 @@ class Fork(Checker):
     def _other_heads(self, instance: Instance) -> list[tuple[bytes, str, str, int]]:
         """(digest of a new heartbeat, author, epoch, seq) where it names another page."""
         heads = [(name, *head) for name, data in instance.seen.items() for head in _heads(data)]
-        if not heads:
-            return []
-        found, known = [], self._believed(instance)
+        found = []
         for name, digest, epoch, seq, page in heads:
             other = self.world.instances.get(name)
-            if other is None or digest in known:
+            if other is None:
                 continue
             place = (other.identity.address, epoch, seq)
             held = instance.home.db.one(f"SELECT digest {_HELD}", *place)
-            if held is not None and held[0] != page:
+            if held is not None and held[0] != page and digest not in self._believed(instance):
                 found.append((digest, *place))
         return found
 
@@ -460,5 +458,5 @@ class Kept(Checker):
             self.fail(instance.name, f"placed {path}, which is no document of its home")
 
     def _own(self, instance: Instance) -> dict[str, Any]:
-        names = "('epoch', 'beat_seq')"
-        return dict(instance.home.db.read(f"SELECT name, value FROM self WHERE name IN {names}"))
+        one = "SELECT name, value FROM self WHERE name = ?"
+        return dict(instance.home.db.read(f"{one} UNION ALL {one}", "epoch", "beat_seq"))
