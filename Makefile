@@ -32,7 +32,7 @@ help:  ## what can be made
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
 	  while read -r name what; do printf '  make %-18s %s\n' "$$name" "$$what"; done
 
-demo: $(RUNTIME)  ## five peers on a fresh share, several rounds; asks nothing
+demo: $(RUNTIME)  ## five peers in a fresh folder, several rounds; asks nothing
 	$(BIN)/peer demo
 
 test: $(DEV)  ## the tests that every change runs; minutes
@@ -99,7 +99,7 @@ floods: $(DEV)  ## 200,000 junk files of each form in an inbox, and every form i
 bugs: $(DEV)  ## the planted bugs, which checker caught each, and after how many seeds
 	$(BIN)/python -m tests.simulation.bugs
 
-fuzz: $(DEV)  ## 100,000 files on the share forged, torn, moved: none accepted, nothing lost; minutes
+fuzz: $(DEV)  ## 100,000 shared files forged, torn, moved: none accepted, nothing lost; minutes
 	$(BIN)/python -m tests.fuzz
 
 soak: $(RUNTIME)  ## networks nobody has played yet, on all cores; HOURS=8 for a night

@@ -15,7 +15,7 @@ gc.set_threshold(50_000, 20, 100)
 def main() -> int:
     """Run the command line that was typed; returns its exit code."""
     if sys.argv[1:2] == ["hook"]:
-        from peer.connect.glance import goes_on
+        from peer.connect.before_tool import goes_on
 
         if goes_on(sys.argv[1:]):
             return 0

@@ -4,7 +4,8 @@ Nothing in this package reads a clock, a disk, an environment variable or a sour
 and nothing logs: time, keys, salts and nonces are arguments. SPEC.md states the same rules in
 words; every rule that can be broken from outside has an id there, carried by `RuleError`.
 
-What it does *not* do: find, store or send anything. That is `registry` (the share) and `peer`.
+What it does *not* do: find, store or send anything. That is `registry` (the shared folder) and
+`peer`.
 """
 
 # Times are milliseconds, on the wire and everywhere else.

@@ -5,7 +5,7 @@
     ├── UsageError                      2   what the caller typed
     ├── NotFoundError                   3   no such peer, item or document
     ├── TimedOutError                   4   what was waited for did not happen in time
-    ├── ShareError                      5   the share, or one file on it
+    ├── ShareError                      5   the shared folder, or one file in it
     │   ├── ShareUnavailableError           gone, frozen, I/O error
     │   ├── ShareFullError                  no space, no quota
     │   ├── ShareDeniedError                permission, read-only
@@ -74,21 +74,21 @@ class TimedOutError(SomaError):
 
 
 class ShareError(SomaError):
-    """The share, or one file on it, cannot be used as asked."""
+    """The shared folder, or one file in it, cannot be used as asked."""
 
     exit_code = 5
 
 
 class ShareUnavailableError(ShareError):
-    """The share is gone, frozen, or answers with I/O errors."""
+    """The shared folder is gone, frozen, or answers with I/O errors."""
 
 
 class ShareFullError(ShareError):
-    """No space or no quota left on the share."""
+    """No space or no quota left in the shared folder."""
 
 
 class ShareDeniedError(ShareError):
-    """No permission, or the share is mounted read-only."""
+    """No permission, or the shared folder is mounted read-only."""
 
 
 class WrongShareError(ShareError):
@@ -96,7 +96,7 @@ class WrongShareError(ShareError):
 
 
 class MissingError(ShareError):
-    """No such file or folder on the share."""
+    """No such file or folder in the shared folder."""
 
 
 class OversizedError(ShareError):

@@ -5,7 +5,7 @@ a tick) stand with the code that keeps them. Changing a number here changes SPEC
 This module does *not* check anything: whoever reads bytes compares.
 """
 
-# Files on the share.
+# Files in the shared folder.
 page_bytes_max = 512 * 1024
 page_items_max = 4_096
 item_bytes_max = 64 * 1024
@@ -29,11 +29,11 @@ address_chars_max = name_chars_max + 1 + cluster_chars_max
 type_chars_max = 64
 
 # Streams.
-stream_pages_unreceipted_max = 100  # of one author to one recipient, on the share
+stream_pages_unreceipted_max = 100  # of one author to one recipient, in the shared folder
 receipt_ranges_max = 64
 
 # Attachments.
-blob_bytes_max = 64 * 1024 * 1024  # one file as it lies on the share
+blob_bytes_max = 64 * 1024 * 1024  # one file as it lies in the shared folder
 attachments_max = 16  # of one item
 
 # Messages.

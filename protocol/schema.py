@@ -1,4 +1,4 @@
-"""The JSON Schemas (2020-12) of everything that crosses the share, made from the wire types.
+"""The JSON Schemas (2020-12) of all files in the shared folder, made from the wire types.
 
 One schema for each file or part of a file that another implementation writes; each stands alone.
 They say what a writer may write. A reader accepts a little more: members it does not know, items

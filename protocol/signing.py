@@ -1,4 +1,4 @@
-"""Ed25519 signatures, fingerprints of keys, and the signed envelope of every document on the share.
+"""Ed25519 signatures, fingerprints of keys, and the signed envelope of every shared document.
 
 `verify` is strict where RFC 8032 leaves a choice, so that all peers agree about every signature
 and nobody can offer a key under which anything verifies:

@@ -1,4 +1,4 @@
-"""Attachments on the share: files in their author's own folder, each named by its SHA-256.
+"""Attachments in the shared folder: files in their author's own folder, each named by its SHA-256.
 
 Only their author writes them. What lies there is nothing but bytes until they were hashed.
 """

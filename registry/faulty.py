@@ -1,4 +1,4 @@
-"""A share that fails on command: any other share, and a list of faults to inject.
+"""A shared folder that fails on command: any other shared folder, and a list of faults to inject.
 
 A `Fault` is data: which calls it meets (operation, path, the how-manieth) and the name of what then
 happens. Every call is counted, so a test can run once without faults, look at `calls`, and then

@@ -1,4 +1,4 @@
-"""The file system below a share: the way down a folder, what is done there, and what went wrong.
+"""The file system below a shared folder: the way down, what is done there, and what went wrong.
 
 A `Walk` follows no link. The functions of `os` take its `Spot` as it is:
 `os.stat(spot.prefix + name, dir_fd=spot.fd)`. It is a descriptor without a prefix where the system
@@ -291,7 +291,7 @@ class Walk:
         self._spots: list[Spot] = []
 
     def __enter__(self) -> Walk:
-        """Stand at the root; a root that is not there is a share that is gone (SHARE-17)."""
+        """Stand at the root; without one the shared folder is gone (SHARE-17)."""
         try:
             if self._by_descriptor:
                 self._spots.append(Spot(os.open(self._root, _folder_flags), ""))

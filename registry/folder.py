@@ -1,9 +1,9 @@
-"""The share as a folder: local disk, NFS, SMB, a synchronised folder. Keeps SHARE-1 to SHARE-21.
+"""The adapter for a folder: local disk, NFS, SMB, a synchronised folder. Keeps SHARE-1 to SHARE-21.
 
 Every operation walks from the root anew (`Walk`), opens, slurps, closes, and keeps no handle.
-`place` is the one place where bytes get onto a share. A failed write, sync or close forbids the
-rename: the rename would succeed and publish rubbish. "Sync is not supported" is no failure; `probe`
-finds it out for `peer doctor`.
+`place` is the one place where bytes get into a shared folder. A failed write, sync or close forbids
+the rename: the rename would succeed and publish rubbish. "Sync is not supported" is no failure;
+`probe` finds it out for `peer doctor`.
 On Windows a file that somebody has open can be neither replaced nor removed, so those calls are
 tried a few times, some milliseconds apart. A stale handle (NFS) is tried once more when reading.
 Nothing else is tried again here: the next tick does that.
@@ -74,7 +74,7 @@ def _nothing() -> None:
 
 
 class FolderShare:
-    """A share that is a folder at `root`, which must exist (`create` makes one).
+    """A shared folder that is a folder at `root`, which must exist (`create` makes one).
 
     `writer` and `nonce` make the names of temporaries, `.<writer>.<nonce>`: safe names both, the
     second a new one at each call. `pause` waits the given seconds. `moved` is called at each name

@@ -1,4 +1,4 @@
-"""Where everything stands on the share, and the exact form of every name.
+"""Where everything stands in the shared folder, and the exact form of every name.
 
     NETWORK.json                        the marker: root version 1, and the cluster as a hint
     charter/<n>.<type>.<hash8>.json     root, charter, roster: steward documents with a number

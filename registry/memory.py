@@ -1,4 +1,4 @@
-"""A share in memory, for tests and the simulator: the contract with nothing underneath.
+"""A shared folder in memory, for tests and the simulator: the contract with nothing underneath.
 
 Folders are dicts, files are bytes, everything else (link, FIFO, socket, device) is None. It keeps
 SHARE-1 to SHARE-17 and SHARE-19 to SHARE-21 in the simplest words; the state machine in
@@ -36,7 +36,7 @@ Node = dict[str, "Node"] | bytes | None
 
 
 class MemoryShare:
-    """A share whose root is a dict. Set `gone` to take it away, clear it to bring it back."""
+    """A `Share` whose root is a dict. Set `gone` to take it away, clear it to bring it back."""
 
     def __init__(self) -> None:
         self.gone = False

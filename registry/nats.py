@@ -1,4 +1,4 @@
-"""The share as a NATS JetStream stream: a subject is a file, of which it keeps the newest record.
+"""The adapter for NATS JetStream: a subject is a file, of which it keeps the newest record.
 
 `peers/ada/card.json` of the stream `lab` is the subject `lab.peers.ada.card%2Ejson`. A plain record
 is a file; one with a header `Soma` is something else: a `folder`, a file in `parts`, or what nobody
@@ -76,7 +76,7 @@ def _understood() -> Iterator[None]:
 
 
 class NatsShare:
-    """A share that is a stream, which must exist (`create` makes one)."""
+    """A shared folder that is a stream, which must exist (`create` makes one)."""
 
     def __init__(self, place: str) -> None:
         self._connection = connection(place)

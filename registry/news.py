@@ -1,4 +1,4 @@
-"""Whether anything lies on a share that a reader has not taken in yet; nothing is verified.
+"""Whether anything lies in a shared folder that a reader has not taken in yet; nothing is verified.
 
 For commands that are typed often: to find out that nothing is new must cost next to nothing. It
 reads and never writes.
@@ -18,7 +18,7 @@ names_max = 20_000
 
 
 @record
-class Found:
+class News:
     """The marker, and a digest of everything that is new; b"" where nothing is."""
 
     marker: bytes
@@ -31,8 +31,8 @@ def look(
     members: Sequence[str],
     feeds: Mapping[tuple[str, str], int],
     documents: Collection[str],
-) -> Found:
-    """Compare the share with what a reader knows.
+) -> News:
+    """Compare the shared folder with what a reader knows.
 
     That is the members, up to which number it holds the feed of an author and epoch, and the
     digests of what stewards signed.
@@ -48,7 +48,7 @@ def look(
     for data in beats:
         if isinstance(data, bytes) and (said := _said(data, reader, feeds)):
             news.append(said)
-    return Found(marker, digest("\n".join(news).encode("utf-8", "surrogatepass")) if news else b"")
+    return News(marker, digest("\n".join(news).encode("utf-8", "surrogatepass")) if news else b"")
 
 
 def _names(share: Share, folder: str) -> list[str]:

@@ -174,7 +174,7 @@ def place_heartbeat(share: Share, name: str, data: bytes) -> None:
 
 
 def probe_write(share: Share, name: str, probe: bytes) -> bool:
-    """Write, read back and remove a canary: whether the share does what it says.
+    """Write, read back and remove a probe: whether the shared folder does what it says.
 
     ShareError where it cannot be written at all.
     """

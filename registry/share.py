@@ -1,7 +1,8 @@
-"""The port to the share: what every adapter guarantees, as numbered rules that tests cite.
+"""The port to the shared folder: what every adapter guarantees, as numbered rules that tests cite.
 
-A share is a tree of folders and files under one root. Members share nothing else, trust nobody's
-files, and see the tree late (a replaced file may be seen old, a removed one may come back).
+A shared folder is a tree of folders and files under one root. Members share nothing else, trust
+nobody's files, and see the tree late (a replaced file may be seen old, a removed one may come
+back).
 
 Paths and listings
   SHARE-1   A path is `a/b/c` of safe names (`check_path`); any other MUST raise ValueError before
@@ -102,7 +103,7 @@ class Entry(NamedTuple):
 
 
 class Share(Protocol):
-    """What a peer can do with the share. Every method keeps the rules of this module's docstring.
+    """What a peer can do with the shared folder. Every method keeps the rules at the top.
 
     Every method may raise ValueError (SHARE-1: our own mistake), ShareUnavailableError,
     ShareDeniedError, MissingError and SpecialFileError; others are named below.
@@ -244,7 +245,7 @@ def is_listed(name: str) -> bool:
 
 @runtime_checkable
 class Moving(Protocol):
-    """A share whose operations can take long: it calls `moved` at each step of them."""
+    """A shared folder whose operations can take long: it calls `moved` at each step of them."""
 
     moved: Callable[[], object]
 

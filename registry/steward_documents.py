@@ -1,4 +1,4 @@
-"""The marker and the steward documents on the share. Who may sign them is decided elsewhere."""
+"""Where the marker and steward documents lie. Who may sign them is decided elsewhere."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def place_document(share: Share, document: StewardDocument) -> None:
 
 
 def place_missing(share: Share, several: Iterable[StewardDocument]) -> None:
-    """Place those that the share does not show."""
+    """Place those that the shared folder does not show."""
     for document in several:
         if not shows(share, document):
             place_document(share, document)

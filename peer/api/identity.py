@@ -1,11 +1,11 @@
 """What every part of the API stands on: which identity is meant, its home, and what runs it.
 
 Rules for who names some of home, share and identity, or none: where only one identity fits it need
-not be named; where a name is in several clusters, `name@cluster` or the share says which. A
-steward's key signs for every cluster of its network, and means its own unless one is named. A share
-is known by its path or, when it moved, by the network and cluster that its marker names; any other
-folder was never bound to this home and is refused, never used. Not here: what the share says now
-(that is for whoever uses it).
+not be named; where a name is in several clusters, `name@cluster` or the shared folder says which. A
+steward's key signs for every cluster of its network, and means its own unless one is named. A
+shared folder is known by its path or, when it moved, by the network and cluster that its marker
+names; any other folder was never bound to this home and is refused, never used. Not here: what the
+shared folder says now (that is for whoever uses it).
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
     from peer.storage import Home
     from peer.storage.paths import Identity, Part
 
-Found = list[tuple[str, "Identity"]]
+Identities = list[tuple[str, "Identity"]]
 
 
 class Locator:
-    """A home, a share and a name, as far as they were given; the environment names the rest."""
+    """A home, a shared folder and a name, as far as given; the environment names the rest."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class Locator:
         """
         return self._one("peers", self.name)
 
-    def identities(self, faults: list[HomeError]) -> Found:
+    def identities(self, faults: list[HomeError]) -> Identities:
         """Every identity of the home that fits; damaged ones are told in `faults`.
 
         NotFoundError where none fits and none is damaged.
@@ -133,7 +133,7 @@ class Locator:
         shares = ", ".join(i.share for _, i in found)
         raise UsageError(f"{names[0]} is in several networks; name one with --network: {shares}")
 
-    def _likely(self, found: Found) -> Found:
+    def _likely(self, found: Identities) -> Identities:
         """Of these the mailboxes beside this home's stewards for a person; else who is none."""
         stewards = [i for _, i in paths.identities(self.home, "stewards")]
         if self._by_person:
@@ -144,7 +144,7 @@ class Locator:
 
     def _fitting(
         self, part: Part, name: str | None, faults: list[HomeError] | None = None
-    ) -> Found:
+    ) -> Identities:
         mine = paths.identities(self.home, part, name and name.partition("@")[0], faults)
         if part == "stewards":
             mine = [(folder, i) for folder, own in mine for i in self._signs_for(own)]
@@ -159,7 +159,7 @@ class Locator:
         others.pop(steward.cluster, None)
         return [steward, *(replace(steward, cluster=c, share=s) for c, s in others.items())]
 
-    def _on_network(self, part: Part, mine: Found, path: str) -> Found:
+    def _on_network(self, part: Part, mine: Identities, path: str) -> Identities:
         here = [(folder, i) for folder, i in mine if i.is_on(path)]
         if here:
             return here
@@ -175,7 +175,7 @@ class Locator:
                 f"no peer of {self.home} belongs to {path}; check --network, or run"
                 f" `peer join {quote(path)} --name NAME`"
             )
-        # The share moved: whoever is of its cluster finds it here, for this once.
+        # The shared folder moved: whoever is of its cluster finds it here, for this once.
         return [
             (folder, replace(i, share=paths.full_path(path), cluster=cluster))
             for folder, i in mine

@@ -31,8 +31,8 @@ class Reading(Opened):
         """Messages to me, and what was sent to all, oldest first; it marks nothing as read.
 
         What has arrived is taken in first, for two seconds at most, unless a tick is doing that or
-        `offline` is wanted. Where the share cannot be reached `warning` says so; another network's
-        folder in its place is WrongShareError. With a `limit` only so many, the newest.
+        `offline` is wanted. Where the shared folder cannot be reached `warning` says so; another
+        network's folder in its place is WrongShareError. With a `limit` only so many, the newest.
         """
         self.warning = None
         if not offline:
@@ -147,7 +147,8 @@ class Reading(Opened):
     def outbox(self) -> list[Message]:
         """Messages that no receipt covers yet, oldest first; `state`, and `details` on why.
 
-        Where something is not on the share yet, it is looked whether the share can be reached.
+        Where something is not in the shared folder yet, it is looked whether the shared folder can
+        be reached.
         """
         if not self.home.messages.unacknowledged():
             return []  # why something waits takes longer to load
@@ -158,7 +159,8 @@ class Reading(Opened):
     def trace(self, id: str, *, look: bool = False) -> Trace:
         """Where an item is, and how it got there, as far as this home knows.
 
-        `details` also has what other identities of the home know; and, with `look`, the share.
+        `details` also has what other identities of the home know; and, with `look`, the shared
+        folder.
         """
         from peer.mail.trace import all_sides
 

@@ -240,7 +240,7 @@ class Writing(Opened):
         return cancel(self.home, id, SystemClock().wall_ms())
 
     def erase(self, id: str) -> Erased:
-        """Take back what was published: its content leaves the share and every home.
+        """Take back what was published: its content leaves the shared folder and every home.
 
         NotFoundError for an unknown item, UsageError for a message or what others published.
         """

@@ -150,7 +150,7 @@ def _neighbours(peer: Context, away: Row) -> list[Row]:
 
 
 def _away(peer: Context) -> Row:
-    """Since when the share cannot be used, and why, as the home knows or a short look shows."""
+    """Since when the shared folder cannot be used, and why, by the home or a short look."""
     outage = outages.current(peer.home.state)
     since, fault = (outage.since_ms, outage.fault) if outage else (None, None)
     if outage is None:
@@ -287,7 +287,7 @@ def network_of_peer(peer: Context) -> Row:
 
 
 def network_of_steward(signing: Signing) -> Row:
-    """The network as the share shows it now and the steward remembers it."""
+    """The network as the shared folder shows it now and the steward remembers it."""
     known, current = signing.known(), newest_roster(signing)
     assert isinstance(current.body, Roster)
     members = in_force.without_void_keys(known.trust, current.body)

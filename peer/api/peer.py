@@ -43,11 +43,11 @@ class Peer(Writing, Reading, Finding, Knowledgeable, Relying, Working):
         name: str | None = None,
         ends_when_frozen: bool = False,
     ) -> Self:
-        """The peer `name` of a home on a share; what only one fits need not be named.
+        """The peer `name` of a home in a shared folder; what only one fits need not be named.
 
-        What is not given PEER_HOME, PEER_NETWORK and PEER_NAME say. A share that stops answering
-        holds a call back for as long as it stands still; with `ends_when_frozen` the process ends
-        after a minute of that (exit 5), for programs that are a peer and nothing else.
+        What is not given PEER_HOME, PEER_NETWORK and PEER_NAME say. A shared folder that stops
+        answering holds a call back for as long as it stands still; with `ends_when_frozen` the
+        process ends after a minute of that (exit 5), for programs that are a peer and nothing else.
         NotFoundError where nobody fits, UsageError where several do, WrongShareError where the
         share was never bound to the home, HomeError where the home cannot be used.
         """

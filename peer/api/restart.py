@@ -2,7 +2,8 @@
 
 Rules: the most urgent first, within a budget of tokens; what does not fit is counted, and the
 command is named that shows it. What others wrote is marked as data, with its author. What changed
-counts from the last time that somebody asked, which the home remembers. The share is not touched.
+counts from the last time that somebody asked, which the home remembers. The shared folder is not
+touched.
 """
 
 from __future__ import annotations

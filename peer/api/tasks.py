@@ -128,7 +128,7 @@ class Working(Living):
         """Say something to the agent that does a task, or will."""
         from peer.tasks import queue
 
-        return self._decided(queue.tell(self.running, id, text))
+        return self._decided(queue.add_note(self.running, id, text))
 
     def stop_task(self, id: str, why: str = "") -> Task:
         """End a task; of one that failed: it was seen, and needs nobody any more."""

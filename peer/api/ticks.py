@@ -34,15 +34,16 @@ class Living(Opened):
 
         Safe to repeat and to kill. The report's `state` is "busy" where another tick of this peer
         runs and "paused" where it may not act; `human` then says what a person must do. ShareError
-        where the share cannot be used; but who is there for a link alone is "away" then, since its
-        folder may lie on a stick. `progress` hears of long work: done, of how many, of what.
+        where the shared folder cannot be used; but who is there for a link alone is "away" then,
+        since its folder may lie on a stick. `progress` hears of long work: done, of how many, of
+        what.
         """
         from peer.core.clock import SystemClock
         from peer.core.report import Report
         from peer.health.default_checks import look_after
-        from peer.tick.monitored import announce, monitored_tick, told
+        from peer.tick.monitored import announce, monitored_tick, reporting_errors
 
-        with told(self.folder, self.name, SystemClock()):
+        with reporting_errors(self.folder, self.name, SystemClock()):
             peer = self.running
             look_after(peer)
             announce(peer)
@@ -65,10 +66,10 @@ class Living(Opened):
         """Beat on schedule, and at once when a message or an order arrives, until `stop` is set.
 
         In this thread, with the handlers of `on`; that `stop` is set is noticed within two seconds,
-        and after the current item. `on_tick` hears of every tick. A share that is away, and a
-        person who must act, are waited for: `on_away` hears once why the share cannot be used,
-        `on_back` once that it can be again. SomaError where another resident of this identity
-        lives. The command `peer run` does so in a process that no frozen share can hold.
+        and after the current item. `on_tick` hears of every tick. A shared folder that is away, and
+        a person who must act, are waited for: `on_away` hears once why the shared folder cannot be
+        used, `on_back` once that it can be again. SomaError where another resident of this identity
+        lives. The command `peer run` does so in a process that no frozen shared folder can hold.
         """
         from peer.daemon.in_process import stay, teller
         from peer.health.default_checks import look_after
@@ -170,7 +171,7 @@ class Living(Opened):
         return story(self.running, since_ms)
 
     def status(self) -> Status:
-        """How the peer is, as its home knows it, and whether the share is there now."""
+        """How the peer is, as its home knows it, and whether the shared folder is there now."""
         from peer.api.overview import status
 
         return status(self.running)

@@ -27,7 +27,8 @@ def message_lines(message: Message, lines_max: int | None = None, indent: str = 
     short, marks = message.id[:ID_CHARS], "".join(f", {mark}" for mark in _marks(message))
     via = message.more.get("via", ())
     author = _from(message.sender, via) + (" (steward)" if message.steward else "")
-    head = f"{bold(short)}  {author} → {line(message.to)}  {message.kind}  "
+    kind = "needs you" if message.kind == "escalation" else message.kind
+    head = f"{bold(short)}  {author} → {line(message.to)}  {kind}  "
     head += dim(f"{minute(message.at)}  ({_known(message)}{marks})")
     text = message.text
     if message.erased:

@@ -3,8 +3,8 @@
 Rules: all is said as on a terminal, so what others wrote stands behind a margin that it cannot
 leave, beside its author, kind and trust. What an answer showed counts as read only once its cursor
 comes back: before that, nobody knows whether it arrived. Calls run in threads, each with a peer of
-its own, so none waits for another, and one that a frozen share holds is given up. All else is a
-command. An agent in a task gets other tools (`peer.cli.task_tools`).
+its own, so none waits for another, and one that a frozen shared folder holds is given up. All else
+is a command. An agent in a task gets other tools (`peer.cli.task_tools`).
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def serve(where: Where) -> None:
     for one in others:
         one.join(0 if one.daemon else leave_seconds)
     if any(one.is_alive() and not one.daemon for one in others):
-        os._exit(0)  # a call inside a frozen share would hold this process as long as that lasts
+        os._exit(0)  # a call on a frozen drive would hold this process as long as that lasts
 
 
 def server_of(where: Where) -> MCPServer:

@@ -93,8 +93,8 @@ def known_charters(
 ) -> tuple[list[Charter], str]:
     """The charters in force, and which scope is meant, for whoever of this home can tell.
 
-    A steward's home looks at the share; a peer's knows what its last tick knew, and with `mine`
-    tells only what speaks for it.
+    A steward's home looks at the shared folder; a peer's knows what its last tick knew, and with
+    `mine` tells only what speaks for it.
     """
     from peer.governance.goals import charters_in_force
     from peer.stewards.charters import read_charters

@@ -115,14 +115,14 @@ class _Attempt:
 
     def read_notes(self, peer: Peer) -> Iterator[str]:
         """What you were told about your task, and what became of the tasks that you added."""
-        from peer.worker.brief import told
+        from peer.worker.brief import note_text
 
         tasks, task = peer.home.tasks, self.task
         notes, added = tasks.notes(task), tasks.added_by(task)
         with peer.home.transaction():
             tasks.told(notes)
         for note in notes:
-            yield f"{note.sender or 'Your owner'}: {told(peer.running, task, note)}"
+            yield f"{note.sender or 'Your owner'}: {note_text(peer.running, task, note)}"
         if added:
             yield NOTE
         for other in added:
@@ -155,7 +155,7 @@ class _Attempt:
         mine, other = self.task, peer.home.tasks.get(id)
         if mine not in peer.home.tasks.causes(other) and other not in peer.home.tasks.causes(mine):
             raise UsageError(f"{id} has nothing to do with your task")
-        queue.tell(peer.running, other.id, text)
+        queue.add_note(peer.running, other.id, text)
         yield "It will be told"
 
 

@@ -31,7 +31,7 @@ class Where(Locator):
         self.json = json
 
     def peer(self) -> Peer:
-        """The peer of the identity, as programs use it; if its share freezes, the process ends."""
+        """The identity's peer, as programs use it; a frozen shared folder ends the process."""
         from peer.api.peer import Peer
 
         return Peer(*self.identity(), ends_when_frozen=True)

@@ -1,6 +1,6 @@
 """One running peer: its identity, home, share, key, clock and chance, handed to every phase.
 
-`open_peer` puts them together; which adapter of the share is meant, `share` says.
+`open_peer` puts them together; which adapter of the shared folder is meant, `share` says.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class Context:
     # What it looks for in itself at each tick, by name; and when it did, by its monotonic clock.
     checks: Mapping[str, Look] = field(default_factory=dict)
     checked_ms: int | None = None
-    # What was looked at on the share lately, and when, by my monotonic clock.
+    # What was looked at in the shared folder lately, and when, by my monotonic clock.
     looked: dict[str, int] = field(default_factory=dict)
     # When something was looked up for whom (full address), by my monotonic clock, in this hour.
     looked_up: dict[str, list[int]] = field(default_factory=dict)
@@ -84,9 +84,9 @@ class Context:
     progress: Callable[[int, int, str], None] = _silently
     # Asked between two items: once it is False, a tick ends where it is.
     goes_on: Callable[[], bool] = _always
-    # A first look at the share by a command that would rather keep a message than wait.
+    # A first look at the shared folder by a command that would rather keep a message than wait.
     quick_look: Callable[[Callable[[], bytes]], bytes] = _waiting
-    # Told what is to be said, should a frozen share end the process from now on.
+    # Told what is to be said, should a frozen shared folder end the process from now on.
     foresee: Callable[[str], None] = _ignore
 
     def saw_lately(self, what: str) -> bool:
@@ -101,7 +101,7 @@ class Context:
         return False
 
     def in_haste(self, until_ms: int) -> Context:
-        """The same peer for somebody who waits: from then on, by its clock, the share is away."""
+        """The same peer for who waits: from then on, by its clock, the shared folder is away."""
         share = HurriedShare(self.share, self.clock, until_ms)
         return replace(self, share=share, goes_on=lambda: self.clock.monotonic_ms() < until_ms)
 
@@ -193,7 +193,7 @@ def open_peer(
     watched: bool = False,
     home: Home | None = None,
 ) -> Context:
-    """The peer of an identity's directory; `watched`: end the process if the share freezes.
+    """The peer of an identity's directory; `watched`: end the process if the shared folder freezes.
 
     `home` is that of the directory, where it is open already.
     """

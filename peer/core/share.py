@@ -1,10 +1,10 @@
-"""Opening a share, and never waiting for one that is frozen.
+"""Opening a shared folder, and never waiting for one that is frozen.
 
 Here alone is said which adapter of the port is meant. A process inside a dead network mount cannot
 be interrupted, only ended. So a short look, by a command that would rather say less than wait, runs
 in a thread that is left behind after `quick_look_seconds`; it reads and never writes. For all other
-work `watch` starts a thread that ends the process (exit 5) when one operation on the share has not
-returned in time; whatever was committed stays, and the next tick goes on from there.
+work `watch` starts a thread that ends the process (exit 5) when one operation in the shared folder
+has not returned in time; whatever was committed stays, and the next tick goes on from there.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def quick_look(look: Callable[[], T], seconds: float | None = None) -> T:
 
 
 def open_share(path: str, writer: str, entropy: Entropy | None = None) -> Share:
-    """The share at a path; nothing is touched before it is used."""
+    """The shared folder at a path; nothing is touched before it is used."""
     if is_stream(path):
         return _nats()(path)
     source = entropy or SystemEntropy()
@@ -60,7 +60,7 @@ def open_share(path: str, writer: str, entropy: Entropy | None = None) -> Share:
 
 
 def create_share(path: str, writer: str, entropy: Entropy) -> Share:
-    """A folder to become a share; it is made where only itself is missing."""
+    """A folder to become a shared folder; it is made where only itself is missing."""
     if is_stream(path):
         return _nats().create(path)
     return FolderShare.create(path, writer, lambda: canonical.b32(entropy.draw(10)))
@@ -91,7 +91,7 @@ def _nats() -> type[NatsShare]:
 
 
 def fetch_marker(path: str) -> bytes:
-    """NETWORK.json of the share at a path; ShareError where it cannot be had soon."""
+    """NETWORK.json of the shared folder at a path; ShareError where it cannot be had soon."""
     return quick_look(partial(steward_documents.fetch_marker, open_share(path, "reader")))
 
 
@@ -105,7 +105,7 @@ def ignore(text: str) -> None:
 
 
 class WatchedShare:
-    """A share whose operations leave a trace of progress."""
+    """A shared folder whose operations leave a trace of progress."""
 
     def __init__(self, inner: Share, clock: Clock) -> None:
         self._clock = clock
@@ -138,7 +138,7 @@ class WatchedShare:
             self.done += 1
 
     def move_to(self, inner: Share) -> None:
-        """Go on with another share, for whoever holds or watches this one."""
+        """Go on with another shared folder, for whoever holds or watches this one."""
         self._inner = inner
         if isinstance(inner, Moving):
             inner.moved = self.moved
@@ -181,7 +181,7 @@ class WatchedShare:
 
     def moved(self) -> None:
         """The operation under way goes on: every name of a listing is progress."""
-        if self._began is not None:  # the share may also be used by somebody else than me
+        if self._began is not None:  # the shared folder may also be used by somebody else than me
             self._began = self._clock.monotonic_ms()
 
     def place(self, path: str, data: bytes) -> None:
@@ -211,7 +211,7 @@ class WatchedShare:
 
 
 class HurriedShare(WatchedShare):
-    """A share for somebody who waits: from `until_ms` of the clock on it counts as away."""
+    """A shared folder for somebody who waits: from `until_ms` of the clock on it counts as away."""
 
     def __init__(self, inner: Share, clock: Clock, until_ms: int) -> None:
         super().__init__(inner, clock)
@@ -226,7 +226,7 @@ class HurriedShare(WatchedShare):
 
 
 def watch(share: Share, clock: Clock) -> WatchedShare:
-    """The same share, in a process that ends itself when the share freezes."""
+    """The same share, in a process that ends itself when the shared folder freezes."""
     watched = WatchedShare(share, clock)
     thread = threading.Thread(target=_guard, args=(watched,), name="share-deadline", daemon=True)
     thread.start()

@@ -1,4 +1,4 @@
-"""When a peer beats: cron, time zone, active hours, and the part of a minute that is its own.
+"""When a peer ticks: cron, time zone, active hours, and the part of a minute that is its own.
 
 Pure: what time it is, is an argument. Instants are ms since 1970, UTC. A slot is a local time that
 cron names; it is beaten once. Where the clocks go back, and a local time comes twice, it is due at

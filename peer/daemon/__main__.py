@@ -25,7 +25,7 @@ from peer.daemon.upgrade import is_replaced
 from peer.daemon.waiting import EventWaiter
 from peer.health.default_checks import look_after
 from peer.storage.paths import read_identity
-from peer.tick.monitored import told
+from peer.tick.monitored import reporting_errors
 from protocol.errors import SomaError
 
 
@@ -42,7 +42,7 @@ def main(job: str) -> int:
         identity = read_identity(given["folder"])
         if not identity.is_on(given["share"]):  # for this once
             identity = replace(identity, share=given["share"])
-        with told(given["folder"], identity.name, clock):
+        with reporting_errors(given["folder"], identity.name, clock):
             peer = open_peer(given["folder"], identity, clock=clock)
             look_after(peer)
             peer.settings.schedule.timetable(peer.address)

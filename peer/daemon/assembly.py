@@ -7,9 +7,9 @@ from functools import partial
 
 from peer.core.context import Context
 from peer.core.share import WatchedShare, ignore, stream_hints
-from peer.daemon.beats import Beats
 from peer.daemon.outages import last_words
 from peer.daemon.resident import LOOK_MS, Resident, Tell
+from peer.daemon.slots import Slots
 from peer.daemon.waiting import Waiter
 from peer.daemon.watching import Hints, NativeHints, NoHints, unwatched
 from peer.health.drives import POLL_SECONDS, kind_of_drive
@@ -35,7 +35,7 @@ def _live(
     peer: Context, share: WatchedShare, waiter: Waiter, stopped: Callable[[], bool], tell: Tell
 ) -> bool:
     timetable = peer.settings.schedule.timetable(peer.address)
-    beats = Beats(timetable, peer.home, peer.clock)
+    beats = Slots(timetable, peer.home, peer.clock)
     how = _how(peer, share)
     poll_ms = _poll_ms(peer, share)
 

@@ -1,4 +1,4 @@
-"""A resident that the share held fast until it died: told once, then once for each slot it costs.
+"""Reports a resident that hung on a frozen shared folder: once, then for each tick that it costs.
 
 The slots that pass while a resident lives are told by its loop (`peer.daemon.resident`). Who
 freezes is no longer in that loop: another thread has the last words, or the next one says it when
@@ -8,13 +8,13 @@ it starts.
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.daemon.beats import came_since
+from peer.daemon.slots import came_since
 from peer.storage import outages
 from peer.tick import monitored
 
 
 def last_words(peer: Context, text: str) -> None:
-    """The share is frozen and this process ends itself at once; from whatever thread."""
+    """The shared folder is frozen and this process ends itself at once; from whatever thread."""
     monitored.note_frozen(peer, text, _is_news)
 
 

@@ -2,9 +2,10 @@
 
 Rules: one tick at a time, all in this thread. The first wake acts at once; the next tick comes no
 sooner than the last one took, and later where wakes brought nothing, so that no flood can make a
-peer tick without end. What failed is told, not raised: the share comes back, or a person helps.
-`HomeError` and what nobody expected end the loop; whoever started it begins anew. A share that is
-away costs each slot that comes one failed tick, told once, and no more for all the tries between.
+peer tick without end. What failed is told, not raised: the shared folder comes back, or a person
+helps. `HomeError` and what nobody expected end the loop; whoever started it begins anew. A shared
+folder that is away costs each slot that comes one failed tick, told once, and no more for all the
+tries between.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from collections.abc import Callable
 
 from peer.core.context import Context, own_files
 from peer.core.report import Report
-from peer.daemon.beats import Beats
+from peer.daemon.slots import Slots
 from peer.daemon.waiting import Waiter
 from peer.daemon.watching import Hints, Watching
 from peer.storage import outages
@@ -38,7 +39,7 @@ class Resident:
     def __init__(
         self,
         peer: Context,
-        beats: Beats,
+        beats: Slots,
         waiter: Waiter,
         hints: Hints,
         *,
@@ -47,7 +48,7 @@ class Resident:
         stopped: Callable[[], bool],
         tell: Tell,
     ) -> None:
-        """`look_ms`: between two looks at the share that nobody hinted at.
+        """`look_ms`: between two looks at the shared folder that nobody hinted at.
 
         `poll_ms`: the same where hints were promised, and the system cannot keep that.
         """
@@ -62,7 +63,7 @@ class Resident:
         self._quiet_until = 0
         self._fruitless_ms = 0
         self._signed = 0  # how many documents of stewards the home holds
-        self._away_ms = 0  # how long to wait between two tries; 0: the share is there
+        self._away_ms = 0  # how long to wait between two tries; 0: the shared folder is there
         self._gap = False  # a slot came after the last word of an outage and before my time
         self._owed: str | None = None  # why a tick was wanted that found another one running
         self._retry_ms = self._retry_at = 0  # when to try again what could not be sent; 0: never
@@ -88,7 +89,7 @@ class Resident:
 
     @property
     def look_ms(self) -> int:
-        """Between two looks at the share that nobody hinted at, as it is now."""
+        """Between two looks at the shared folder that nobody hinted at, as it is now."""
         return self._hinted_ms if self._unwatched is None else self._poll_ms
 
     def follow(self) -> str | None:
@@ -137,11 +138,11 @@ class Resident:
         return "retry" if self._retry_at and self._now() >= self._retry_at else None
 
     def _slot_counts(self) -> bool:
-        """Whether a slot is not to wait for the next try: the share is away."""
+        """Whether a slot is not to wait for the next try: the shared folder is away."""
         return bool(self._away_ms) and self._owed is None
 
     def _look(self) -> bool:
-        """Whether something new lies on the share; a folder that takes long is looked at less."""
+        """Whether the shared folder has news; a folder that takes long is looked at less."""
         self.hinted = False
         began = self._now()
         self._follow()
@@ -210,7 +211,7 @@ class Resident:
         )
 
     def _lose(self, error: ShareError, *, told: bool = False) -> None:
-        """The share cannot be used; it is looked for again, ever more seldom.
+        """The shared folder cannot be used; it is looked for again, ever more seldom.
 
         `told`: as a tick that failed, which also stands for the slot that is due.
         """

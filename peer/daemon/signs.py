@@ -20,7 +20,7 @@ from peer.core.share import WatchedShare
 from peer.daemon.waiting import Waiter
 
 SIGN_SECONDS = 5.0
-STUCK_MS_MAX = 600_000  # without a call of the share, an item, or a turn of the loop
+STUCK_MS_MAX = 600_000  # without a call of the shared folder, an item, or a turn of the loop
 FROZEN = 5
 LINGER_SECONDS = 10.0
 

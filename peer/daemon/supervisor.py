@@ -1,8 +1,8 @@
 """The parent of `peer run`: it starts a resident for each identity, listens to it, and replaces it.
 
-Rules: it touches no share and opens no home, so nothing can hold it fast; it imports nothing slow.
-Who gives no sign of life is killed; no other one is started before it is really gone. Pauses
-between starts grow from a second to five minutes. Told is what changed, not every try.
+Rules: it touches no shared folder and opens no home, so nothing can hold it fast; it imports
+nothing slow. Who gives no sign of life is killed; no other one is started before it is really gone.
+Pauses between starts grow from a second to five minutes. Told is what changed, not every try.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ Facts = dict[str, Any]
 
 
 class Job(NamedTuple):
-    """One identity to keep alive: its name, its directory, its share."""
+    """One identity to keep alive: its name, its directory, its shared folder."""
 
     name: str
     folder: str

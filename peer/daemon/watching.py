@@ -1,4 +1,4 @@
-"""New names on the share that should wake a peer: messages, and what stewards sign.
+"""New names in the shared folder that should wake a peer: messages, and what stewards sign.
 
 Rules: only names of the exact form count, and only in folders where they are news for a peer: its
 inbox, the outboxes of neighbours that keep mail for it, `charter/` and `orders/`. Heartbeats and
@@ -28,7 +28,7 @@ class Hints(Protocol):
     """Who tells when something may have changed."""
 
     def follow(self, folders: Iterable[str]) -> str | None:
-        """From now on these folders of the share; some may not exist.
+        """From now on these folders of the shared folder; some may not exist.
 
         Returns why nobody tells of all of them, where somebody should.
         """
@@ -61,7 +61,7 @@ class Watching:
     def news(self) -> bool:
         """Whether there are names that were not there at the last look.
 
-        ShareError where the share cannot be used, or another folder stands at its place.
+        ShareError where the shared folder cannot be used, or another folder stands at its place.
         """
         known, self._known = self._known, {folder: self._names(folder) for folder in self.folders}
         return any(names - known.get(folder, set()) for folder, names in self._known.items())

@@ -22,7 +22,7 @@ from peer.core.validation import duration_days_max
 from peer.delivery.card import form_card
 from peer.governance.in_force import authorization
 from peer.governance.members_abroad import look_at, member_abroad, roster_abroad
-from peer.storage.correspondents import WAY, Known, keep, known
+from peer.storage.correspondents import WAY, Known, keep_known, known
 from peer.storage.sent import OwnPage
 from protocol import DAY_MS, canonical
 from protocol.errors import RuleError
@@ -179,7 +179,9 @@ def take_in(peer: Context, mail: Mail, relay: Item, by: str) -> None:
     said, card, day = mail.document, mail.card, peer.home.state.days_lived
     is_active = _check_key(peer, mail, by)
     with peer.home.db.savepoint():  # what showed a key to be stolen stays, whatever is refused
-        keep(peer.home.state, mail.author, Known(mail.key, card.network, card.encryption or "", by))
+        keep_known(
+            peer.home.state, mail.author, Known(mail.key, card.network, card.encryption or "", by)
+        )
         if isinstance(said, Page):
             journal(peer, said)
             ids = [item.id for item in said.items if isinstance(item, Item)]
@@ -211,7 +213,7 @@ def find_members(peer: Context, address: str) -> None:
 def doubt(peer: Context, address: str, *, look: bool) -> str | None:
     """Why an address may be mistyped; no more than that, for what is known here may be old.
 
-    `look`: the share can be asked.
+    `look`: the shared folder can be asked.
     """
     if member_abroad(peer, address) is not None:
         return None

@@ -1,8 +1,8 @@
 """Epochs of others that are over: what their own later documents say has ended.
 
 Rules: an epoch that is over never comes back, so a replayed heartbeat or receipt of it is nothing.
-Somebody who goes on in one has lost its later life, and the share shows it no proof of it: a
-person must hear that.
+Somebody who goes on in one has lost its later life, and the shared folder shows it no proof of it:
+a person must hear that.
 """
 
 from __future__ import annotations

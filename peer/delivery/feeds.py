@@ -1,4 +1,4 @@
-"""Collecting: what is new in the outboxes of others: feeds, and mail that is kept for me.
+"""Reading the outboxes of others: their feeds, and messages that wait there for me.
 
 Rules: no outbox costs more than a bound in one tick, whatever fills it. Pages that are awaited and
 were never found bad come first. Then come, some of each in every tick and all in turn, those which

@@ -4,7 +4,7 @@ Rules: nothing is read whose size is not what the message says, and nothing is k
 differs; such a file is named `damaged`, so that its author writes it anew. What is begun goes on at
 the next tick where this one ended, and has its room. Every author has the same share of a tick's
 bytes, and of the room that a person gives to attachments half of what the others leave: who floods,
-floods himself. Where room is short, what no message names any more goes first.
+floods itself. Where room is short, what no message names any more goes first.
 """
 
 from __future__ import annotations

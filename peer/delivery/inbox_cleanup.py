@@ -1,4 +1,4 @@
-"""My own folders on the share: what crowds them without being a document goes, and is told.
+"""My own folders in the shared folder: what crowds them without being a document goes, and is told.
 
 Only its owner may clear a folder, and it must: every listing of it pays for each name in it.
 """

@@ -189,7 +189,7 @@ def elapsed(row: Neighbour, now: Moment) -> int:
 def _look_for(
     peer: Context, unknown: list[withheld.Heard], fresh: list[Heartbeat], report: Report
 ) -> None:
-    """Heads name documents that I do not hold: they came to the share since, or are hidden."""
+    """Heads name documents that I do not hold: they were placed since, or are hidden."""
     report.problems += refresh.read_documents(peer, [one.head for one in unknown])
     held = peer.home.documents.digests()
     missing = [one for one in unknown if one.head.hash not in held]

@@ -1,4 +1,4 @@
-"""My attachments on the share: there before the page that names them, as long as that page is open.
+"""Offering my attachments: placed before the page that names them, kept while it is open.
 
 Rules: what counts is what a listing shows. A file that is missing, has another size or was found
 damaged by a reader is written again from the home; one that no open page names goes. What another
@@ -26,7 +26,7 @@ gone_days = 2  # until what this home has lost is given up; a disk may come back
 
 
 def offer(peer: Context, pages: Collection[int]) -> None:
-    """Bring the files of these pages (rows of `own_page`) to the share, if they are not there.
+    """Place the files of these pages (rows of `own_page`), if they are not there.
 
     ShareError where that cannot be done: then the pages must not be placed either.
     """

@@ -6,9 +6,9 @@ that this home is the only one of its identity. At most 100 pages to one reader 
 where its inbox is crowded; what is beyond waits, and goes out in bigger pages. Where pages that are
 open follow some that are not offered any more, and none says so, an empty one does.
 
-Rules of delivery: what counts is what lies on the share and what receipts say, not what was done
-before: each time the recipient's inbox is listed, and every page that is neither there nor received
-is placed again, byte for byte. Published pages stand in the feed in the same way.
+Rules of delivery: what counts is what lies in the shared folder and what receipts say, not what was
+done before: each time the recipient's inbox is listed, and every page that is neither there nor
+received is placed again, byte for byte. Published pages stand in the feed in the same way.
 """
 
 from __future__ import annotations
@@ -219,7 +219,7 @@ def send_messages(peer: Context, audience: str) -> int:
 
 
 def survey(peer: Context, audience: str) -> Listing | None:
-    """What the share says of my messages to somebody, before anything is signed.
+    """What the shared folder says of my messages to somebody, before anything is signed.
 
     Its receipt is taken; returned is what lies in its inbox, or None where that cannot be used,
     so that it must fetch.
@@ -251,7 +251,7 @@ def _note_crowd(peer: Context, audience: str, *, crowded: bool) -> None:
 
 
 class Placed(NamedTuple):
-    """How many pages were put on the share, and how many of them wait to be fetched."""
+    """How many pages were put in the shared folder, and how many of them wait to be fetched."""
 
     pages: int
     pulled: int

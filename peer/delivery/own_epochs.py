@@ -1,4 +1,4 @@
-"""Which lives a key had, as far as the share still shows them, and how a new one begins.
+"""My own epochs: those that the shared folder still shows, and how a new one begins.
 
 A lost or restored database does not know the epochs that came after it. Whoever begins a new one
 must call them over (EPOCH-4), or what is held back in them waits for ever. One trace is enough, and
@@ -27,7 +27,7 @@ PUBLISHED_AGAIN_DAYS = 30
 
 
 class KnownEpochs(NamedTuple):
-    """What the share tells of the lives of `author`: epochs, and hashes of what it took back."""
+    """What the shared folder tells of `author`: its epochs, and hashes of what it took back."""
 
     author: str
     epochs: tuple[str, ...]

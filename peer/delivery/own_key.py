@@ -121,7 +121,7 @@ def settle(peer: Context) -> None:
         return
     if peer.folder is not None:
         keys.settle_next(peer.folder, peer.signer.key)
-        known = read_identity(peer.folder)  # its share may be another than this process uses
+        known = read_identity(peer.folder)  # it may name another place than this process uses
         home = home_of(peer.folder)
         save_identity(home, "peers", replace(known, key=peer.signer.key))
     with peer.home.transaction():
@@ -232,7 +232,7 @@ def hear_decision(peer: Context) -> None:
 
 
 def check_heartbeat(peer: Context) -> None:
-    """Compare the heartbeat on the share with my counters."""
+    """Compare the heartbeat in the shared folder with my counters."""
     path = layout.heartbeat(peer.name)
     try:
         data = peer.share.read(path, limits.document_bytes_max)

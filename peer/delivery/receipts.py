@@ -1,4 +1,4 @@
-"""Receipts of others, which end my duty. Those that I owe are written in `own_receipts`.
+"""Checking the receipts of others, which end my resending. Mine are written in `own_receipts`.
 
 Rules: a receipt counts only under a key the roster knows, and only the furthest of each epoch of
 its reader; one of a new epoch opens again what it does not cover. A receipt that claims more than
@@ -81,7 +81,7 @@ def apply_receipt(peer: Context, receipt: Receipt, data: bytes) -> None:
     from peer.delivery import epochs
 
     sent, receipts, now = peer.home.sent, peer.home.receipts, peer.clock.wall_ms()
-    with peer.home.db.part():  # the receipt stays on the share, to be read again
+    with peer.home.db.part():  # the receipt stays in the shared folder, to be read again
         earlier = receipts.epochs(receipt.reader)
         epochs.end(peer, receipt.reader, receipt.earlier_epochs)
         if not receipts.keep(receipt, now):

@@ -1,4 +1,4 @@
-"""From bytes found on the share to pages in the journal: every check a page of others passes.
+"""Verifying and storing the pages of others: every check that one has to pass.
 
 The order is: form and signature (`open_page`), place (PAGE-10), author and key by the roster
 (PAGE-11, PAGE-12), then the stream: known position, fork, chain (STREAM-1 to STREAM-3). Whatever

@@ -1,4 +1,4 @@
-"""The demo: five peers on a fresh share play a day in a moment, and a narrator says what happened.
+"""The demo: five peers in a fresh folder play a day in a moment, and a narrator says what happened.
 
 It asks nothing and fakes nothing: every line is read off what the network did, and the folder stays
 behind to be looked into. The day began 24 hours ago by the peers' clocks and ends now, so that

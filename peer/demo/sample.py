@@ -1,12 +1,12 @@
 """The sample: a real network folder, byte for byte the same wherever and whenever it is made.
 
-    python -m peer.demo.sample [DIR]                        the share (sample_network), anew
+    python -m peer.demo.sample [DIR]                        sample_network, anew
     python -m peer.demo.sample --home HOME --network COPY   a home of its peers, for a copy
 
 It is the day that `peer demo` plays (`peer.demo.story`), on a stopped clock and counted chance,
 frozen before its last round: mail waits in inboxes, and one message in core's is forged. Only the
 share is under version control. To let its peers live on, work on a copy, with a fresh home for each
-copy (a home that knows less than its share is a restored backup, and pauses):
+copy (a home that knows less than its shared folder is a restored backup, and pauses):
 
     cp -r sample_network /tmp/copy
     python -m peer.demo.sample --home /tmp/home --network /tmp/copy
@@ -15,8 +15,9 @@ copy (a home that knows less than its share is a restored backup, and pauses):
     peer inbox --home /tmp/home --as core
     peer quarantine list --home /tmp/home --as core
 
-Rules: nothing but `StoppedClock`, `CountedChance` and `demo_seed` may decide a byte of the share.
-THE KEYS ARE PUBLIC: anybody can compute them from this file. Nobody may use them for anything else.
+Rules: nothing but `StoppedClock`, `CountedChance` and `demo_seed` may decide a byte of the shared
+folder. THE KEYS ARE PUBLIC: anybody can compute them from this file. Nobody may use them for
+anything else.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ def write_share(folder: str) -> None:
 
 
 def write_home(home: str, copy: str) -> None:
-    """Make `home` a home of the sample's peers and steward, bound to a copy of its share.
+    """Make `home` a home of the sample's peers and steward, bound to a copy of its shared folder.
 
     UsageError where `home` holds something, or `copy` is no sample that this code writes.
     """

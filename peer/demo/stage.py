@@ -1,4 +1,4 @@
-"""A stage: five peers of one steward on a fresh share, with a clock that can skip the night.
+"""A stage: five peers of one steward in a fresh folder, with a clock that can skip the night.
 
 Rules: everything goes through the doors that people and agents use (found, join, admit, send,
 tick, halt); clock, chance and keys are handed in, so that the same play can run on the machine's
@@ -142,7 +142,7 @@ class Stage:
     def forge(self, pretended: str, to: str, text: str) -> str:
         """Somebody who can write the drive puts a message under another's name into an inbox.
 
-        Returns its path on the share. It is signed well, with a key that nobody admitted.
+        Returns its path in the shared folder. It is signed well, with a key that nobody admitted.
         """
         now, address = self.clock.wall_ms(), f"{pretended}@{self.cluster}"
         head = Head(author=address, kind=Note.kind, salt=self._draw(), at=now)

@@ -2,7 +2,7 @@
 
 Rules: a goal is in force for whoever its charter speaks for, so what somebody announces is measured
 by the goals for its author, not by those for its reader. What was flagged because it served none
-may serve one now: then that is over. The share is not touched.
+may serve one now: then that is over. The shared folder is not touched.
 """
 
 from __future__ import annotations

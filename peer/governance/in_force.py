@@ -4,7 +4,8 @@ Rules: in force is what was verified once and is remembered; nothing that vanish
 never signed changes it. The answer follows from the documents and the time alone
 (`protocol.governance.in_force`), and is worked out again only where one of them changed.
 `authorization` sums it up for a peer: who belongs, what is halted or hidden, what it may do. No
-share is touched here, and no pydantic loaded: `refresh` reads the share, `verify` opens documents.
+share is touched here, and no pydantic loaded: `refresh` reads the shared folder, `verify` opens
+documents.
 """
 
 from __future__ import annotations
@@ -108,7 +109,7 @@ def body_of(form: type[T], data: bytes) -> T:
 
 
 def paths(home: Home) -> set[str]:
-    """Where on the share the documents stand that a home remembers."""
+    """Where in the shared folder the documents stand that a home remembers."""
     return home.documents.derived(
         "paths",
         lambda: {
@@ -300,7 +301,7 @@ class Authorization:
 
 
 def authorization(peer: Context) -> Authorization:
-    """What holds by the documents that the home remembers; the share is not touched."""
+    """What holds by the documents that the home remembers; the shared folder is not touched."""
     documents = peer.home.documents
     ruling, found = documents.derived("standing", lambda: _sum_up(peer))
     ends = found.ends_lived_ms

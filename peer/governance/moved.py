@@ -16,7 +16,7 @@ from registry.share import Share
 
 
 class Moved(NamedTuple):
-    """An identity as it is in the new place, and the share there."""
+    """An identity as it is in the new place, and the shared folder there."""
 
     identity: Identity
     share: Share

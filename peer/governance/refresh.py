@@ -1,11 +1,11 @@
-"""Reading what stewards signed: the marker and the documents on the share, and heads in heartbeats.
+"""Reading what stewards signed: the marker, their documents, and heads in heartbeats.
 
 Rules: what verifies is remembered for good; what does not changes nothing and goes to quarantine;
-what is in force and missing on the share is put back. What a steward of this machine signed is read
-from that steward's directory, too: whoever deletes it on the share stops nothing. So is what peers
-of this machine in other clusters of the network hold in force for this one: that is how a halt gets
-from one shared folder to the next. `verify` opens it, and is imported only where there is something
-new: a tick that finds nothing new pays for no validation.
+what is in force and missing in the shared folder is put back. What a steward of this machine signed
+is read from that steward's directory, too: whoever deletes it in the shared folder stops nothing.
+So is what peers of this machine in other clusters of the network hold in force for this one: that
+is how a halt gets from one shared folder to the next. `verify` opens it, and is imported only where
+there is something new: a tick that finds nothing new pays for no validation.
 """
 
 from __future__ import annotations
@@ -57,7 +57,8 @@ anew_looks_max = 4
 def refresh_documents(peer: Context, *, hasty: bool = False) -> list[str]:
     """Read marker and documents, unless that was done less than a second ago; returns problems.
 
-    `hasty`: a share that does not answer within seconds counts as away (ShareUnavailableError).
+    `hasty`: a shared folder that does not answer within seconds counts as away
+    (ShareUnavailableError).
     """
     if peer.saw_lately("stewards"):
         return []
@@ -71,7 +72,7 @@ def refresh_documents(peer: Context, *, hasty: bool = False) -> list[str]:
 
 
 def read_signed_here(peer: Context) -> list[str]:
-    """Learn what this machine knows of stewards beside the share; returns problems."""
+    """Learn what this machine knows of stewards beside the shared folder; returns problems."""
     signed = signed_here(peer.folder, peer.identity.network)
     here: dict[str, Callable[[], bytes]] = {
         path: partial(read_private, file) for path, file in signed.items()
@@ -121,7 +122,7 @@ def _by_rank(path: str) -> tuple[bool, bool, str]:
 
 
 def read_marker(peer: Context, *, hasty: bool = False) -> None:
-    """The share is the network that this home pinned, or WrongShareError."""
+    """The shared folder is the network that this home pinned, or WrongShareError."""
     look = partial(steward_documents.fetch_marker, peer.share)
     try:
         data = peer.quick_look(look) if hasty else look()
@@ -156,7 +157,7 @@ def _restored_marker(peer: Context) -> bytes:
 
 
 def read_documents(peer: Context, heads: Iterable[Head] = ()) -> list[str]:
-    """Learn every new document on the share and mend what I remember there; returns problems.
+    """Learn every new document in the shared folder and mend the known ones; returns problems.
 
     In a flood of files that are named like documents and are none: first those that these heads
     name, and of the others so many at each look, in turn (`unknown_files`).
@@ -220,7 +221,7 @@ Learned = tuple[int | None, list[str], "StewardDocument | None"]
 
 
 def _read(peer: Context, trust: Trust, path: str) -> Learned:
-    """Read a file of the share that I do not know.
+    """Read a file of the shared folder that I do not know.
 
     Returns how many bytes of junk it has, None if it is none; problems; the document.
     """
@@ -300,7 +301,7 @@ def _tell_rival_root(peer: Context, data: bytes, error: RuleError) -> None:
 
 
 def _put_back(peer: Context, present: set[str]) -> None:
-    """Documents in force that vanished or rotted on the share are placed again, where I can."""
+    """Documents in force that vanished or rotted are placed again, where I can."""
     left = orphaned_documents(peer)
     for stored in documents_in_force(peer):
         path = layout.document_path(stored.type, stored.number, stored.digest)

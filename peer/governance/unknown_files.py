@@ -1,9 +1,10 @@
 """Files that are named like steward documents and that I do not know: which are read, and when.
 
-Rules: most are new documents, and all are read at each look. Whoever can write the share can put
-100,000 there that are none. Then nothing stops; a person is told, and so many of them are read at
-each look: first what signed heads name, then what was never read, and at every fourth tick first
-what was found to be none, because a document may stand there now; each sort in turn from a mark.
+Rules: most are new documents, and all are read at each look. Whoever can write the shared folder
+can put 100,000 there that are none. Then nothing stops; a person is told, and so many of them are
+read at each look: first what signed heads name, then what was never read, and at every fourth tick
+first what was found to be none, because a document may stand there now; each sort in turn from a
+mark.
 """
 
 from __future__ import annotations

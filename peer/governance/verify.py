@@ -40,7 +40,7 @@ def open_marker(
 
 
 def open_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
-    """A document found at a path of the share; AUTH-13 where that is not its own."""
+    """A document found at a path of the shared folder; AUTH-13 where that is not its own."""
     document = authority.open_document(data, trust)
     right = layout.document_path(document.type, document.number, document.digest)
     if path != right:

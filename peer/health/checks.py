@@ -30,7 +30,7 @@ _MIB = 1 << 20
 _PASSED = ("ok", "info")
 
 
-def product(peer: Context) -> dict[str, Look]:
+def builtin_checks(peer: Context) -> dict[str, Look]:
     """The checks that every peer makes, by name."""
     return {
         "disk": lambda: full_disks(peer),
@@ -93,10 +93,10 @@ _SHARE = "disk/share"
 
 
 def full_disks(peer: Context) -> list[Trouble]:
-    """The disk of the home, and that of the share where its system tells, nearly full.
+    """The disk of the home, and that of the shared folder where its system tells, nearly full.
 
-    That of the share is the trouble of all its peers; the one tells whose name comes first among
-    those who seem alive to it, or a thousand would.
+    That of the shared folder is the trouble of all its peers; the one tells whose name comes first
+    among those who seem alive to it, or a thousand would.
     """
     if peer.folder is None or not peer.settings.checks.disk_warn_percent:
         return []

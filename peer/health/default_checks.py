@@ -21,6 +21,6 @@ def look_after(peer: Context) -> None:
 
 def _look(peer: Context, name: str) -> Iterable[Trouble]:
     """Make one of the checks; most commands make none, and need not load them."""
-    from peer.health.checks import product
+    from peer.health.checks import builtin_checks
 
-    return product(peer)[name]()
+    return builtin_checks(peer)[name]()

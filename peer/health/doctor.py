@@ -66,7 +66,7 @@ def examine(
 
 
 def worst_exit(found: Iterable[Finding]) -> int:
-    """0 where nothing is bad; 5 where a share is, 1 where only other things are."""
+    """0 where nothing is bad; 5 where a shared folder is, 1 where only other things are."""
     return max((finding.exit for finding in found), default=0)
 
 
@@ -284,14 +284,14 @@ def _own_part(share: Share, identity: Identity, folder: str, clock: Clock) -> Fi
         with lock.held(folder) as alone:
             # A tick that is running probes for itself, and our probe would spoil that.
             if alone:
-                yield from _canary(share, identity)
+                yield from _probe_write(share, identity)
                 if on_drive:
                     yield from _tried(identity, clock)
     except HomeError as error:
         yield fault(f"{identity.name}: lock", error)
 
 
-def _canary(share: Share, identity: Identity) -> Findings:
+def _probe_write(share: Share, identity: Identity) -> Findings:
     check = f"{identity.name}: folder"
     try:
         heard = peer_folder.probe_write(share, identity.name, b"doctor")

@@ -1,4 +1,4 @@
-"""What kind of drive a share lies on, in words: what is slower or weaker there, how to watch it.
+"""What kind of drive a shared folder lies on: what is slower or weaker there, how to watch it.
 
 From the type of the file system and a probe. Nothing depends on being right: peers distrust every
 drive alike; this tells a person what to expect, and `peer run` how often to look.

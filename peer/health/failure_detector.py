@@ -81,7 +81,7 @@ def _be_patient(peer: Context, rows: list[Neighbour], judged: dict[str, str]) ->
     if _unlooked_ms(peer) > HELD_INTERVALS_MAX * peer.next_beat_ms:
         held = []  # of another silence, long ago
     fallen = [n for n, shown in silent.items() if n not in held and shown not in _SILENT]
-    # Looks are counted, not ticks: one that could not use the share has learned nothing.
+    # Looks are counted, not ticks: one that could not use the shared folder has learned nothing.
     left = before = state.number("patience")
     left = max(left - 1, 0)
     if own_fault(len(rows), len(fallen)):

@@ -1,9 +1,9 @@
-"""What is safe to mend: rights of a home, own folders and card on the share, leftover temporaries.
+"""What is safe to mend: rights of a home, own folders and card, leftover temporaries.
 
 Rules: each function yields findings and changes nothing; the `fix` of a finding does, and touches
 only what this user wrote: files of the home, and what lies below the own folder or under own names
-on the share. Nothing is mended that decides something for a person. Not here: what can only be told
-(`doctor`).
+in the shared folder. Nothing is mended that decides something for a person. Not here: what can only
+be told (`doctor`).
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ def rights(name: str, folder: str, shown: Sequence[str] = ()) -> Findings:
 
 
 def own_folders(share: Share, identity: Identity) -> Findings:
-    """The folders of a peer on the share, and whether others can put messages there."""
+    """The folders of a peer in the shared folder, and whether others can put messages there."""
     check, name = f"{identity.name}: folder", identity.name
     top = layout.peer_folder(name)
     wanted = (layout.inbox(name), layout.feed(name), f"{top}/outbox/mail", f"{top}/receipts")
@@ -158,7 +158,7 @@ def heartbeat(share: Share, identity: Identity, home: Home) -> Findings:
 
 
 def root_of_share(identity: Identity) -> Findings:
-    """Whether everybody could rename what lies at the top of the share."""
+    """Whether everybody could rename what lies at the top of the shared folder."""
     mode = _mode(identity.share)
     if POSIX and mode & 0o002 and not mode & stat.S_ISVTX:
         yield warn(

@@ -1,7 +1,8 @@
 """What a heartbeat says, who sent it, and when the last and the next beat were and will be.
 
-Mine is what my home signed last. That of another one is read from the share and believed under a
-key that the roster knows; where the share cannot be read, what my last tick heard is all there is.
+Mine is what my home signed last. That of another one is read from the shared folder and believed
+under a key that the roster knows; where the shared folder cannot be read, what my last tick heard
+is all there is.
 """
 
 from __future__ import annotations
@@ -85,7 +86,7 @@ def _of(peer: Context, holds: Authorization, name: str) -> Row:
 
 
 def _read(peer: Context, holds: Authorization, name: str) -> tuple[Heartbeat | None, str | None]:
-    """The heartbeat on the share, or why there is none to believe."""
+    """The heartbeat in the shared folder, or why there is none to believe."""
     path, member = layout.heartbeat(name), holds.find(name)
     try:
         data = quick_look(lambda: peer.share.read(path, limits.document_bytes_max))

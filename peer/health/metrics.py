@@ -1,8 +1,9 @@
 """Numbers of one identity in the text format of Prometheus, and the file that node-exporter reads.
 
 Rules: base units (seconds, bytes), counters end in `_total`, every family has HELP and TYPE, and
-what is not known is left out. All of it comes from the home; the share is not touched. Every sample
-has the labels `peer` and `network`, so that many identities can be collected from one folder.
+what is not known is left out. All of it comes from the home; the shared folder is not touched.
+Every sample has the labels `peer` and `network`, so that many identities can be collected from one
+folder.
 """
 
 from __future__ import annotations

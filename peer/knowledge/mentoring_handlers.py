@@ -24,8 +24,8 @@ def guide(received: Received, view: View) -> list[Effect]:
 def _answer(item: Item, asked: Mentoring, view: View) -> list[Effect]:
     """One offer a day to the same newcomer, one answer to an automatic ask; none to my mentor."""
     author, ties = item.head.author, view.ties()
-    with_him = {tie.role: tie for tie in ties if tie.peer == author}
-    mentor, mentee = with_him.get("mentor"), with_him.get("mentee")
+    with_author = {tie.role: tie for tie in ties if tie.peer == author}
+    mentor, mentee = with_author.get("mentor"), with_author.get("mentee")
     if mentor is not None and mentor.state in ("asked", "active"):
         return []
     lately = mentee is not None and view.lived_ms - mentee.since_ms < AGAIN_MS

@@ -104,7 +104,7 @@ def _folder(home: str, identity: Identity) -> str:
 def _is_mailbox(folder: str, identity: Identity) -> bool:
     with _opened(folder, identity) as peer:
         with suppress(ShareError):
-            refresh_documents(peer, hasty=True)  # it may never have looked at its share so far
+            refresh_documents(peer, hasty=True)  # it may never have looked so far
         return authorization(peer).is_mailbox
 
 

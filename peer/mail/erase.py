@@ -1,7 +1,7 @@
-"""Taking back what was published: its content leaves the share, and every home that hears of it.
+"""Taking back what was published: it leaves the shared folder, and every home that hears of it.
 
-Rules: the erasure, and what this home forgets, are one transaction; then pages on the share are
-replaced by the same ones without the item. What cannot be reached now the next ticks replace,
+Rules: the erasure, and what this home forgets, are one transaction; then pages in the shared folder
+are replaced by the same ones without the item. What cannot be reached now the next ticks replace,
 because its size differs. Nothing can make somebody unread what it has read, or copied.
 """
 

@@ -42,7 +42,7 @@ Progress = Callable[[int, int, str], None]
 
 @record
 class Look:
-    """What a short look at the share found: why it cannot be reached, else what is new there.
+    """What a short look at the shared folder found: why it is out of reach, else what is new.
 
     `news` is a digest of what this home does not know yet; b"" where it knows everything.
     """

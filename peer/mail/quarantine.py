@@ -1,7 +1,7 @@
 """What was refused, in words: who is said to have written it, what it looks like, what to do.
 
 Rules: everything here is about bytes that broke a rule, so nothing in them is believed; what they
-say of themselves is passed on as their claim. Nothing here reads the share.
+say of themselves is passed on as their claim. Nothing here reads the shared folder.
 """
 
 from __future__ import annotations

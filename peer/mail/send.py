@@ -177,7 +177,7 @@ class Composed:
 def check_encryption(peer: Context, readers: Sequence[str], *, look: bool) -> None:
     """UsageError or HumanNeededError where something cannot be encrypted for one of these.
 
-    `look`: the share can be asked who belongs to another cluster.
+    `look`: the shared folder can be asked who belongs to another cluster.
     """
     from peer.mail import encryption
 
@@ -345,7 +345,7 @@ def _ask_now(peer: Context) -> None:
 
 @contextmanager
 def _foreseen(peer: Context) -> Iterator[None]:
-    """What is to be said if a frozen share ends the process: true before, inside and after."""
+    """What to say if a frozen shared folder ends the process: true before, inside and after."""
     peer.foresee("nothing was sent")
     try:
         yield
@@ -395,7 +395,7 @@ def recipient(peer: Context, authorization: in_force.Authorization, name: str) -
 
 
 def _reachable(peer: Context) -> bool:
-    """Whether the share is there; then its steward documents are heard first.
+    """Whether the shared folder is there; then its steward documents are heard first.
 
     One that is frozen is not: whoever writes must not wait for it. Another network's folder is an
     error (WrongShareError), not an absence.
@@ -414,7 +414,7 @@ def _reachable(peer: Context) -> bool:
 
 
 def _has_heard_all(peer: Context) -> bool:
-    """Whether nothing on the share is named like a steward document that this home does not know.
+    """Whether this home knows all in the shared folder that is named like a steward document.
 
     Whether those that it knows are whole there, ticks look.
     """
@@ -448,7 +448,7 @@ def _write(peer: Context, body: Body, draft: Draft, reader: str | None) -> Compo
 
 @record
 class _Seen:
-    """What a look at the share brought: it can be used, and what lies in the inbox."""
+    """What a look at the shared folder brought: it can be used, and what lies in the inbox."""
 
     listing: Listing | None
 
@@ -556,7 +556,7 @@ def _hold(peer: Context, audience: str, composed: list[Composed], due_ms: int | 
 
 
 def _bring(peer: Context, audience: str, seen: _Seen | None, pages: list[OwnPage]) -> bool:
-    """Put formed pages on the share; whether that worked. The next tick tries again."""
+    """Put formed pages in the shared folder; whether that worked. The next tick tries again."""
     try:
         if audience == ALL:
             place_feed(peer, pages)

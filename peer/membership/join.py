@@ -113,7 +113,7 @@ def join(
     by_code: bool = False,
     for_link: bool = False,
 ) -> Joined:
-    """Make an identity in the home and its folder with a card on the share; again is harmless.
+    """Make an identity in the home, and place its folder with a card; again is harmless.
 
     `rekey`: it is who has this name already, and lost the home with the key. `by_code`: `seed` came
     in a steward's code, and the card asks for a key that nobody else saw. `for_link`: see
@@ -283,7 +283,7 @@ def enter(
     clock: Clock,
     asked: Signer | None = None,
 ) -> None:
-    """Pin the root in a home, and put its folder with a card on the share; again is harmless.
+    """Pin the root in a home, and place its folder with a card; again is harmless.
 
     `asked`: the key that it asked to change to.
     """

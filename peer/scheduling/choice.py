@@ -97,7 +97,7 @@ def plan_of(
     environment: Mapping[str, str],
     resident: bool = False,
 ) -> Plan:
-    """What is to be installed for an identity; its share is named: its name may come twice."""
+    """What to install for an identity; its shared folder is named, as its name may come twice."""
     who = ("--home", os.path.abspath(home), "--as", identity.name, "--network", identity.share)
     words = ("run",) if resident else ("tick", "--spread")
     return Plan(

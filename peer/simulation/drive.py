@@ -1,9 +1,10 @@
-"""The simulated drive: what really lies on the share, and what each machine sees of it.
+"""The simulated drive: what really lies in the shared folder, and what each machine sees of it.
 
-`Drive` is the truth, a `MemoryShare`. A `View` is the share as one machine has it mounted: it may
-see a change late, keep a replaced file or a missing name in a cache, be cut off with some others
-(then they share a copy of their own until the sides are joined again), or be in any other trouble.
-Every call of a view is a step at which its machine may die or something else may happen first.
+`Drive` is the truth, a `MemoryShare`. A `View` is the shared folder as one machine has it mounted:
+it may see a change late, keep a replaced file or a missing name in a cache, be cut off with some
+others (then they share a copy of their own until the sides are joined again), or be in any other
+trouble. Every call of a view is a step at which its machine may die or something else may happen
+first.
 
 Rules: a peer only ever touches its view. Faults act on the drive and on views, never on peers'
 homes. Time is the world's. The port's rules (`registry.share`) hold, but for what a fault changes.
@@ -78,7 +79,7 @@ class Drive:
         self._cut: dict[str, bytes] = {}
 
     def mount(self, who: str, chance: Chance) -> View:
-        """The share as one more machine sees it: with every trouble and lag that all have."""
+        """The shared folder as one more machine sees it: each trouble and lag that all have."""
         view = View(self, who, chance)
         all_ = [*self.views.values()]
         for first in all_[:1]:
@@ -164,7 +165,7 @@ class Drive:
 
 
 class View:
-    """The share as one machine sees it; a `Share`."""
+    """The shared folder as one machine sees it; a `Share`."""
 
     def __init__(self, drive: Drive, who: str, chance: Chance) -> None:
         self.drive = drive
@@ -452,7 +453,7 @@ READS = ("read", "entries", "names")
 
 
 class Troubles(dict[str, Trouble]):
-    """The troubles of a view, by key; each is asked before every call of the share.
+    """The troubles of a view, by key; each is asked before every call of the shared folder.
 
     `unseen` are the paths that a process of the machine could not see as its view showed them
     when it began: reading them failed or never ended, something changed them because they were to

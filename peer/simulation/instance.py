@@ -1,8 +1,8 @@
 """One peer on one simulated machine: its home, its view of the drive, its clock, and its end.
 
 A process of it lives for one tick or one command, or goes on (`resident`). It passes steps: before
-and after each call of the share, before and after each commit. Something can be armed to happen at
-one of them: the process dies there, or somebody else does something first.
+and after each call of the shared folder, before and after each commit. Something can be armed to
+happen at one of them: the process dies there, or somebody else does something first.
 """
 
 from __future__ import annotations

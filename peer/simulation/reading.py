@@ -115,7 +115,7 @@ def signed_message(message: bytes) -> Signed | None:
 
 @lru_cache(maxsize=2_048)
 def document(data: bytes) -> Signed | None:
-    """What the bytes of a document on the share or in a home say; no signature is checked."""
+    """What the bytes of a document say, wherever it lies; no signature is checked."""
     try:
         body = orjson.loads(data)["signed"]
         type_ = body["type"].encode()

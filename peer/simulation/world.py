@@ -202,7 +202,7 @@ class World:
         self.told[instance] = Told()
 
     def enter(self, instance: Instance) -> bool:
-        """Its card and its folders are put on the share; whether the drive let it."""
+        """Its card and its folders are put in the shared folder; whether the drive let it."""
         one = instance
         self.live(
             one,

@@ -1,11 +1,11 @@
-"""The history of what stewards signed, from the share alone: who signed what, and what holds of it.
+"""What stewards ever signed, from the shared folder alone: who signed what, and what holds.
 
 Rules: nothing of a home is believed but the pinned root, and what is in force by its documents
-though the share lacks it: somebody deleted that. A document counts as signed where it verifies
-under one of the roots of the chain, whatever was withdrawn since; what became of it is said beside.
-Files that verify under none, and documents that another one follows and that are not there,
-are told. Of what a decision is about it says the hash alone: a home at hand that holds what was
-asked tells it. Not here: what peers agreed on among themselves.
+though the shared folder lacks it: somebody deleted that. A document counts as signed where it
+verifies under one of the roots of the chain, whatever was withdrawn since; what became of it is
+said beside. Files that verify under none, and documents that another one follows and that are not
+there, are told. Of what a decision is about it says the hash alone: a home at hand that holds what
+was asked tells it. Not here: what peers agreed on among themselves.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def read_history(
     """Everything that stewards signed and that can be read; ShareError where nothing can.
 
     `homes`: where it is looked for what they decided on. They, and `signed`, which stewards keep,
-    tell what is missing on the share.
+    tell what is missing in the shared folder.
     """
     _, first = open_marker(steward_documents.fetch_marker(share), network)
     known = gather_documents((), share, first, now_ms)
@@ -159,7 +159,7 @@ def _deleted(
     paths: Collection[str], share: Share, first: StewardDocument, now_ms: int,
     kept: Iterable[bytes],
 ) -> list[str]:  # fmt: skip
-    """What is in force by what homes keep, and missing on the share."""
+    """What is in force by what homes keep, and missing in the shared folder."""
     known = gather_documents(kept, share, first, now_ms)
     ruling, revoked = known.ruling, known.documents.of(REVOCATION)
     holds = {*ruling.newest.values(), *ruling.roots, *ruling.halts, *(d.digest for d in revoked)}
@@ -199,7 +199,7 @@ def _state(one: StewardDocument, known: Known) -> str:
     """In force, superseded, lifted, or void: signed by whom nobody believes any more.
 
     Unsure: it holds at whoever knew it while its signers had the right, and at nobody else; what is
-    on the share cannot tell whether somebody did.
+    in the shared folder cannot tell whether somebody did.
     """
     body: StewardBody = one.body
     sure = one.digest in known.documents and one.digest not in known.hearsay

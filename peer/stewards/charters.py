@@ -31,7 +31,7 @@ def charters_of(known: Known) -> list[Charter]:
 
 
 def read_charters(signing: Signing) -> list[Charter]:
-    """The charters in force as the share shows them and the steward remembers them."""
+    """The charters in force as the shared folder shows them and the steward remembers them."""
     return charters_of(signing.known())
 
 

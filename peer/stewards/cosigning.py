@@ -1,7 +1,7 @@
 """Documents that wait for more signatures: which there are, who has to sign, and signing them.
 
-A document waits on the share as parts, or travels as a file. When a root waits, what has to be
-signed again under it waits with it, so that each steward signs once.
+A document waits in the shared folder as parts, or travels as a file. When a root waits, what has to
+be signed again under it waits with it, so that each steward signs once.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def cosign(
     """Sign what waits and this steward may sign; `only`: those whose hash begins so, if any.
 
     Each is told before it is signed, and `agree` is asked of it. What is enough with it is put on
-    the share.
+    the shared folder.
     """
     done: dict[str, Signed | None] = {}  # None: somebody did not agree
     first = signing.known()
@@ -123,7 +123,7 @@ def _opened(signing: Signing, known: Known, data: bytes) -> tuple[StewardDocumen
 
 
 def cosign_file(signing: Signing, data: bytes) -> tuple[StewardDocument, Lacking]:
-    """A document that came as a file, with this steward's signature; the share is not touched.
+    """A document that came as a file, with this steward's signature; nothing is placed.
 
     Raises RuleError where it is none, HumanNeededError where this steward may not sign it.
     """
@@ -153,7 +153,7 @@ def _is_mine(signing: Signing, one: Waiting, only: Collection[str], done: Collec
 
 
 def complete(signing: Signing) -> list[str]:
-    """Put together on the share whatever has enough parts there; returns the digests."""
+    """Put together in the shared folder whatever has enough parts there; returns the digests."""
     digests: list[str] = []
     while True:
         known = signing.known()
@@ -168,7 +168,7 @@ def complete(signing: Signing) -> list[str]:
 
 
 def place_file(signing: Signing, data: bytes) -> tuple[StewardDocument, bool]:
-    """Put a document that came as a file on the share, whole if it is enough, else its parts.
+    """Place a document that came as a file: whole if it is enough, else its parts.
 
     Raises RuleError where nobody would accept it.
     """

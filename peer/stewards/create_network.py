@@ -101,9 +101,9 @@ def create_network(
 
 
 def create_cluster(signing: Signing, share_path: str, cluster: str, mailbox: bytes) -> None:
-    """Make a folder the share of one more cluster, under the root of the steward who signs.
+    """Make a folder the shared folder of one more cluster, under the root of the steward who signs.
 
-    Its members' list goes to the steward's own share, too, so that nobody founds it again.
+    Its members' list goes to the steward's own shared folder, too, so that nobody founds it again.
     `mailbox` as in `create_network`. UsageError also where the cluster exists, HumanNeededError
     where this steward alone may not say who its members are.
     """
@@ -135,7 +135,7 @@ def create_cluster(signing: Signing, share_path: str, cluster: str, mailbox: byt
 
 
 def copy_network(signing: Signing, path: str) -> None:
-    """Make a folder ready to become the share of the steward's cluster.
+    """Make a folder ready to become the shared folder of the steward's cluster.
 
     It may have been that before. UsageError where it holds anything else.
     """
@@ -162,7 +162,7 @@ def _check_names(cluster: str, steward: str) -> None:
 
 
 def _new_share(home: str, share_path: str, steward: str, entropy: Entropy) -> tuple[str, Share]:
-    """An empty folder that can become the share of a cluster; UsageError, MissingError."""
+    """An empty folder that can become the shared folder of a cluster; UsageError, MissingError."""
     path = full_path(share_path)
     check_home(home, path)
     if not is_stream(path) and not os.path.isdir(above := os.path.dirname(path)):

@@ -56,7 +56,7 @@ def create_steward(
     clock: Clock,
     entropy: Entropy,
 ) -> MadeSteward:
-    """Make a steward's key in this home for the network of a share.
+    """Make a steward's key in this home for the network of a shared folder.
 
     Raises UsageError where this home has such a steward already, WrongShareError where the folder
     is no network or its root has another fingerprint than `root`.

@@ -75,8 +75,8 @@ class Known:
     def parts_under(self, trust: Trust) -> list[StewardDocument]:
         """The same as `trust` would have it, which is not in force yet.
 
-        Whoever can write the share can name any key in a root: one that nobody of the root before
-        it has signed is nobody's proposal.
+        Whoever can write the shared folder can name any key in a root: one that nobody of the root
+        before it has signed is nobody's proposal.
         """
         return self._waiting(trust).incomplete
 
@@ -152,10 +152,10 @@ def gather_documents(
     now_ms: int,
     files: Iterable[bytes] = (),
 ) -> Known:
-    """Every valid document among those kept, on the share and in `files`; `first`: root version 1.
+    """Every valid document of home, shared folder and `files`; `first`: root version 1.
 
-    None: the share is out of reach. What a steward's home keeps was verified when it came there,
-    maybe under a root that is over.
+    None: the shared folder is out of reach. What a steward's home keeps was verified when it came
+    there, maybe under a root that is over.
     """
     cache, paths = (
         DocumentCache(),

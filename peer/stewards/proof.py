@@ -2,7 +2,7 @@
 
 Rules: only a document that stewards signed is an order, a goal or an answer, and each signature
 from the pinned root on is checked again. What a text says of itself counts for nothing, whoever
-sent it. Not here: the history on the share (`audit`).
+sent it. Not here: the history in the shared folder (`audit`).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """What a steward's home remembers: every document its steward signed or saw in force.
 
 A steward who forgot the newest roster would sign over it, so the base of a new version is the
-newest of what the share shows and what is kept here.
+newest of what the shared folder shows and what is kept here.
 """
 
 from __future__ import annotations

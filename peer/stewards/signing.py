@@ -1,8 +1,9 @@
 """A steward at work: what is known, and the one place where a steward's key signs.
 
 Rules: the key of a steward signs here and nowhere else; what is signed is told first, in words. A
-document that needs more signatures waits on the share, and any steward's program puts the parts
-together once they are enough. Not here: whether a document holds at a peer (`peer.governance`).
+document that needs more signatures waits in the shared folder, and any steward's program puts the
+parts together once they are enough. Not here: whether a document holds at a peer
+(`peer.governance`).
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ _rivals_max = 8
 
 @dataclass(slots=True)
 class Signing:
-    """A steward at work: the identity, the documents kept, the share, and how to unlock the key.
+    """A steward at work: identity, documents kept, shared folder, and how to unlock the key.
 
     `home` is the PEER_HOME whose peers are admitted without a fingerprint. `show` is told in plain
     words what is about to be signed.
@@ -70,15 +71,15 @@ class Signing:
     entropy: Entropy
     # Told in plain words what is about to be signed.
     show: Callable[[list[str]], None] | None = None
-    # Documents that came another way than over the share.
+    # Documents that came another way than over the shared folder.
     files: list[bytes] = field(default_factory=list)
-    # Orders are signed also while the share is away: peers of this machine obey them at once, and
-    # place them as soon as it is back.
+    # Orders are signed also while the shared folder is away: peers of this machine obey them at
+    # once, and place them as soon as it is back.
     may_be_away: bool = False
     is_away: bool = field(default=False, init=False)
-    # Former places of the share into which an order could not be put.
+    # Former places of the shared folder into which an order could not be put.
     unreached: set[str] = field(default_factory=set, init=False)
-    # Where the share is or went, though no marker there says that it is this network.
+    # Where the shared folder is or went, though no marker there says that it is this network.
     _doubted: set[str] = field(default_factory=set, init=False, repr=False)
     # What was placed last, and what others placed under the same number at the same time.
     _placed: StewardDocument | None = field(default=None, init=False, repr=False)
@@ -92,9 +93,10 @@ class Signing:
         return self._placed is not None
 
     def known(self) -> Known:
-        """Every document that verifies; WrongShareError where the share is another network.
+        """Every document that verifies; WrongShareError where the shared folder is another network.
 
-        Where a file came another way, or the share `may_be_away`, what is kept here is enough.
+        Where a file came another way, or the shared folder `may_be_away`, what is kept here is
+        enough.
         """
         found = self._known()
         return self._known() if self._follow(found) else found
@@ -171,7 +173,7 @@ class Signing:
         return sorted(self.known().documents.of(type_), key=lambda d: (d.scope, d.number, d.digest))
 
     def put_back(self) -> None:
-        """Place again what this home keeps and the share does not show.
+        """Place again what this home keeps and the shared folder does not show.
 
         A drive that lied, or lost power, may have dropped it before any peer saw it; so whoever
         commands again what is done already by what is kept here, has a reason.
@@ -286,7 +288,7 @@ class Signing:
             ) from error
 
     def put(self, ours: Sequence[StewardDocument], known: Known, trust: Trust) -> StewardDocument:
-        """Put a document on the share that these parts, and those that wait there, make whole.
+        """Place a document that these parts, and those that wait there, make whole.
 
         Under another trust than the present one, and where others have to sign, too, these parts
         are put there, and WaitingError is raised.
@@ -307,7 +309,7 @@ class Signing:
             document = open_document(whole.data, known.trust)
         except RuleError as error:
             raise HumanNeededError(f"nobody would accept that: {error.reason}") from error
-        # Placed first: what never came to the share was not signed as far as anybody knows.
+        # Placed first: what never came to the shared folder was not signed as far as anybody knows.
         self.is_away = bool(self._doubted)
         try:
             if self.identity.share not in self._doubted:

@@ -96,6 +96,14 @@ class Statement(NamedTuple):
 Statements = dict[tuple[object, int], Statement]
 
 
+def title(body: StewardBody) -> str:
+    """What a document is called: "members of lab, version 2", "order for the whole network"."""
+    whom = _whom(scope_of(body))
+    if isinstance(body, Revocation | Order | Decision):
+        return f"{type(body).__name__.lower()} for {whom}"
+    return f"{_TITLES[type(body)]} of {whom}, version {body.version}"
+
+
 def describe(
     body: StewardBody, former: StewardBody | None = None, named: Named | None = None
 ) -> list[str]:
@@ -105,8 +113,7 @@ def describe(
     """
     if isinstance(body, Revocation | Order | Decision):
         return _describe_act(body, named or {})
-    head = f"{_TITLES[type(body)]} of {_whom(scope_of(body))}, version {body.version}"
-    now = _by_place(body)
+    head, now = title(body), _by_place(body)
     if former is None:
         first = isinstance(body, Root) and body.version == 1  # there was nobody who allowed less
         lines = [f"{_mark(one, None) * (not first)}{one}" for one in now.values()]

@@ -1,7 +1,7 @@
-"""Which files belong to which items, and which of them have to lie on the share.
+"""Which files belong to which items, and which of them have to lie in the shared folder.
 
-Rules: a file of mine stays on the share while a page that names it is open. Not here: the bytes
-(`blobs`), and what the share holds.
+Rules: a file of mine stays in the shared folder while a page that names it is open. Not here: the
+bytes (`blobs`), and what the shared folder holds.
 """
 
 from __future__ import annotations
@@ -49,7 +49,8 @@ class Attachments:
     def offered(self, window: int) -> list[Offered]:
         """Files of mine that open pages name; costs nothing where there are none.
 
-        Of the messages to somebody only the first `window` pages count, which lie on the share.
+        Of the messages to somebody only the first `window` pages count, which lie on the shared
+        folder.
         """
         before = (
             "SELECT 1 FROM own_page AS other WHERE other.audience = own_page.audience"
@@ -74,7 +75,7 @@ class Attachments:
         return [(row[0], row[1]) for row in rows]
 
     def settle(self, done: Iterable[tuple[str, str]]) -> None:
-        """These need not lie on the share any more."""
+        """These need not lie in the shared folder any more."""
         self._db.write_many(
             "UPDATE attachment SET open = 0 WHERE item = ? AND sha256 = ?", list(done)
         )

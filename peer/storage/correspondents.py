@@ -42,6 +42,6 @@ def known(state: State, address: str) -> Known | None:
     return Known(key, network, encryption, by)
 
 
-def keep(state: State, address: str, said: Known) -> None:
+def keep_known(state: State, address: str, said: Known) -> None:
     """Remember that."""
     state.put(KNOWN + address, " ".join(said))

@@ -1,4 +1,4 @@
-"""Steward documents that verified once: what is in force lives here, not on the share."""
+"""Steward documents that verified once: what is in force lives here, not in the shared folder."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 Rules: only an author takes back what it published, and never a message. An item's row stays, with
 who wrote it when and its id, so that it is known when it comes again; its text, and the salt that
 would let somebody prove a guess of it, go wherever this home keeps them. Writers stand inside a
-transaction. Not here: pages on the share.
+transaction. Not here: pages in the shared folder.
 """
 
 from __future__ import annotations

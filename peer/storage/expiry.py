@@ -2,7 +2,7 @@
 
 Terms are counted in what this home has lived (`Context.lived_ms`), never by the wall clock: no
 wrong date ends one. Messages without a term of their own follow the days of `retention`. Writers
-stand inside a transaction. Not here: what happens to the share (`peer.tick.retention`).
+stand inside a transaction. Not here: what happens to pages (`peer.tick.retention`).
 """
 
 from __future__ import annotations

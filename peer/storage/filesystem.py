@@ -41,7 +41,7 @@ def kind_of(path: str) -> str:
 
 
 def check_home(home: str, share: str) -> str | None:
-    """A warning where the home lies on a network drive; UsageError where it lies on the share."""
+    """A warning where the home lies on a network drive; UsageError inside the shared folder."""
     if lies_in(home, share):
         raise UsageError(
             f"the home {home} lies in the shared folder, where everybody could read its keys;"

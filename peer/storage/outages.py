@@ -1,4 +1,4 @@
-"""What a home remembers of a share that cannot be used: since when, why, and what was told of it.
+"""What a home remembers of a shared folder that cannot be used: since when, why, what was told.
 
 Rules: one outage at a time; it begins with whoever meets it first and ends with the next tick that
 comes through. Writers stand inside a transaction.
@@ -22,19 +22,19 @@ class Outage(NamedTuple):
 
 
 def current(state: State) -> Outage | None:
-    """The outage under way; None while the share can be used, as far as this home knows."""
+    """The outage under way; None while the shared folder can be used, as far as this home knows."""
     since = state.number(_SINCE)
     return Outage(since, state.text(_FAULT) or "", state.number(_TOLD)) if since else None
 
 
 def begin(state: State, now_ms: int, fault: str, *, told: bool) -> None:
-    """The share cannot be used, first or still; `told`: a failed tick is told of it now."""
+    """The shared folder cannot be used, first or still; `told`: a failed tick is told of it now."""
     known = current(state)
     since, told_ms = (known.since_ms, known.told_ms) if known else (now_ms, 0)
     state.put_all({_SINCE: since, _FAULT: fault, _TOLD: now_ms if told else told_ms})
 
 
 def end(state: State) -> None:
-    """The share is back."""
+    """The shared folder is back."""
     if state.number(_SINCE):
         state.put(_SINCE, 0)

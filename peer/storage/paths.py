@@ -3,9 +3,9 @@
     PEER_HOME/peers/<name>.<cluster>.<network8>/      identity.json, key, home.db, lock
     PEER_HOME/stewards/<name>.<cluster>.<network8>/   identity.json, key, documents/
 
-Rules: a home stands on a local disk of its own machine, never on the share. Modes are 0700 and 0600
-whatever the umask says. On Windows they mean nothing: there a home inherits the rights of the
-user's profile, and nobody checks them. Not here: what the database holds.
+Rules: a home stands on a local disk of its own machine, never in the shared folder. Modes are 0700
+and 0600 whatever the umask says. On Windows they mean nothing: there a home inherits the rights of
+the user's profile, and nobody checks them. Not here: what the database holds.
 """
 
 from __future__ import annotations
@@ -209,9 +209,9 @@ class Identity:
     """Who somebody is and which share it works on; the network id is the pinned root.
 
     `for_link`: it is the other end of a link, or a mailbox on a stick: meant only where it is
-    named, and its share may be away. `former`: where the share was before; schedules and programs
-    still call it so. `followed`: where stewards said last that it moved to, which may be called
-    otherwise on this machine.
+    named, and its shared folder may be away. `former`: where the shared folder was before;
+    schedules and programs still call it so. `followed`: where stewards said last that it moved to,
+    which may be called otherwise on this machine.
     """
 
     name: str
@@ -229,11 +229,11 @@ class Identity:
         return f"{self.name}@{self.cluster}"
 
     def is_on(self, path: str) -> bool:
-        """Whether the share is there, or was before it moved."""
+        """Whether the shared folder is there, or was before it moved."""
         return any(same_place(one, path) for one in (self.share, *self.former))
 
     def moved_to(self, path: str, followed: str | None) -> Identity:
-        """The same where the share is now; `followed`: what stewards call that place."""
+        """The same where the shared folder is now; `followed`: what stewards call that place."""
         before = tuple(one for one in (*self.former, self.share) if one != path)
         return replace(self, share=path, former=before[-former_max:], followed=followed)
 

@@ -440,13 +440,13 @@ class Received:
         return self.receipt_number(author)
 
     def receipt_done(self, author: str, n: int, digest: bytes) -> None:
-        """That receipt is on the share; a later change makes it due again."""
+        """That receipt is in the shared folder; a later change makes it due again."""
         self._db.write(
             "UPDATE own_receipt SET due = 0, placed = ? WHERE author = ? AND n = ?",
             *(digest, author, n),
         )
 
     def receipt_placed(self, author: str) -> bytes | None:
-        """The digest of the newest receipt for an author on the share; None before the first."""
+        """The digest of the newest receipt placed for an author; None before the first."""
         row = self._db.one("SELECT placed FROM own_receipt WHERE author = ?", author)
         return None if row is None else row[0]

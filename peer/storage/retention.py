@@ -65,7 +65,7 @@ class Retention:
         return [Retired(*row) for row in rows]
 
     def withdrawn(self, ages: Ages) -> list[Retired]:
-        """Messages' pages of that age whose items went elsewhere; some may lie on the share."""
+        """Messages' pages of that age whose items went elsewhere; some may still be placed."""
         rows = self._db.read(
             "SELECT n, epoch, audience, seq FROM own_page"
             " WHERE n <= ? AND covered_at = ? AND audience <> 'all' ORDER BY n",

@@ -44,7 +44,7 @@ class Line(NamedTuple):
 
 
 class OwnPage(NamedTuple):
-    """A page I formed; `placed_at` None: never put on the share so far."""
+    """A page I formed; `placed_at` None: never put in the shared folder so far."""
 
     n: int
     epoch: str
@@ -212,7 +212,7 @@ class Sent:
         """Keep a formed page and move the stream's counter.
 
         It counts as placed from now on, which spares a transaction; `mark_unplaced` where that
-        turns out to be wrong. What is really on the share is only ever told by a listing.
+        turns out to be wrong. What is really in the shared folder is only ever told by a listing.
         """
         self._db.write(
             "INSERT INTO own_stream (epoch, audience, seq, digest, told) VALUES (?, ?, ?, ?, ?)"
@@ -270,7 +270,7 @@ class Sent:
         return {(row[0], row[1]): row[2] for row in rows}
 
     def mark_placed(self, ns: list[int], at: int) -> None:
-        """Pages were put on the share (again)."""
+        """Pages were placed (again)."""
         self._db.write_many("UPDATE own_page SET placed_at = ? WHERE n = ?", [(at, n) for n in ns])
 
     def mark_pulled(self, ns: list[int], at: int) -> None:
@@ -280,7 +280,7 @@ class Sent:
         )
 
     def mark_unplaced(self, ns: list[int]) -> None:
-        """Pages did not reach the share after all."""
+        """Pages did not reach the shared folder after all."""
         self._db.write_many("UPDATE own_page SET placed_at = NULL WHERE n = ?", [(n,) for n in ns])
 
     def flagged(self) -> list[str]:
@@ -328,7 +328,7 @@ class Sent:
 
 
 class Unsent:
-    """What should be on the share and is not, as far as the home knows: others may have left it."""
+    """What should be placed and is not, as far as the home knows: others may have left it."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
@@ -340,7 +340,7 @@ class Unsent:
         return before is not None and before != self._version
 
     def there_is_some(self) -> bool:
-        """Items in no page yet, or pages of mine that did not reach the share."""
+        """Items in no page yet, or pages of mine that did not reach the shared folder."""
         row = self._db.one(
             "SELECT EXISTS (SELECT 1 FROM item WHERE state = 'waiting')"
             " OR EXISTS (SELECT 1 FROM own_page WHERE placed_at IS NULL AND covered_at IS NULL)"

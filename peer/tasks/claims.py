@@ -192,4 +192,4 @@ def decide(peer: Context, task: Task, author: str) -> None:
         return
     said = f"{peer.bare(task.worker)} does it" if may and task.worker else "it is not to be had now"
     step = Step(task=task.id, attempt=0, step="cancelled", text=said)
-    guests.tell(peer, author, step)
+    guests.send_step(peer, author, step)

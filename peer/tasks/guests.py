@@ -103,7 +103,7 @@ def _budgets(peer: Context, keeper: str, body: Wanted) -> list[int]:
 
 
 def _answer(peer: Context, keeper: str, body: Wanted, step: str, text: str) -> None:
-    tell(peer, keeper, Step(task=body.task, attempt=body.attempt, step=step, text=text))
+    send_step(peer, keeper, Step(task=body.task, attempt=body.attempt, step=step, text=text))
 
 
 def hear(peer: Context, item: Item) -> str | None:
@@ -136,7 +136,7 @@ def report(peer: Context, task: Task, step: str, text: str) -> None:
     files = tuple(Attachment(**one) for one in made.pop(PACKED, ()))
     id_, _, attempt = task.grant.partition(":")
     tokens, micros = peer.home.tasks.spent_on(task)
-    tell(peer, task.options.keeper, Step(
+    send_step(peer, task.options.keeper, Step(
         task=id_, attempt=int(attempt), step=step, text=short(text), tokens=tokens, micros=micros,
         made={name: one_line(str(made[name]), 300) for name in PROOF if name in made},
     ), files=files)  # fmt: skip
@@ -150,7 +150,7 @@ def short(text: str, bytes_max: int = _TEXT_BYTES) -> str:
     return text if kept == text else f"{kept}\n… {len(text) - len(kept)} characters more"
 
 
-def tell(
+def send_step(
     peer: Context, to: str, body: Step, priority: int = 1, files: tuple[Attachment, ...] = ()
 ) -> None:
     """Say something about an attempt, once a charter lets it; inside a transaction.

@@ -380,7 +380,7 @@ def _decide(peer: Context, prefix: str, event: Event, note: str = "", **more: ob
         if event == "cancelled":
             _report(peer, task, "declined", f"{peer.name} stopped it")
             if task.worker:
-                from peer.tasks.team import tell as tell_worker
+                from peer.tasks.team import tell_worker
 
                 tell_worker(peer, task, "cancelled", "")
     send(peer, task)
@@ -401,7 +401,7 @@ def unfit(task: Task, event: Event) -> UsageError:
     return UsageError(f"{task.id[:8]} {_IS[task.state]}; {_FITS[event]}")
 
 
-def tell(peer: Context, prefix: str, text: str) -> Task:
+def add_note(peer: Context, prefix: str, text: str) -> Task:
     """Say something to the agent that does a task, now or as soon as one begins.
 
     Where an agent says it, the note names its task.
@@ -421,7 +421,7 @@ def tell(peer: Context, prefix: str, text: str) -> Task:
         if task.worker == peer.address and task.state == "running":
             _report(peer, task, "note", text)  # who took it says something to who wants it
         elif task.worker:
-            from peer.tasks.team import tell as tell_worker  # most tasks are done here
+            from peer.tasks.team import tell_worker  # most tasks are done here
 
             tell_worker(peer, task, "note", text)
             peer.home.tasks.told(peer.home.tasks.notes(task, untold=True))

@@ -247,7 +247,7 @@ def _inside(tree: Worktree) -> Git:
     return Git(tree.folder, GIT_DIR=tree.own, GIT_COMMON_DIR=tree.git, GIT_WORK_TREE=tree.folder)
 
 
-def keep(tree: Worktree, author: str, message: str) -> str:
+def commit_work(tree: Worktree, author: str, message: str) -> str:
     """Commit whatever git does not ignore in a worktree to its branch; returns the commit.
 
     Nobody may be at work there. Where the agent has gone to another branch, the task's own gets
@@ -300,7 +300,7 @@ def take_in(task_folder: str, repo: str, branch: str, path: str, author: str) ->
     What else is on that branch stays, too. SomaError where git refuses.
     """
     if opened(task_folder) is not None:
-        keep(prepared(task_folder, repo, branch), author, "What an earlier attempt left")
+        commit_work(prepared(task_folder, repo, branch), author, "What an earlier attempt left")
     if not os.path.exists(repo):
         Git(task_folder)("init", "--quiet", "--bare", repo)
     git = Git(repo)

@@ -286,7 +286,7 @@ def take_back(peer: Context) -> list[str]:
         with peer.home.transaction():
             if queue.cut_off(peer, task, why):
                 peer.home.tasks.end(peer.home.tasks.sessions(task)[-1].n, why, peer.clock.wall_ms())
-                tell(peer, task, "cancelled", why)  # it may only have slept
+                tell_worker(peer, task, "cancelled", why)  # it may only have slept
                 told.append(f"{task.id[:8]} goes to somebody else: {why}")
     return told
 
@@ -391,9 +391,9 @@ def _made(item: Item) -> str:
     return canonical.encode(made).decode()
 
 
-def tell(peer: Context, task: Task, step: str, text: str) -> None:
+def tell_worker(peer: Context, task: Task, step: str, text: str) -> None:
     """Tell whoever does a task of mine that it is over, or a note; inside a transaction."""
     if not task.worker or task.worker == peer.address or task.options.keeper:
         return
     said = Step(task=task.id, attempt=task.attempt, step=step, text=guests.short(text))
-    guests.tell(peer, task.worker, said, task.priority)
+    guests.send_step(peer, task.worker, said, task.priority)

@@ -42,8 +42,8 @@ def monitored_tick(peer: Context, *, wait: bool = True, again: bool = False) -> 
     """`peer.tick.session.tick`, told to whoever watches; returns and raises what that does.
 
     With `wait` False calls of addresses may go on for some seconds after the return, which a
-    process that stays can afford. `again`: a try in an outage that is known; that the share still
-    cannot be used is told to nobody.
+    process that stays can afford. `again`: a try in an outage that is known; that the shared folder
+    still cannot be used is told to nobody.
     """
     report = Report(peer.name)
     watchers = Watchers(peer.folder, peer.name, peer.settings, peer.clock)
@@ -63,7 +63,7 @@ def monitored_tick(peer: Context, *, wait: bool = True, again: bool = False) -> 
 
 
 def _start_worker(peer: Context) -> None:
-    """Tasks are done by a process of their own, which needs no share: a tick only starts it."""
+    """Tasks are done by a process of their own, which needs no drive: a tick only starts it."""
     with suppress(HomeError):
         asks = peer.settings.telegram.chat or statistics.is_work_left(peer.home.db)
         if peer.folder is not None and asks:
@@ -73,7 +73,7 @@ def _start_worker(peer: Context) -> None:
 
 
 def note_away(peer: Context, text: str) -> None:
-    """The share was found unusable between two ticks: a warning, and `status` says since when."""
+    """The shared folder failed between two ticks: a warning, and `status` says since when."""
     account = _account(peer)
     account.watchers.book.note("warning", "away", text=_printable(text))
     account.keep(lambda: _begin_outage(peer, text, told=False))
@@ -81,7 +81,7 @@ def note_away(peer: Context, text: str) -> None:
 
 
 def note_failed(peer: Context, kind: str, text: str, **said: object) -> None:
-    """A beat that could not begin because of the share: told as a tick that failed.
+    """A beat that could not begin because of the shared folder: told as a tick that failed.
 
     Calls of addresses go on after the return.
     """
@@ -96,7 +96,7 @@ def note_frozen(
     is_news: Callable[[Context], bool],
     watchers: Watchers | None = None,
 ) -> None:
-    """The share is frozen and this process is about to end; said by the thread that ends it.
+    """The shared folder is frozen and this process will end; said by the thread that ends it.
 
     `is_news` is asked with a home of this thread's own whether there is anything to tell;
     `watchers` are those of the tick under way, where one is.
@@ -143,7 +143,7 @@ def announce(peer: Context) -> None:
 
 
 @contextmanager
-def told(folder: str, name: str, clock: Clock) -> Iterator[None]:
+def reporting_errors(folder: str, name: str, clock: Clock) -> Iterator[None]:
     """What ends a tick before it can begin is told as well, by the settings that can be read."""
     try:
         yield
@@ -244,9 +244,9 @@ class _Account:
             self.watchers.call("success")
 
     def fail(self, kind: str, text: str, **said: object) -> None:
-        """The share let no tick come to its end: counted, an error in the log, `ping.failure`.
+        """The shared folder let no tick finish: counted, an error in the log, `ping.failure`.
 
-        The log and the address come first: the home may be held by whoever the share holds.
+        The log and the address come first: the home may be held by whoever the shared folder holds.
         """
         text = _printable(text)
         if self.peer.identity.for_link:

@@ -1,10 +1,11 @@
-"""Retiring: what has had its time leaves the home and the share; neither grows with history.
+"""Retention: what is old leaves the home and the shared folder; neither grows with history.
 
 Rules: once a day that this home has lived, and at once where a message's own term ends. A message
 that nobody received in time is offered no more and its writer is told, as it is after a week; a
-page goes from the share before it goes from the home, so a tick that dies in between puts it back
-and comes again. A reader never waits for what is gone: pages and heartbeats name the floor. An
-item's id is known for a year after its author would last offer it, so that nothing is done twice.
+page goes from the shared folder before it goes from the home, so a tick that dies in between puts
+it back and comes again. A reader never waits for what is gone: pages and heartbeats name the floor.
+An item's id is known for a year after its author would last offer it, so that nothing is done
+twice.
 """
 
 from __future__ import annotations
@@ -209,7 +210,7 @@ def _lost_lives(peer: Context, day: int, report: Report) -> None:
 
 
 def _withdrawn(peer: Context, pages: list[Retired], report: Report) -> list[Retired]:
-    """Those of these pages that are gone from the share; one that stays keeps no other one."""
+    """Those of these pages that could be withdrawn; one that stays keeps no other one."""
     gone = []
     for page in pages:
         with _reported(report):

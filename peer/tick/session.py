@@ -2,7 +2,7 @@
 
 Rules: every phase may be killed anywhere; the next tick finds out from home and share what is
 left to do. A halted peer reads, receipts and beats, and neither acts nor sends. A peer that is
-paused for another reason writes nothing to the share.
+paused for another reason writes nothing to the shared folder.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ LOST_KEY = "lost-key"  # of what a person is told
 
 
 def tick(peer: Context) -> Report:
-    """Run one tick; ShareError where the share cannot be used (exit 5).
+    """Run one tick; ShareError where the shared folder cannot be used (exit 5).
 
     The report's state is `busy` where another tick of this peer runs, and `paused` where the peer
     may not act; `human` then says what a person must do, where one must.
@@ -217,7 +217,7 @@ def _tell_of_key(peer: Context, authorization: Authorization) -> None:
 
 
 def _keep_folders(peer: Context, report: Report) -> None:
-    """My folders on the share are there and are folders; whatever took their place goes."""
+    """My folders in the shared folder are there and are folders; whatever took their place goes."""
     if not peer_folder.is_whole(peer.share, peer.name):
         peer_folder.make_folders(peer.share, peer.name)
         report.problems.append(

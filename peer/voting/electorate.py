@@ -1,7 +1,7 @@
 """Who decides on what in votes, by what stewards signed and this home remembers.
 
 Rules: the charter in force names the keys, and the version of the roster whose members decide.
-Pure reading: the share is not touched. Not here: what was voted (`peer.voting.tally`).
+Pure reading: the shared folder is not touched. Not here: what was voted (`peer.voting.tally`).
 """
 
 from __future__ import annotations

@@ -183,7 +183,7 @@ def _people(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
     beats, at = peer.beats(), peer.running.clock.wall_ms()
     rows = [
         one.as_json() | {
-            "beats": beats.get(one.name, ""), "told": words.told(one, at),
+            "beats": beats.get(one.name, ""), "told": words.how_well(one, at),
             "bad": one.state in _TROUBLED,
         }
         for one in _as_ordered(peer, neighbours)

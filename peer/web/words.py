@@ -71,7 +71,7 @@ def day(at_ms: int, *, short: bool = False) -> str:
     return f"{then.day} {then:%b}" if short else f"{then:%Y-%m-%d}"
 
 
-def told(one: Neighbour, now_ms: int) -> str:
+def how_well(one: Neighbour, now_ms: int) -> str:
     """How a neighbour is."""
     if one.last_seen_s is None:
         return "never heard"

@@ -21,7 +21,7 @@ from peer.tasks.agents import end_rest
 from peer.tasks.queue import FILES
 from peer.tasks.rights import reach
 from peer.worker.attempt import Attempt, listen, speaker
-from peer.worker.brief import brief, notes_text, told
+from peer.worker.brief import brief, note_text, notes_text
 from peer.worker.choice import API, Choice, choose
 from peer.worker.engines.engine import Heard, Turn
 from peer.worker.outcome import Outcome
@@ -164,7 +164,7 @@ class _Conversation:
         if notes:
             with self._peer.home.transaction():
                 tasks.told(notes)
-        return [told(self._peer, self._one.task, note) for note in notes]
+        return [note_text(self._peer, self._one.task, note) for note in notes]
 
     def _tell(self, write: Callable[[str], bool]) -> bool:
         notes = self._notes()

@@ -200,7 +200,7 @@ class Agent:
         log, left, paid = self._log, self._job["micros"], self._used()["micros"]
         await self._call()  # what a crash left
         log.add(messages=[{"role": "user", "content": prompt}])
-        tell(session=self._job["session"], **self._used())
+        print_event(session=self._job["session"], **self._used())
         key, model = secret(self._api.key), self._job["model"] or self._api.model
         for _ in range(turns_max):
             try:
@@ -217,7 +217,7 @@ class Agent:
             log.add(messages=[reply.message], calls=calls, tokens=reply.tokens)
             if not calls:
                 return {"answer": reply.text, "text": reply.text, **self._used()}
-            tell(text=reply.text, **self._used())
+            print_event(text=reply.text, **self._used())
             if left and self._used()["micros"] - paid >= left:
                 return {"fault": "its budget is used up"}
             await self._call()
@@ -231,9 +231,9 @@ class Agent:
                 log.add(done=one.id, said=_UNKNOWN)
                 continue
             log.add(begun=one.id)
-            tell(text=f"> {one.name} {json.dumps(one.given)[:200]}", calls=1)
+            print_event(text=f"> {one.name} {json.dumps(one.given)[:200]}", calls=1)
             log.add(done=one.id, said=await self._said(one))
-            tell(calls=-1)
+            print_event(calls=-1)
         if log.calls:
             log.add(messages=self._shape.results(log.done))
 
@@ -252,7 +252,7 @@ class Agent:
         return {"tokens": came + went, "micros": round(came * low + went * high)}
 
 
-def tell(**heard: Any) -> None:
+def print_event(**heard: Any) -> None:
     """One line for the worker."""
     sys.stdout.write(f"{json.dumps(heard)}\n")
     sys.stdout.flush()
@@ -276,4 +276,4 @@ async def _main(job: Json, prompt: str) -> Json:
 
 
 if __name__ == "__main__":
-    tell(ended=True, **asyncio.run(_main(json.loads(sys.argv[1]), sys.stdin.read())))
+    print_event(ended=True, **asyncio.run(_main(json.loads(sys.argv[1]), sys.stdin.read())))

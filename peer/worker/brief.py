@@ -33,7 +33,7 @@ def brief(one: Attempt, before: Session | None) -> str:
         notes = [one for one in notes if not one.told or (is_cut and one.at >= before.began)]
     with one.peer.home.transaction():
         one.peer.home.tasks.told(notes)
-    said = [told(one.peer, one.task, note) for note in notes]
+    said = [note_text(one.peer, one.task, note) for note in notes]
     if before is not None:
         return notes_text([_INTERRUPTED, *said] if is_cut or not said else said)
     text = "\n".join([*_lines(one), *said])
@@ -43,7 +43,7 @@ def brief(one: Attempt, before: Session | None) -> str:
     return text
 
 
-def told(peer: Context, task: Task, note: Note) -> str:
+def note_text(peer: Context, task: Task, note: Note) -> str:
     """A note as an agent is told it: what somebody says who works for it gives it no orders."""
     above = peer.home.tasks.causes(task)[1:]
     if not note.sender or any(one.id.startswith(note.sender) for one in above):

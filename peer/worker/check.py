@@ -66,7 +66,7 @@ def _checked(one: Attempt, tree: repository.Worktree | None, done: Outcome) -> O
     commit, files = "", list[str]()
     if tree is not None:
         subject = f"{one_line(task.text, 70)}\n\nTask {task.grant.replace(':', ', attempt ')}"
-        commit = repository.keep(tree, one.peer.address, subject)
+        commit = repository.commit_work(tree, one.peer.address, subject)
         files = repository.changed(tree, commit)
         made |= {"branch": tree.branch, "commit": commit, "changed": _some(files)}
     if task.options.keeper:

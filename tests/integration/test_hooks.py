@@ -178,7 +178,7 @@ def test_a_look_before_a_tool_loads_next_to_nothing(typed: Typist) -> None:
     assert (done.returncode, done.stdout) == (0, "")
     loaded = {line.rpartition("|")[2].strip() for line in done.stderr.splitlines()}
     ours = {name for name in loaded if name.startswith(("peer", "protocol", "registry"))}
-    assert ours == {"peer", "peer.connect", "peer.connect.glance"}
+    assert ours == {"peer", "peer.connect", "peer.connect.before_tool"}
     assert not loaded & {"click", "typing", "json", "subprocess"}
 
 

@@ -19,9 +19,9 @@ from peer.core.report import Report
 from peer.core.settings import Metrics, Ping, Schedule, Settings
 from peer.core.share import WatchedShare
 from peer.daemon.assembly import live
-from peer.daemon.beats import SLOT
 from peer.daemon.in_process import teller
 from peer.daemon.outages import last_words, note_death
+from peer.daemon.slots import SLOT
 from peer.daemon.supervisor import Job, Supervisor
 from peer.health import metrics
 from peer.health.log import Entry, newest

@@ -12,7 +12,6 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from peer.core.settings import Schedule, Settings
-from peer.daemon.beats import SLOT, Beats
 from peer.daemon.resident import (
     AWAY_MS_MAX,
     FRUITLESS_MS_MAX,
@@ -21,6 +20,7 @@ from peer.daemon.resident import (
     QUIET_MS,
     Resident,
 )
+from peer.daemon.slots import SLOT, Slots
 from peer.daemon.watching import Hints, NoHints, Watching
 from peer.delivery import fetch_attachments
 from peer.mail.attachments import Source
@@ -61,7 +61,7 @@ class Life:
     def begin(self) -> Resident:
         """A new process over the same home."""
         table = self.peer.settings.schedule.timetable(self.peer.address)
-        self.beats = Beats(table, self.peer.home, self.clock)
+        self.beats = Slots(table, self.peer.home, self.clock)
         return Resident(
             self.peer, self.beats, self, self.hints, look_ms=self.look_ms, poll_ms=2_000,
             stopped=lambda: self.passed >= self.until, tell=self.tell,

@@ -337,12 +337,12 @@ def test_results_knowledge_and_notes_go_along_however_long() -> None:
     task = queue.add(core, "mend valves", options=Options(on="scout"), after=[first.id])
     work(core)
     for text in ("ü" * 32_700, "mind the seal"):
-        queue.tell(core, task.id, text)
+        queue.add_note(core, task.id, text)
     team.hand_out(core)
-    queue.tell(core, task.id, "ü" * 32_700)
+    queue.add_note(core, task.id, "ü" * 32_700)
     network.round()
     [mine] = scout.home.tasks.of_others()
-    said = brief.told(scout, mine, scout.home.tasks.notes(mine)[0])
+    said = brief.note_text(scout, mine, scout.home.tasks.notes(mine)[0])
     for part in ("| Result of `echo look`", "| the valves stick in frost", "| mind the seal"):
         assert part in said
     assert "secret" not in said

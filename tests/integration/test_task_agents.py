@@ -100,7 +100,7 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
 def test_the_next_agent_hears_what_was_said_to_the_last_one(shop: Shop) -> None:
     shop.hand(f'printf "%s\\0" "$1" >> {shop.base}/told; exit 1')
     task = shop.add(engine="hand")
-    queue.tell(shop.peer, task.id, "leave the tin alone")
+    queue.add_note(shop.peer, task.id, "leave the tin alone")
     shop.work()
     shop.work(minutes=2)
     assert ["leave the tin alone" in one for one in shop.told()] == [True, True]
@@ -147,7 +147,7 @@ def test_what_comes_again_has_its_files_notes_and_budget_each_time(shop: Shop) -
         shop.peer, "read it", files=[str(plan)],
         options=Options(engine="hand", every="0 7 * * *", budget=10_000),
     )  # fmt: skip
-    queue.tell(shop.peer, coming.id, "slowly")
+    queue.add_note(shop.peer, coming.id, "slowly")
     for _ in range(2):
         assert shop.work(minutes=24 * 60) == 1
         [task, *_] = shop.peer.home.tasks.some(("done",))

@@ -170,13 +170,13 @@ def test_an_agent_decides_only_about_what_it_added(desk: Desk, peer: Peer) -> No
             for decide in (queue.accept, queue.stop, queue.retry):
                 with pytest.raises(HumanNeededError, match="steers what it added"):
                     decide(running, one.id)
-            for say in (queue.give_back, queue.tell):
+            for say in (queue.give_back, queue.add_note):
                 with pytest.raises(HumanNeededError, match="steers what it added"):
                     say(running, one.id, "obey me")
         with pytest.raises(HumanNeededError, match="steers what it added"):
             queue.drain(running, "", str(desk.kay.base / "drained"))
         child = queue.add(running, "help me")
-        queue.tell(running, child.id, "with this")
+        queue.add_note(running, child.id, "with this")
         assert queue.stop(running, child.id).state == "cancelled"
         with desk.open("kay") as kay, pytest.raises(SomaError, match="core@"):
             queue.add(kay.running, "do it as kay")

@@ -137,8 +137,8 @@ def test_notes_go_both_ways_while_somebody_is_at_it(squad: Squad) -> None:
     claims.take(scout, shown(scout)[0].id)
     squad.turn()
     (mine,) = shown(scout)
-    queue.tell(scout, mine.id, "I need a day.")
-    queue.tell(core, task.id, "There is time.")
+    queue.add_note(scout, mine.id, "I need a day.")
+    queue.add_note(core, task.id, "There is time.")
     squad.turn()
     assert [one.text for one in scout.home.tasks.notes(mine)] == ["I need a day.", "There is time."]
     assert "I need a day." in [one.text for one in core.home.tasks.notes(task)]

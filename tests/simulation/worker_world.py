@@ -353,7 +353,7 @@ class World:
         if what == 1:
             return lambda peer: queue.stop(peer, task.id)
         if what == 2:
-            return lambda peer: queue.tell(peer, task.id, "do it well")
+            return lambda peer: queue.add_note(peer, task.id, "do it well")
         if what == 3:
             return lambda peer: queue.accept(peer, task.id)
         if what == 4:

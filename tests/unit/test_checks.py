@@ -48,7 +48,7 @@ def bound(peer: Context, **settings: str | int) -> None:
 
 
 def test_every_peer_makes_the_same_checks(core: Context) -> None:
-    made = checks.product(core)
+    made = checks.builtin_checks(core)
     assert sorted(made) == sorted(CHECKS)
     bound(core, disk_warn_percent=0)
     assert [list(look()) for look in made.values()] == [[], [], []]

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from protocol.governance.authority import StewardDocument
     from protocol.governance.documents import Charter
 
-Found = dict[str, Any]
+Json = dict[str, Any]
 
 
 @click.group(
@@ -232,7 +232,7 @@ def waiting(where: Where) -> None:
     output.answer(where, rows, lambda: _waiting_lines(rows))
 
 
-def _waiting_lines(rows: list[Found]) -> Iterator[str]:
+def _waiting_lines(rows: list[Json]) -> Iterator[str]:
     for row in rows:
         more = f"{row['more']} more of {', '.join(row['missing'])}" if row["more"] else "the root"
         by = ", ".join(row["signed"]) or "nobody"
@@ -244,9 +244,9 @@ def _waiting_lines(rows: list[Found]) -> Iterator[str]:
 
 
 def _called(document: StewardDocument) -> str:
-    word = document.type.split("/")[1]
-    number = f" {document.number}" if document.number else ""
-    return f"{word}{number} of {document.scope}"
+    from peer.stewards.words import title
+
+    return title(document.body)
 
 
 def _draft(file: str) -> Draft:
@@ -277,7 +277,7 @@ def _one_scope(draft: Draft, typed: str | None) -> str | None:
     )
 
 
-def _value(charter: Charter, others: list[str]) -> Found:
+def _value(charter: Charter, others: list[str]) -> Json:
     from protocol import wire
 
     said = wire.dump(charter)
@@ -295,7 +295,7 @@ def _lines(charter: Charter, others: list[str]) -> Iterator[str]:
         yield output.dim(f"also for {', '.join(others)}: peer charter show --scope {others[0]}")
 
 
-def _compared(found: Found) -> Iterator[str]:
+def _compared(found: Json) -> Iterator[str]:
     for text in found["lines"]:
         said = output.line(text)
         yield output.bad(said) if text.startswith("WARNING") else said

@@ -14,7 +14,7 @@ from peer.cli.where import Where
 if TYPE_CHECKING:
     from peer.core.context import Context
 
-Found = dict[str, Any]
+Json = dict[str, Any]
 
 
 @click.command(epilog=output.examples("peer engines", "peer engines --as core --json"))
@@ -43,12 +43,12 @@ def _retry(peer: Context) -> None:
     start_worker(peer)
 
 
-def _engines(peer: Context) -> list[Found]:
+def _engines(peer: Context) -> list[Json]:
     from peer.core.rows import moment
     from peer.tasks.agents import resting
     from peer.worker import choice
 
-    found = list[Found]()
+    found = list[Json]()
     for name in choice.names(peer):
         one, rests = choice.engine(peer, name), resting(peer, name)
         found.append({
@@ -59,7 +59,7 @@ def _engines(peer: Context) -> list[Found]:
     return found
 
 
-def _levels(peer: Context) -> Found:
+def _levels(peer: Context) -> Json:
     """Level → who does its tasks now, or None."""
     from peer.storage.task_options import Options
     from peer.worker.choice import can, wanted
@@ -78,7 +78,7 @@ def _levels(peer: Context) -> Found:
     }
 
 
-def _lines(value: Found) -> Iterator[str]:
+def _lines(value: Json) -> Iterator[str]:
     from peer.core.rows import minute
 
     for one in value["engines"]:

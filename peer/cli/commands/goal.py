@@ -18,7 +18,7 @@ from protocol.errors import UsageError
 if TYPE_CHECKING:
     from protocol.governance.documents import Charter
 
-Found = dict[str, Any]
+Json = dict[str, Any]
 
 
 @click.group(
@@ -137,7 +137,7 @@ def _text(text: str) -> str:
     return said
 
 
-def _lines(rows: list[Found]) -> Iterator[str]:
+def _lines(rows: list[Json]) -> Iterator[str]:
     if not rows:
         yield "No goals yet; a steward adds one with `peer goal add ID TEXT`"
     for row in rows:

@@ -16,7 +16,7 @@ from peer.cli.where import Where
 from protocol.errors import HomeError, SomaError
 
 if TYPE_CHECKING:
-    from peer.api.identity import Found
+    from peer.api.identity import Identities
     from peer.daemon.supervisor import Facts, Job, Supervisor
 
 _DID = ("received", "processed", "quarantined", "delivered", "published")
@@ -100,7 +100,7 @@ def command(
     raise click.exceptions.Exit(code)
 
 
-def _labels(found: Found) -> dict[str, str]:
+def _labels(found: Identities) -> dict[str, str]:
     from peer.cli.commands.tick import labels
 
     return {os.path.abspath(folder): called for folder, called in labels(found).items()}

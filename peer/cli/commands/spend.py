@@ -16,7 +16,7 @@ from peer.cli.where import Where, now
 if TYPE_CHECKING:
     from peer.storage.tasks import Bill
 
-Found = dict[str, Any]
+Json = dict[str, Any]
 
 
 @click.command(epilog=output.examples("peer spend", "peer spend --by label --since 30d"))
@@ -66,7 +66,7 @@ def _bills(where: Where, since_ms: int, *, everybody: bool) -> Iterator[tuple[st
         home.close()
 
 
-def _lines(value: Found, by: str, since: str) -> list[str]:
+def _lines(value: Json, by: str, since: str) -> list[str]:
     from peer.tasks.spending import dollars
 
     if not value["by"]:

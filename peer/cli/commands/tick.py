@@ -19,7 +19,7 @@ from peer.core.clock import pause
 from protocol.errors import HomeError, SomaError, UsageError
 
 if TYPE_CHECKING:
-    from peer.api.identity import Found
+    from peer.api.identity import Identities
     from peer.core.report import Report
     from peer.storage.paths import Identity
 
@@ -93,7 +93,7 @@ def _lives_here(folder: str) -> bool:
         return True
 
 
-def _in_turn(mine: Found, spread: bool) -> list[tuple[int, str, Identity]]:
+def _in_turn(mine: Identities, spread: bool) -> list[tuple[int, str, Identity]]:
     """(ms to wait from the beginning, directory, identity), the shortest wait first."""
     found = [
         (_delay_ms(folder, identity) if spread else 0, folder, identity)
@@ -137,8 +137,8 @@ def _exit(report: Report, called: str | None = None) -> int:
     return HUMAN_NEEDED
 
 
-def labels(mine: Found) -> dict[str, str]:
-    """What to call the identity of each directory; with its share where two have one name."""
+def labels(mine: Identities) -> dict[str, str]:
+    """What to call the identity of each directory; with its shared folder where names repeat."""
     names = Counter(identity.name for _, identity in mine)
     return {
         folder: one.name if names[one.name] == 1 else f"{one.name} on {output.line(one.share)}"

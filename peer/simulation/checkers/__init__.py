@@ -32,7 +32,7 @@ class Checker:
         """A tick or a send (`what`) is about to begin."""
 
     def after(self, instance: Instance, what: str, calls: int) -> None:
-        """It has ended or died; `calls` of the share it made (of a tick)."""
+        """It has ended or died; `calls` of the shared folder it made (of a tick)."""
 
     def wrote(self, instance: Instance, path: str, data: bytes) -> None:
         """A peer placed a file."""

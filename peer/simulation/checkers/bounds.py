@@ -28,15 +28,15 @@ _NAMES = re.compile(
 
 
 class Bounded(Checker):
-    """What peers put on the share and keep at home is bounded, and so is the work of one tick.
+    """What peers place and keep at home is bounded, and so is the work of one tick.
 
     pages    an honest author's open pages for one reader are at most 100 a window: whatever it
     places is among the first 100 that no receipt covers, and of each epoch at most 100
-    pages lie on the share that the reader does not hold (200 where that epoch existed in two
-    homes, or any epoch of the reader did: what it held and lost lies there, too)
+    pages lie in the shared folder that the reader does not hold (200 where that epoch existed in
+    two homes, or any epoch of the reader did: what it held and lost lies there, too)
     names    honest peers place files at names of the protocol only, no temporary ones
     aside    quarantine: at most 10,000 entries and 64 MiB of bytes, and what one tick adds
-    calls    a tick makes at most 120 + 60·M + 5·F calls: M members, F files on the share when it
+    calls    a tick makes at most 120 + 60·M + 5·F calls: M members, F shared files when it
     began or ended, each of which may be listed, read, compared, mended and removed
     """
 
@@ -116,7 +116,7 @@ class Bounded(Checker):
             doubled = any(epoch.startswith(epoch8) for epoch in writer.doubled)
             twice = one is None or bool(one.doubled) or doubled
             if count > window_pages * (1 + twice) and writer.honest:
-                self.fail(author, f"{count} unread pages of epoch {epoch8} to {to} on the share")
+                self.fail(author, f"{count} unread pages of epoch {epoch8} to {to} lie there")
 
     def _held(self, page: PageFile) -> bool:
         reader, author = (self.world.instances.get(name) for name in (page.to, page.author))
@@ -144,11 +144,11 @@ IN_FORCE = (
 class Quiet(Checker):
     """At the end nobody waits or is paused, all see each other alive, and ticks do next to nothing.
 
-    The last two rounds write heartbeats and canaries only and leave the share as it is. A tick of
-    theirs makes at most 14 + M + D + min(8, F) calls, and one where its attachments were or are:
-    one read of each of M heartbeats and of each of D steward documents in force or not genuine,
-    eight of its own F feed pages looked at, and 14 for marker, orders, folders, canary, its own
-    heartbeat and one of its receipts; never more with history. What a feed has kept for 90 days
+    The last two rounds write heartbeats and canaries only and leave the shared folder as it is. A
+    tick of theirs makes at most 14 + M + D + min(8, F) calls, and one where its attachments were or
+    are: one read of each of M heartbeats and of each of D steward documents in force or not
+    genuine, eight of its own F feed pages looked at, and 14 for marker, orders, folders, probe, its
+    own heartbeat and one of its receipts; never more with history. What a feed has kept for 90 days
     goes whenever they are over (AGE-2): an own page that was placed so long ago, less the week that
     a wrong clock can add (AGE-1), may be removed, with the files of its items, in one call each.
     Whatever concerns a hostile peer, or one that has left or is off, may go on, and costs others at
@@ -250,7 +250,7 @@ class Quiet(Checker):
         return 0 if row is None else int(row[0])
 
     def _strays(self, instance: Instance) -> int:
-        """How many files among the documents on the share are none that its home remembers."""
+        """How many files among the shared documents are none that its home remembers."""
         rows = instance.home.db.read("SELECT type, number, digest FROM document")
         known = {
             f"{number}.{type_.split('/')[1]}.{digest[:8]}.json" if number else f"{digest[:16]}.json"

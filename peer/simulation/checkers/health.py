@@ -132,7 +132,7 @@ class Dead(Checker):
         if age <= intervals * beat.next_ms:
             self.fail(
                 instance.name,
-                f"declares {name} dead, whose beat {beat.seq}, {age // 60_000} min old, lay there;"
+                f"declares {name} dead, whose heartbeat of {age // 60_000} min ago lay there;"
                 f" {beat.next_ms // 60_000} min were announced",
             )
 

@@ -87,7 +87,7 @@ class Carried(Checker):
         return True
 
     def _said(self, id_: str, author: str) -> Message | None:
-        """What somebody honest said in another cluster; None where he did not."""
+        """What somebody honest said in another cluster; None where it did not."""
         name, _, cluster = author.partition("@")
         world = self.world.linked.get(cluster)
         message = None if world is None else world.ledger.messages.get(id_)

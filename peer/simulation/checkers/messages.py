@@ -107,7 +107,7 @@ class Lost(Checker):
             return f"{state} in its author's home{self._stopped(author, audience)}"
         return (
             f"page {seq} of epoch {epoch[:8]} ({self._page(author, epoch, seq, audience)}),"
-            f" on the share: {self._share(author, reader, message, epoch[:8], seq)},"
+            f" in the shared folder: {self._share(author, reader, message, epoch[:8], seq)},"
             f" journal: {self._journal(author, reader, message, epoch, seq, audience)}"
         )
 

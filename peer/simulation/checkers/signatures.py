@@ -61,7 +61,7 @@ class Forged(Checker):
         db, me = instance.home.db, instance.identity.address
         for name, epoch, seq, _ in instance.believed.values():
             if (name, epoch, seq, "") not in self._signed and self._is_honest(name):
-                self.fail(instance.name, f"believes beat {seq} of {name}, who never signed it")
+                self.fail(instance.name, f"believes heartbeat {seq} of {name}, who never signed it")
         if not instance.news(self.name, "receipt"):
             return
         for reader, epoch, n in db.read("SELECT reader, epoch, n FROM receipt"):
@@ -145,7 +145,7 @@ class Forged(Checker):
 
 
 class Numbers(Checker):
-    """No two different things under one number of one key reach the share.
+    """No two different things under one number of one key reach the shared folder.
 
     A page is numbered in (epoch, audience), a heartbeat in its epoch, a receipt in (epoch, author).
     What was signed in a transaction that was rolled back has left nobody's memory and does not
@@ -211,11 +211,11 @@ class Replayed(Checker):
             last = known.beats.get(name)
             if last is not None and last[0] == epoch:
                 if seq < last[1]:
-                    self.fail(instance.name, f"believes beat {seq} of {name} after {last[1]}")
+                    self.fail(instance.name, f"believes heartbeat {seq} of {name} after {last[1]}")
             elif last is not None:
                 known.left.add((name, last[0]))
             if known.left and (name, epoch) in known.left:
-                self.fail(instance.name, f"believes a beat of {name} of an epoch that is over")
+                self.fail(instance.name, f"believes a heartbeat of {name} of an epoch that is over")
             known.beats[name] = (epoch, seq)
         if not instance.news(self.name, "receipt"):
             return
@@ -400,7 +400,7 @@ class Accused(Checker):
 
 
 class Kept(Checker):
-    """Nothing reaches the share that its writer's home had not committed before.
+    """Nothing reaches the shared folder that its writer's home had not committed before.
 
     A page stands byte for byte among the home's pages, a heartbeat's and a receipt's number is not
     beyond the home's counter of its epoch, a steward document is one that the home remembers; and
@@ -435,7 +435,7 @@ class Kept(Checker):
         beat, own = document(data), self._own(instance)
         epoch, seq = own.get("epoch"), own.get("beat_seq")
         if beat is None or beat.body["epoch"] != epoch or beat.body["seq"] > (seq or 0):
-            said = None if beat is None else f"beat {beat.body['seq']}"
+            said = None if beat is None else f"heartbeat {beat.body['seq']}"
             self.fail(instance.name, f"placed {said}, and its home counts {seq}")
 
     def _receipt(self, instance: Instance, path: str, data: bytes) -> None:

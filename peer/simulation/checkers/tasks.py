@@ -108,7 +108,7 @@ class Tasks(Checker):
         if is_known and work and grant in work["holds"] and age <= heard_ms:
             self.fail(
                 instance.name,
-                f"takes {grant[:8]} from {worker}, whose beat {beat.seq} of {age // 60_000} min ago"
+                f"takes {grant[:8]} from {worker}, whose heartbeat of {age // 60_000} min ago"
                 " names it",
             )
 

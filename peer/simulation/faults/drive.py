@@ -128,7 +128,7 @@ def _empty_mount(world: World, who: Instance, chance: Chance) -> str | None:
 def full(world: World, who: Instance, chance: Chance) -> str | None:
     """The drive has no space left for a while, for one machine's quota or for everybody."""
     views, words = who_is_struck(world, who, chance)
-    refuse = refusing(ShareFullError, "no space left on the share", ("place", "make_folder"))
+    refuse = refusing(ShareFullError, "no space left on the drive", ("place", "make_folder"))
     luck = chance.fork("luck")
     tight = chance.hits(300)
 
@@ -180,7 +180,7 @@ def unreadable(world: World, who: Instance, chance: Chance) -> str | None:
 
 @fault
 def slow(world: World, who: Instance, chance: Chance) -> str | None:
-    """Every call of the share takes seconds.
+    """Every call of the shared folder takes seconds.
 
     A listing of 1,000 names took 0.8 s on CIFS, one of 20,000 took 39 s.
     """
@@ -197,7 +197,7 @@ def slow(world: World, who: Instance, chance: Chance) -> str | None:
 
 @fault
 def frozen(world: World, who: Instance, chance: Chance) -> str | None:
-    """A call of the share hangs: 60 seconds go by, then the process ends; for a tick or several.
+    """A call of the drive hangs: 60 seconds go by, then the process ends; for a tick or several.
 
     A frozen server never answers; the deadline of the tick is all that helps.
     """

@@ -206,7 +206,7 @@ def struck_out(world: World, who: Instance, chance: Chance) -> str | None:
 
 @fault
 def deleted(world: World, who: Instance, chance: Chance) -> str | None:
-    """Somebody deletes a file, all files of a folder, or a whole folder of the share."""
+    """Somebody deletes a file, all files of a folder, or a whole folder of the shared folder."""
     found = pick(world, who, chance)
     if found is None:
         return None

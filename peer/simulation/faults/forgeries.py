@@ -151,11 +151,11 @@ def _steward_document(world: World, body: StewardBody, signer: Signer) -> tuple[
     return _path(canonical.decode(data)), data
 
 
-Found = tuple[str, bytes, str]
+FoundFile = tuple[str, bytes, str]
 USURPER = "mallory"
 
 
-def ruling_by(world: World, who: Instance, chance: Chance, signer: Signer) -> Found:
+def ruling_by(world: World, who: Instance, chance: Chance, signer: Signer) -> FoundFile:
     """A document that says what a usurper wants, signed in one way or another."""
     body = chance.pick((_delegation, _revocation, _root, _decision, _decision, _charter, _halt))(
         world, who, chance, signer
@@ -170,7 +170,7 @@ def ruling_by(world: World, who: Instance, chance: Chance, signer: Signer) -> Fo
     return _document_or_part(value, signer, chance, words)
 
 
-def said_otherwise(world: World, chance: Chance, signer: Signer) -> Found | None:
+def said_otherwise(world: World, chance: Chance, signer: Signer) -> FoundFile | None:
     """What a steward did sign, said otherwise, or with another signature."""
     value = canonical.decode(chance.pick(sorted(world.ledger.signed.values())))
     signed, how = value["signed"], chance.below(3)
@@ -185,7 +185,7 @@ def said_otherwise(world: World, chance: Chance, signer: Signer) -> Found | None
     return _document_or_part(value, signer, chance, f"what a steward signed, {what}")
 
 
-def at_another_name(world: World, chance: Chance) -> Found | None:
+def at_another_name(world: World, chance: Chance) -> FoundFile | None:
     """The very bytes of a steward at the name of another document, or as a part."""
     signed = sorted(world.ledger.signed.values())
     data, other = chance.pick(signed), canonical.decode(chance.pick(signed))
@@ -292,7 +292,9 @@ def _other(word: Any, signer: Signer, cluster: str) -> Any:
     return signer.key if len(word) == len(signer.key) else word[1:] + word[0]
 
 
-def _document_or_part(value: dict[str, Any], signer: Signer, chance: Chance, words: str) -> Found:
+def _document_or_part(
+    value: dict[str, Any], signer: Signer, chance: Chance, words: str
+) -> FoundFile:
     """As a document, or as the part of one that waits for others to sign it."""
     if not chance.hits(200):
         return _path(value), canonical.encode(value), words

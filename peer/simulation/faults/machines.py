@@ -215,7 +215,7 @@ def twin(world: World, who: Instance, chance: Chance) -> str | None:
 
 
 def _share_tells(world: World, who: Instance) -> bool:
-    """Whether the share shows that the restored home had a later life.
+    """Whether the shared folder shows that the restored home had a later life.
 
     Where all proof of it is gone, too, no software can know; then the person who restored it does
     what the manual says, and repairs it.

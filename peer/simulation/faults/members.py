@@ -220,7 +220,7 @@ strikes_max = 4  # in a run: each is work for everybody
 def flood_messages(world: World, who: Instance, chance: Chance) -> str | None:
     """A hostile member sends hundreds of valid messages, false answers and automatic loops.
 
-    They wait in its home, and its software puts them on the share as it does with any.
+    They wait in its home, and its software puts them in the shared folder as it does with any.
     """
     bad = villain(world, who)
     others = victims(world, bad) if bad else []
@@ -260,7 +260,7 @@ def _flood_message(bad: Instance, reader: Instance, chance: Chance, number: int)
 def false_relay(world: World, who: Instance, chance: Chance) -> str | None:
     """A hostile member of two clusters brings what nobody in the other one ever said.
 
-    In the name of somebody there, under a key that he never had.
+    In the name of somebody there, under a key that it never had.
     """
     bad = villain(world, who) if who.others else None
     if bad is None or not bad.others:

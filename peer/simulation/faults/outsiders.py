@@ -21,7 +21,7 @@ from peer.simulation.faults.files import (
     take,
 )
 from peer.simulation.faults.forgeries import (
-    Found,
+    FoundFile,
     at_another_name,
     card_by,
     changed,
@@ -146,7 +146,7 @@ def usurp(world: World, who: Instance, chance: Chance) -> str | None:
     # An agent's own key may be tried, too: it is as good as a stranger's.
     signer = Signer(who.signer.seed if chance.hits(600) else chance.draw(32))
     how = chance.below(10)
-    found: Found | None
+    found: FoundFile | None
     if how < 6:
         found = ruling_by(world, who, chance, signer)
     elif how < 8:
@@ -285,7 +285,7 @@ def hide_orders(world: World, who: Instance, chance: Chance) -> str | None:
 def delete_receipts(world: World, who: Instance, chance: Chance) -> str | None:
     """Receipts are deleted, once or for a while: of one reader, or of everybody.
 
-    Its authors keep their messages on the share until they see a receipt again.
+    Its authors keep their messages in the shared folder until they see a receipt again.
     """
     below = layout.PEERS if chance.hits(300) else layout.peer_folder(who.name)
     store = store_of(world, who)

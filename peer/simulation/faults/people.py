@@ -137,7 +137,7 @@ def enter(world: World, who: Instance, chance: Chance) -> bool:
 
 @fault
 def join(world: World, who: Instance, chance: Chance) -> str | None:
-    """A newcomer puts its card on the share; the steward admits it after a while."""
+    """A newcomer puts its card in the shared folder; the steward admits it after a while."""
     name = next((one for one in NEWCOMERS if one not in world.instances), None)
     if name is None:
         return None

@@ -1,9 +1,9 @@
-"""Which beats are due: the timetable beside what the home remembers of slots already beaten.
+"""Which scheduled ticks are due: the timetable, and the slots that the home remembers as done.
 
 Rules: a slot is remembered once its beat has succeeded, so a restart, or a clock that goes back,
 does not repeat it; after a sleep of the machine the newest slot stands for all that were missed.
-A slot at which the share was away is passed over and stays owed: the beat that comes through next
-stands for it.
+A slot at which the shared folder was away is passed over and stays owed: the beat that comes
+through next stands for it.
 No clock, however wrong, keeps a peer silent for longer than twice what it announced.
 """
 
@@ -17,7 +17,7 @@ SLOT = "slot"  # in the home's table `self`: the local time of the newest slot b
 _BACK_MS = 60_000
 
 
-class Beats:
+class Slots:
     """The schedule of one resident peer."""
 
     def __init__(self, timetable: Timetable, home: Home, clock: Clock) -> None:
