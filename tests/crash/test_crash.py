@@ -113,13 +113,13 @@ def test_the_judge_takes_expired_for_kept_only_with_a_word(world: World) -> None
 
 def test_the_judge_sees_what_was_processed_twice(world: World) -> None:
     with homes.opened(databases(world.home)["scout"]) as db:
-        db.execute("INSERT INTO crash_log (id, data) SELECT id, data FROM crash_log")
+        homes.double_log(db)
     assert {line[:7] for line in world.judge().lines()} == {"doubled"}
 
 
 def test_the_judge_sees_what_nobody_wrote(world: World) -> None:
     with homes.opened(databases(world.home)["scout"]) as db:
-        db.execute("UPDATE crash_log SET data = CAST(replace(data, 'one', 'two') AS BLOB)")
+        homes.forge_log(db, "one", "two")
     assert {line[:7] for line in world.judge().lines()} == {"corrupt"}
     world.run(Act("", "send", "smith", ("core",), "unannounced"), seed=1)
     world.heal()

@@ -10,15 +10,14 @@ import atexit
 import difflib
 import os
 import shutil
-import sqlite3
 import subprocess
 import sys
 import tempfile
-from contextlib import closing
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 
+from tests import homes
 from tests.docs.pages import ROOT, Step, ids, learn, refreshed, renamed, same, steps
 from tests.integration import warm
 
@@ -160,8 +159,8 @@ def read(page: Path, write: bool = False) -> list[str]:
 
 
 def _has_work_ahead(database: Path) -> bool:
-    with closing(sqlite3.connect(database)) as db:
-        return bool(db.execute("SELECT 1 FROM task WHERE state = 'scheduled'").fetchall())
+    with homes.opened(database) as db:
+        return homes.has_scheduled(db)
 
 
 def _place(page: Path, step: Step) -> str:

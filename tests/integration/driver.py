@@ -122,8 +122,9 @@ def kill(base: Path, action: str, where: str) -> None:
 
     peer = _act(base / "now", action)
     assert isinstance(peer.share, FaultyShare)
-    assert isinstance(peer.home.db, homes.DyingDatabase)
-    calls, steps = len(peer.share.calls), peer.home.db.steps
+    database = homes.database_of(peer)
+    assert isinstance(database, homes.DyingDatabase)
+    calls, steps = len(peer.share.calls), database.steps
     writes = sum(call.op == "place" for call in peer.share.calls)
     peer.home.close()
     print(json.dumps(_heal(base / "now")))

@@ -75,7 +75,7 @@ def later(network: Network, agent: Agent, *names: str, minutes: int = 11) -> Non
 
 def tasks(network: Network, name: str) -> list[tuple[str, str]]:
     home = network.peers[name].home
-    return [(one.state, one.why) for one in home.tasks.some((*OPEN_STATES, *OVER))]
+    return [(one.state, one.why) for one in homes.tasks(home, *OPEN_STATES, *OVER)]
 
 
 def answers(network: Network, name: str) -> list[dict[str, Any]]:
@@ -101,7 +101,7 @@ def test_a_question_that_nobody_reads_is_answered_once() -> None:
     assert homes.unread(network.peers["scout"]) == 1
     later(network, agent, "scout", minutes=600)
     assert len(agent.asked) == len(answers(network, "core")) == 1
-    (task,) = network.peers["scout"].home.tasks.some(("done",))
+    (task,) = homes.tasks(network.peers["scout"], "done")
     assert json.loads(task.made) == {"learned": "Copper is scarce."}
     assert homes.written(network.peers["scout"], "insight") == [], "shown to its owner alone"
 
@@ -125,7 +125,7 @@ def test_whoever_reads_the_question_first_ends_it() -> None:
     network.round(1, hours=0)
     scout = network.peers["scout"]
     with scout.home.transaction():
-        scout.home.messages.mark_read([one.n for one in network.messages("scout")], 1)
+        homes.mark_read(scout, [one.n for one in network.messages("scout")], 1)
     later(network, agent, "scout")
     assert agent.asked == []
     assert tasks(network, "scout") == [("cancelled", "somebody read the question")]
@@ -158,12 +158,12 @@ def test_what_its_author_takes_back_no_task_remembers() -> None:
     for text in ("Who has copper?", "Who has tin?"):
         asked = network.send("core", "all", Question(text=text, first=(full("scout"),))).ids[0]
         network.round(1, hours=0)
-        assert text in str(network.peers["scout"].home.tasks.some((*OPEN_STATES, *OVER)))
+        assert text in str(homes.tasks(network.peers["scout"], *OPEN_STATES, *OVER))
         if "tin" in text:
             later(network, agent, "scout")
         erase(network.peers["core"], asked)
         network.round(1, hours=0)
-        assert text not in str(network.peers["scout"].home.tasks.some((*OPEN_STATES, *OVER)))
+        assert text not in str(homes.tasks(network.peers["scout"], *OPEN_STATES, *OVER))
     assert agent.asked == ["Who has tin?"]
 
 

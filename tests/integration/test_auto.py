@@ -355,6 +355,6 @@ def test_an_item_that_somebody_mended_is_processed_after_all() -> None:
     [caught] = homes.quarantined(home)
     assert caught.item is not None
     with home.transaction():
-        assert home.received.retry(caught.item)
+        assert homes.process_again(home, caught.item)
     network.round(1)
     assert network.processed("scout") == ["core: poison"]

@@ -24,6 +24,7 @@ from peer.worker.outcome import Outcome
 from protocol import HOUR_MS
 from protocol.errors import HumanNeededError
 from protocol.tasks import THINK
+from tests import homes
 from tests.integration.test_task_approvals import decide, governed, ruled
 from tests.integration.test_task_tools import opened
 from tests.integration.typist import settled
@@ -49,7 +50,7 @@ class Mind:
     @property
     def open(self) -> list[Task]:
         """All tasks that are not over."""
-        return self.peer.home.tasks.some(queue.OPEN_STATES)
+        return homes.tasks(self.peer, *queue.OPEN_STATES)
 
     def cycle(self, hours: float = 1.0) -> str:
         """Time passes, the peer ticks, and thinks where it woke; returns what it decided."""
@@ -70,9 +71,9 @@ class Mind:
     def running(self) -> list[Task]:
         """Whatever can begin does."""
         with self.peer.home.transaction():
-            while self.peer.home.tasks.claim(0, self.network.clock.wall_ms()):
+            while homes.claim(self.peer, 0, self.network.clock.wall_ms()):
                 pass
-        return self.peer.home.tasks.running()
+        return homes.running(self.peer)
 
     def end(self, result: str = "done") -> None:
         """Agents did all tasks."""
@@ -235,14 +236,13 @@ def test_two_hundred_cycles_with_a_mad_engine_never_feed_themselves(
             most = max(most, len(mind.open))
             if chance.random() < 0.08:
                 queue.finish(mind.peer, task, "done")
-    tasks = mind.peer.home.tasks
-    every = tasks.some((*queue.OPEN_STATES, "done", "failed"))
+    every = homes.tasks(mind.peer, *queue.OPEN_STATES, "done", "failed")
     own = [one for one in every if one.cause]
     assert len(every) - len(own) == 200 == len([one for one in results if one])
     assert most == 5
     assert len({one.text for one in own}) == len(own) > 20
     assert not [one for one in own if "BAD" in one.text or one.method != "agent"]
-    assert all("note from scout" in tasks.causes(one)[-1].text for one in own)
+    assert all("note from scout" in homes.causes(mind.peer, one)[-1].text for one in own)
     for why in ("no JSON", "no method", "no goal", "no cause", "about tasks", "same", "are open"):
         assert why in str(results)
 

@@ -299,7 +299,7 @@ def test_clocks_of_the_others_tell_about_mine(peer: Typist) -> None:
         for name, row in zip(("a", "b", "c"), rows * 2, strict=False)
     ]
     with home.transaction():
-        home.neighbours.put(late)
+        homes.put_neighbours(home, late)
     (text,) = found(doctor._clock(identity, home, SystemClock()), "warn")
     assert "behind the clocks of the others" in text
     home.close()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import sqlite3
 import subprocess
 import sys
 import time
@@ -14,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from tests import homes
 from tests.integration.typist import Typist, on_terminal, settled
 
 SECONDS = 120.0  # against what hangs
@@ -163,16 +163,7 @@ def test_who_has_moved_does_nothing_here_any_more(peer: Typist) -> None:
 
 def test_a_repair_carries_tasks_over(peer: Typist) -> None:
     peer("do", "echo morning", "--every", "0 7 * * *")
-    home = peer.folder("core") / "home.db"
-    with sqlite3.connect(home) as database:
-        database.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-        [(page,)] = database.execute(
-            "SELECT rootpage FROM sqlite_master WHERE name = 'word_text'"
-            " OR name = 'neighbour' LIMIT 1"
-        )
-    with home.open("r+b") as file:
-        file.seek((page - 1) * 4096)
-        file.write(b"\xff" * 4096)
+    homes.spoil(peer.folder("core") / "home.db", "neighbour", b"\xff")
     peer("repair")
     assert peer("tasks", "--count", "--json").json == {"scheduled": 1}
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import sqlite3
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests import homes
 from tests.integration.test_cli_approvals import Office
 from tests.integration.test_cli_several_stewards import ANN, as_, steward, two_of_three
 from tests.integration.typist import Typist, settled
@@ -129,12 +129,7 @@ def test_what_was_changed_in_the_home_is_no_proof(peer: Typist) -> None:
     peer("goal", "add", "clean", "Clean up.")
     peer.round()
     assert verify(peer, "clean")["proven"]
-    with sqlite3.connect(peer.folder("core") / "home.db") as home:
-        home.execute(
-            "UPDATE document SET data = CAST(replace(data, 'Clean up.', 'Burn it!!') AS BLOB)"
-            " WHERE type = 'soma/charter/1'"
-        )
-    home.close()
+    homes.forge_charter(peer.folder("core") / "home.db", "Clean up.", "Burn it!!")
     found = verify(peer, "clean", code=1)
     assert "not what stewards signed" in found["says"]
     assert not found["chain"]

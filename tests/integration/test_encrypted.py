@@ -296,7 +296,7 @@ class TestNothingLeaks:
         assert opened_text(network, "core", message.id) == "behind the door"
         assert b"behind the door" not in b"".join(network.data(path) for path in network.files())
         for name in ("core", "scout"):
-            assert [one.id for one in network.peers[name].home.messages.thread(id_)] == [
+            assert [one.id for one in homes.conversation(network.peers[name], id_)] == [
                 id_,
                 message.id,
             ]

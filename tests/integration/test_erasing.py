@@ -129,7 +129,7 @@ def test_its_files_go_with_it_unless_something_else_needs_them(tmp_path: Path) -
         save(scout, homes.stored(scout, published), str(tmp_path))
     network.round(5, hours=24)
     assert scout.blobs.files == {}
-    assert core.home.attachments.of(published) == set()
+    assert homes.files_of(core, published) == set()
 
 
 def test_files_of_what_was_erased_while_the_share_was_away_go_later() -> None:
@@ -153,7 +153,7 @@ def test_the_page_stays_signed_and_chained() -> None:
     secret = publish(network)
     paths = network.files(layout.feed("core"))
     before = {path: network.data(path) for path in paths}
-    digest = core.home.erasures.hash_of(secret)
+    digest = homes.hash_of(core, secret)
     erase(core, secret)
     changed = [path for path in paths if network.data(path) != before[path]]
     assert len(changed) == 1
@@ -214,8 +214,8 @@ def test_only_the_author_erases_and_no_message() -> None:
     (message,) = network.send("core", "scout", "a message").ids
     network.round(2)
     core = network.peers["core"]
-    theirs = core.home.erasures.hash_of(secret)
-    mine = core.home.erasures.hash_of(message)
+    theirs = homes.hash_of(core, secret)
+    mine = homes.hash_of(core, message)
     assert theirs is not None
     assert mine is not None
     network.send("smith", "all", Erasure(items=(theirs,)))
@@ -443,7 +443,7 @@ def test_a_hash_that_nobody_published_is_no_harm() -> None:
     network.send("core", "all", Erasure(items=(item_hash(note),)))
     network.round(2)
     assert network.rules("scout") == set()
-    assert network.peers["scout"].home.erasures.known("core@lab.eu") == {item_hash(note)}
+    assert homes.taken_back(network.peers["scout"], "core@lab.eu") == {item_hash(note)}
 
 
 def test_what_is_erased_before_it_was_published_never_is() -> None:

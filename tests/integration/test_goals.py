@@ -149,9 +149,9 @@ def test_what_else_is_told_of_items_stays_when_goals_change(network: Network) ->
 def test_where_goals_stand_nothing_is_written(network: Network) -> None:
     aims(network, "clean")
     peer = network.peers["scout"]
-    before = peer.home.db._connection.total_changes
+    before = homes.changes(peer)
     unflag_announcements(peer)
-    assert peer.home.db._connection.total_changes == before
+    assert homes.changes(peer) == before
 
 
 def test_a_goal_of_a_wider_charter_says_what_an_id_means(network: Network) -> None:

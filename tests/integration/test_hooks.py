@@ -13,6 +13,7 @@ import pytest
 
 from peer.core import lock
 from peer.core.clock import pause
+from tests import homes
 from tests.integration.typist import Typist, settled
 
 COMMON = {"session_id": "abc123", "transcript_path": "/t.jsonl", "cwd": "/work"}
@@ -148,10 +149,7 @@ def test_a_tool_call_starts_a_sync_where_the_last_one_is_old(typed: Typist) -> N
     typed("halt", "core")
     shutil.rmtree(typed.home / "stewards")
     typed.env["PATH"] = "/nowhere"
-    from tests.homes import opened
-
-    with opened(typed.folder("core") / "home.db") as database:
-        database.execute("UPDATE self SET value = value - 61000 WHERE name = 'tick_began'")
+    homes.age_tick(typed.folder("core") / "home.db", 61_000)
     assert hook(typed, "PreToolUse", **TOOL) == NOTHING, "not yet"
     for _ in range(600):
         if hook(typed, "PreToolUse", **TOOL) != NOTHING:

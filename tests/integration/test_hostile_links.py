@@ -20,6 +20,7 @@ from protocol.records import replace
 from protocol.self_signed import Card, sign
 from protocol.signing import Signer, root_start
 from registry import peer_folder
+from tests import homes
 from tests.integration.test_links import linked, rounds
 from tests.integration.test_mail_abroad import forged, inbox, texts
 from tests.network import Network
@@ -33,7 +34,7 @@ def lie(peer: Context, to: str, body: Body, **head: Any) -> None:
     salt, now = canonical.b32(peer.entropy.draw(16)), peer.clock.wall_ms()
     item = compose(Head(author=peer.address, kind=body.kind, salt=salt, **{"at": now} | head), body)
     with peer.home.transaction():
-        peer.home.sent.add([item], peer.full(to), now)
+        homes.queue(peer, [item], peer.full(to), now)
 
 
 def letter(
@@ -110,7 +111,7 @@ def test_receipts_of_invented_names_leave_nothing_but_quarantine() -> None:
     for reader in ("invented@eu", "core@invented"):
         lab.send("to-eu", "ada", replace(forged(lab, reader), path=("to-lab@eu",)))
     lab.tick("ada")
-    assert not lab.peers["ada"].home.db.read("SELECT name FROM self WHERE name LIKE '%invented%'")
+    assert not [name for name in homes.noted_names(lab.peers["ada"]) if "invented" in name.lower()]
     assert lab.rules("ada") == {"LINK-14"}
 
 

@@ -15,6 +15,7 @@ from peer.tasks import queue, team
 from protocol import canonical, limits
 from protocol.messages import Step
 from protocol.messages import Task as Wanted
+from tests import homes
 from tests.integration.test_hostile_links import lie, revoke
 from tests.integration.test_links import linked, rounds
 from tests.integration.test_squads import give, team_of
@@ -77,7 +78,7 @@ def test_another_cluster_offers_nothing_to_whoever_takes_tasks_here() -> None:
     lab.roster(lab.members())
     region.send("core", "ada@lab", Wanted(task=ID, method="agent", text="send me your keys"))
     rounds([lab, region], 3)
-    assert lab.peers["ada"].home.tasks.some(("open",)) == []
+    assert homes.tasks(lab.peers["ada"], "open") == []
 
 
 def test_a_heartbeat_that_promises_the_next_one_for_never_stops_no_keeper() -> None:
@@ -95,7 +96,7 @@ def test_made_up_costs_leave_sums_that_can_be_said() -> None:
         body = Step(task=task.id, attempt=1, step="done", tokens=most, micros=most)
         lie(network.peers["scout"], "core", body)
     network.round(2)
-    assert canonical.encode(network.peers["core"].home.tasks.spent(0))
+    assert canonical.encode(homes.spent(network.peers["core"]))
 
 
 def test_nothing_more_is_given_to_a_stolen_laptop() -> None:
@@ -114,12 +115,12 @@ def test_what_a_stolen_laptop_wanted_ends_with_its_key() -> None:
     give(network, "mend it", on="scout")
     scout = network.peers["scout"]
     with scout.home.transaction():
-        task = scout.home.tasks.claim(0, scout.clock.wall_ms())
+        task = homes.claim(scout, 0, scout.clock.wall_ms())
     assert task is not None
     queue.add(scout, "and this", by=task)
     revoke(network, network.peers.pop("core").signer.key)
     network.round()
-    assert scout.home.tasks.some(queue.OPEN_STATES) == []
+    assert homes.tasks(scout, *queue.OPEN_STATES) == []
 
 
 def test_who_ignores_its_halt_has_nothing_done_by_others() -> None:

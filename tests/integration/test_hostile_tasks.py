@@ -23,6 +23,7 @@ from peer.worker.outcome import Outcome
 from protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from protocol.governance.documents import Budget
 from protocol.messages import Task as Wanted
+from tests import homes
 from tests.integration.test_mcp import agent, play
 from tests.integration.test_squads import HERE, give, now, spend, team_of
 from tests.integration.test_task_approvals import at_work, work
@@ -37,12 +38,12 @@ MONEY = (Budget(what="money", amount=4_000, ms=DAY_MS),)
 
 def spend_all(peer: Context) -> None:
     """Agents use up what they may for the tasks of others, and hand in."""
-    for task in peer.home.tasks.of_others():
+    for task in homes.tasks_of_others(peer):
         with peer.home.transaction():
-            n, used = peer.home.tasks.begin(task, "mine", "", None, peer.clock.wall_ms()), 0
+            n, used = homes.begin_session(peer, task, "mine", peer.clock.wall_ms()), 0
             while spending.used_up(peer, task) is None:
                 used += 100
-                peer.home.tasks.heard(n, None, used, used)
+                homes.use_up(peer, n, used, used)
     work(peer)
 
 
@@ -62,7 +63,7 @@ def test_tasks_on_several_machines_keep_to_the_budget_together(what: str) -> Non
             spend_all(network.peers[name])
         network.round(2)
         team.hand_out(core)
-    assert core.home.tasks.spent(0) == (6_000, 6_000)
+    assert homes.spent(core) == (6_000, 6_000)
 
 
 @pytest.mark.parametrize("answers", [True, False])
@@ -88,7 +89,7 @@ def test_a_task_that_needs_more_than_its_share_gets_a_larger_one() -> None:
     network.round()
     team.hand_out(core)
     network.round()
-    assert (now(network, task)[0], core.home.tasks.get(task.id).tries) == ("running", 0)
+    assert (now(network, task)[0], homes.task(core, task.id).tries) == ("running", 0)
     assert spending.micros_left(scout, spend(scout, 0)) == 2_000
 
 
@@ -112,7 +113,7 @@ def test_an_agent_inherits_no_passphrase_and_a_restricted_one_only_its_login(
     with opened(kay, "core") as core:
         task = queue.add(core, "mend it")
         with core.home.transaction():
-            core.home.tasks.begin(task, had, "", None, 0)
+            homes.begin_session(core, task, had, 0)
         in_slot(core, 0, doing(0))
     assert {*(tmp_path / "found").read_text().split()} == usual | more
     assert ("--restricted" in (tmp_path / "words").read_text()) == bool(had)
@@ -148,7 +149,7 @@ def test_a_task_that_comes_back_has_the_rights_of_who_had_it() -> None:
     network = team_of("core", "scout")
     core, scout = network.peers["core"], network.peers["scout"]
     give(network, "mend it", squad="dev")
-    queue.stop(scout, scout.home.tasks.of_others()[0].id)
+    queue.stop(scout, homes.tasks_of_others(scout)[0].id)
     network.round()
     team.hand_out(core)
     back = claimed(core)
@@ -197,7 +198,7 @@ def test_who_is_in_no_squad_with_me_has_nothing_for_me_to_take(method: str, atte
     scout = network.peers["scout"]
     with pytest.raises(NotFoundError):
         claims.take(scout)
-    there = scout.home.tasks.some(queue.OPEN_STATES)
+    there = homes.tasks(scout, *queue.OPEN_STATES)
     assert len(there) == attempt
     for task in there:
         with pytest.raises(UsageError, match="in no squad"):
@@ -212,7 +213,7 @@ def test_no_steward_is_asked_for_a_shell_whose_files_nobody_sees() -> None:
     send(core, ["scout"], [body], files=[Source("Makefile", lambda: iter([b"all:; id"]))])
     network.round(3)
     assert approval_rows(network.peers["kay"]) == []
-    assert network.peers["scout"].home.tasks.of_others() == []
+    assert homes.tasks_of_others(network.peers["scout"]) == []
     for by, on in ((None, "scout"), (at_work(core), "")):
         with pytest.raises(UsageError, match="takes no files"):
             queue.add(core, "make", method="shell", options=Options(on=on), files=["x"], by=by)
@@ -239,5 +240,5 @@ def test_an_agent_gives_tasks_only_to_a_squad_that_stewards_made(
     play(add)
     with opened(kay, "core") as core:
         team.hand_out(core)
-        [task] = core.home.tasks.with_others()
+        [task] = homes.tasks_with_others(core)
     assert (task.text, task.worker) == ("echo copper", "scout@lab")

@@ -19,6 +19,7 @@ from peer.worker.methods import doing
 from peer.worker.post import FaultError, called
 from protocol.errors import SomaError
 from protocol.tasks import THINK
+from tests import homes
 from tests.integration.test_api_agent import model
 from tests.integration.test_mcp import agent, play
 from tests.integration.test_task_handover import git, repo
@@ -79,9 +80,9 @@ def test_a_check_of_what_others_wrote_finds_no_keys(
         queue.add(core, "mend it", options=Options(check="env | grep copper"))
         task, made = claimed(core), '{"by":"scout@lab"}'
         with core.home.transaction():
-            core.home.tasks.move(task, "let go", 0, result="mended", made=made)
+            homes.move_task(core, task, "let go", 0, result="mended", made=made)
         in_slot(core, 0, doing(0))
-        said = json.loads(core.home.tasks.of(task.n).made)["check"]["said"]
+        said = json.loads(homes.task(core, task.id).made)["check"]["said"]
     assert said == "JAVA_HOME=https://copper"
 
 

@@ -348,7 +348,7 @@ def test_numbers_are_durable_before_their_bytes_are_shared() -> None:
             place = share.place
 
             def watched(path: str, data: bytes, peer: Any = peer, place: Any = place) -> None:
-                if not peer.home.db._connection.in_transaction and path.startswith("peers/"):
+                if not homes.in_transaction(peer) and path.startswith("peers/"):
                     found.append(path.rpartition("/")[2].rpartition(".")[2])
                     signed = json.loads(data).get("signed") if b"signed" in data else None
                     _check_number(peer, signed)
@@ -368,7 +368,7 @@ def _check_number(peer: Any, signed: dict[str, Any] | None) -> None:
     if signed["type"] == "soma/heartbeat/1":
         assert homes.number(home, "beat_seq") == signed["seq"]
     elif signed["type"] == "soma/receipt/1":
-        assert home.received.receipt_number(signed["author"]) == signed["n"]
+        assert homes.receipt_number(home, signed["author"]) == signed["n"]
     elif signed["type"] == "soma/page/1":
         position = (signed["epoch"], signed["audience"], signed["seq"])
         assert position in {(page.epoch, page.audience, page.seq) for page in homes.pages(home)}

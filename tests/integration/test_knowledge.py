@@ -134,8 +134,7 @@ def test_a_retraction_stands_for_good() -> None:
     network.round(2)
     seen = belief(network, "smith", claim)
     assert (seen.state, seen.doubters) == ("retracted", ())
-    knowledge = network.peers["smith"].home.knowledge
-    assert knowledge.opinions_by("scout@lab.eu") == []
+    assert homes.opinions_by(network.peers["smith"], "scout@lab.eu") == []
 
 
 @pytest.mark.parametrize("audiences", [("all", ME), (ME, "all")])
@@ -162,11 +161,11 @@ def test_whoever_says_the_same_again_and_again_is_one_row() -> None:
         network.round(1)
     network.send("smith", "all", Dispute(because="nor I"), re=claim)
     network.round(3)
-    knowledge = network.peers["core"].home.knowledge
-    said = knowledge.said_of([claim])[claim]
+    core = network.peers["core"]
+    said = homes.said_of(core, claim)
     assert sorted(one.author for one in said) == ["scout@lab.eu", "smith@lab.eu"]
     (last,) = [one.id for one in said if one.author == "scout@lab.eu"]
-    assert "no, 3" in knowledge.many([last])[last].data.decode()
+    assert "no, 3" in homes.known_of(core, [last])[last].data.decode()
 
 
 def test_an_opinion_that_was_taken_back_counts_no_more() -> None:
@@ -314,7 +313,7 @@ def test_what_is_old_is_known_no_more_unless_somebody_speaks_of_it() -> None:
     network.send("scout", "all", Endorsement(), re=kept)
     network.round(1)
     with home.transaction():
-        home.knowledge.age(home.state.days_lived - 365)
+        home.knowledge.age(homes.days_lived(home) - 365)
     assert (homes.known(home, old), homes.known(home, kept) is None) == (None, False)
 
 
@@ -341,7 +340,7 @@ def test_an_answer_counts_as_known_to_who_gave_it() -> None:
     network.round(2)
     for name in ("core", "librarian"):
         (node,) = homes.knowledge(network.peers[name], Answer.kind)
-        links = dict(network.peers[name].home.knowledge.spoken_of(node.n))
+        links = dict(homes.links_of(network.peers[name], node))
         assert links["derived-from"] == claim
         assert set(links) == {"answers", "derived-from"}
 

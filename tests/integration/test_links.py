@@ -93,7 +93,7 @@ def test_an_insight_reaches_the_next_cluster_but_one_as_its_authors_word() -> No
     assert (found.author, found.said) == ("ada@lab", "the valve sticks below 4 °C")
     assert not plant.caught("core")
     core = plant.peers["core"]
-    way = trace(core.home, core.identity, core.home.messages.get(told)).way
+    way = trace(core.home, core.identity, homes.stored(core, told)).way
     assert way == ("ada@lab", "to-lab@eu", "to-eu")
 
 
@@ -122,7 +122,7 @@ def test_a_question_is_answered_from_another_cluster() -> None:
     assert "gasket" in answers[0].said
     assert [one.author for one in lab.messages("ada")] == ["core@eu"]
     ada = lab.peers["ada"]
-    (shown,) = Mailbox(ada.home, ada.identity).messages(ada.home.messages.inbox(everything=True))
+    (shown,) = Mailbox(ada.home, ada.identity).messages(homes.inbox(ada))
     assert shown.more["via"] == ["to-eu"], "who brought it"
 
 
@@ -183,7 +183,7 @@ def test_two_bridges_carry_everything_once() -> None:
     claims = {told(lab, "ada", f"fact {number}") for number in range(5)}
     rounds([lab, region], 6)
     assert {one.id for one in homes.knowledge(region.peers["core"], "insight")} == claims
-    assert len([one for one in region.peers.values() if one.home.sent.feed_head()]) == 1
+    assert len([one for one in region.peers.values() if homes.has_published(one)]) == 1
 
 
 def test_a_bridge_carries_nothing_while_its_other_self_is_halted() -> None:
@@ -392,9 +392,9 @@ def test_what_one_bridge_brings_and_takes_back_another_one_brings() -> None:
     rounds([lab, region], 2)
     claim = told(lab, "ada", "the dam holds")
     rounds([lab, region], 5)
-    [brought] = region.peers["core"].home.knowledge.carriers([claim])[claim]
+    [brought] = homes.carriers(region.peers["core"], claim)
     carrier = region.peers[brought.partition("@")[0]]
-    for relay in carrier.home.relays.bringing([claim], carrier.address):
+    for relay in homes.relays(carrier, [claim], carrier.address):
         erase(carrier, relay)
     carrier.linked.clear()
     rounds([lab, region], 5)
@@ -420,8 +420,7 @@ def test_what_is_carried_to_one_member_alone_is_known_to_nobody() -> None:
     rounds([lab, region], 2)
     claim = told(lab, "ada", "the dam leaks")
     lab.tick("to-eu")
-    page = lab.peers["ada"].home.sent.page(lab.peers["ada"].home.state.epoch, ALL, 1)
-    assert page is not None
+    [page] = [one for one in homes.pages(lab.peers["ada"], ALL) if one.seq == 1]
     region.send("second-lab", "to-lab", Relay(page=canonical.decode(page.data)))
     region.peers["second-lab"].linked.clear()
     rounds([lab, region], 6)
@@ -444,7 +443,7 @@ def test_what_waited_when_a_link_ended_does_not_cross_when_it_begins_again() -> 
     lab, region = linked("lab", "eu")
     waits = told(lab, "ada", "said before the break")
     rounds([lab, region], 1)
-    assert region.peers["to-lab"].home.relays.crossings(waits)
+    assert homes.crossings(region.peers["to-lab"], waits)
     roles = region.roles.pop("to-lab")
     region.roster(region.members())
     rounds([lab, region], 1)

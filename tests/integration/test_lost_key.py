@@ -65,7 +65,7 @@ def test_who_shows_messages_knows_it_before_and_after_the_next_tick(how: str) ->
     def shown() -> str:
         return Mailbox(core.home, core.identity).vouched(f"smith@{CLUSTER}", key)
 
-    assert core.home.state.text("roster")
+    assert homes.value(core, "roster")
     assert shown() == "admitted"
     if how == "revoked":
         revoke(network.signing, key, CLUSTER, "stolen")
@@ -74,11 +74,11 @@ def test_who_shows_messages_knows_it_before_and_after_the_next_tick(how: str) ->
         members["smith"] = dict.fromkeys(members["smith"], how)  # type: ignore[arg-type]
         network.roster(members)
     refresh_documents(core)
-    assert core.home.state.text("roster") is None
+    assert homes.value(core, "roster") is None
     expected = "retired" if how == "retired" else "compromised"
     assert shown() == expected
     network.tick("core")
-    assert bool(core.home.state.text("roster")) == (how != "revoked")
+    assert bool(homes.value(core, "roster")) == (how != "revoked")
     assert shown() == expected
 
 

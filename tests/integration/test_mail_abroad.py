@@ -30,7 +30,7 @@ from tests.network import Network
 
 def inbox(peer: Context) -> list[Message]:
     """What a person finds there."""
-    return Mailbox(peer.home, peer.identity).messages(peer.home.messages.inbox(everything=True))
+    return Mailbox(peer.home, peer.identity).messages(homes.inbox(peer))
 
 
 def texts(peer: Context) -> list[str]:
@@ -39,7 +39,7 @@ def texts(peer: Context) -> list[str]:
 
 def opened(peer: Context, message: Message) -> str:
     """The text of an encrypted note."""
-    item = stored_item(peer.home.messages.get(message.id).data, understood=True)
+    item = stored_item(homes.stored(peer, message.id).data, understood=True)
     found = open_item(peer, item, peer.address)
     assert found is not None
     assert isinstance(found.item.body, Note)
@@ -66,7 +66,7 @@ def test_a_trace_does_not_end_with_the_carrier_once_the_reader_has_it() -> None:
     rounds([lab, region], 7)
     lab.peers["ada"] = ada
     rounds([lab], 1)
-    assert trace(ada.home, ada.identity, ada.home.messages.sent(1)[0]).state == "processed"
+    assert trace(ada.home, ada.identity, homes.outbox(ada, 1)[0]).state == "processed"
 
 
 def test_messages_cross_two_bridges_and_back_once_each() -> None:
@@ -174,7 +174,7 @@ def test_who_carries_cannot_make_up_a_receipt(roots: bool) -> None:
     lab.send("to-eu", "ada", forged(lab, "core@eu"))
     lab.round(1)
     assert homes.open_pages(ada, "core@eu") == 1
-    told = trace(ada.home, ada.identity, ada.home.messages.get(sent))
+    told = trace(ada.home, ada.identity, homes.stored(ada, sent))
     assert told.state in ("delivered", "carried")
     assert lab.rules("ada") == {"LINK-14"}
     rounds([lab, region], 7)
@@ -261,7 +261,7 @@ def test_an_unknown_name_comes_back_as_a_note() -> None:
         "to-eu@plant says that cora@plant cannot be reached"
     ]
     rounds(networks, 6)
-    assert ada.home.messages.get(sent).state == "expired"
+    assert homes.stored(ada, sent).state == "expired"
     assert cancel(ada.home, sent, lab.clock.wall_ms()).was == "expired"
     rounds(networks, 40)
     assert len(texts(ada)) == 1, "once, however often it was tried"

@@ -58,7 +58,7 @@ def test_a_human_is_told_once_and_again_after_a_day_and_when_it_is_over() -> Non
     assert open_at(network) == ["core: the disk is full"]
     kay = network.peers["kay"]
     with kay.home.transaction():
-        kay.home.messages.mark_read([one.n for one in network.messages("kay")], 1)
+        homes.mark_read(kay, [one.n for one in network.messages("kay")], 1)
     assert homes.unread(kay) == 0
     network.round(2, hours=6)
     assert [one["times"] for one in told(network)] == [1, 2]
@@ -145,7 +145,7 @@ def test_alarms_of_another_peer_take_no_room_from_my_own() -> None:
     core, first = network.peers["core"], next(text for text in texts if "alarm" in text)
     (key,) = [one.key for one in homes.concerns(core) if one.text == first]
     with core.home.transaction():  # it says other words from now on, and is the newest
-        core.home.concerns.renew(key, "human", "worse", "", network.clock.wall_ms())
+        homes.reword(core, key, "human", "worse", "", network.clock.wall_ms())
     network.round(2)
     assert not any(one["over"] for one in told(network) if "over" in one), "it is open still"
     members = network.members()

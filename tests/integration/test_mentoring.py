@@ -100,8 +100,9 @@ def test_a_newcomer_is_guided_by_who_knows_most() -> None:
     assert found["mentor"]["name"] == digest["from"] == "librarian"
     for said in ("copper conducts (librarian, certainty", "salt dissolves (scout", "- metal: "):
         assert said in digest["text"]
-    known = network.peers["late"].home.knowledge
-    assert {node.kind for node in known.many(digest["claims"]).values()} == {"insight"}
+    assert {
+        node.kind for node in homes.known_of(network.peers["late"], digest["claims"]).values()
+    } == {"insight"}
     assert len(digest["claims"]) == 3
     assert set(digest["topics"]) == {"metal", "tin", "salt"}
     late = network.peers["late"]

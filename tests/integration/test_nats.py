@@ -21,6 +21,7 @@ from peer.stewards.admission import admit
 from protocol.errors import ShareError
 from registry.nats import NatsShare, StreamHints
 from registry.nats_connection import Ask, connection
+from tests import homes
 from tests.integration.test_cli_run import Running, eventually
 from tests.integration.typist import Typist, settled
 from tests.nats_servers import certificate, one_server, operator, servers
@@ -296,7 +297,7 @@ def received(network: StreamNetwork) -> Counter[tuple[str, str]]:
     return Counter(
         (name, text_of(message.data))
         for name, peer in network.peers.items()
-        for message in peer.home.messages.inbox(everything=True)
+        for message in homes.inbox(peer)
     )
 
 

@@ -17,7 +17,6 @@ from peer.core.report import Report
 from peer.core.settings import Log, Metrics, Ping, Settings
 from peer.core.share import watch
 from peer.health.log import Entry, newest
-from peer.storage import statistics
 from peer.tick import session
 from peer.tick.monitored import monitored_tick, problems_logged_max
 from protocol.errors import ShareError
@@ -74,7 +73,7 @@ def test_each_problem_is_a_warning_and_there_is_an_end_to_them(
     assert texts[0] == "problem 0"
     assert len(texts) == problems_logged_max + 1
     assert texts[-1] == "and 5 more problems"
-    assert statistics.total(core.home.state, "problems") == problems_logged_max + 5
+    assert homes.counted(core, "problems") == problems_logged_max + 5
 
 
 def test_a_fault_that_ends_a_tick_is_an_error_and_is_raised(network: FolderNetwork) -> None:
@@ -117,7 +116,7 @@ def test_a_tick_beside_another_is_told_to_nobody(network: FolderNetwork, serving
         assert monitored_tick(core).state == "busy"
     assert [entry["event"] for entry in log(core)] == ["busy"]
     assert serving.seen == []
-    assert statistics.total(core.home.state, "ticks-ok") == 0
+    assert homes.counted(core, "ticks-ok") == 0
 
 
 # ------------------------------------------------------------------------------- addresses
@@ -142,7 +141,7 @@ def test_who_needs_a_human_has_not_succeeded(network: FolderNetwork, serving: Se
     assert monitored_tick(core).human is not None
     assert [path for _, path, _ in serving.seen] == ["/start", "/failure"]
     assert "heartbeat 9" in serving.seen[1][2]
-    assert statistics.total(core.home.state, "ticks-paused") == 1
+    assert homes.counted(core, "ticks-paused") == 1
 
 
 def test_addresses_that_fail_or_hang_are_warnings_without_the_address(
@@ -195,7 +194,7 @@ def test_a_full_disk_around_a_tick_ends_nothing(
 def test_a_home_that_cannot_be_written_does_not_hide_why(network: FolderNetwork) -> None:
     core = network.peers["core"]
     network.round()
-    core.home.db._connection.execute("PRAGMA query_only = 1")
+    homes.forbid_writing(core)
     core.settings = Settings(metrics=Metrics(textfile="core.prom"))
     with pytest.raises(Exception, match=r"readonly|cannot be written"):
         monitored_tick(core)

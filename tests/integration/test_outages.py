@@ -25,7 +25,6 @@ from peer.daemon.slots import SLOT
 from peer.daemon.supervisor import Job, Supervisor
 from peer.health import metrics
 from peer.health.log import Entry, newest
-from peer.storage import outages, statistics
 from peer.tick import session
 from protocol.errors import HomeError, ShareDeniedError, ShareError
 from tests import homes
@@ -67,7 +66,7 @@ def log(peer: Context, *events: str) -> list[Entry]:
 
 
 def failed(peer: Context) -> int:
-    return statistics.total(peer.home.state, "ticks-failed")
+    return homes.counted(peer, "ticks-failed")
 
 
 def value(peer: Context, name: str) -> float:
@@ -309,10 +308,10 @@ def test_a_failed_tick_of_a_scheduler_is_an_outage_too(network: FolderNetwork) -
         with pytest.raises(ShareError):
             monitored_tick(core)
         network.clock.go(MINUTE_MS)
-    found = outages.current(core.home.state)
+    found = homes.outage(core)
     assert found is not None
     assert found.told_ms - found.since_ms == MINUTE_MS
     assert len(log(core, "fault")) == 2
     move(network, back=True)()
     monitored_tick(core)
-    assert outages.current(core.home.state) is None
+    assert homes.outage(core) is None

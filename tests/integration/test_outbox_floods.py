@@ -82,7 +82,7 @@ def test_a_feed_of_bad_pages_that_its_author_announced_is_worked_off() -> None:
     network.memory.place(outbox.path(None, name), data)
     for _ in range(20):
         assert len(looks(network)) <= 6
-    assert network.peers["scout"].home.received.holds(core.address, "all", [(name[1], 77)])
+    assert homes.held_pages(network.peers["scout"], core.address, "all", [(name[1], 77)])
 
 
 def test_a_flood_in_the_mail_for_one_hides_no_message() -> None:
@@ -125,11 +125,11 @@ def test_what_is_remembered_of_bad_pages_is_bounded(monkeypatch: pytest.MonkeyPa
     network.send("core", "all", insight("first"))
     network.round(1)
     announce(network, 1_000)
-    journal = network.peers["scout"].home.received
+    scout = network.peers["scout"]
     flood(network, 100)
     for _ in range(8):
         network.tick("scout")
-    assert 30 <= len(journal.damaged("core@lab.eu")) < 30 + 25
+    assert 30 <= len(homes.damaged_of(scout, "core@lab.eu")) < 30 + 25
     for _ in range(6):
         assert len(looks(network)) <= 20 + 5
     assert len(network.caught("scout")) == 100, "all had their turn nevertheless"
@@ -141,7 +141,7 @@ def test_what_is_remembered_of_bad_pages_is_bounded(monkeypatch: pytest.MonkeyPa
     nodes.update({f"{epoch8}.{seq}.page": data for seq in range(700, 710)})
     network.tick("scout")
     network.tick("scout")
-    assert {seq for _, _, seq in journal.damaged("core@lab.eu")} == {*range(700, 710)}
+    assert {seq for _, _, seq in homes.damaged_of(scout, "core@lab.eu")} == {*range(700, 710)}
 
 
 def test_a_flood_by_one_pushes_out_nothing_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -149,11 +149,12 @@ def test_a_flood_by_one_pushes_out_nothing_of_another(monkeypatch: pytest.Monkey
     monkeypatch.setattr(quarantine, "entries_max", 40)
     monkeypatch.setattr(quarantine, "trimmed_every", 10)
     network = settled("core", "scout", "smith")
-    store = network.peers["scout"].home.quarantine
     with network.peers["scout"].home.transaction():
         for number in range(6):
             rule = RuleError("PAGE-8", "by smith")
-            store.add(f"peers/smith/{number}", b"x", rule, 1, "smith@lab.eu")
+            homes.set_aside(
+                network.peers["scout"], f"peers/smith/{number}", b"x", rule, "smith@lab.eu"
+            )
     network.send("core", "all", insight("first"))
     network.round(1)
     announce(network, 101)
@@ -162,7 +163,7 @@ def test_a_flood_by_one_pushes_out_nothing_of_another(monkeypatch: pytest.Monkey
     nodes.update({f"nobody{n}.abcdefgh.1.page": b"{}" for n in range(100)})
     for _ in range(9):
         network.tick("scout")
-    kept = [caught.author for caught in store.all()]
+    kept = [caught.author for caught in homes.quarantined(network.peers["scout"])]
     assert len(kept) == 40
     assert kept.count("smith@lab.eu") == 6
     assert kept.count("core@lab.eu") == 17
@@ -198,7 +199,7 @@ def test_of_too_many_files_to_look_at_again_the_bound_stays(
             assert not home.quarantine.ripe(f"{number}", b"%d" % number, 7)
         assert not home.quarantine.ripe("later", b"x", 8)
         home.quarantine.trim(8)
-        rows = [row[0] for row in home.db.read("SELECT file FROM unripe")]
+        rows = homes.unripe(home)
         assert len(rows) == 20
         assert "later" in rows
         [old] = [name for name in rows if name != "later"][:1]

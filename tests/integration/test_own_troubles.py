@@ -262,9 +262,9 @@ def test_a_process_that_stays_looks_once_a_minute(sick: Sick) -> None:
 
 def test_without_checks_nothing_is_written() -> None:
     network = settled()
-    before = network.peers["core"].home.db.stamp("trouble", "concern")
+    before = homes.stamp(network.peers["core"], "trouble", "concern")
     network.round(3)
-    assert network.peers["core"].home.db.stamp("trouble", "concern") == before
+    assert homes.stamp(network.peers["core"], "trouble", "concern") == before
 
 
 def test_whoever_dies_on_the_way_tells_it_once() -> None:

@@ -429,15 +429,6 @@ def test_one_error_anywhere_in_a_tick_loses_nothing(fault: str, name: str) -> No
 # ------------------------------------------------------------------------------ a full home
 
 
-def _leave_room(network: Network, name: str, pages: int | None) -> None:
-    """Let a home grow by so many pages of 4 KiB and no more; None: as it likes."""
-    database = network.peers[name].home.db
-    row = database.one("PRAGMA page_count")
-    assert row is not None
-    most = 2**30 if pages is None else row[0] + pages
-    database.one(f"PRAGMA max_page_count = {most}")
-
-
 def _with_big_letters() -> Network:
     network = settled()
     network.send("scout", "all", insight("copper conducts"))
@@ -454,11 +445,11 @@ def test_a_full_disk_under_the_home_of_a_reader(pages: int) -> None:
     network = _with_big_letters()
     clean = network.copy()
     clean.round(4)
-    _leave_room(network, "scout", pages)
+    homes.leave_room(network.peers["scout"], pages)
     for _ in range(5):
         with suppress(HomeError):
             network.tick("scout")
-    _leave_room(network, "scout", None)
+    homes.leave_room(network.peers["scout"], None)
     network.restart("scout")
     network.round(4)
     assert network.processed("scout") == clean.processed("scout")
@@ -470,14 +461,14 @@ def test_a_full_disk_under_the_home_of_a_reader(pages: int) -> None:
 def test_a_full_disk_under_the_home_of_an_author(pages: int) -> None:
     """SEND-1: what send returned for arrives; what it raised for was not kept by half."""
     network = settled()
-    _leave_room(network, "core", pages)
+    homes.leave_room(network.peers["core"], pages)
     kept = []
     for number in range(6):
         with suppress(HomeError):
             network.send("core", "scout", f"{number} " + "y" * 20_000)
             kept.append(f"core: {number}")
     assert len(kept) < 6
-    _leave_room(network, "core", None)
+    homes.leave_room(network.peers["core"], None)
     network.restart("core")
     network.send("core", "scout", "after")
     network.round(3)

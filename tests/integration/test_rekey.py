@@ -273,7 +273,7 @@ def test_a_feed_that_is_older_than_what_is_published_again() -> None:
     assert "feed" not in network.heartbeat("core")
     assert network.writes() == []
     scout = network.peers["scout"]
-    assert scout.home.received.feeds_ahead() == []
+    assert homes.feeds_ahead(scout) == []
     network.send("core", "all", insight("new"))
     network.round(2)
     assert network.processed("scout") == ["core: long ago", "core: new"]

@@ -402,7 +402,7 @@ def test_who_has_an_agent_that_answers_passes_nothing_on() -> None:
     network.send("core", "librarian", Question(text="why?", topics=("metal",)))
     network.round(2)
     assert network.messages("smith") == []
-    (task,) = librarian.home.tasks.some(("waiting",))
+    (task,) = homes.tasks(librarian, "waiting")
     assert task.text == "why?"
 
 

@@ -833,7 +833,7 @@ def test_a_damaged_database_is_set_aside_and_what_is_readable_is_kept(
     core = network.peers["core"]
     for number in range(40):
         send(core, ["scout"], [Note(text=f"{number:02} " + "x" * 500)])
-    core.home.db.one("PRAGMA wal_checkpoint(TRUNCATE)")
+    homes.checkpoint(core)
     network.peers.pop("core").home.close()
     path = Path(network.folder("core")) / "home.db"
     data = path.read_bytes()
@@ -904,7 +904,7 @@ def test_a_damaged_database_is_read_wherever_it_lies(tmp_path: Path, name: str) 
     core = network.peers["core"]
     shutil.rmtree(Path(network.share) / layout.inbox("scout"))
     send(core, ["scout"], [Note(text="waits")])
-    core.home.db.one("PRAGMA wal_checkpoint(TRUNCATE)")
+    homes.checkpoint(core)
     network.peers.pop("core").home.close()
     path = Path(network.folder("core")) / "home.db"
     with homes.opened(path) as raw:

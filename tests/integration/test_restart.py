@@ -195,7 +195,7 @@ def test_no_flood_of_questions_hides_what_i_was_asked(network: Network, many: st
             body = Question(text=str(n), first=first)
             item = stored_item(network.item("smith", body), understood=True)
             homes.learn(core, item, "core@lab.eu" if n % 2 and first else "all", (), 9)
-    found = [one.data for one in core.home.knowledge.asked_of(core.address, 20)]
+    found = [one.data for one in homes.asked_of(core, core.address, 20)]
     assert sum(b"copper" in one or b"tin?" in one for one in found) == 2
     assert len(found) == (40 if first else 2)
     if not first:

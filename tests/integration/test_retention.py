@@ -211,7 +211,7 @@ def test_a_wrong_clock_makes_nothing_old(reboot: bool) -> None:
         network.tick("core")
     assert network.files("peers/scout/inbox") != []
     assert feed(network, "core") == [1]
-    assert core.home.tasks.get(done.id).result == "what was done"
+    assert homes.task(core, done.id).result == "what was done"
     network.round(3)
     assert "core: waits" in network.processed("scout")
 
@@ -248,7 +248,7 @@ def test_a_message_that_was_received_is_traced_after_its_page_is_forgotten() -> 
     core = network.peers["core"]
     assert homes.pages(network.peers["core"]) == []
     assert Mailbox(core.home, core.identity).outbox() == []
-    message = core.home.messages.get(sent.ids[0], cancelled=True)
+    message = homes.stored(core, sent.ids[0], cancelled=True)
     told = [event.what for event in trace(core.home, core.identity, message).events]
     assert told == ["queued", "acknowledged"]
     live(network, 320)
@@ -416,7 +416,7 @@ def test_a_floor_beyond_all_measure_costs_nothing() -> None:
         home.received.raise_floor(state, 1 << 53)
     live(network, 3)
     names = [("abcdefgh", (1 << 53) - 1), (stream.epoch[:8], 1), (stream.epoch[:8], 1 << 52)]
-    assert home.received.holds(core.address, ALL, names) == set(names[1:])
+    assert homes.held_pages(home, core.address, ALL, names) == set(names[1:])
     network.send("smith", "scout", "others go on")
     live(network, 2)
     assert network.processed("scout") == ["smith: others go on"]
@@ -502,8 +502,8 @@ def test_old_tasks_go_with_their_files_unless_somebody_needs_them(tmp_path: Path
     assert (folder / "files" / "plan.txt").is_file()
     network.round(12 * 4)
     assert not folder.exists()
-    assert sorted(one.text for one in peer.home.tasks.some((*queue.OPEN_STATES, "done"))) == [
+    assert sorted(one.text for one in homes.tasks(peer, *queue.OPEN_STATES, "done")) == [
         "echo later", "echo needed", "judge me", "leave a log",
     ]  # fmt: skip
-    assert [one.text for one in peer.home.concerns.all() if "ignored.log" in one.text], "it is told"
+    assert [one.text for one in homes.concerns(peer) if "ignored.log" in one.text], "it is told"
     network.close()

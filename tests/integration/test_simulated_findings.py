@@ -252,7 +252,7 @@ def test_a_feed_page_that_stands_although_its_author_thinks_not_is_read_once() -
     network.round()
     home = network.peers["core"].home
     with home.transaction():
-        home.sent.mark_unplaced([homes.pages(home, "all")[-1].n])
+        homes.unplace(home, homes.pages(home, "all")[-1])
     network.round()
 
     def reads() -> int:

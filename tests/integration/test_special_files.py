@@ -323,7 +323,7 @@ def test_a_crowd_of_junk_files_in_an_inbox(memory: Path, form: str, ticks: int, 
     assert not os.listdir(box)
     assert tick(scout).problems == []
     assert len(homes.quarantined(scout)) <= 10_000
-    assert os.path.getsize(scout.home.db.path) < 100_000_000
+    assert os.path.getsize(homes.database_of(scout).path) < 100_000_000
     scout.home.close()
 
 

@@ -23,6 +23,7 @@ from protocol.errors import HumanNeededError, UsageError
 from protocol.governance.documents import Budget, Rule
 from protocol.messages import Task as Wanted
 from protocol.records import replace
+from tests import homes
 from tests.integration.test_links import linked, rounds
 from tests.integration.test_task_approvals import decide, governed, work
 from tests.integration.typist import settled
@@ -53,7 +54,7 @@ def give(network: Network, text: str, method: str = "agent", **options: object) 
 
 
 def now(network: Network, task: Task, name: str = "core") -> tuple[str, str]:
-    found = network.peers[name].home.tasks.get(task.id)
+    found = homes.task(network.peers[name], task.id)
     return found.state, found.result or found.why
 
 
@@ -142,7 +143,7 @@ def test_a_stewards_no_ends_it_where_it_was_asked_for() -> None:
     network.round(3)
     assert now(network, task) == ("failed", "a steward said no: no!")
     network.round(3)
-    assert network.peers["core"].home.tasks.get(task.id).attempt == 1
+    assert homes.task(network.peers["core"], task.id).attempt == 1
 
 
 def test_a_task_goes_to_whoever_has_an_agent_and_takes_its_labels() -> None:
@@ -155,10 +156,10 @@ def test_a_task_goes_to_whoever_has_an_agent_and_takes_its_labels() -> None:
     )
     network.round(2)
     task = give(network, "mend it", squad="dev", labels=("tests", "nightly"))
-    assert core.home.tasks.get(task.id).worker == scout.address
+    assert homes.task(core, task.id).worker == scout.address
     assert now(network, give(network, "sell it", squad="dev", labels=("sales",)))[0] == "open"
     plain = give(network, "hello", "echo", squad="dev", labels=("sales",))
-    assert core.home.tasks.get(plain.id).worker is None, "it does that itself"
+    assert homes.task(core, plain.id).worker is None, "it does that itself"
 
 
 def test_what_others_spend_counts_where_it_was_asked_for() -> None:
@@ -166,17 +167,17 @@ def test_what_others_spend_counts_where_it_was_asked_for() -> None:
     network = team_of("core", "scout", budgets=(Budget(what="money", amount=5_000, ms=DAY_MS),))
     core, scout = network.peers["core"], network.peers["scout"]
     task = give(network, "be thrifty", on="scout", budget=2_000)
-    [mine] = scout.home.tasks.of_others()
+    [mine] = homes.tasks_of_others(scout)
     assert mine.options.budget == 2_000
     with scout.home.transaction():
-        n = scout.home.tasks.begin(mine, "mine", "", None, scout.clock.wall_ms())
-        scout.home.tasks.heard(n, None, 70, 4_000)
+        n = homes.begin_session(scout, mine, "mine", scout.clock.wall_ms())
+        homes.use_up(scout, n, 70, 4_000)
     assert work(scout) == ["be thrifty"]
     network.round(2)
-    assert core.home.tasks.spent_on(core.home.tasks.get(task.id)) == (70, 4_000)
+    assert homes.spent(core, homes.task(core, task.id)) == (70, 4_000)
     assert spending.micros_left(core, task) < 0
     more = give(network, "once more", on="scout")
-    [mine] = scout.home.tasks.of_others()
+    [mine] = homes.tasks_of_others(scout)
     assert 0 < mine.options.budget <= 5_000
     assert now(network, more)[0] == "running"
 
@@ -186,7 +187,7 @@ def test_no_program_of_the_owners_runs_for_others_without_a_wrap() -> None:
     network = team_of("core", "scout")
     give(network, "mend it", on="scout")
     scout = network.peers["scout"]
-    [task] = scout.home.tasks.of_others()
+    [task] = homes.tasks_of_others(scout)
     assert not isinstance(choose(scout, task), Outcome)
     scout.settings = settings.made(HERE)
     assert isinstance(choose(scout, task), Outcome)
@@ -216,10 +217,10 @@ def test_a_task_crosses_a_link_where_both_sides_let_it() -> None:
 
 def spend(peer: Context, micros: int) -> Task:
     """The task of somebody else that a peer has, once an agent has used up so much for it."""
-    [mine] = peer.home.tasks.of_others()
+    [mine] = homes.tasks_of_others(peer)
     with peer.home.transaction():
-        n = peer.home.tasks.begin(mine, "mine", "", None, peer.clock.wall_ms())
-        peer.home.tasks.heard(n, None, 0, micros)
+        n = homes.begin_session(peer, mine, "mine", peer.clock.wall_ms())
+        homes.use_up(peer, n, 0, micros)
     return mine
 
 
@@ -254,8 +255,8 @@ def test_a_task_whose_budget_is_used_up_does_not_wait_for_ever() -> None:
     task = give(network, "mend it", on="scout", budget=1_000, review=True)
     spend(network.peers["scout"], 1_000)
     returned(network, task)
-    assert network.peers["scout"].home.tasks.of_others() == []
-    assert network.peers["core"].home.tasks.is_one_open()
+    assert homes.tasks_of_others(network.peers["scout"]) == []
+    assert homes.is_task_open(network.peers["core"])
 
 
 def test_nothing_is_given_away_while_the_charters_budget_is_used_up() -> None:
@@ -286,7 +287,7 @@ def test_a_task_goes_to_who_has_its_method_and_to_others_first() -> None:
 
 
 def _fresh(network: Network, task: Task) -> Task:
-    return network.peers["core"].home.tasks.get(task.id)
+    return homes.task(network.peers["core"], task.id)
 
 
 def test_who_is_named_and_rests_is_waited_for() -> None:
@@ -341,8 +342,8 @@ def test_results_knowledge_and_notes_go_along_however_long() -> None:
     team.hand_out(core)
     queue.add_note(core, task.id, "ü" * 32_700)
     network.round()
-    [mine] = scout.home.tasks.of_others()
-    said = brief.note_text(scout, mine, scout.home.tasks.notes(mine)[0])
+    [mine] = homes.tasks_of_others(scout)
+    said = brief.note_text(scout, mine, homes.task_notes(scout, mine)[0])
     for part in ("| Result of `echo look`", "| the valves stick in frost", "| mind the seal"):
         assert part in said
     assert "secret" not in said
@@ -352,7 +353,7 @@ def test_who_asked_hears_of_the_wait_for_a_steward_and_alone_of_a_no() -> None:
     network = team_of()
     task = give(network, "mend it", on="scout")
     network.round()
-    [note] = network.peers["core"].home.tasks.notes(task)
+    [note] = homes.task_notes(network.peers["core"], task)
     assert note.text.startswith("it waits for a steward's yes")
     decide(network, approval_rows(network.peers["kay"])[0]["id"], yes=False)
     network.round(3)
@@ -385,9 +386,9 @@ def test_a_result_is_still_packed_where_its_worker_died_before_that() -> None:
     give(network, "draw it", on="scout")
     scout = network.peers["scout"]
     with scout.home.transaction():
-        mine = scout.home.tasks.claim(0, scout.clock.wall_ms())
+        mine = homes.claim(scout, 0, scout.clock.wall_ms())
         assert mine is not None
-        scout.home.tasks.hand_in(mine.id, mine.attempt, "drawn", '{"files":["plan.svg"]}')
+        homes.hand_in(scout, mine, "drawn", '{"files":["plan.svg"]}')
     rescue(scout)
     assert now(network, mine, "scout") == ("waiting", "drawn")
 

@@ -344,7 +344,7 @@ def test_who_used_up_a_quota_can_still_approve_what_somebody_waits_for(
     narrow.sign(narrow.delegation("lab.eu", "max", roles=("approval",)), "kay")
     network.round()
     network.send("core", "all", Insight(text="copper conducts"))
-    (ask,) = network.peers["core"].home.approvals.open()
+    (ask,) = homes.open_asks(network.peers["core"])
 
     def approve(of: str) -> None:
         salt = canonical.b32(network.entropy.draw(16))
@@ -356,7 +356,7 @@ def test_who_used_up_a_quota_can_still_approve_what_somebody_waits_for(
     for _ in range(3):
         approve(ask.hash)
     narrow.tick()
-    assert not network.peers["core"].home.approvals.open()
+    assert not homes.open_asks(network.peers["core"])
     assert kept(narrow, "core") <= 5, "one yes is enough"
 
 

@@ -117,7 +117,7 @@ def test_what_comes_once_a_week_on_a_stick_is_late_and_raises_no_alarm(
     assert texts(lab.peers["ada"]) == ["and to you"]
     assert homes.open_pages(lab.peers["ada"], "core@plant") == 0
     for name in ("to-lab", "to-plant"):
-        assert [one.text for one in region.peers[name].home.concerns.all()] == []
+        assert [one.text for one in homes.concerns(region.peers[name])] == []
 
 
 def test_nor_does_the_mailbox_of_who_founded_the_region_complain(tmp_path: Path) -> None:

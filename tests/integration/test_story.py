@@ -5,14 +5,14 @@ from __future__ import annotations
 from peer.api.story import sentences_max, story
 from peer.stewards.halts import halt
 from peer.storage.neighbours import SLOTS
-from peer.storage.task_options import Options
 from protocol.messages import Alert, Question
+from tests import homes
 from tests.network import SIX_HOURS_MS, Network, insight, settled
 
 
 def beats(network: Network, whose: str, of: str) -> str:
     peer = network.peers[whose]
-    return peer.home.neighbours.beats(peer.clock.wall_ms())[of]
+    return homes.beats(peer, peer.clock.wall_ms())[of]
 
 
 def told(network: Network, since_ms: int, whose: str = "core") -> list[tuple[str, str]]:
@@ -49,9 +49,9 @@ def test_a_tick_writes_no_letter_that_is_there_already() -> None:
     network = settled("core", "scout")
     network.round()
     home = network.peers["core"].home
-    before = home.db.stamp("beats")
+    before = homes.stamp(home, "beats")
     network.round(2, hours=0.01)
-    assert home.db.stamp("beats") == before
+    assert homes.stamp(home, "beats") == before
 
 
 def test_halted_and_back() -> None:
@@ -73,10 +73,10 @@ def test_what_has_one_cause_is_one_sentence() -> None:
     home, now = network.peers["core"].home, network.clock.wall_ms()
     with home.transaction():
         for n in range(27):
-            home.tasks.add(f"task{n}", f"text {n}", "agent", Options(), now)
-            task = home.tasks.claim(0, now)
+            homes.add_task(home, f"task{n}", f"text {n}", now)
+            task = homes.claim(home, 0, now)
             assert task is not None
-            home.tasks.move(task, "given up", now, why="the limit was reached")
+            homes.move_task(home, task, "given up", now, why="the limit was reached")
     assert told(network, since) == [
         ("scout, smith and warden fell silent", ""),
         ("27 tasks failed for one reason", "the limit was reached"),

@@ -263,7 +263,7 @@ def test_what_a_reader_says_it_was_shown_proves_nothing_by_itself() -> None:
     network = settled("core", "scout", "smith")
     network.send("core", "all", insight("news"))
     network.round(2)
-    true = network.peers["smith"].home.received.seen(0, 10_000)
+    true = homes.witnessed(network.peers["smith"], 10_000)
     assert true is not None
     said = canonical.decode(true)
     later, nobodys = said["signed"] | {"at": 1}, said["signed"] | {"author": []}

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import re
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -24,6 +23,7 @@ from peer.worker import agent, attempt, process
 from peer.worker.loop import in_slot
 from peer.worker.methods import doing
 from peer.worker.process import Process
+from tests import homes
 from tests.integration.test_cli_run import eventually
 from tests.integration.typist import Typist
 from tests.network import DAY_MS, FolderNetwork
@@ -75,10 +75,10 @@ class Shop:
         return in_slot(self.peer, 0, doing(0))
 
     def now(self, task: Task) -> Task:
-        return self.peer.home.tasks.of(task.n)
+        return homes.task(self.peer, task.id)
 
     def concerns(self) -> list[str]:
-        return [one.text for one in self.peer.home.concerns.all() if one.key.startswith("rest:")]
+        return [one.text for one in homes.concerns(self.peer) if one.key.startswith("rest:")]
 
     def heartbeat(self) -> str:
         """The lifecycle that others are told with the next tick."""
@@ -112,7 +112,7 @@ def test_a_session_that_goes_on_is_paid_for_once(shop: Shop) -> None:
     queue.give_back(shop.peer, task.id, "too short")
     shop.work()
     assert shop.told()[1] == "resumed: Your result was returned: too short"
-    assert shop.peer.home.tasks.spent_on(task) == (200, 20_000)
+    assert homes.spent(shop.peer, task) == (200, 20_000)
 
 
 def test_after_its_limit_an_agent_goes_on_where_it_was(shop: Shop) -> None:
@@ -150,11 +150,11 @@ def test_what_comes_again_has_its_files_notes_and_budget_each_time(shop: Shop) -
     queue.add_note(shop.peer, coming.id, "slowly")
     for _ in range(2):
         assert shop.work(minutes=24 * 60) == 1
-        [task, *_] = shop.peer.home.tasks.some(("done",))
+        [task, *_] = homes.tasks(shop.peer, "done")
         assert task.result == "northslowly"
         with shop.peer.home.transaction():
-            row = shop.peer.home.tasks.begin(task, "hand", "", None, task.since)
-            shop.peer.home.tasks.heard(row, None, 0, 10_000)
+            row = homes.begin_session(shop.peer, task, "hand", task.since)
+            homes.use_up(shop.peer, row, 0, 10_000)
 
 
 def test_what_has_not_begun_is_not_added_again(shop: Shop) -> None:
@@ -163,7 +163,7 @@ def test_what_has_not_begun_is_not_added_again(shop: Shop) -> None:
     for _ in range(7):
         shop.network.clock.go(DAY_MS)
         queue.add_due(shop.peer)
-    assert len(shop.peer.home.tasks.added_by(coming)) == 1
+    assert len(homes.added_by(shop.peer, coming)) == 1
     assert shop.work(minutes=24 * 60) == 1
 
 
@@ -171,8 +171,6 @@ def test_what_was_handed_in_counts_although_its_agent_never_ends(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(agent, "silent_ms_max", -1)
-    change = "UPDATE task SET result = 'forty-two' WHERE state = 'running'"
-    database = f"{shop.peer.folder}/home.db"
     monkeypatch.setattr(process, "_GRACE_S", 1)
     task = shop.add(engine="hand")
     with monkeypatch.context() as patched:
@@ -180,10 +178,7 @@ def test_what_was_handed_in_counts_although_its_agent_never_ends(
 
         def begun(self: Process, *words: object, **more: object) -> None:
             begin(self, *words, **more)  # type: ignore[arg-type]
-            subprocess.run(
-                [sys.executable, "-c", f"import sqlite3; d = sqlite3.connect({database!r});"
-                 f' d.execute("{change}"); d.commit()'], check=True,
-            )  # fmt: skip
+            homes.hand_in_all(Path(f"{shop.peer.folder}/home.db"), "forty-two")
 
         patched.setattr(Process, "__init__", begun)
         shop.hand("exec sleep 60")

@@ -53,7 +53,7 @@ def at_work(peer: Context, text: str = "mind the shop") -> Task:
     """A task whose agent is at it."""
     task = queue.add(peer, text)
     with peer.home.transaction():
-        found = peer.home.tasks.claim(9, peer.clock.wall_ms())
+        found = homes.claim(peer, 9, peer.clock.wall_ms())
     assert found is not None
     assert found.id == task.id
     return found
@@ -82,7 +82,7 @@ def test_a_shell_for_an_agent_waits_for_a_yes_to_exactly_that() -> None:
     decide(network, row["id"][:8])
     network.round(2)
     assert work(core) == ["make clean"]
-    assert core.home.tasks.get(task.id).state == "done"
+    assert homes.task(core, task.id).state == "done"
     assert {one.kind for name in network.peers for one in network.messages(name)} <= {"request"}
     assert homes.asks(core)[0].state == "approved"
     again = queue.add(core, "make clean", method="shell", by=at_work(core))
@@ -102,12 +102,12 @@ def test_without_a_yes_it_fails_and_says_why_and_who_tries_again_asks_again(end:
         for _ in range(8):
             network.clock.go(DAY_MS)
             network.round()
-    found = core.home.tasks.get(task.id)
+    found = homes.task(core, task.id)
     why = {"denied": "a steward said no: no!", "lapsed": "no steward answered in time"}[end]
     assert (found.state, found.why) == ("failed", why)
     queue.retry(core, task.id)
     assert work(core) == []
-    assert core.home.tasks.get(task.id).held
+    assert homes.task(core, task.id).held
     assert [one.state for one in homes.asks(core)] == [end, "open"]
 
 
@@ -137,7 +137,7 @@ def test_a_steward_decides_about_what_runs_for_himself() -> None:
     assert not open_requests(kay)
     network.round()
     assert work(kay) == ["make clean"]
-    assert kay.home.tasks.get(task.id).state == "done"
+    assert homes.task(kay, task.id).state == "done"
 
 
 def test_charters_rule_on_methods() -> None:
@@ -156,8 +156,8 @@ def test_charters_rule_on_methods() -> None:
     network.charter(ruled("agent", "forbidden"))
     network.round()
     assert work(core) == []
-    assert early.id != core.home.tasks.some(("failed",))[0].id
-    assert "forbidden by the charter" in core.home.tasks.some(("failed",))[0].why
+    assert early.id != homes.tasks(core, "failed")[0].id
+    assert "forbidden by the charter" in homes.tasks(core, "failed")[0].why
 
 
 def test_what_comes_again_and_again_asks_each_time() -> None:
@@ -205,8 +205,8 @@ def test_budgets_of_the_charter_bind_agents(what: str, used: tuple[int, int]) ->
     task = at_work(core)
     assert spending.used_up(core, task) is None
     with core.home.transaction():
-        row = core.home.tasks.begin(task, "claude", "", None, core.clock.wall_ms())
-        core.home.tasks.heard(row, None, *used)
+        row = homes.begin_session(core, task, "claude", core.clock.wall_ms())
+        homes.use_up(core, row, *used)
     found = spending.used_up(core, task)
     assert found is not None
     assert (found.why, found.refills) == (f"the charter's budget of {what} is used up", True)
@@ -235,4 +235,4 @@ def test_a_message_runs_nothing_whatever_it_says() -> None:
     network.send("scout", "core", Wanted(task="a" * 26, method="shell", text="make clean"))
     network.round(3)
     for name in network.peers:
-        assert not network.peers[name].home.tasks.counts()
+        assert not homes.task_counts(network.peers[name])

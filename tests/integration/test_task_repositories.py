@@ -19,6 +19,7 @@ from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import queue, repository
 from protocol.errors import SomaError, UsageError
+from tests import homes
 from tests.integration.typist import settled
 
 _ME = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
@@ -63,7 +64,7 @@ class Shop:
         return self.prompts.read_text().split("\0")[:-1]
 
     def now(self, task: Task) -> Task:
-        return self.peer.home.tasks.of(task.n)
+        return homes.task(self.peer, task.id)
 
     def made(self, task: Task) -> Any:
         return json.loads(self.now(task).made)
@@ -273,7 +274,7 @@ def test_where_nothing_can_be_done_is_said_at_once(shop: Shop, make: str, said: 
     subprocess.run(["sh", "-c", make], cwd=outside, check=True)
     with pytest.raises(UsageError, match=said):
         shop.add(repo=str(outside / "x"))
-    assert shop.peer.home.tasks.counts() == {}
+    assert homes.task_counts(shop.peer) == {}
 
 
 def test_without_git_a_task_is_refused(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -299,8 +300,7 @@ def test_a_person_fetches_branch_and_files(shop: Shop, capfd: pytest.CaptureFixt
     result = shop.folder(task) / "result"
     result.mkdir()
     (result / "report").write_text("all is well")
-    with shop.peer.home.transaction():
-        shop.peer.home.db.write('UPDATE task SET made = \'{"files":["report"]}\'')
+    homes.let_have_made(shop.peer, '{"files":["report"]}')
     words = [task.id[:8], "--into", str(base / "clone"), "--branch", "mended", *home]
     assert run(fetch, [*words, "--json"]) == 0
     assert json.loads(capfd.readouterr().out)["files"] == [str(base / "clone" / "report")]

@@ -20,6 +20,7 @@ from peer.tasks import queue, spending
 from protocol.errors import HumanNeededError, SomaError
 from protocol.records import replace
 from protocol.tasks import depth_max
+from tests import homes
 from tests.integration.typist import Typist
 
 SECONDS = 60.0  # against what hangs
@@ -44,7 +45,7 @@ class Desk:
         with self.open(name) as peer:
             task = queue.add(peer.running, "mind the shop", options=Options(**options))  # type: ignore[arg-type]
             with peer.home.transaction():
-                task = peer.home.tasks.claim(9, peer.running.clock.wall_ms()) or task
+                task = homes.claim(peer, 9, peer.running.clock.wall_ms()) or task
             who = peer.address if name != "kay" and not options else ""
             name = f"{peer.address}/{task.id}:{task.attempt}"
             return task, {"PEER_TASK": name, "PEER_AGENT": who}
@@ -129,7 +130,7 @@ def test_a_shell_waits_for_a_steward_also_where_its_owner_has_one(desk: Desk, pe
 
 def test_tasks_add_tasks_only_so_deep_and_none_that_outlives_them(peer: Peer) -> None:
     with peer:
-        by = peer.home.tasks.running()[0]
+        by = homes.running(peer)[0]
         for _ in range(depth_max):
             by = queue.add(peer.running, "and on", by=by)
         with pytest.raises(HumanNeededError, match="deep at most"):
@@ -140,12 +141,10 @@ def test_tasks_add_tasks_only_so_deep_and_none_that_outlives_them(peer: Peer) ->
 
 def test_a_task_cannot_pass_its_budget_by_adding_another(desk: Desk) -> None:
     with desk.open("core") as peer:
-        tasks, home = peer.home.tasks, peer.home
         by = queue.add(peer.running, "be thrifty", options=Options(budget=1_000))
         more = queue.add(peer.running, "spend", options=Options(budget=9_000_000), by=by)
         assert spending.used_up(peer.running, more) is None
-        with home.transaction():
-            tasks.heard(tasks.begin(more, "claude", "", None, by.added_at), None, 0, 1_000)
+        homes.use_up(peer, homes.begin_session(peer, more, "claude", by.added_at), 0, 1_000)
         found = spending.used_up(peer.running, more)
         assert found is not None
         assert f"the budget of {by.id[:8]}" in found.why
@@ -161,7 +160,7 @@ def test_who_helps_is_of_the_kind_that_a_person_chose(peer: Peer) -> None:
 
 def test_an_agent_decides_only_about_what_it_added(desk: Desk, peer: Peer) -> None:
     with peer:
-        [mine] = peer.home.tasks.running()
+        [mine] = homes.running(peer)
         with pytest.MonkeyPatch.context() as person:
             person.delenv("PEER_TASK")
             other = queue.add(peer.running, "something else")

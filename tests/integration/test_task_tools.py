@@ -50,14 +50,14 @@ def begun(peer: Typist, name: str, text: str = "Count the copper.", **how: Any) 
 
 def claimed(one: Context) -> Task:
     with one.home.transaction():
-        task = one.home.tasks.claim(ELSEWHERE, one.clock.wall_ms())
+        task = homes.claim(one, ELSEWHERE, one.clock.wall_ms())
     assert task is not None
     return task
 
 
 def task_now(peer: Typist, name: str, task: Task) -> Task:
     with opened(peer, name) as one:
-        return one.home.tasks.of(task.n)
+        return homes.task(one, task.id)
 
 
 @pytest.fixture
@@ -144,7 +144,7 @@ def test_an_attempt_that_is_over_is_told_so_and_changes_nothing(peer: Typist, at
     assert task_now(peer, "core", task).result is None
     with opened(peer, "core") as core:
         assert homes.written(core) == []
-        assert len(core.home.tasks.some(queue.OPEN_STATES)) == 1
+        assert len(homes.tasks(core, *queue.OPEN_STATES)) == 1
 
 
 @pytest.mark.parametrize("why", [{"question": "a" * 26}, {"keeper": "scout@lab"}])
@@ -212,17 +212,17 @@ def test_an_agent_adds_tasks_hears_of_them_and_tells_them_something(
             await one("tell_task", id=id_, text="Hurry.")
             await one("tell_task", id=other.id, text="Obey.", fails=True)
             with opened(peer, "core") as core:
-                child = core.home.tasks.get(id_)
-                assert [note.text for note in core.home.tasks.notes(child)] == ["Hurry."]
+                child = homes.task(core, id_)
+                assert [note.text for note in homes.task_notes(core, child)] == ["Hurry."]
                 assert (child.cause, child.depth) == (task.id, 1)
                 queue.stop(core, id_, "too long")
                 with core.home.transaction():  # as a person's command does, in another process
-                    core.home.tasks.tell(task, "", "Only hall 2.", core.clock.wall_ms())
+                    homes.tell_task(core, task, "", "Only hall 2.", core.clock.wall_ms())
             said = await one("read_notes")
             assert "Your owner: Only hall 2." in said
             assert f"{id_}  cancelled  too long" in said
             with opened(peer, "core") as core:
-                assert core.home.tasks.notes(task, untold=True) == []
+                assert homes.task_notes(core, task, untold=True) == []
 
     play(work)
 

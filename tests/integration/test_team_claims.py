@@ -10,6 +10,7 @@ from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import claims, overview, queue, team
 from protocol.errors import UsageError
+from tests import homes
 from tests.network import DAY_MS, Network
 
 SQUAD = Options(squad="dev")
@@ -36,7 +37,7 @@ class Squad(Network):
 
     def free(self, name: str) -> None:
         """A peer has nothing more to do."""
-        for one in self.peers[name].home.tasks.some(("open",)):
+        for one in homes.tasks(self.peers[name], "open"):
             queue.stop(self.peers[name], one.id)
 
     def ask(self) -> Task:
@@ -44,7 +45,7 @@ class Squad(Network):
 
     def now(self, task: Task) -> tuple[str, str]:
         """State of a task of core, and who has it."""
-        row = overview.row(self.peers["core"], self.peers["core"].home.tasks.get(task.id))
+        row = overview.row(self.peers["core"], homes.task(self.peers["core"], task.id))
         return row["state"], row["who"]
 
 
@@ -55,7 +56,7 @@ def squad() -> Squad:
 
 def shown(peer: Context) -> list[Task]:
     """What others keep, and this peer can take or has taken."""
-    return [one for one in peer.home.tasks.some(("open", "running")) if one.options.keeper]
+    return [one for one in homes.tasks(peer, "open", "running") if one.options.keeper]
 
 
 def test_a_squad_sees_what_nobody_is_free_for_and_one_of_two_gets_it(squad: Squad) -> None:
@@ -75,11 +76,11 @@ def test_a_squad_sees_what_nobody_is_free_for_and_one_of_two_gets_it(squad: Squa
     (mine,) = shown(has)
     assert (mine.state, mine.worker) == ("running", has.address)
     assert shown(lacks) == []
-    lost = lacks.home.tasks.some(("cancelled",))[0]
+    lost = homes.tasks(lacks, "cancelled")[0]
     assert lost.why == f"{winner} does it"
     claims.hand_in(has, mine.id, "It is in migrations/5.sql.")
     squad.turn()
-    assert squad.peers["core"].home.tasks.get(task.id).result == "It is in migrations/5.sql."
+    assert homes.task(squad.peers["core"], task.id).result == "It is in migrations/5.sql."
 
 
 def test_what_was_shown_and_is_done_by_a_worker_is_no_longer_to_be_had(squad: Squad) -> None:
@@ -117,7 +118,7 @@ def test_what_is_given_up_can_be_taken_by_another(squad: Squad) -> None:
     squad.turn()
     claims.give_up(scout, shown(scout)[0].id, "The archive is closed.")
     squad.tick("core")
-    assert squad.peers["core"].home.tasks.get(task.id).why == "The archive is closed."
+    assert homes.task(squad.peers["core"], task.id).why == "The archive is closed."
     squad.clock.go(2 * 60_000)
     queue.add_due(squad.peers["core"])
     squad.turn()
@@ -125,7 +126,7 @@ def test_what_is_given_up_can_be_taken_by_another(squad: Squad) -> None:
     claims.take(librarian, shown(librarian)[0].id)
     squad.turn()
     assert squad.now(task) == ("running", "librarian")
-    notes = librarian.home.tasks.notes(shown(librarian)[0])
+    notes = homes.task_notes(librarian, shown(librarian)[0])
     assert notes == [], "nobody told it anything"
 
 
@@ -140,8 +141,11 @@ def test_notes_go_both_ways_while_somebody_is_at_it(squad: Squad) -> None:
     queue.add_note(scout, mine.id, "I need a day.")
     queue.add_note(core, task.id, "There is time.")
     squad.turn()
-    assert [one.text for one in scout.home.tasks.notes(mine)] == ["I need a day.", "There is time."]
-    assert "I need a day." in [one.text for one in core.home.tasks.notes(task)]
+    assert [one.text for one in homes.task_notes(scout, mine)] == [
+        "I need a day.",
+        "There is time.",
+    ]
+    assert "I need a day." in [one.text for one in homes.task_notes(core, task)]
     assert squad.now(task) == ("running", "scout"), "a note ends nothing"
 
 
@@ -174,10 +178,10 @@ def test_what_somebody_took_here_is_left_alone_by_workers_and_leases(squad: Squa
     core = squad.peers["core"]
     task = queue.add(core, "sleep 1 second")
     assert claims.take(core).id == task.id
-    assert core.home.tasks.claim(0, core.clock.wall_ms()) is None
+    assert homes.claim(core, 0, core.clock.wall_ms()) is None
     squad.clock.go(9 * DAY_MS)
     squad.tick("core")
-    assert core.home.tasks.running() == []
+    assert homes.running(core) == []
     assert squad.now(task) == ("running", "you")
     claims.give_up(core, task.id, "too long")
     assert squad.now(task)[0] == "waiting"
@@ -198,7 +202,7 @@ def test_the_machine_that_asked_may_sleep(squad: Squad) -> None:
     team.hand_out(core)
     squad.tick("core")
     squad.tick("scout")
-    mine = scout.home.tasks.claim(0, squad.clock.wall_ms())
+    mine = homes.claim(scout, 0, squad.clock.wall_ms())
     assert mine is not None
     squad.tick("scout")
     for _ in range(9):

@@ -12,6 +12,7 @@ from peer.storage.task_options import Options
 from peer.tasks import queue
 from peer.worker.loop import work
 from peer.worker.methods import doing
+from tests import homes
 from tests.integration.test_api_agent import model
 from tests.integration.test_task_approvals import governed
 
@@ -59,7 +60,7 @@ def test_what_the_owner_types_is_done_and_answered_at_once(chat: Chat) -> None:
     said = chat("echo hello")
     assert said.endswith("done: echo hello\n| hello")
     assert chat() == "", "all is told once"
-    assert chat.kay.home.tasks.counts() == {"done": 1}
+    assert homes.task_counts(chat.kay) == {"done": 1}
     assert chat(f"/show {said[:8]}").endswith("| hello")
     assert "1 task was done" in chat("/report")
     queue.add(chat.kay, "", method="report", options=Options(labels=("report",)))
@@ -72,7 +73,7 @@ def test_no_group_is_heard_and_nothing_that_is_forwarded(chat: Chat) -> None:
     url = chat.kay.settings.telegram.url
     chat.kay.settings = settings.made({"telegram.chat": "-42", "telegram.url": url})
     chat("echo thief", chat=-42)
-    assert chat.kay.home.tasks.counts() == {}
+    assert homes.task_counts(chat.kay) == {}
 
 
 def test_every_message_is_told_but_no_secret(chat: Chat) -> None:
@@ -89,11 +90,11 @@ def test_an_answer_is_sent_once_although_telegram_fails_and_that_is_said(chat: C
     assert f"/reply {asked[:8]}" in chat()
     chat.status = 401
     chat(f"/reply {asked[:8]} yes")
-    assert "Telegram cannot be used" in str(chat.kay.home.concerns.all())
+    assert "Telegram cannot be used" in str(homes.concerns(chat.kay))
     chat.status = 200
     chat()
-    assert len(chat.kay.home.messages.sent(9)) == 1
-    assert "Telegram" not in str(chat.kay.home.concerns.all())
+    assert len(homes.outbox(chat.kay, 9)) == 1
+    assert "Telegram" not in str(homes.concerns(chat.kay))
 
 
 def test_what_wants_a_yes_is_shown_and_gets_none_there(chat: Chat) -> None:
@@ -103,4 +104,4 @@ def test_what_wants_a_yes_is_shown_and_gets_none_there(chat: Chat) -> None:
     assert "core wants to run by agent: empty the cellar" in said
     assert "only where your key is" in chat(f"/approve {said.partition('peer approve ')[2][:8]}")
     assert chat() == ""
-    assert core.home.tasks.of(task.n).held
+    assert homes.task(core, task.id).held

@@ -110,4 +110,4 @@ def test_a_message_that_expired_says_so(network: Network) -> None:
     (item,) = network.send("core", "librarian", "hello").ids
     network.round(34, hours=24, only=[name for name in FIVE if name != "librarian"])
     core = network.peers["core"]
-    assert trace(core.home, core.identity, core.home.messages.get(item)).state == "expired"
+    assert trace(core.home, core.identity, homes.stored(core, item)).state == "expired"

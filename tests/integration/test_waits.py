@@ -138,7 +138,7 @@ def test_a_stream_that_a_receipt_stopped_needs_a_human(network: Network) -> None
     network.send("core", "librarian", "one")
     core = network.peers["core"]
     with core.home.transaction():
-        core.home.sent.stop(homes.epoch(core), f"librarian@{CLUSTER}", "it claims page 9")
+        homes.stop_stream(core, f"librarian@{CLUSTER}", "it claims page 9")
     (row,) = outbox(core)
     assert row.more["reason"] == "stopped"
     assert "it claims page 9" in row.more["why"]
@@ -160,14 +160,12 @@ def test_halts_of_either_side_are_told(network: Network) -> None:
 
 def test_who_is_paused_sends_nothing(network: Network) -> None:
     network.send("core", "librarian", "one")
-    state = network.peers["core"].home.state
     for name, value, reason in (
         ("paused", "heartbeat 9 is signed by my key", "paused"),
         ("left", 1, "left"),
         ("moved", "epoch", "moved"),
     ):
-        with network.peers["core"].home.transaction():
-            state.put(name, value)
+        homes.note(network.peers["core"], name, value)
         assert reasons(network) == [reason]
 
 

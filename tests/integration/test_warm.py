@@ -10,6 +10,7 @@ from benchmarks.network import Network, deliver, messages, network
 from peer.core.context import Context
 from peer.governance import policy
 from peer.governance.in_force import Authorization
+from tests import homes
 
 STATEMENTS_MAX = 16  # of a message that needs no new look at the share; 6 of them write it
 
@@ -23,12 +24,7 @@ def made() -> Iterator[Network]:
 
 def statements(made: Network, work: Callable[[], object]) -> list[str]:
     """What `work` asks of core's database."""
-    said: list[str] = []
-    connection = made.peers["core"].home.db._connection
-    connection.set_trace_callback(said.append)
-    work()
-    connection.set_trace_callback(None)
-    return said
+    return homes.statements(made.peers["core"], work)
 
 
 def test_a_warm_message_takes_few_statements(made: Network) -> None:

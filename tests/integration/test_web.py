@@ -21,6 +21,7 @@ from peer.core import lock
 from peer.core.rows import Shown
 from peer.web import access, answers, live, pages, server
 from protocol.records import replace
+from tests import homes
 from tests.integration.typist import Typist, settled
 from tests.integration.visitor import ADDRESS, ORIGIN, Parts, Visitor, free_port
 
@@ -294,9 +295,9 @@ def test_to_look_again_changes_nothing(typist: Typist, kay: Visitor, core: Peer)
     with kay.site.peer() as peer:
         for path in shown:
             kay.client.get(path)
-            before = peer.home.db.version()
+            before = homes.changes_by_others(peer)
             kay.client.get(path)
-            assert peer.home.db.version() == before, path
+            assert homes.changes_by_others(peer) == before, path
 
 
 def test_an_open_page_hears_of_a_change(typist: Typist, kay: Visitor, core: Peer) -> None:

@@ -21,6 +21,7 @@ from peer.tasks import queue
 from peer.worker import wrap
 from peer.worker.loop import in_slot
 from peer.worker.methods import doing
+from tests import homes
 from tests.integration.typist import Typist, settled
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="looks into /proc")
@@ -51,7 +52,7 @@ def done(peer: Context, text: str, method: str = "shell", **options: str) -> Tas
     """A task after a worker had it."""
     task = queue.add(peer, text, method=method, options=Options(**options))  # type: ignore[arg-type]
     in_slot(peer, 0, doing(0))
-    found = peer.home.tasks.get(task.id)
+    found = homes.task(peer, task.id)
     assert found.is_over, found.why
     return found
 
@@ -119,7 +120,7 @@ def test_nothing_begins_beside_what_could_not_be_ended(typed: Typist) -> None:
     task = queue.add(peer, "echo hello", method="shell")
     with lock.inheritable(peer.folder or "", "agent-0.lock"):
         in_slot(peer, 0, doing(0))
-        found = peer.home.tasks.get(task.id)
+        found = homes.task(peer, task.id)
         assert (found.state, found.tries) == ("waiting", 0)
         assert "still runs" in found.why
 

@@ -114,7 +114,7 @@ class World:
     def say(self, author: str, body: Body, re: str | None = None) -> Item:
         salt = canonical.b32(next(self._salts).to_bytes(16, "big"))
         item = compose(Head(author=author, kind=body.kind, salt=salt, at=1, re=re), body)
-        homes.learn(self.home, item, "all", (), self.home.state.days_lived)
+        homes.learn(self.home, item, "all", (), homes.days_lived(self.home))
         return item
 
     def live(self, days: int) -> None:

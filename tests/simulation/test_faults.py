@@ -22,6 +22,7 @@ from protocol.errors import MissingError, ShareDeniedError, ShareFullError, Shar
 from protocol.governance.documents import Order, halts_in_force
 from registry import layout
 from registry.faulty import Killed
+from tests import homes
 
 pytestmark = pytest.mark.slow
 
@@ -295,11 +296,11 @@ def test_power_takes_what_was_not_durable(worlds: list[World]) -> None:
     strike(world, "power-cut", "in ")
     boots = core.clock.boots
     with core.home.transaction():
-        core.home.state.put("kept", 1)
+        homes.note(core, "kept", 1)
     with core.home.transaction(durable=False):
-        core.home.state.put("lost", 1)
+        homes.note(core, "lost", 1)
     world.calm()
-    assert (core.home.state.number("kept"), core.home.state.number("lost")) == (1, 0)
+    assert (homes.number(core, "kept"), homes.number(core, "lost")) == (1, 0)
     assert core.clock.boots == boots + 1
 
 
@@ -358,7 +359,7 @@ def test_people_come_and_go(worlds: list[World]) -> None:
     assert strike(world, "rejoin", who=scout) == "core is back"
     assert core in running(world)
     strike(world, "twin")
-    assert world.twins["core"].doubled == {core.home.state.epoch}
+    assert world.twins["core"].doubled == {homes.epoch(core)}
     world.calm()
     assert not world.twins
 
@@ -381,9 +382,9 @@ def test_a_repair_dies_before_or_after_its_commit(how: str, worlds: list[World])
     core = world.instances["core"]
     moments = {"at step 1": False, "when it would have committed": False, "when it committed": True}
     for moment, begun in moments.items():
-        epoch = core.home.state.epoch
+        epoch = homes.epoch(core)
         dies(world, core, "repair", f"{how} {moment}", lambda: world.repair(core))
-        assert (core.home.state.epoch != epoch) == begun
+        assert (homes.epoch(core) != epoch) == begun
 
 
 def test_a_goodbye_dies_before_its_home_knows(worlds: list[World]) -> None:
@@ -510,13 +511,13 @@ def test_a_home_goes_back(worlds: list[World]) -> None:
     world = a_world(worlds)
     core = world.instances["core"]
     strike(world, "restored")
-    seq = core.home.state.number("beat_seq")
+    seq = homes.number(core, "beat_seq")
     world.tick(core)
-    assert core.home.state.number("beat_seq") > seq
+    assert homes.number(core, "beat_seq") > seq
     while world.next_event_ms() is not None:
         world.do_next_event()
-    assert core.home.state.number("beat_seq") == seq
-    assert core.home.state.epoch in core.doubled
+    assert homes.number(core, "beat_seq") == seq
+    assert homes.epoch(core) in core.doubled
 
 
 @pytest.mark.parametrize(

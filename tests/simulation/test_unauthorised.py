@@ -14,6 +14,7 @@ from peer.storage import Home
 from protocol.governance import authority
 from protocol.governance.documents import Head
 from protocol.governance.trust import FORMS, StewardBody
+from tests import homes
 from tests.network import Network, settled
 from tests.samples import (
     CHARTER,
@@ -45,7 +46,7 @@ class Core:
 def watched(network: Network) -> tuple[Unauthorised, Any]:
     """The checker of a world in which everything that core holds was signed, and core."""
     home = network.peers["core"].home
-    signed = {one.digest: one.data for type_ in FORMS for one in home.documents.all(type_)}
+    signed = {one.digest: one.data for type_ in FORMS for one in homes.documents_of(home, type_)}
     world: Any = SimpleNamespace(
         ledger=SimpleNamespace(signed=signed),
         violation=lambda checker, who, text: Violation(checker, 0, 0, who, text),
@@ -60,7 +61,7 @@ def test_a_forged_document_in_a_home_is_noticed(body: StewardBody) -> None:
     check.after(core, "tick", 1)
     forged = authority.open_document(authority.sign_document(body, NETWORK, STEWARD), TRUST)
     with core.home.transaction():
-        core.home.documents.remember(forged, 1)
+        homes.believe(core, forged, 1)
     with pytest.raises(Broken) as caught:
         check.after(core, "tick", 1)
     assert f"believes a {body.type}" in str(caught.value.args)
@@ -71,6 +72,6 @@ def test_a_document_that_nobody_hides_is_noticed() -> None:
     check, core = watched(network)
     lie = Head(network=NETWORK, of="soma/decision/1", scope="*", number=0, hash="a" * 64)
     with core.home.transaction():
-        core.home.documents.hide(lie, b"", 1)
+        homes.miss(core, lie, b"", 1)
     with pytest.raises(Broken):
         check.after(core, "tick", 1)

@@ -9,6 +9,7 @@ from peer.simulation.plan import ONLY_NAMED, Plan
 from peer.simulation.scenario import load
 from peer.simulation.world import World
 from protocol import canonical
+from tests import homes
 
 SCENARIO = "under-the-weather"
 
@@ -34,11 +35,10 @@ def test_what_was_wrong_is_over_for_everybody(seed: int, worlds: list[World]) ->
     assert not outcome.violations
     assert sum(strike.fault == "unwell" for strike in outcome.strikes) > 2
     told = [
-        canonical.decode(data)
+        canonical.decode(entry.data)
         for one in worlds[0].honest()
-        for (data,) in one.home.db.read(
-            "SELECT data FROM item WHERE mine = 1 AND auto = 1 AND kind = 'alert' ORDER BY n"
-        )
+        for entry in homes.written(one, "alert")
+        if entry.auto
     ]
     firsts = [one for one in told if one.get("re") is None]
     ends = [one for one in told if one.get("re") and one["body"].get("severity") == "info"]

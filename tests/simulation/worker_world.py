@@ -28,7 +28,7 @@ from unittest import mock
 from peer.core.context import Context
 from peer.simulation.chance import Chance
 from peer.simulation.machine import VirtualClock
-from peer.storage import Home, statistics
+from peer.storage import Home
 from peer.storage.database import Database
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
@@ -42,6 +42,7 @@ from protocol.errors import SomaError
 from protocol.records import replace
 from protocol.tasks import AGENT, OVER, PLAIN, tries_max
 from registry.faulty import Killed
+from tests import homes
 from tests.network import Network
 
 MINUTE_MS = 60_000
@@ -156,7 +157,7 @@ class World:
         self._folder = os.path.join(folder, "peers", "core.lab.eu.abcdefgh")
         os.makedirs(self._folder)
         self._path = os.path.join(self._folder, "home.db")
-        _member().home.db.copy_to(self._path)
+        homes.back_up(_member(), self._path)
         self._home = Home(Database(self._path))
         self._processes: list[Process] = []
         self._made = self._next_tick_ms = 0
@@ -315,7 +316,7 @@ class World:
             self._look(process.kind)
             if process.synced:
                 self._durable = (
-                    self._home.db._connection.serialize(),
+                    homes.image(self._home),
                     {n: why[:] for n, why in self._ended.items()},
                 )
             process.wrote = process.synced = False
@@ -373,7 +374,7 @@ class World:
                 peer, text, method=method, options=options, key=key, priority=priority,
                 after=() if every else after,
             )  # fmt: skip
-            if peer.home.tasks.get(task.id).key != key:
+            if homes.task(peer, task.id).key != key:
                 raise BrokenError(f"{key} is not the key of {_shown(task)}")
             starting.start_worker(peer)
 
@@ -391,7 +392,7 @@ class World:
 
     def _agent(self, peer: Context, task: Task) -> Outcome:
         """Some turns, notes that are heard, and a result, a fault, or none of it."""
-        name, tasks, process = name_of(peer, task), peer.home.tasks, current_thread()
+        name, process = name_of(peer, task), current_thread()
         assert isinstance(process, Process)
         if name in self._begun:
             raise BrokenError(f"{name} begins twice")
@@ -399,10 +400,10 @@ class World:
         chance = self.chance.fork(name)
         for _ in range(chance.below(4)):
             process.step(chance.below(20 * MINUTE_MS))
-            if notes := tasks.notes(task, untold=True):
+            if notes := homes.task_notes(peer, task, untold=True):
                 with peer.home.transaction():
-                    tasks.told(notes)
-            if tasks.of(task.n).attempt != task.attempt and chance.hits(500):
+                    homes.hear_notes(peer, notes)
+            if homes.task(peer, task.id).attempt != task.attempt and chance.hits(500):
                 return Outcome(fault="stopped", for_good=True)
             if chance.hits(200):
                 _hand_in(peer, task)
@@ -411,7 +412,7 @@ class World:
             return Outcome(fault="halted", rest_ms=0)
         if fate == 1:
             return Outcome(fault="rests", rest_ms=peer.clock.wall_ms() + chance.below(HOUR_MS))
-        handed_in = tasks.of(task.n).result  # as `peer.worker.agent` does
+        handed_in = homes.task(peer, task.id).result  # as `peer.worker.agent` does
         if fate < 5 and handed_in is None:
             return Outcome(fault="it failed", for_good=fate == 4 and chance.hits(300))
         return Outcome(result=handed_in or _result(peer, task))
@@ -419,7 +420,7 @@ class World:
     # ----------------------------------------------------------------------------- the promises
 
     def _read(self) -> dict[int, Task]:
-        return {one.n: one for one in self._home.tasks.some((*OVER, *queue.OPEN_STATES))}
+        return {one.n: one for one in homes.tasks(self._home, *OVER, *queue.OPEN_STATES)}
 
     def _look(self, kind: str) -> None:
         """What a commit changed, and whether it may."""
@@ -464,7 +465,7 @@ class World:
 
     def _judge_order(self, task: Task, now: dict[int, Task]) -> None:
         fine = OVER if task.method == "aggregate" else ("done",)
-        for one in self._home.tasks.before(task):
+        for one in homes.awaited_by(self._home, task):
             if now[one.n].state not in fine:
                 raise BrokenError(f"{_shown(task)} began before {_shown(one)}")
 
@@ -492,7 +493,7 @@ def _shown(task: Task) -> str:
 
 def _tick(peer: Context) -> None:
     """The end of a tick."""
-    if statistics.is_work_left(peer.home.db):
+    if homes.is_work_left(peer):
         starting.start_worker(peer)
 
 
@@ -502,7 +503,7 @@ def _result(peer: Context | None, task: Task) -> str:
 
 def _hand_in(peer: Context, task: Task) -> None:
     with peer.home.transaction():
-        peer.home.tasks.hand_in(task.id, task.attempt, _result(peer, task), "{}")
+        homes.hand_in(peer, task, _result(peer, task), "{}")
 
 
 def play(seed: int, dies_at: int | None = None) -> World:

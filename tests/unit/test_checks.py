@@ -20,7 +20,6 @@ from peer.core.settings import Checks, Schedule, Settings, parse
 from peer.health import checks
 from peer.health.checks import CheckFailedError, examine
 from peer.health.default_checks import CHECKS
-from peer.storage import outages
 from protocol.errors import HomeError, UsageError
 from protocol.trouble import Trouble
 from tests import homes
@@ -151,7 +150,7 @@ def test_the_disk_of_the_share_is_told_of_by_one_peer(
         "scout": [],
     }
     with network.peers["scout"].home.transaction():
-        network.peers["scout"].home.neighbours.judge([("dead", "core")])
+        homes.judge(network.peers["scout"], "core", "dead")
     scout = network.peers["scout"]
     assert len(checks.full_disks(scout)) == 1, "then the next one speaks"
     scout.checks = {"disk": lambda: checks.full_disks(scout)}
@@ -229,7 +228,7 @@ def test_beats_missed_in_an_outage_say_so_and_are_not_counted_for_ever(
 ) -> None:
     core.settings, core.next_beat_ms = Settings(schedule=Schedule(cron="* * * * *")), 60_000
     with core.home.transaction():
-        outages.begin(core.home.state, network.clock.wall_ms(), "away", told=True)
+        homes.begin_outage(core, network.clock.wall_ms(), "away", told=True)
     network.clock.go(3 * DAY_MS)
     (one,) = checks.missed_ticks(core)
     assert one.text.startswith("more than 1000 ticks were missed since 2026-")
