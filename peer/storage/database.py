@@ -83,6 +83,7 @@ class Database:
             raise DamagedHomeError(f"{path} is gone; run `peer repair` to begin a new epoch")
         if path != _MEMORY and create:
             make_private_file(path)  # its log and its index get the same mode
+        self._file = None if path == _MEMORY else _inode(path)
         try:
             self._frozen = path != _MEMORY and not os.access(os.path.dirname(path) or ".", os.W_OK)
             self._connection = sqlite3.connect(
@@ -232,7 +233,7 @@ class Database:
             try:
                 self._commits += durable
                 if durable and self._commits == _COMMITS_FEW and self.path != _MEMORY:
-                    _preallocate(f"{self.path}-wal")
+                    self._preallocate()
                 yield
                 execute("COMMIT")
             except BaseException:  # also a death in the block: nothing of it may stay
@@ -244,6 +245,22 @@ class Database:
             raise self._fault(error) from error
         finally:
             self._version = None
+
+    def _preallocate(self) -> None:
+        """Fill the log with zeros, in which SQLite finds no frame; inside a transaction.
+
+        Where the disk has no room for that, the log stays as it was, and grows as it is needed.
+        """
+        with suppress(OSError), open(f"{self.path}-wal", "r+b", buffering=0) as file:
+            if not self._file or self._file != _inode(self.path):
+                return  # a repair has put another database there, whose lock this does not hold
+            size = file.seek(0, os.SEEK_END)
+            zeros, written = bytes(max(_LOG_BYTES - size, 0)), 0
+            try:
+                written = file.write(zeros)
+            finally:
+                if written < len(zeros):
+                    file.truncate(size)
 
     def scrub(self, indices: Iterable[str]) -> bool:
         """Overwrite what was deleted: in these indices of words, and in the log. False: not now.
@@ -330,19 +347,10 @@ class Database:
                     _run(self._connection, number, path)
 
 
-def _preallocate(log: str) -> None:
-    """Fill the log with zeros, in which SQLite finds no frame; whoever calls may write to it.
-
-    Where the disk has no room for that, the log stays as it was, and grows as it is needed.
-    """
-    with suppress(OSError), open(log, "r+b", buffering=0) as file:
-        size = file.seek(0, os.SEEK_END)
-        zeros, written = bytes(max(_LOG_BYTES - size, 0)), 0
-        try:
-            written = file.write(zeros)
-        finally:
-            if written < len(zeros):
-                file.truncate(size)
+def _inode(path: str) -> int | None:
+    with suppress(OSError):
+        return os.stat(path).st_ino
+    return None
 
 
 def _copy(path: str, to: sqlite3.Connection) -> None:

@@ -32,6 +32,7 @@ FREE = (
     "unit/test_census.py",
     "unit/test_held.py",
     "unit/test_home_files.py",
+    "unit/test_home_log.py",
     "unit/test_home_migrations.py",
     "unit/test_quarantine_bounds.py",
     "unit/test_recalled.py",

@@ -50,3 +50,19 @@ def test_without_room_for_a_long_log_it_grows_as_before(tmp_path: Path) -> None:
             resource.setrlimit(resource.RLIMIT_FSIZE, before)
         assert os.path.getsize(f"{path}-wal") < MIB, "what room there was is given back"
         assert len(home.state.flags("mine:")) == OFTEN
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows moves no open file")
+def test_the_log_of_a_database_that_took_its_place_is_left_alone(tmp_path: Path) -> None:
+    folder = tmp_path / "core"
+    folder.mkdir()
+    path = str(folder / DATABASE)
+    with closing(create_home(path, os.urandom)) as damaged:
+        folder.rename(tmp_path / "aside")
+        folder.mkdir()
+        with closing(create_home(path, os.urandom)):
+            size = os.path.getsize(f"{path}-wal")
+            for number in range(OFTEN):
+                with damaged.transaction():
+                    damaged.state.put("mine", number)
+            assert os.path.getsize(f"{path}-wal") == size
