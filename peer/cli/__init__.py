@@ -8,18 +8,14 @@ beside ids, to stderr; `peer.cli.faults` turns every expected fault into one lin
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Sequence
 
 import click
 
 from peer.cli.options import LazyGroup, help_option, options, version
-from peer.cli.output import examples, line, lost, prepared, say
-from protocol.errors import SomaError, UsageError
-
-WHEREABOUTS = ("PEER_HOME", "PEER_NETWORK", "PEER_NAME", "PEER_AGENT")
-help_columns_max = 100
+from peer.cli.output import examples
+from protocol.errors import UsageError
 
 # Section → command → its line in `peer help --all`; the module of a command has the command's name.
 COMMANDS = {
@@ -201,60 +197,6 @@ cli = RootGroup(
 
 def main(args: Sequence[str] | None = None) -> int:
     """Run a command line (by default the one that was typed); returns its exit code."""
+    from peer.cli.faults import run
+
     return run(cli, sys.argv[1:] if args is None else args)
-
-
-def run(command: click.Command, args: Sequence[str]) -> int:
-    """The same with any command at its root. What words a fault is loaded when there is one."""
-    with prepared():
-        try:
-            code = _invoke(command, list(args))
-        except (click.ClickException, click.Abort, KeyboardInterrupt, SomaError, OSError) as error:
-            from peer.cli.faults import exit_code
-
-            code = exit_code(error)
-        stdout = lost()
-        if stdout is None or (code == 0 and not stdout.wanted):
-            return code
-        from peer.cli.faults import without_stdout
-
-        return without_stdout(stdout, code)
-
-
-def _invoke(command: click.Command, args: list[str]) -> int:
-    program = os.path.basename(sys.argv[0]).removesuffix(".exe")
-    program = program if program in ("peer", "soma-peer") else "peer"
-    variable = f"_{program.replace('-', '_').upper()}_COMPLETE"
-    if variable in os.environ:
-        from click.shell_completion import shell_complete
-
-        return shell_complete(command, {}, program, variable, os.environ[variable])
-    # click looks at the terminal by itself, and at NO_COLOR only in some places.
-    _warn_of_names()
-    plain = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"
-    try:
-        width, colour = _columns(), False if plain else None
-        with command.make_context(program, args, color=colour, terminal_width=width) as ctx:
-            code = command.invoke(ctx)
-    except click.exceptions.Exit as error:
-        return error.exit_code
-    return code if isinstance(code, int) else 0
-
-
-def _warn_of_names() -> None:
-    """A variable that is called almost like a setting is passed over, and nobody would notice."""
-    if not any(name.startswith("PEER_") and name not in WHEREABOUTS for name in os.environ):
-        return
-    from peer.core.settings_recovery import mistyped
-
-    for name, near in mistyped(os.environ):
-        say(f"peer: {line(name)} is no setting, and does nothing; is {near} meant?", err=True)
-
-
-def _columns() -> int:
-    """How wide help may be; click would import a library for compression to find out."""
-    try:
-        columns = int(os.environ.get("COLUMNS") or os.get_terminal_size().columns)
-    except (OSError, ValueError):
-        columns = 80
-    return max(50, min(columns, help_columns_max) - 2)

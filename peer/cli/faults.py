@@ -9,38 +9,88 @@ or nothing. An exception that nobody expected is a bug of ours and keeps its tra
 
 from __future__ import annotations
 
+import os
+import sys
+from collections.abc import Sequence
+
 import click
 
-from peer.cli.output import Stream, line, say
+from peer.cli.output import line, lost, prepared, say
 from protocol.errors import SomaError
 
 INTERRUPTED, READER_GONE = 130, 141
 fault_chars_max = 1_000
+WHEREABOUTS = ("PEER_HOME", "PEER_NETWORK", "PEER_NAME", "PEER_AGENT")
+help_columns_max = 100
 
 
-def exit_code(
-    error: click.ClickException | click.Abort | KeyboardInterrupt | SomaError | OSError,
-) -> int:
-    """Say what went wrong; returns the exit code that belongs to it."""
-    if isinstance(error, click.exceptions.NoArgsIsHelpError):
+def run(cli: click.Command, args: Sequence[str]) -> int:
+    """Run a command line; returns its exit code."""
+    with prepared():
+        code = _run(cli, list(args))
+        stdout = lost()
+        if stdout is None or (code == 0 and not stdout.wanted):
+            return code
+        if isinstance(stdout.error, BrokenPipeError):
+            return code if code > 1 else READER_GONE
+        return complain(f"stdout cannot be written ({stdout.why})", code or 1)
+
+
+def _run(cli: click.Command, args: list[str]) -> int:
+    try:
+        return _invoke(cli, args)
+    except click.exceptions.NoArgsIsHelpError as error:
         click.echo(error.format_message(), err=True)
         return error.exit_code
-    if isinstance(error, click.UsageError):
+    except click.UsageError as error:
         return complain(_usage(error), error.exit_code)
-    if isinstance(error, click.ClickException):
+    except click.ClickException as error:
         return complain(error.format_message(), error.exit_code)
-    if isinstance(error, click.Abort | KeyboardInterrupt):
+    except (click.Abort, KeyboardInterrupt) as error:
         return complain(str(error) or "interrupted; what was committed stays", INTERRUPTED)
-    if isinstance(error, SomaError):
+    except SomaError as error:
         return complain(str(error), error.exit_code)
-    return complain(system_fault(error), 1)
+    except OSError as error:
+        return complain(system_fault(error), 1)
 
 
-def without_stdout(stdout: Stream, code: int) -> int:
-    """The exit code of a command that ended with `code`, and could not write all that it said."""
-    if isinstance(stdout.error, BrokenPipeError):
-        return code if code > 1 else READER_GONE
-    return complain(f"stdout cannot be written ({stdout.why})", code or 1)
+def _invoke(cli: click.Command, args: list[str]) -> int:
+    program = os.path.basename(sys.argv[0]).removesuffix(".exe")
+    program = program if program in ("peer", "soma-peer") else "peer"
+    variable = f"_{program.replace('-', '_').upper()}_COMPLETE"
+    if variable in os.environ:
+        from click.shell_completion import shell_complete
+
+        return shell_complete(cli, {}, program, variable, os.environ[variable])
+    # click looks at the terminal by itself, and at NO_COLOR only in some places.
+    _warn_of_names()
+    plain = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"
+    try:
+        width, colour = _columns(), False if plain else None
+        with cli.make_context(program, args, color=colour, terminal_width=width) as ctx:
+            code = cli.invoke(ctx)
+    except click.exceptions.Exit as error:
+        return error.exit_code
+    return code if isinstance(code, int) else 0
+
+
+def _warn_of_names() -> None:
+    """A variable that is called almost like a setting is passed over, and nobody would notice."""
+    if not any(name.startswith("PEER_") and name not in WHEREABOUTS for name in os.environ):
+        return
+    from peer.core.settings_recovery import mistyped
+
+    for name, near in mistyped(os.environ):
+        say(f"peer: {line(name)} is no setting, and does nothing; is {near} meant?", err=True)
+
+
+def _columns() -> int:
+    """How wide help may be; click would import a library for compression to find out."""
+    try:
+        columns = int(os.environ.get("COLUMNS") or os.get_terminal_size().columns)
+    except (OSError, ValueError):
+        columns = 80
+    return max(50, min(columns, help_columns_max) - 2)
 
 
 def complain(text: str, code: int) -> int:

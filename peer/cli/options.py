@@ -97,11 +97,11 @@ _ASK_WHO = ("hook", "mcp")  # these look for themselves
 
 
 def hinted(text: str) -> str:
-    """A text of ours for a person: each command in it can be pasted (`peer.cli.hints`)."""
+    """A text of ours for a person: each command in it can be pasted (`peer.cli.where`)."""
     context = click.get_current_context(silent=True)
     if context is None or "peer " not in text or not context.meta.get(GIVEN):
         return text
-    from peer.cli.hints import completed
+    from peer.cli.where import completed
 
     return completed(text, context)
 

@@ -1,7 +1,7 @@
 r"""What commands print: one JSON document, or a few lines for a person.
 
 Rules: text that others wrote can never act on a terminal (`peer.cli.shown`). Colour only on a
-terminal, and never with NO_COLOR (`peer.cli` tells click). With `--json` nothing but the
+terminal, and never with NO_COLOR (`peer.cli.faults` tells click). With `--json` nothing but the
 document goes to stdout. An `answer` that cannot be written is a failure, and what nobody has `seen`
 was not read; what is `done` is done, whoever hears of it.
 """

@@ -76,7 +76,7 @@ def fold_advice(text: str, columns: int | None) -> list[str]:
 
     A row that holds a long one is longer than `columns`: what is meant to be copied stays whole.
     """
-    from peer.cli.hints import COMMANDS
+    from peer.cli.where import COMMANDS
 
     plain = _colour.sub("", text)
     if columns is None or width(plain) <= columns:
@@ -84,7 +84,7 @@ def fold_advice(text: str, columns: int | None) -> list[str]:
     head = re.match(r".*\S  +(?=\S)| *[-!→] ", plain[: columns // 2])  # a label, or a mark
     indent = width(head[0]) if head else len(plain) - len(plain.lstrip()) + 2
     rows, used = [""], 0
-    for gap, word in re.findall(f"( *)((?:`[^`]*`|{COMMANDS.pattern}|{_PIP}|[^ ])+)", text):
+    for gap, word in re.findall(f"( *)((?:`[^`]*`|{COMMANDS}|{_PIP}|[^ ])+)", text):
         size = width(_colour.sub("", word))
         if used + len(gap) > indent and used + len(gap) + size > columns:
             left = indent if indent + size <= columns else min(indent, 4)

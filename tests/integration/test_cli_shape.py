@@ -68,7 +68,8 @@ def test_help_imports_no_command(peer: Typist) -> None:
     loaded = modules(peer, "--help")
     ours = {name for name in loaded if name.startswith(("peer", "protocol", "registry"))}
     assert ours <= {
-        "peer", "peer.cli", "peer.cli.options", "peer.cli.output", "protocol", "protocol.errors",
+        "peer", "peer.cli", "peer.cli.options", "peer.cli.output", "peer.cli.faults",
+        "protocol", "protocol.errors",
     }  # fmt: skip
     assert "orjson" not in loaded
     assert "sqlite3" not in loaded
@@ -91,7 +92,7 @@ def test_what_is_slow_is_imported_only_where_it_is_needed(peer: Typist) -> None:
 @pytest.mark.parametrize(
     ("words", "files_max"),
     [
-        (("inbox", "--as", "librarian", "--json"), 40),
+        (("inbox", "--as", "librarian", "--json"), 41),
         (("send", "--as", "core", "scout", "hello"), 59),
         (("tick", "--as", "core"), 130),
     ],
@@ -234,7 +235,7 @@ def test_shells_are_not_kept_waiting(peer: Typist) -> None:
     finally:
         peer.env.clear()
     assert not {name for name in loaded if name.startswith("peer.cli.")} - {
-        "peer.cli.options", "peer.cli.output",
+        "peer.cli.options", "peer.cli.output", "peer.cli.faults",
     }  # fmt: skip
 
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from peer.cli import run
 from peer.cli.commands.task import fetch
+from peer.cli.faults import run
 from peer.core.context import Context, open_peer
 from peer.storage.paths import choose
 from peer.storage.task_options import Options
