@@ -119,6 +119,11 @@ class Locator:
             mend = "`peer join DIR --name NAME` creates one"
             if not (name or self.network):
                 mend = "`peer init DIR` creates a network, `peer join DIR --code CODE` joins one"
+                if part == "peers" and paths.identities(self.home, "stewards", faults=[]):
+                    mend = (
+                        "it has a steward's key alone: `peer charter waiting` lists what there is"
+                        " to sign, `peer join DIR --name NAME` adds a peer"
+                    )
             if part == "stewards":
                 mend = (
                     "ask a steward to do this, or name the home that founded the network with"

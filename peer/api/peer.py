@@ -43,7 +43,7 @@ class Peer(Writing, Reading, Finding, Knowledgeable, Relying, Working):
         name: str | None = None,
         ends_when_frozen: bool = False,
     ) -> Self:
-        """The peer `name` of a home in a shared folder; what only one fits need not be named.
+        """The peer `name` of a home, for a shared folder; what only one fits need not be named.
 
         What is not given PEER_HOME, PEER_NETWORK and PEER_NAME say. A shared folder that stops
         answering holds a call back for as long as it stands still; with `ends_when_frozen` the

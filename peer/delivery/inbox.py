@@ -93,7 +93,7 @@ def _read_feeds(peer: Context, authorization: Authorization, report: Report) -> 
 def discard(peer: Context, names: list[PageName], report: Report) -> None:
     """Remove messages from my inbox.
 
-    After the receipts are written, so that at every moment one of the two lies on the shared
+    After the receipts are written, so that at every moment one of the two lies in the shared
     folder: an author restored from a backup learns from either that this number is taken.
     """
     for name in names:

@@ -5,7 +5,7 @@
 
 It is the day that `peer demo` plays (`peer.demo.story`), on a stopped clock and counted chance,
 frozen before its last round: mail waits in inboxes, and one message in core's is forged. Only the
-share is under version control. To let its peers live on, work on a copy, with a fresh home for each
+folder is under version control. To let its peers live on, use a copy, with a fresh home for each
 copy (a home that knows less than its shared folder is a restored backup, and pauses):
 
     cp -r sample_network /tmp/copy

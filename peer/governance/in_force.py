@@ -4,7 +4,7 @@ Rules: in force is what was verified once and is remembered; nothing that vanish
 never signed changes it. The answer follows from the documents and the time alone
 (`protocol.governance.in_force`), and is worked out again only where one of them changed.
 `authorization` sums it up for a peer: who belongs, what is halted or hidden, what it may do. No
-share is touched here, and no pydantic loaded: `refresh` reads the shared folder, `verify` opens
+drive is touched here, and no pydantic loaded: `refresh` reads the shared folder, `verify` opens
 documents.
 """
 

@@ -60,7 +60,7 @@ class Side(Shown):
 class Fact(Shown):
     """What lies in the shared folder now.
 
-    `what` is lies, missing, gone, received, processed, refused or waits; `where` is a path there.
+    `what` is placed, missing, gone, received, processed, refused or waits; `where` is a path there.
     """
 
     what: str
@@ -233,12 +233,12 @@ def _files(share: Share, reader: str, page: PageName) -> Iterator[_Seen]:
         sizes = inbox.written_by(share, reader, page.author).sizes
         if page in sizes:
             text = f"its page is in the inbox of {reader}, {sizes[page]} bytes"
-            yield "lies", inbox.path(reader, page), text, None
+            yield "placed", inbox.path(reader, page), text, None
     except (ShareDeniedError, MissingError, SpecialFileError) as error:
         yield "missing", layout.inbox(reader), f"the inbox cannot be listed: {error}", None
     if page in outbox.pages(share, page.author, reader):
         text = f"its page is in the outbox of {page.author}, for {reader} to fetch"
-        yield "lies", f"{layout.mail(page.author, reader)}/{layout.page_file(page)}", text, None
+        yield "placed", f"{layout.mail(page.author, reader)}/{layout.page_file(page)}", text, None
 
 
 def _receipt(

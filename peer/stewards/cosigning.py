@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from peer.stewards.known import Known, order_of_signing
 from peer.stewards.resigning import may_sign, to_sign_again, upcoming
 from peer.stewards.signing import Signing
-from peer.stewards.words import describe_next
+from peer.stewards.words import describe_next, title
 from protocol.errors import RuleError, UsageError, WaitingError
 from protocol.governance.authority import (
     Lacking,
@@ -80,7 +80,7 @@ def cosign(
 ) -> list[Signed]:
     """Sign what waits and this steward may sign; `only`: those whose hash begins so, if any.
 
-    Each is told before it is signed, and `agree` is asked of it. What is enough with it is put on
+    Each is told before it is signed, and `agree` is asked of it. What is enough with it is put into
     the shared folder.
     """
     done: dict[str, Signed | None] = {}  # None: somebody did not agree
@@ -88,7 +88,7 @@ def cosign(
     signing.keep(first)
     while True:
         known, now = signing.known(), signing.clock.wall_ms()
-        one = next((w for w in waiting(known, now) if _is_mine(signing, w, only, done)), None)
+        one = next((w for w in waiting(known, now) if is_mine(signing, w, only, done)), None)
         if one is None:
             break
         document, waits_for = one.document, None
@@ -143,7 +143,10 @@ def _check_known(document: StewardDocument) -> None:
         raise UsageError("a newer version wrote what waits; upgrade soma-network to sign it")
 
 
-def _is_mine(signing: Signing, one: Waiting, only: Collection[str], done: Collection[str]) -> bool:
+def is_mine(
+    signing: Signing, one: Waiting, only: Collection[str] = (), done: Collection[str] = ()
+) -> bool:
+    """Whether this steward may sign it, and has not; `only` as in `cosign`, without `done`."""
     document = one.document
     if document.digest in done or signing.identity.key in document.keys:
         return False
@@ -186,10 +189,9 @@ def waiting_rows(signing: Signing) -> list[dict[str, Any]]:
     rows = []
     for one in waiting(known, signing.clock.wall_ms()):
         document = one.document
-        number = f" {document.number}" if document.number else ""
         rows.append(
             {
-                "document": f"{document.type.split('/')[1]}{number} of {document.scope}",
+                "document": title(document.body),
                 "hash": document.digest,
                 "signed": sorted(one.trust.name_of(key) for key in document.keys),
                 "more": one.lacking.more,

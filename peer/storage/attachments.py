@@ -49,7 +49,7 @@ class Attachments:
     def offered(self, window: int) -> list[Offered]:
         """Files of mine that open pages name; costs nothing where there are none.
 
-        Of the messages to somebody only the first `window` pages count, which lie on the shared
+        Of the messages to somebody only the first `window` pages count, which lie in the shared
         folder.
         """
         before = (

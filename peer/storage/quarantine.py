@@ -125,7 +125,7 @@ class Quarantine:
             )
 
     def files(self, folders: Iterable[str]) -> set[str]:
-        """The paths in these shared folders from which something was set aside, or may be."""
+        """The paths in these folders from which something was set aside, or may be."""
         found: set[str] = set()
         for folder in folders:
             rows = self._db.held(

@@ -218,7 +218,7 @@ def test_a_trace_has_both_sides_and_what_lies_on_the_share(peer: Typist) -> None
     found = peer("trace", "--as", "core", item, "--json").json
     assert found["state"] == "delivered"
     assert found["other_sides"] == [{"peer": "librarian", "events": []}]
-    assert whats(found["share"]["facts"]) == ["lies", "waits"]
+    assert whats(found["share"]["facts"]) == ["placed", "waits"]
     peer("tick", "--as", "librarian")
     found = peer("trace", "--as", "core", item, "--json").json
     assert whats(found["events"]) == ["queued", "delivered"]

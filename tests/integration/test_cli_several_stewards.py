@@ -26,7 +26,7 @@ def as_(peer: Typist, name: str, *words: str, code: int = 0) -> Said:
 
 
 def steward(peer: Typist, name: str) -> str:
-    """A key for one more steward, on a machine of his; NAME:KEY."""
+    """A key for one more steward, on another machine; NAME:KEY."""
     said = as_(peer, name, "steward", "create", str(peer.share), "--name", name, "--no-passphrase")
     first = said.out.splitlines()[0]
     assert first.startswith(f"{name}:")
@@ -40,7 +40,11 @@ def two_of_three(peer: Typist) -> None:
         "one more of ann, bob" in peer("steward", "rotate", *added, "--threshold", "2", code=6).err
     )
     said = as_(peer, ANN, "charter", "sign", "--json").json
-    assert [row["document"] for row in said] == ["root 2 of *", "charter 1 of *", "roster 4 of lab"]
+    assert [row["document"] for row in said] == [
+        "stewards of the whole network, version 2",
+        "charter of the whole network, version 1",
+        "members of lab, version 4",
+    ]
     assert [row["waits"] for row in said] == [None] * 3
 
 
@@ -62,7 +66,8 @@ def test_two_of_three(peer: Typist) -> None:
     peer.round()
     assert peer("goal", "list", "--as", "core", "--json").json == []
     (row,) = waiting(peer)
-    assert (row["document"], row["signed"], row["more"]) == ("charter 2 of *", ["kay"], 1)
+    assert row["document"] == "charter of the whole network, version 2"
+    assert (row["signed"], row["more"]) == (["kay"], 1)
     assert row["missing"] == ["ann", "bob"]
     assert any("We want x." in line for line in row["lines"])
     said = as_(peer, BOB, "charter", "sign")
@@ -97,6 +102,22 @@ def test_a_halt_needs_one_and_going_on_needs_two(peer: Typist) -> None:
     assert peer("tick", "--as", "core", "--json").json["state"] == "idle"
 
 
+def test_a_steward_is_told_of_what_waits_for_signatures(peer: Typist) -> None:
+    two_of_three(peer)
+    peer.round()
+    assert "`peer charter waiting`" in as_(peer, ANN, "status", code=3).err, "she has no mailbox"
+    peer.env["PEER_NAME"] = "scout"
+    assert "signature" not in peer("attention").out
+    as_(peer, BOB, "halt", "core")
+    as_(peer, BOB, "resume", code=6)
+    for command in ("status", "attention"):
+        assert "1 document waits for the signature of kay" in peer(command).out
+    peer("charter", "sign")
+    assert "signature" not in peer("attention").out
+    peer("goal", "add", "x", "We want x.", code=6)
+    assert "- 1 document waits for the signature of ann, bob" in peer("attention").out
+
+
 def test_two_admissions_are_one_document(peer: Typist) -> None:
     """What a steward signed and what waits is what he goes on from; the part before it goes."""
     two_of_three(peer)
@@ -106,7 +127,7 @@ def test_two_admissions_are_one_document(peer: Typist) -> None:
     assert "signed that already" in peer("admit", "dora", code=6).err, "she is no member yet"
     assert "already" in peer("admit", "core").out
     (row,) = waiting(peer)
-    assert row["document"] == "roster 5 of lab"
+    assert row["document"] == "members of lab, version 5"
     assert len(list(peer.share.rglob("*.sig"))) == 1
     as_(peer, ANN, "charter", "sign", "--only", row["hash"][:8])
     members = peer("network", "show", "--json").json["members"]
@@ -344,7 +365,7 @@ def test_an_approval_needs_two_of_three(peer: Typist) -> None:
     assert "waits for one more of ann, bob" in peer("approve", id_, code=6).err
     assert "waits for one more of ann, bob" in peer("approve", id_, code=6).err, "the same again"
     (row,) = waiting(peer)
-    assert row["document"] == "decision of core@lab"
+    assert row["document"] == "decision for core@lab"
     peer.round()
     assert peer("feed", "--as", "scout", "--json").json == []
     as_(peer, BOB, "charter", "sign")
@@ -359,9 +380,13 @@ def test_at_a_terminal_who_signs_is_asked_of_each(peer: Typist) -> None:
     two_of_three(peer)
     peer("goal", "add", "x", "We want x.", code=6)
     ann = replace(peer, env={"PEER_HOME": str(peer.base / ANN)})
-    _, said = at_terminal(ann, ("charter", "sign"), [("Sign charter 2", "")])
+    _, said = at_terminal(
+        ann, ("charter", "sign"), [("Sign charter of the whole network, version 2?", "")]
+    )
     assert "We want x." in said
     assert len(waiting(peer)) == 1
-    code, _ = at_terminal(ann, ("charter", "sign"), [("Sign charter 2", "y")])
+    code, _ = at_terminal(
+        ann, ("charter", "sign"), [("Sign charter of the whole network, version 2?", "y")]
+    )
     assert code == 0
     assert waiting(peer) == []

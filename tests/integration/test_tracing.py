@@ -81,7 +81,7 @@ def test_a_page_that_waits_to_be_fetched_lies_with_its_author(network: Network) 
     denied = Fault(name="denied", op="place", path="peers/librarian/inbox/*", times=-1)
     (item,) = network.send("core", "librarian", "hello", denied).ids
     (lies, _) = facts(network, item)
-    assert lies == ("lies", "its page is in the outbox of core, for librarian to fetch")
+    assert lies == ("placed", "its page is in the outbox of core, for librarian to fetch")
 
 
 def test_an_inbox_that_cannot_be_listed_is_told(network: Network) -> None:

@@ -9,8 +9,8 @@ import click
 
 from peer.cli import output
 from peer.cli.options import common
-from peer.cli.where import Where
-from peer.core.rows import minute
+from peer.cli.where import Where, now
+from peer.core.rows import minute, moment
 from protocol.errors import SomaError
 from protocol.records import replace
 
@@ -27,6 +27,44 @@ def command(where: Where) -> None:
 
 
 def for_steward(where: Where) -> list[Concern]:
+    """What waits for the steward of this home, of which the peer that is meant knows nothing."""
+    return [*_unsigned(where), *_in_mailbox(where)]
+
+
+def _unsigned(where: Where) -> list[Concern]:
+    """Documents that wait for signatures: urgent where this steward's is one of them."""
+    from peer.api.states import Concern
+    from peer.core.share import open_share, quick_look
+    from peer.mail.inbox import look_seconds
+    from registry.steward_documents import parts
+
+    try:
+        _, steward = where.steward()
+        share = open_share(steward.share, steward.name)
+        if not quick_look(lambda: any(parts(share)), look_seconds):
+            return []
+        from peer.cli.signing import open_documents
+        from peer.stewards.cosigning import is_mine, waiting
+
+        signing = open_documents(where)
+        found = waiting(signing.known(), now())
+    except SomaError:
+        return []  # no steward lives here, or the shared folder is away, which is said elsewhere
+    mine = [one for one in found if is_mine(signing, one)]
+    names = [steward.name] if mine else sorted({n for one in found for n in one.lacking.names})
+    if not names:
+        return []
+    count = output.counted(len(mine or found), "document waits", "documents wait")
+    concern = Concern(
+        key="signatures", level="human" if mine else "warn",
+        text=f"{count} for the signature of {', '.join(names)}",
+        mend="`peer charter sign`" if mine else "tell them; `peer charter waiting` shows it",
+        since=moment(min(one.document.body.at for one in mine or found)), sender=steward.name,
+    )  # fmt: skip
+    return [concern]
+
+
+def _in_mailbox(where: Where) -> list[Concern]:
     """A script that names nobody means the agent: that something waits for the person beside it."""
     from peer.api.peer import Peer
 

@@ -19,6 +19,7 @@ from peer.cli.signing import (
     scope_option,
 )
 from peer.cli.where import Where
+from peer.stewards.words import title
 from peer.storage.paths import expanded
 from protocol import limits
 from protocol.errors import NotFoundError, RuleError, UsageError
@@ -155,11 +156,11 @@ def _sign_waiting(where: Where, only: tuple[str, ...], passphrase_file: str | No
     from peer.stewards.cosigning import cosign
 
     def agree(document: StewardDocument) -> bool:
-        return not sys.stdin.isatty() or click.confirm(f"Sign {_called(document)}?", err=True)
+        return not sys.stdin.isatty() or click.confirm(f"Sign {title(document.body)}?", err=True)
 
     done = cosign(open_signing(where, passphrase_file), only, agree)
     rows = [
-        {"document": _called(one.document), "hash": one.document.digest, "waits": one.waits_for}
+        {"document": title(one.document.body), "hash": one.document.digest, "waits": one.waits_for}
         for one in done
     ]
     lines = [
@@ -194,12 +195,12 @@ def _sign_carried(where: Where, data: bytes, to: str | None, passphrase_file: st
         raise UsageError(f"{to} cannot be written ({error.strerror}); check the path") from error
     missing = sorted(lacking.names) if lacking.more else []
     value = {
-        "document": _called(document), "hash": document.digest, "file": to,
+        "document": title(document.body), "hash": document.digest, "file": to,
         "more": lacking.more, "missing": missing,
     }  # fmt: skip
     rest = f"{lacking.more} more of {', '.join(missing)} must sign it; carry it to them"
     done = f"signed by enough; next: peer charter place {quote(to)}"
-    said = f"{_called(document)} is in {to}: {rest if lacking.more else done}"
+    said = f"{title(document.body)} is in {to}: {rest if lacking.more else done}"
     output.done(where, value, lambda: [said])
 
 
@@ -217,9 +218,9 @@ def place(where: Where, file: str) -> None:
         document, whole = place_file(open_signing(where, None), data)
     except RuleError as error:
         raise UsageError(f"nobody would accept this document: {error}") from error
-    value = {"document": _called(document), "hash": document.digest, "whole": whole}
+    value = {"document": title(document.body), "hash": document.digest, "whole": whole}
     done = "in force; peers see it at their next tick" if whole else "waits for more signatures"
-    output.done(where, value, lambda: [f"{_called(document)}: {done}"])
+    output.done(where, value, lambda: [f"{title(document.body)}: {done}"])
 
 
 @command.command(epilog=output.examples("peer charter waiting", "peer charter waiting --json"))
@@ -237,16 +238,12 @@ def _waiting_lines(rows: list[Json]) -> Iterator[str]:
         more = f"{row['more']} more of {', '.join(row['missing'])}" if row["more"] else "the root"
         by = ", ".join(row["signed"]) or "nobody"
         head = f"{row['document']}  {row['hash'][:8]}"
-        yield f"{output.bold(output.line(head))}  signed by {by}, waits for {more}"
-        yield from (f"  {output.line(text)}" for text in row["lines"])
+        yield output.bold(output.line(head))
+        yield f"  signed by {by}, waits for {more}"
+        lines = [text for text in row["lines"] if text != row["document"]]
+        yield from (f"  {output.line(text)}" for text in lines)
     if not rows:
         yield "No documents wait for signatures"
-
-
-def _called(document: StewardDocument) -> str:
-    from peer.stewards.words import title
-
-    return title(document.body)
 
 
 def _draft(file: str) -> Draft:

@@ -132,9 +132,7 @@ def _facts(found: Status, room: int | None, unkept: bool) -> Iterator[str]:
     yield f"  last tick  {_last(found)}"
     if found.last_tick_fault:
         yield " " * FACT_INDENT + _cut(found.last_tick_fault, room)
-    yield f"  next tick  {_next(found)}"
-    if unkept:
-        yield " " * FACT_INDENT + "not scheduled: `peer schedule install`"
+    yield from _next(found, unkept)
     yield f"  messages   {_messages(found)}"
     if found.tasks:
         yield f"  tasks      {_cut(_tasks(found), room)}"
@@ -175,12 +173,16 @@ def _last(found: Status) -> str:
     return f"{shown(found.last_tick)}, {output.age(found.last_tick_s)}: {word}; {count} in all"
 
 
-def _next(found: Status) -> str:
+def _next(found: Status, unkept: bool) -> Iterator[str]:
     from peer.cli.commands.heartbeat import coming
 
-    when = coming(found.next_tick, found.next_tick_s)
-    overdue = found.next_tick_s is not None and found.next_tick_s < -OVERDUE_S
-    return f"{when}; run `peer tick`" if overdue else when
+    seconds = found.next_tick_s
+    when = coming(found.next_tick, seconds)
+    if seconds is not None and seconds < -OVERDUE_S:
+        when += "; run `peer tick`"
+    yield f"  next tick  {'not scheduled: `peer schedule install`' if unkept else when}"
+    if unkept and seconds is not None:
+        yield " " * FACT_INDENT + (when if seconds < 0 else f"others expect it {when}")
 
 
 def _messages(found: Status) -> str:

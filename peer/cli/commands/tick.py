@@ -177,5 +177,5 @@ def _done(report: Report) -> str:
 def _neighbours(report: Report) -> str:
     states = Counter(row["state"] for row in report.peers)
     if not states:
-        return "no other members yet"
+        return "no other members yet, stewards aside"
     return "others: " + ", ".join(f"{number} {state}" for state, number in states.most_common())
