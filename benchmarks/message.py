@@ -8,7 +8,7 @@ from benchmarks.measure import Target, contest, typical
 from benchmarks.network import deliver, messages, network, receive
 from benchmarks.rivals.files import Floor
 
-ROUNDS = 25
+ROUNDS = 100  # the figure of 25 differed by a quarter from one run to the next
 CALLS = 8  # in a turn, before the reader ticks; many more under way and sending would wait
 FLOOR = "raw floor of one message"
 TARGETS = ("one message a call: at least 0.6 of the raw floor's speed",)

@@ -99,7 +99,7 @@ def form_page(
     # Items are canonical already, and the members stand in sorted order: joining is encoding.
     data = b'{"items":[%b],"signatures":[%b],"signed":%b}' % (
         b",".join(items),
-        canonical.encode(signature),
+        canonical.reencode(signature),
         body,
     )
     if len(data) > limits.page_bytes_max or len(items) > limits.page_items_max:

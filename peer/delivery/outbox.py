@@ -70,6 +70,7 @@ def build_pages(
         pages.append(page)
         items = items[count:]
     outgoing.add(items, audience, now, due_ms=due_ms)
+    outgoing.hold(line._replace(waiting=True) if items else line)
     return pages, bool(items)
 
 

@@ -107,7 +107,7 @@ def change_alone(peer: Context) -> bool:
     """The same outside a tick: whether it could be done; where a tick runs, that one does it."""
     from peer.core import lock
 
-    with lock.held(peer.folder) as mine:
+    with lock.held(peer.folder) as mine, peer.home.db.glance():  # at what is so under the lock
         if mine:
             keep_up(peer)
             if is_change_due(peer):

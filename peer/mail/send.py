@@ -9,8 +9,8 @@ every tick tries again. Several processes of one identity may send at once.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
@@ -287,15 +287,15 @@ def send(
     it is over their budget, WrongShareError where the folder is another network; then nothing is
     written.
     """
-    with _foreseen(peer):
+    peer.foresee("nothing was sent")  # what is said if a frozen shared folder ends the process
+    try:
+        reachable = _reachable(peer)
         with peer.home.db.glance():
             own_key.check_paused(peer)
-        reachable = _reachable(peer)
-        authorization = check_allowed(peer)
-        if authorization.member is None:  # stewards made another key mine
-            reachable = reachable and own_key.change_alone(peer)
             authorization = check_allowed(peer)
-        with peer.home.db.glance():
+            if authorization.member is None:  # stewards made another key mine
+                reachable = reachable and own_key.change_alone(peer)
+                authorization = check_allowed(peer)
             recipients = list(dict.fromkeys(recipient(peer, authorization, name) for name in to))
             if encrypt:
                 check_encryption(peer, recipients, look=reachable)
@@ -309,12 +309,14 @@ def send(
             }
             _check_size(peer, written)
             _check_forbidden(peer, written)
+            sent, epoch = peer.home.sent, peer.home.state.epoch
+            full = [a for a in recipients if not has_room(peer, sent.line(epoch, a))]
         warnings: tuple[str, ...] = ()
         if abroad := [a for a in recipients if "@" in peer.bare(a)]:
             from peer.delivery.abroad import doubt  # few clusters are linked
 
             warnings = tuple(filter(None, (doubt(peer, a, look=reachable) for a in abroad)))
-        views = {a: _look_around(peer, a) if reachable else None for a in recipients}
+        views = {a: _look_around(peer, a, a in full) if reachable else None for a in recipients}
         pages, complete, waiting = _keep(peer, written, views, peer.due_ms(term_ms), along)
         peer.foresee("what was written is kept, and the next tick sends it")
         delivered = [_bring(peer, audience, views[audience], pages[audience]) for audience in pages]
@@ -326,6 +328,8 @@ def send(
         ids = tuple(one.item.id for audience in recipients for one in written[audience])
         to = tuple(peer.bare(audience) for audience in recipients)
         return Sent(ids, to, state, waiting=waiting, warnings=warnings)
+    finally:
+        peer.foresee(NEXT_TICK)
 
 
 def _enclosed(peer: Context, files: Sequence[Source], encrypt: bool) -> list[KeptAttachment]:
@@ -341,16 +345,6 @@ def _ask_now(peer: Context) -> None:
     for mailbox in in_force.authorization(peer).mailboxes:
         with suppress(ShareError):
             send_messages(peer, peer.full(mailbox))
-
-
-@contextmanager
-def _foreseen(peer: Context) -> Iterator[None]:
-    """What to say if a frozen shared folder ends the process: true before, inside and after."""
-    peer.foresee("nothing was sent")
-    try:
-        yield
-    finally:
-        peer.foresee(NEXT_TICK)
 
 
 def check_allowed(peer: Context) -> in_force.Authorization:
@@ -421,6 +415,7 @@ def _has_heard_all(peer: Context) -> bool:
     if peer.saw_lately("stewards"):
         return True
     lately = peer.looked.pop("stewards")
+    own_key.check_paused(peer)  # who is paused puts nothing back
     known = in_force.paths(peer.home)
     if not known.issuperset(signed_here(peer.folder, peer.identity.network)):
         return False
@@ -453,8 +448,11 @@ class _Seen:
     listing: Listing | None
 
 
-def _look_around(peer: Context, audience: str) -> _Seen | None:
-    """What must be seen before anything is signed, if it was not lately; None: out of reach."""
+def _look_around(peer: Context, audience: str, is_full: bool) -> _Seen | None:
+    """What must be seen before anything is signed, if it was not lately; None: out of reach.
+
+    `is_full`: no further page may be open, unless a receipt has come.
+    """
     try:
         if not peer.saw_lately("heartbeat"):
             own_key.check_heartbeat(peer)
@@ -462,9 +460,7 @@ def _look_around(peer: Context, audience: str) -> _Seen | None:
             own_key.check_feed(peer)
         if audience == ALL or "@" in peer.bare(audience):
             return _Seen(None)
-        with peer.home.db.glance():
-            is_open = has_room(peer, peer.home.sent.line(peer.home.state.epoch, audience))
-        if peer.saw_lately(audience) and is_open:
+        if peer.saw_lately(audience) and not is_full:
             return _Seen({})  # nothing of what is about to be formed lies there
         return _Seen(survey(peer, audience))
     except ShareError:

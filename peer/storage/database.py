@@ -178,8 +178,9 @@ class Database:
         """What others write during the block is noticed after it, or in the next transaction.
 
         For many small questions in a row: whether somebody has written costs more than an answer.
+        One inside another looks anew, and ends both.
         """
-        self._glancing = True
+        self._glancing, self._version = True, None
         try:
             yield
         finally:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.storage.database import Database, next_item, next_page
+from peer.storage.database import Database, Stamp, next_item, next_page
 
 if TYPE_CHECKING:
     from protocol.messages import Item
@@ -56,6 +56,7 @@ class OwnPage(NamedTuple):
 
 
 WITHDRAWN = 0  # covered_at of a page whose items were put into another one
+_OF_LINES = ("own_stream", "own_page", "item")
 _PAGE = (
     "SELECT n, epoch, audience, seq, digest, data, placed_at"
     " FROM own_page JOIN own_page_data USING (n)"
@@ -67,6 +68,7 @@ class Sent:
 
     def __init__(self, db: Database) -> None:
         self._db = db
+        self._last: tuple[Stamp, Line] | None = None
 
     def add(
         self, items: Sequence[Item], audience: str, at: int,
@@ -169,6 +171,10 @@ class Sent:
 
     def line(self, epoch: str, audience: str) -> Line:
         """Where a stream of mine stands."""
+        if self._last is not None:
+            stamp, last = self._last
+            if last[:2] == (epoch, audience) and stamp == self._db.stamp(*_OF_LINES):
+                return last
         rows = self._db.held(
             "SELECT own_stream.seq, own_stream.digest, own_stream.stopped, floor, told, owes,"
             " (SELECT count(*) FROM own_page WHERE audience = ?1 AND covered_at IS NULL),"
@@ -182,6 +188,11 @@ class Sent:
             *(epoch, audience, seq or 0, digest, stopped, floor or 1, told or 1),
             *(bool(owes), open_count, bool(waiting)),
         )
+
+    def hold(self, line: Line) -> None:
+        """A stream stands so after what was just written: the next message need not ask."""
+        if not line.owes:  # whether it still does, only the table knows
+            self._last = self._db.stamp(*_OF_LINES), line
 
     def position(self, epoch: str, audience: str) -> int:
         """The seq of the last page formed in a stream; 0 before the first."""
