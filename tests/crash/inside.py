@@ -80,6 +80,7 @@ def calm(world: Machine, patience: float) -> list[str]:
     for late in filter(world.knows, LATE):
         for what in ("join", "admit"):  # again: the first may have died half-way
             attempt(world, Act("", what, late))
+    watch(world.home)  # only now: a home that a cut left half made had no tables to watch
     for number in range(PAUSES_MAX):
         waits = []
         for name in databases(world.home):
@@ -128,7 +129,6 @@ def main() -> None:
     if not (world.home / "founded").exists():
         found(mounts)
     else:
-        watch(world.home)
         odd = calm(world, patience)
         frail = os.environ["FRAIL"] == "1"
         verdict = world.judge(strict=not frail)
