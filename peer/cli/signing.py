@@ -10,6 +10,7 @@ from __future__ import annotations
 import sys
 from codecs import BOM_UTF8
 from contextlib import suppress
+from functools import partial
 from io import FileIO
 from typing import TYPE_CHECKING, Any
 
@@ -193,6 +194,7 @@ def _settle_also(signing: Signing, folder: str) -> None:
     """What is due for those who were invited, once the command has signed what it is for."""
     if not signing.has_signed or signing.is_away:
         return
+    signing.show = partial(show, heading="also to be signed, because of an open invitation:")
     try:
         settle_invitations(signing, folder)
     except SomaError as error:  # the command itself is done; the next one tries again
@@ -207,9 +209,9 @@ def settle_invitations(signing: Signing, folder: str, over: str | None = None) -
         output.aside(f"peer: {output.line(text)}")
 
 
-def show(lines: list[str]) -> None:
+def show(lines: list[str], heading: str = "to be signed:") -> None:
     """What is about to be signed, on stderr."""
-    output.aside("to be signed:")
+    output.aside(heading)
     for text in lines:
         said = output.line(text)
         output.aside(f"  {output.bad(said) if text.startswith(WARNING) else said}")

@@ -243,6 +243,6 @@ def _sign_again(
         for document in again:
             if not may_sign(document, trust, signer.key):
                 continue
-            signing.tell(document.body, known)
+            signing.tell_again(document, known)
             with suppress(WaitingError):
                 signing.put(signing.parts(document.body, trust, [signer]), known, trust)

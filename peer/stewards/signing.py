@@ -271,6 +271,12 @@ class Signing:
             also = () if before is None else before.documents.values()
             self.show(describe_next(body, known.documents.values(), also))
 
+    def tell_again(self, document: StewardDocument, known: Known) -> None:
+        """The same of what is in force already, and stays so only with another key's signature."""
+        if self.show is not None:
+            head, *lines = describe_next(document.body, known.documents.values())
+            self.show([head, "(as it was signed before; signed again, it stays valid)", *lines])
+
     def parts(
         self, body: StewardBody, trust: Trust, signers: Sequence[Signer]
     ) -> list[StewardDocument]:

@@ -146,6 +146,14 @@ def test_an_invitation_counts_when_enough_have_signed_it(peer: Typist) -> None:
     assert "is a member" in peer("join", str(peer.share), *said.out.split()[2:], *there).out
 
 
+def test_a_halt_says_why_it_signs_more_than_the_order(peer: Typist) -> None:
+    code = peer("invite", "dora", "--json").json["code"]
+    as_(peer, "dora", "join", str(peer.share), "--code", code)
+    order, members = peer("halt", "core").err.split("also to be signed, because of an open invit")
+    assert "dora" not in order
+    assert "dora" in members
+
+
 def test_a_document_travels_on_a_stick(peer: Typist) -> None:
     """LAYOUT-11: a steward whose machine has no share signs a file; another one places it."""
     two_of_three(peer)
@@ -201,7 +209,10 @@ def test_a_stolen_key_is_replaced_and_what_it_did_disowned(peer: Typist) -> None
     peer.round()
     assert len(peer("goal", "list", "--as", "core", "--json").json) == 2
     (bad,) = peer.share.glob("charter/3.charter.*")
-    peer("steward", "rotate", "--new-key", "--disown", str(bad))
+    told = peer("steward", "rotate", "--new-key", "--disown", str(bad)).err
+    new, *again = told.split("to be signed:")[1:]
+    assert "signed again" not in new
+    assert {"signed again, it stays valid" in one for one in again} == {True}
     peer.round()
     goals = peer("goal", "list", "--as", "core", "--json").json
     assert [goal["id"] for goal in goals] == ["good"]
