@@ -118,6 +118,12 @@ def test_a_steward_is_told_of_what_waits_for_signatures(peer: Typist) -> None:
     assert "- 1 document waits for the signature of ann, bob" in peer("attention").out
 
 
+def test_a_shared_folder_that_is_away_is_not_one_in_which_nothing_waits(peer: Typist) -> None:
+    peer.env["PEER_NAME"] = "scout"
+    peer.share.rename(peer.base / "away")
+    assert "whether documents wait for signatures is not known" in peer("attention").out
+
+
 def test_two_admissions_are_one_document(peer: Typist) -> None:
     """What a steward signed and what waits is what he goes on from; the part before it goes."""
     two_of_three(peer)

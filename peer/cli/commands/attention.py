@@ -40,6 +40,9 @@ def _unsigned(where: Where) -> list[Concern]:
 
     try:
         _, steward = where.steward()
+    except SomaError:
+        return []  # none lives here
+    try:
         share = open_share(steward.share, steward.name)
         if not quick_look(lambda: any(parts(share)), look_seconds):
             return []
@@ -48,8 +51,14 @@ def _unsigned(where: Where) -> list[Concern]:
 
         signing = open_documents(where)
         found = waiting(signing.known(), now())
-    except SomaError:
-        return []  # no steward lives here, or the shared folder is away, which is said elsewhere
+    except SomaError:  # the shared folder is away, or too slow for a glance
+        unknown = Concern(
+            key="signatures", level="warn",
+            text="whether documents wait for signatures is not known",
+            mend="`peer charter waiting` shows them, or what is in the way",
+            since=moment(now()), sender=steward.name,
+        )  # fmt: skip
+        return [unknown]
     mine = [one for one in found if is_mine(signing, one)]
     names = [steward.name] if mine else sorted({n for one in found for n in one.lacking.names})
     if not names:
