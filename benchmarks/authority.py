@@ -22,7 +22,7 @@ from protocol.governance.trust import ROLES, StewardBody, Trust, trust_of
 from protocol.signing import Signer, pae, verify
 from registry import layout, steward_documents
 
-ROUNDS = 25
+ROUNDS = 100  # with 25 the ratio differs by a tenth from run to run
 MEMBERS, ROOTS, KEYS, THRESHOLD = 1_000, 50, 5, 3
 FACTOR = 1.5
 LOOKS = 5
