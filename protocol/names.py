@@ -61,6 +61,11 @@ def check_cluster(text: str) -> str:
     return text
 
 
+def describe_scope(scope: str) -> str:
+    """A scope as a person reads it: `*` is "the whole network"."""
+    return "the whole network" if scope == "*" else scope
+
+
 def check_scope(text: str) -> str:
     """`text`, if it is `*`, a region or cluster, or a full address; RuleError otherwise."""
     if "@" in text:

@@ -110,7 +110,7 @@ BODIES: tuple[Body, ...] = (
     Request(
         audience="all",
         item={"author": AUTHOR, "kind": "note", "salt": SALT, "at": AT, "body": {}},
-        rule="needs a yes by the charter of *: publish note",
+        rule="needs a yes by the charter of the whole network: publish note",
         until=AT,
     ),
     Digest(lines=("3 × publish insight",)),

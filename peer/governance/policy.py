@@ -18,6 +18,7 @@ from peer.governance.in_force import Authorization, authorization
 from protocol import HOUR_MS
 from protocol.governance.in_force import RUN, STRICTNESS, Ruled, Verdict, effect_to
 from protocol.messages import Digest, Erasure, Escalation, Relay, Request
+from protocol.names import describe_scope
 from protocol.page import ALL
 from protocol.records import record
 
@@ -103,7 +104,8 @@ def judge_inner(peer: Context, effect: str) -> Permit:
 def _words(ruled: Ruled, effect: str, kind: str) -> str:
     if ruled.rule is None:
         return ""
-    return f"{_WORDS.get(ruled.verdict, 'free')} by the charter of {ruled.scope}: {effect} {kind}"
+    verdict = _WORDS.get(ruled.verdict, "free")
+    return f"{verdict} by the charter of {describe_scope(ruled.scope)}: {effect} {kind}"
 
 
 def is_news(peer: Context) -> bool:

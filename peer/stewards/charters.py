@@ -19,6 +19,7 @@ from protocol.errors import NotFoundError, UsageError
 from protocol.governance.authority import StewardDocument, says_more
 from protocol.governance.documents import CHARTER, Charter, Goal
 from protocol.governance.in_force import policy_of
+from protocol.names import describe_scope
 
 _signatures_bytes_max = 64 * 1024  # what signatures and the head may add to what is signed
 
@@ -172,7 +173,8 @@ def retire_goal(signing: Signing, scope: str, id: str, because: str) -> tuple[Ch
     goals = _goals(base)
     known = next((goal for goal in goals if goal.id == id), None)
     if known is None:
-        raise NotFoundError(f"no goal {id} in the charter of {scope}; `peer goal list` names them")
+        whose = describe_scope(scope)
+        raise NotFoundError(f"no goal {id} in the charter of {whose}; `peer goal list` names them")
     over = replace(known, state="retired", because=because or known.because)
     changed = tuple(over if one.id == id else one for one in goals)
     return _with_goals(signing, scope, base, changed, over)

@@ -38,7 +38,7 @@ from protocol.governance.documents import (
 from protocol.governance.in_force import RUN, STRICTNESS, Verdict
 from protocol.governance.trust import StewardBody, scope_of
 from protocol.messages import KINDS
-from protocol.names import look_alike
+from protocol.names import describe_scope, look_alike
 from protocol.signing import fingerprint, show_fingerprint
 
 WARNING: Final = "WARNING: "
@@ -176,7 +176,7 @@ def one_line(text: str) -> str:
 
 
 def _whom(scope: str, because: str = "") -> str:
-    whom = "the whole network" if scope == "*" else scope
+    whom = describe_scope(scope)
     return f"{whom}: {one_line(because)}" if because else whom
 
 

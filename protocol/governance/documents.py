@@ -20,6 +20,7 @@ from collections.abc import Iterable, Mapping
 from typing import Annotated, Final, Literal
 
 from protocol import limits
+from protocol.names import describe_scope
 from protocol.records import record
 from protocol.wire import (
     AtMost,
@@ -392,7 +393,7 @@ def describe_halts(halts: Iterable[Order]) -> list[str]:
 
 def describe_halt(scope: str, because: str = "") -> str:
     """Who is halted, and why."""
-    return ("the whole network" if scope == "*" else scope) + (f" ({because})" if because else "")
+    return describe_scope(scope) + (f" ({because})" if because else "")
 
 
 DECISION: Final = "soma/decision/1"

@@ -365,7 +365,8 @@ def test_a_yes_does_not_outlive_a_charter_that_forbids_it() -> None:
 def test_what_is_forbidden_is_refused_with_the_rule_and_counted() -> None:
     """ASK-10: for a person and for a handler; nothing is written."""
     network = governed(FORBID)
-    with pytest.raises(HumanNeededError, match=r"forbidden by the charter of \*: publish insight"):
+    rule = "forbidden by the charter of the whole network: publish insight"
+    with pytest.raises(HumanNeededError, match=rule):
         network.send("core", "all", insight("no"))
     assert homes.deeds(network.peers["core"]) == [("forbidden", "publish", "insight", 1)]
     with _handling(_publishing):

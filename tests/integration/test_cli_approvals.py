@@ -108,7 +108,7 @@ def test_an_approval_from_end_to_end(office: Office, tmp_path: Path) -> None:
     assert said.json["state"] == "held"
     id_ = said.json["ids"][0]
     assert f"peer approve {id_[:8]}" in said.err
-    assert "forbidden by the charter of *" in core("announce", "x", code=6).err
+    assert "forbidden by the charter of the whole network" in core("announce", "x", code=6).err
     assert [row["state"] for row in core("approvals", "--json").json] == ["open"]
     assert core("feed", "--json").json == []
     assert core("status", "--json").json["held"] == 1

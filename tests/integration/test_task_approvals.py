@@ -144,7 +144,8 @@ def test_charters_rule_on_methods() -> None:
     """ASK-15: the strictest that fits, when something is added and again when it begins."""
     network = governed(ruled("echo", "forbidden"), ruled("sleep", "approve"), ruled("*", "notice"))
     core = network.peers["core"]
-    with pytest.raises(HumanNeededError, match="forbidden by the charter of \\*: run echo"):
+    rule = "forbidden by the charter of the whole network: run echo"
+    with pytest.raises(HumanNeededError, match=rule):
         queue.add(core, "echo hello")
     assert queue.add(core, "sleep 1 second").held
     queue.add(core, "noop")

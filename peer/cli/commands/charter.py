@@ -23,6 +23,7 @@ from peer.stewards.words import title
 from peer.storage.paths import expanded
 from protocol import limits
 from protocol.errors import NotFoundError, RuleError, UsageError
+from protocol.names import describe_scope
 
 if TYPE_CHECKING:
     from peer.stewards.charter_toml import Draft
@@ -71,8 +72,9 @@ def show(where: Where, toml: bool, scope: str | None) -> None:
         return
     others = [one.scope for one in charters if one.scope != named]
     if found is None:
-        there = f"there are those of {', '.join(others)}" if others else "none is known here yet"
-        raise NotFoundError(f"no charter of {named} is in force; {there}")
+        there = f"there are those of {', '.join(map(describe_scope, others))}"
+        there = there if others else "none is known here yet"
+        raise NotFoundError(f"no charter of {describe_scope(named)} is in force; {there}")
     value = _value(found, others)
     output.answer(where, value, lambda: _lines(found, others))
 

@@ -11,6 +11,7 @@ from peer.cli.options import common
 from peer.cli.signing import key_ring, passphrase_option, signing_of
 from peer.cli.typed import because_option, duration, one_line
 from peer.cli.where import Where
+from protocol.names import describe_scope
 
 
 @click.command(
@@ -49,7 +50,7 @@ def command(
         "because": why,
         "digest": order.digest,
     }
-    whom = "the whole network is" if named == "*" else f"{named} is"
+    whom = f"{describe_scope(named)} is"
     lift = f"peer resume {shlex.quote(scope)}" if scope else "peer resume"
     how = "halted" if ms is None else f"paused for {span}"
     lines = [

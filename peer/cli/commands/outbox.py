@@ -47,7 +47,7 @@ def _lines(messages: list[Message], name: str) -> Iterator[str]:
 
 def _of_one(messages: list[Message]) -> Iterator[str]:
     """The messages for one reader; a cause is told once for those that follow one another."""
-    from peer.core.rows import minute
+    from peer.core.rows import cut, minute
 
     last = None
     for one in messages:
@@ -55,7 +55,7 @@ def _of_one(messages: list[Message]) -> Iterator[str]:
             last = cause
             yield f"  {output.line(cause[0])}"
             yield output.dim(f"    → {output.line(cause[1])}")
-        text = output.line(one.text[:200])[:TEXT_CHARS]
+        text = cut(output.line(one.text[:200]), TEXT_CHARS)
         short = one.id[: output.ID_CHARS]
         state = "under way" if one.state == "delivered" and "@" in one.to else one.state
         yield f"  {short}  {state:<9}  {minute(one.at)}  {one.kind}  {text}"
