@@ -27,8 +27,10 @@ from peer.stewards.approvals import open_requests
 from peer.stewards.charters import charters_of
 from peer.stewards.confirmations import confirmations, describe
 from peer.stewards.invitations import Due, due
+from peer.stewards.known import gather_documents
 from peer.stewards.move_network import not_here
 from peer.stewards.proof import halt_row, signed_goals, signed_halts
+from peer.stewards.signed_documents import DocumentFolder, first_root
 from peer.stewards.signing import Signing, newest_roster
 from peer.stewards.words import key_fingerprint
 from peer.storage import outages, statistics
@@ -37,7 +39,7 @@ from peer.tasks import overview as tasks
 from peer.voting import tally
 from peer.voting.proposals import proposals
 from protocol import canonical
-from protocol.errors import ShareError
+from protocol.errors import HomeError, ShareError
 from protocol.governance.documents import (
     REVOCATION,
     ROSTER,
@@ -51,6 +53,10 @@ from protocol.governance.documents import (
 from protocol.governance.trust import Grant, Trust
 from protocol.messages import Escalation, stored_item
 from protocol.names import short
+from registry import steward_documents
+from registry.share import Share
+
+SIGNATURES = "signatures"  # the key of what `signatures` tells
 
 
 def status(peer: Context) -> Status:
@@ -162,9 +168,52 @@ def _away(peer: Context) -> Row:
 
 
 def needs(peer: Context) -> list[Row]:
-    """What waits for a person: who wants to be let in, what wants a yes, and all concerns."""
+    """What waits for a person: who wants to be let in, a signature, a yes, and all concerns."""
     read_signed_here(peer)
-    return [*_admissions(peer), *open_requests(peer), *tasks.needs(peer), *concerns(peer)]
+    now = peer.clock.wall_ms()
+    to_sign = [row for one in _stewards(peer) for row in signatures(*one, peer.share, now)]
+    return [*_admissions(peer), *to_sign, *open_requests(peer), *tasks.needs(peer), *concerns(peer)]
+
+
+def signatures(folder: str, steward: Identity, share: Share, now_ms: int) -> list[Row]:
+    """That documents wait for signatures: urgent where one is that of the steward in `folder`."""
+    row = {"key": SIGNATURES, "level": "warn", "since": moment(now_ms), "from": steward.name}
+    try:
+        if not quick_look(lambda: any(steward_documents.parts(share)), look_seconds):
+            return []
+        from peer.stewards.cosigning import waiting  # most networks have one steward
+
+        archive = DocumentFolder(folder)
+        kept, first = list(archive.everything()), first_root(archive, steward.network)
+        found = quick_look(lambda: waiting(gather_documents(kept, share, first, now_ms), now_ms))
+    except (ShareError, HomeError):
+        text = "whether documents wait for signatures is not known"
+        return [row | {"text": text, "mend": "`peer charter waiting` shows them, or why not"}]
+    # By name as well: the home takes up a new key only at the steward's next command.
+    mine = [one for one in found if steward.name in one.lacking.names or one.lacks(steward.key)]
+    names = [steward.name] if mine else sorted({n for one in found for n in one.lacking.names})
+    if not names:
+        return []
+    count = len(mine or found)
+    many = "1 document waits" if count == 1 else f"{count} documents wait"
+    row |= {
+        "level": "human" if mine else "warn",
+        "text": f"{many} for the signature of {', '.join(names)}",
+        "mend": "`peer charter sign`" if mine else "tell them; `peer charter waiting` shows it",
+        "since": moment(min(one.document.body.at for one in mine or found)),
+    }
+    return [row]
+
+
+def _stewards(peer: Context) -> list[tuple[str, Identity]]:
+    """The steward of this home whose mailbox this is, with its folder; none for other peers."""
+    if peer.folder is None or not authorization(peer).is_mailbox:
+        return []
+    return [
+        (folder, steward)
+        for folder, steward in identities(home_of(peer.folder), "stewards", peer.name, faults=[])
+        if (steward.name, steward.network) == (peer.name, peer.identity.network)
+    ]
 
 
 def _admissions(peer: Context) -> list[Row]:
@@ -176,7 +225,7 @@ def _admissions(peer: Context) -> list[Row]:
         return [_waits(peer, peer.name, f"{peer.name} is not admitted yet", mend, 0)]
     if not holds.is_mailbox or holds.roster is None:
         return []
-    look = partial(_entrants, peer, holds.roster)
+    look = partial(_entrants, peer, holds.roster, _stewards(peer))
     try:
         found, invited = quick_look(look, look_seconds)
     except ShareError:
@@ -201,17 +250,13 @@ def _applies(peer: Context, one: Applicant) -> Row:
     return _waits(peer, one.name, text, mend, one.at)
 
 
-def _entrants(peer: Context, roster: Roster) -> tuple[list[Applicant], list[Due]]:
+def _entrants(
+    peer: Context, roster: Roster, stewards: list[tuple[str, Identity]]
+) -> tuple[list[Applicant], list[Due]]:
     """Who asks to be admitted, and whom the steward of this home invited and has to sign for."""
-    asking = applicants(peer.share, peer.identity, roster)
-    if peer.folder is None:
-        return asking, []
-    home, now = home_of(peer.folder), peer.clock.wall_ms()
-    return asking, [
-        one
-        for folder, steward in identities(home, "stewards", peer.name, faults=[])
-        if (steward.name, steward.network) == (peer.name, peer.identity.network)
-        for one in due(folder, peer.share, peer.identity, roster, now)
+    now = peer.clock.wall_ms()
+    return applicants(peer.share, peer.identity, roster), [
+        one for folder, _ in stewards for one in due(folder, peer.share, peer.identity, roster, now)
     ]
 
 

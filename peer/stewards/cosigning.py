@@ -37,6 +37,10 @@ class Waiting(NamedTuple):
     lacking: Lacking
     trust: Trust
 
+    def lacks(self, key: str) -> bool:
+        """Whether this key may sign it, and has not."""
+        return key not in self.document.keys and may_sign(self.document, self.trust, key)
+
 
 class Signed(NamedTuple):
     """What came of a signature; `waits_for`: what is still lacking, None where it holds now."""
@@ -148,11 +152,11 @@ def is_mine(
 ) -> bool:
     """Whether this steward may sign it, and has not; `only` as in `cosign`, without `done`."""
     document = one.document
-    if document.digest in done or signing.identity.key in document.keys:
+    if document.digest in done:
         return False
     if only and not any(document.digest.startswith(prefix) for prefix in only):
         return False
-    return may_sign(document, one.trust, signing.identity.key)
+    return one.lacks(signing.identity.key)
 
 
 def complete(signing: Signing) -> list[str]:

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from peer import Peer
 from tests.integration.test_cli_stewards import at_terminal
 from tests.integration.typist import Said, Typist, settled
 
@@ -116,6 +117,21 @@ def test_a_steward_is_told_of_what_waits_for_signatures(peer: Typist) -> None:
     assert "signature" not in peer("attention").out
     peer("goal", "add", "x", "We want x.", code=6)
     assert "- 1 document waits for the signature of ann, bob" in peer("attention").out
+
+
+def test_a_mailbox_knows_of_them_for_pages_and_programs_and_it_is_said_once(peer: Typist) -> None:
+    two_of_three(peer)
+    peer("join", str(peer.share), "--name", "kay")
+    peer("admit", "kay", "--steward", code=6)
+    as_(peer, ANN, "charter", "sign")
+    peer("tick", "--as", "kay")
+    as_(peer, BOB, "halt", "core")
+    as_(peer, BOB, "resume", code=6)
+    text = "1 document waits for the signature of kay"
+    with Peer.open(name="kay", home=str(peer.home)) as kay:
+        assert text in [one.text for one in kay.concerns() if one.level == "human"]
+    for command in ("status", "attention", "report"):
+        assert peer(command, "--as", "kay").out.count(text) == 1
 
 
 def test_a_shared_folder_that_is_away_is_not_one_in_which_nothing_waits(peer: Typist) -> None:

@@ -34,7 +34,8 @@ def command(where: Where, hours: float, every: str) -> None:
     peer = where.peer()
     if not every:
         found = report(peer.running, hours)
-        found = replace(found, needs=(*(one.as_json() for one in for_steward(where)), *found.needs))
+        more = for_steward(where, [one["key"] for one in found.needs])
+        found = replace(found, needs=(*(one.as_json() for one in more), *found.needs))
         output.answer(where, found, lambda: _folded(found.lines()))
         return
     text, options = f"the last {hours} hours", Options(every=every, labels=("report",))

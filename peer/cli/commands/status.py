@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.commands.attention import for_steward
+from peer.cli.commands.attention import with_steward
 from peer.cli.options import common, hinted
 from peer.cli.where import Where
 from protocol.errors import UsageError
@@ -44,9 +44,13 @@ def command(where: Where, watch: bool) -> None:
     if watch:
         _watch(where, peer)
         return
-    found = peer.status()
-    found = replace(found, concerns=(*for_steward(where), *found.concerns))
+    found = _status(where, peer)
     output.answer(where, found, lambda: lines(found, unkept=_is_unkept(where)))
+
+
+def _status(where: Where, peer: Peer) -> Status:
+    found = peer.status()
+    return replace(found, concerns=tuple(with_steward(where, found.concerns)))
 
 
 def _is_unkept(where: Where) -> bool:
@@ -65,7 +69,7 @@ def _watch(where: Where, peer: Peer) -> None:
     try:
         sys.stdout.write(_OWN_SCREEN)
         while True:
-            text = "".join(f"{line}{_END_OF_LINE}\n" for line in lines(peer.status()))
+            text = "".join(f"{line}{_END_OF_LINE}\n" for line in lines(_status(where, peer)))
             sys.stdout.write(f"{_HOME}{click.unstyle(text) if plain else text}{_END_OF_SCREEN}")
             sys.stdout.flush()
             pause(WATCH_MS)
