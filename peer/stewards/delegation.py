@@ -233,6 +233,8 @@ def _sign_again(
     `before`: what was in force before a right was taken away, where that alone takes nothing out.
     """
     signer, done = fresh or signing.unlock(), set[str]()
+    newest = before.ruling.newest if before else {}
+    displaced = {place: digest for place, digest in newest.items() if digest in disowned}
     while True:  # what is left of somebody's crowd comes in the next round
         known, now = signing.known(), signing.clock.wall_ms()
         trust = upcoming(known, now)
@@ -243,6 +245,10 @@ def _sign_again(
         for document in again:
             if not may_sign(document, trust, signer.key):
                 continue
-            signing.tell_again(document, known)
+            # Of one type and scope the newest comes first.
+            gone = displaced.pop((document.type, document.scope), None)
+            signing.tell_again(
+                document, known, (before or known).documents[gone].number if gone else 0
+            )
             with suppress(WaitingError):
                 signing.put(signing.parts(document.body, trust, [signer]), known, trust)

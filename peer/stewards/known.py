@@ -181,9 +181,9 @@ def gather_documents(
     for file in new:
         _learn(found, file, ruling.trust)
     former = former_trusts(found, ruling)
-    for file in mine.values():
-        if not _learn(found, file, ruling.trust):
-            _recall(found, file, former)
+    # All that hold come first: of what was signed again both forms may be kept.
+    for file in [file for file in mine.values() if not _learn(found, file, ruling.trust)]:
+        _recall(found, file, former)
     sure = found.keys() | set()
     for file in new:
         if file.stops:  # peers that saw it obey it, whatever became of who signed it

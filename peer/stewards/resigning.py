@@ -2,7 +2,8 @@
 
 Rules: only what somebody follows still. Of the halts of one scope one is enough, since who lets go
 lifts all that are known. Nobody makes others sign without end: of each delegated steward no more is
-signed again than the quota. Not here: signing (`delegation`).
+signed again than the quota. What fell with a revoked key is not: that would undo the revocation.
+Not here: signing (`delegation`).
 """
 
 from __future__ import annotations
@@ -15,15 +16,20 @@ from peer.stewards.known import Known
 from protocol.governance.authority import StewardDocument
 from protocol.governance.documents import (
     DECISION,
+    DELEGATION,
     ORDER,
     REVOCATION,
     ROOT,
+    Charter,
     Decision,
+    Delegation,
     Order,
+    Revocation,
     Root,
+    Roster,
     halts_in_force,
 )
-from protocol.governance.in_force import Held, ruling_of, votes_rest_on
+from protocol.governance.in_force import Held, Ruling, holds, ruling_of, votes_rest_on
 from protocol.governance.trust import Trust, act_of, fault_under, trust_of
 
 
@@ -63,12 +69,12 @@ def to_sign_again(
     kept = [held for held in known.documents.held() if held.digest not in disowned]
     ruling = ruling_of(known.trust.network, kept, now_ms)
     assert ruling is not None
+    fallen = _fallen(known, ruling)
     newest = [ruling.newest[place] for place in sorted(ruling.newest) if place[0] != ROOT]
     votes = sorted(votes_rest_on(kept, ruling) - set(newest))
-    sure = [one for one in kept if one.digest not in known.hearsay]
+    sure = [one for one in kept if one.digest not in known.hearsay and one.digest not in fallen]
     chosen = (
-        *newest,
-        *votes,
+        *(digest for digest in (*newest, *votes) if digest not in fallen),
         *_orders(known, [one.digest for one in sure if one.type == ORDER], trust),
         *(one.digest for one in sure if one.type in (REVOCATION, DECISION)),
     )
@@ -76,6 +82,43 @@ def to_sign_again(
     lost = (one for one in documents if not _is_yes(one) and _is_lost(one, trust))
     quota = Quota(trust)
     return [one for one in lost if one.number or quota.takes(one.keys, len(one.data))]
+
+
+def _fallen(known: Known, ruling: Ruling) -> set[str]:
+    """What counts no more since a key was revoked, and would count with another's signature.
+
+    That is what the key signed, and what those signed whom it made stewards.
+    """
+    trust, named, fallen = known.trust, set[str](), set[str]()
+    if not trust.void:
+        return fallen
+    held = list(known.documents.held())
+    while found := [
+        one
+        for one in held
+        if one.digest not in fallen
+        and any(key in named or trust.is_void(key, one.scope) for key in one.keys)
+        and not _stands(one, known, ruling)
+    ]:
+        fallen.update(one.digest for one in found)
+        given = (one.read() for one in found if one.type == DELEGATION)
+        named.update(s.key for body in given if isinstance(body, Delegation) for s in body.stewards)
+    return fallen
+
+
+def _stands(one: Held, known: Known, ruling: Ruling) -> bool:
+    """Whether signing it again would change nothing for the peers that hold it."""
+    body, trust = one.read(), known.trust
+    match body:
+        case Revocation():
+            return (body.key, body.scope) in trust.void
+        case Order(order="resume"):
+            return any(trust.has_right("resume", one.scope, key) for key in one.keys)
+        case Delegation():
+            return holds(one, trust)
+        case Charter() | Roster() if newest := ruling.newest.get((one.type, one.scope)):
+            return newest == one.digest or one.number < known.documents.entry(newest).held.number
+    return True  # a halt and a no stay, whoever signed them
 
 
 def _orders(known: Known, digests: Iterable[str], trust: Trust) -> list[str]:

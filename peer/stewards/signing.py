@@ -22,7 +22,7 @@ from peer.governance.quotas import Quota
 from peer.governance.verify import open_marker
 from peer.stewards.known import Known, gather_documents
 from peer.stewards.signed_documents import SignedDocuments, first_root
-from peer.stewards.words import describe_next
+from peer.stewards.words import WARNING, describe_next
 from peer.storage.paths import Identity
 from protocol.errors import (
     HomeError,
@@ -271,11 +271,17 @@ class Signing:
             also = () if before is None else before.documents.values()
             self.show(describe_next(body, known.documents.values(), also))
 
-    def tell_again(self, document: StewardDocument, known: Known) -> None:
-        """The same of what is in force already, and stays so only with another key's signature."""
-        if self.show is not None:
-            head, *lines = describe_next(document.body, known.documents.values())
-            self.show([head, "(as it was signed before; signed again, it stays valid)", *lines])
+    def tell_again(self, document: StewardDocument, known: Known, disowned: int = 0) -> None:
+        """The same of what was signed before; `disowned`: the version whose place it takes."""
+        if self.show is None:
+            return
+        head, *lines = describe_next(document.body, known.documents.values())
+        said = [head, "(unchanged; signed again so that newcomers accept it)", *lines]
+        if disowned:
+            said.append(f"{WARNING}it takes the place of version {disowned}, which is disowned")
+        if any(known.trust.is_void(key, document.scope) for key in document.keys):
+            said.append(f"{WARNING}a revoked key signed this; check it, and undo what is wrong")
+        self.show(said)
 
     def parts(
         self, body: StewardBody, trust: Trust, signers: Sequence[Signer]

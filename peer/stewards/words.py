@@ -201,7 +201,10 @@ def _describe_act(body: Revocation | Order | Decision, named: Named) -> list[str
             whose = f" of {named[key]}" if key in named else ""
             return [
                 f"revokes the key {key_fingerprint(key)}{whose} for {whom}",
-                "nothing that it signed or signs counts there any more; this cannot be undone",
+                "nothing that it signs counts there any more; this cannot be undone",
+                "what it signed as a steward falls, its revocations too (`peer audit` lists all);"
+                " halts and denials stay in force, and so does a charter or a list of members that"
+                " has no earlier version by somebody else",
             ]
         case Decision(of=of, until=until):
             does = "approves" if body.decision == "approve" else "denies"

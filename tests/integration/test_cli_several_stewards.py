@@ -234,7 +234,9 @@ def test_a_stolen_key_is_replaced_and_what_it_did_disowned(peer: Typist) -> None
     told = peer("steward", "rotate", "--new-key", "--disown", str(bad)).err
     new, *again = told.split("to be signed:")[1:]
     assert "signed again" not in new
-    assert {"signed again, it stays valid" in one for one in again} == {True}
+    assert {"signed again so that newcomers accept it" in one for one in again} == {True}
+    (charter,) = (one for one in again if "charter of" in one)
+    assert "WARNING: it takes the place of version 3, which is disowned" in charter
     peer.round()
     goals = peer("goal", "list", "--as", "core", "--json").json
     assert [goal["id"] for goal in goals] == ["good"]
@@ -291,6 +293,16 @@ def test_a_delegated_steward_stays_within_his_bounds(peer: Typist) -> None:
     assert peer("tick", "--as", "scout", "--json").json["state"] == "paused"
     peer("resume")
     assert peer("tick", "--as", "scout", "--json").json["state"] == "idle"
+
+
+def test_who_revokes_a_steward_is_warned_of_what_stays_in_force(peer: Typist) -> None:
+    """AUTH-17: the first version has none to fall back on."""
+    peer("steward", "delegate", "lab", "--to", steward(peer, ANN), "--role", "charter")
+    as_(peer, ANN, "goal", "add", "bad", "We want what is bad.", "--scope", "lab")
+    revocation, charter = peer("revoke", ANN).err.split("to be signed:")[1:]
+    assert "stay in force" in revocation
+    assert "WARNING: a revoked key signed this" in charter
+    assert "goal bad" in charter
 
 
 def test_a_revoked_member_counts_no_more(peer: Typist) -> None:

@@ -9,6 +9,7 @@ from peer.cli.options import common
 from peer.cli.signing import checked_scope, open_signing, passphrase_option
 from peer.cli.typed import because_option, one_line
 from peer.cli.where import Where
+from protocol.names import describe_scope
 
 
 @click.command(
@@ -27,9 +28,10 @@ def command(
     """Withdraw the keys of WHO within SCOPE, for good.
 
     WHO is a member, a delegated steward or a key. What a member signed with them and nobody has
-    read yet no longer counts; of a steward nothing counts that the keys ever signed. To come back,
-    WHO needs a new key. The keys of the network's own stewards are changed with `peer steward
-    rotate`.
+    read yet no longer counts. What a steward signed falls, too, but for halts, denials, and a
+    charter or a list of members that has no earlier version by somebody else: those are shown and
+    signed again. To come back, WHO needs a new key. The keys of the network's own stewards are
+    changed with `peer steward rotate`.
     """
     from peer.stewards.delegation import keys_of, revoke
     from peer.stewards.words import key_fingerprint
@@ -42,5 +44,6 @@ def command(
     shown = [key_fingerprint(key) for key in found]
     value = {"who": who, "scope": there, "fingerprints": shown, "digests": digests}
     what = output.counted(len(found), "key")
-    said = f"{what} of {output.line(who)} revoked for {there}; peers see it at their next tick"
+    scope = describe_scope(there)
+    said = f"{what} of {output.line(who)} revoked for {scope}; peers see it at their next tick"
     output.done(where, value, lambda: [said, "who has confirmed it: peer network show"])

@@ -1,0 +1,127 @@
+"""A delegated steward's key was stolen and is revoked: nobody signs again what fell with it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from peer.governance.in_force import authorization
+from peer.stewards.cosigning import cosign, waiting
+from peer.stewards.delegation import Change, delegate, revoke, sign_next_root
+from protocol.governance.documents import ROSTER, Votable
+from tests.network import CLUSTER, settled
+from tests.stewards import Stewards
+
+Revoke = Callable[[], dict[str, str]]
+
+
+@pytest.fixture
+def stewards() -> Stewards:
+    """Max may sign everything but roots."""
+    found = Stewards(settled())
+    found.sign(found.delegation("*", "max"), "kay")
+    found.tick()
+    return found
+
+
+@pytest.fixture(params=["alone", "charter sign", "rotate", "delegate"])
+def revoked(stewards: Stewards, request: pytest.FixtureRequest) -> Revoke:
+    """Kay revokes max, and then does something that signs documents again; the peers' states."""
+
+    def act() -> dict[str, str]:
+        stewards.tick()
+        kay = stewards.signing("kay")
+        revoke(kay, stewards.keys["max"].key, "*", "stolen")
+        assert not waiting(kay.known(), kay.clock.wall_ms())
+        if request.param == "charter sign":
+            cosign(kay)
+        elif request.param == "rotate":
+            sign_next_root(kay, Change(add={"lee": stewards.keys["lee"].key}))
+        elif request.param == "delegate":
+            delegate(kay, "other.eu", {"lee": stewards.keys["lee"].key}, ["order"])
+        stewards.tick()
+        return stewards.tick()
+
+    return act
+
+
+def may_resume(stewards: Stewards, name: str) -> bool:
+    trust = authorization(stewards.network.peers["core"]).trust
+    return trust.has_right("resume", f"core@{CLUSTER}", stewards.keys[name].key)
+
+
+def test_whom_the_thief_made_a_steward_is_none(stewards: Stewards, revoked: Revoke) -> None:
+    """AUTH-18, AUTH-24: nor is whom that one named in turn."""
+    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    stewards.sign(stewards.delegation(f"core@{CLUSTER}", "fay"), "eve")
+    stewards.tick()
+    assert may_resume(stewards, "fay")
+    revoked()
+    assert not may_resume(stewards, "eve")
+    assert not may_resume(stewards, "fay")
+
+
+def test_nor_whom_he_names_afterwards(stewards: Stewards) -> None:
+    """AUTH-19, AUTH-24: he can still write the shared folder."""
+    kay = stewards.signing("kay")
+    revoke(kay, stewards.keys["max"].key, "*", "stolen")
+    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    assert not cosign(kay)
+    delegate(kay, "other.eu", {"lee": stewards.keys["lee"].key}, ["order"])
+    stewards.tick()
+    assert not may_resume(stewards, "eve")
+
+
+@pytest.mark.parametrize("by", ["max", "eve"])
+def test_a_halt_that_he_lifted_holds_again(stewards: Stewards, revoked: Revoke, by: str) -> None:
+    """AUTH-19, AUTH-24: by his own hand, or by that of a steward whom he named."""
+    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    halt = stewards.sign(stewards.order("halt", CLUSTER), "kay")
+    stewards.sign(stewards.order("resume", CLUSTER, lifts=(halt,)), by)
+    assert set(stewards.tick().values()) == {"idle"}
+    assert set(revoked().values()) == {"paused"}
+
+
+def test_a_newcomer_obeys_that_halt_after_its_signer_has_left(stewards: Stewards) -> None:
+    """AUTH-24: it holds, so it is signed again, whatever the thief's resume says."""
+    stewards.rotate(("kay", "lee"), 1, "kay", "lee")
+    halt = stewards.sign(stewards.order("halt"), "lee")
+    stewards.sign(stewards.order("resume", lifts=(halt,)), "max")
+    kay = stewards.signing("kay")
+    revoke(kay, stewards.keys["max"].key, "*", "stolen")
+    sign_next_root(kay, Change(remove=("lee",)))
+    stewards.network.add("smith")
+    stewards.sign(stewards.roster("smith"), "kay")
+    stewards.tick()
+    assert authorization(stewards.network.peers["smith"]).halted
+
+
+def test_a_member_whom_he_revoked_counts_again(stewards: Stewards, revoked: Revoke) -> None:
+    """AUTH-19, AUTH-24."""
+    stewards.sign(stewards.revocation(stewards.network.peers["scout"].signer.key), "max")
+    stewards.tick()
+    assert "scout" not in authorization(stewards.network.peers["core"]).active
+    revoked()
+    assert "scout" in authorization(stewards.network.peers["core"]).active
+
+
+def test_his_roster_does_not_come_back_for_votes(stewards: Stewards, revoked: Revoke) -> None:
+    """AUTH-24: his charter is the first of its scope and stays; the roster that it names falls."""
+    good = stewards.in_force("core", ROSTER, CLUSTER)
+    assert good is not None
+    stewards.sign(stewards.roster(without="scout"), "max")
+    names = Votable(key="pace", cluster=CLUSTER, roster=stewards.last[ROSTER, CLUSTER][0])
+    stewards.sign(stewards.charter(scope=CLUSTER, votable=(names,)), "max")
+    revoked()
+    assert stewards.all_hold(ROSTER, CLUSTER, good)
+
+
+def test_what_he_signed_stays_where_his_rights_are_only_taken_back(stewards: Stewards) -> None:
+    """AUTH-24: nobody said that it was a thief."""
+    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    halt = stewards.sign(stewards.order("halt"), "kay")
+    stewards.sign(stewards.order("resume", lifts=(halt,)), "max")
+    delegate(stewards.signing("kay"), "*", {}, ())
+    assert set(stewards.tick().values()) == {"idle"}
+    assert may_resume(stewards, "eve")
