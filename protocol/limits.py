@@ -73,6 +73,7 @@ delegation_depth_max = 8  # stewards of stewards
 goals_max = 100
 rules_max = 256  # of a charter's policy, budgets, votable keys
 lifts_max = 64
+disowned_max = 1_024
 heads_max = 64  # signed heads in a heartbeat
 mail_flags_max = 500
 receipt_streams_max = 64

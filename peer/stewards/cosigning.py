@@ -74,7 +74,7 @@ def _is_stale(part: StewardDocument, known: Known, now_ms: int) -> bool:
     newest = known.newest(part.type, part.scope)
     if not part.number or newest is None or newest.digest == part.digest:
         return False
-    return part.number <= newest.number
+    return part.number <= newest.number and newest.digest not in (known.trust.root.disowned or ())
 
 
 def cosign(

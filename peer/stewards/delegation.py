@@ -27,7 +27,7 @@ from protocol.governance.documents import (
     Steward,
     contains,
 )
-from protocol.governance.trust import ROLES, Trust
+from protocol.governance.trust import ROLES, Trust, fault_under, trust_of
 from protocol.records import record
 from protocol.signing import Signer
 
@@ -37,12 +37,14 @@ class Change:
     """What the next root has that the present one has not. `thresholds`: by role; `*` is all.
 
     `add`: name → key; a name that is there gets another key. `until`: ms since 1970, 0: no end.
+    `disown`: hashes of what a thief signed with a key that goes.
     """
 
     add: Mapping[str, str] = field(default_factory=dict)
     remove: Collection[str] = ()
     thresholds: Mapping[str, int] = field(default_factory=dict)
     until: int | None = None
+    disown: Collection[str] = ()
 
 
 def next_root(current: Root, digest: str, network: str, change: Change, at: int) -> Root:
@@ -57,8 +59,12 @@ def next_root(current: Root, digest: str, network: str, change: Change, at: int)
     gone = set(stewards.values()) - set(after.values())
     fresh = [key for name, key in after.items() if stewards.get(name) != key]
     roles = tuple(_role(role, gone, fresh, change.thresholds) for role in _all_roles(current))
+    if len(change.disown) > limits.disowned_max:
+        raise UsageError(f"a root disowns at most {limits.disowned_max:,} documents; name fewer")
+    disowned = tuple(dict.fromkeys((*(current.disowned or ()), *sorted(change.disown))))
     body = replace(
         current,
+        disowned=disowned[-limits.disowned_max :] or None,
         network=network,
         version=current.version + 1,
         prev=digest,
@@ -89,27 +95,37 @@ def _role(
     return replace(role, keys=tuple(sorted(keys)), threshold=threshold)
 
 
-def sign_next_root(
-    signing: Signing, change: Change, fresh: Signer | None = None, disowned: Collection[str] = ()
-) -> Root:
+def sign_next_root(signing: Signing, change: Change, fresh: Signer | None = None) -> Root:
     """Sign the next root, and again what only keys that it drops have signed.
 
-    `fresh`: the key that this steward changes to. `disowned`: hashes of documents that were signed
-    with a stolen key, in whose place what was in force before is signed again. WaitingError where
-    others have to sign, too; all is prepared for them then.
+    `fresh`: the key that this steward changes to. In the place of what is disowned, what was in
+    force before is signed again. WaitingError where others have to sign, too; all is prepared for
+    them then. UsageError where something that is disowned would hold all the same.
     """
     known = signing.known()
     signing.keep(known)
     body = next_root(
         known.trust.root, known.trust.digest, known.trust.network, change, signing.clock.wall_ms()
     )
+    for digest in change.disown:
+        _check_falls(known.documents[digest], trust_of(known.trust.network, body, ""))
     try:
         signing.sign_all([body], fresh)
     except WaitingError:
-        _sign_again(signing, known, fresh, disowned)
+        _sign_again(signing, known, fresh)
         raise
-    _sign_again(signing, known, fresh, disowned)
+    _sign_again(signing, known, fresh)
     return body
+
+
+def _check_falls(document: StewardDocument, after: Trust) -> None:
+    if isinstance(document.body, Root):
+        raise UsageError("a root cannot be disowned; the next one takes its place")
+    if fault_under(document.body, document.scope, document.keys, after) is None:
+        raise UsageError(
+            f"who signed {document.digest[:8]} stays a steward, so it would hold all the same;"
+            " --remove that steward, or take a --new-key if it was yours"
+        )
 
 
 def delegate(
@@ -226,19 +242,17 @@ def _sign_again(
     signing: Signing,
     before: Known | None = None,
     fresh: Signer | None = None,
-    disowned: Collection[str] = (),
 ) -> None:
     """Sign what is in force, and not by those who may sign it now; or put a part of it there.
 
     `before`: what was in force before a right was taken away, where that alone takes nothing out.
     """
     signer, done = fresh or signing.unlock(), set[str]()
-    newest = before.ruling.newest if before else {}
-    displaced = {place: digest for place, digest in newest.items() if digest in disowned}
+    former = dict(before.ruling.newest) if before else {}
     while True:  # what is left of somebody's crowd comes in the next round
         known, now = signing.known(), signing.clock.wall_ms()
         trust = upcoming(known, now)
-        again = to_sign_again(before or known, trust, now, disowned, done)
+        again = to_sign_again(before or known, trust, now, done)
         if not again:
             return
         done.update(document.digest for document in again)
@@ -246,9 +260,8 @@ def _sign_again(
             if not may_sign(document, trust, signer.key):
                 continue
             # Of one type and scope the newest comes first.
-            gone = displaced.pop((document.type, document.scope), None)
-            signing.tell_again(
-                document, known, (before or known).documents[gone].number if gone else 0
-            )
+            gone = former.pop((document.type, document.scope), "")
+            is_disowned = gone in (trust.root.disowned or ())
+            signing.tell_again(document, known, gone if is_disowned else None)
             with suppress(WaitingError):
                 signing.put(signing.parts(document.body, trust, [signer]), known, trust)

@@ -190,6 +190,6 @@ def rotate_root(
             )
         fresh = ring.next(signing.entropy)
         change = replace(change, add={**change.add, signing.identity.name: fresh.key})
-    body = sign_next_root(signing, change, fresh, {paths[name] for name in names})
+    body = sign_next_root(signing, replace(change, disown={paths[one] for one in names}), fresh)
     ring.settle([steward.key for steward in body.stewards])
     return body

@@ -2,7 +2,7 @@
 
 Rules: only what somebody follows still. Of the halts of one scope one is enough, since who lets go
 lifts all that are known. Nobody makes others sign without end: of each delegated steward no more is
-signed again than the quota. What fell with a revoked key is not: that would undo the revocation.
+signed again than the quota. What fell with a stolen key is not: that would finish the thief's work.
 Not here: signing (`delegation`).
 """
 
@@ -58,7 +58,6 @@ def to_sign_again(
     known: Known,
     trust: Trust,
     now_ms: int,
-    disowned: Collection[str] = (),
     done: Collection[str] = (),
 ) -> list[StewardDocument]:
     """What holds and would not be accepted from its present signers under `trust`.
@@ -66,10 +65,11 @@ def to_sign_again(
     What is in force, and what votes rest on, though something newer may be in force. `done`: what
     was signed again already.
     """
-    kept = [held for held in known.documents.held() if held.digest not in disowned]
+    disowned = frozenset(trust.root.disowned or ())
+    kept = [one for one in known.documents.held() if one.digest not in disowned or one.type == ROOT]
     ruling = ruling_of(known.trust.network, kept, now_ms)
     assert ruling is not None
-    fallen = _fallen(known, ruling)
+    fallen = _fallen(known, ruling, disowned)
     newest = [ruling.newest[place] for place in sorted(ruling.newest) if place[0] != ROOT]
     votes = sorted(votes_rest_on(kept, ruling) - set(newest))
     sure = [one for one in kept if one.digest not in known.hearsay and one.digest not in fallen]
@@ -84,22 +84,20 @@ def to_sign_again(
     return [one for one in lost if one.number or quota.takes(one.keys, len(one.data))]
 
 
-def _fallen(known: Known, ruling: Ruling) -> set[str]:
-    """What counts no more since a key was revoked, and would count with another's signature.
+def _fallen(known: Known, ruling: Ruling, disowned: frozenset[str]) -> set[str]:
+    """What counts no more since a key was stolen, and would count with another's signature.
 
-    That is what the key signed, and what those signed whom it made stewards.
+    That is what is disowned, what a revoked key signed, and what those signed whom either made
+    stewards. `ruling`: what is in force without the disowned.
     """
-    trust, named, fallen = known.trust, set[str](), set[str]()
-    if not trust.void:
-        return fallen
-    held = list(known.documents.held())
-    while found := [
-        one
-        for one in held
-        if one.digest not in fallen
-        and any(key in named or trust.is_void(key, one.scope) for key in one.keys)
-        and not _stands(one, known, ruling)
-    ]:
+    trust, named, fallen = ruling.trust, set[str](), set[str]()
+    held = list(known.documents.held()) if trust.void or disowned else []
+
+    def falls(one: Held) -> bool:
+        is_stolen = any(key in named or trust.is_void(key, one.scope) for key in one.keys)
+        return one.digest in disowned or (is_stolen and not _stands(one, known, ruling))
+
+    while found := [one for one in held if one.digest not in fallen and falls(one)]:
         fallen.update(one.digest for one in found)
         given = (one.read() for one in found if one.type == DELEGATION)
         named.update(s.key for body in given if isinstance(body, Delegation) for s in body.stewards)
@@ -108,7 +106,7 @@ def _fallen(known: Known, ruling: Ruling) -> set[str]:
 
 def _stands(one: Held, known: Known, ruling: Ruling) -> bool:
     """Whether signing it again would change nothing for the peers that hold it."""
-    body, trust = one.read(), known.trust
+    body, trust = one.read(), ruling.trust
     match body:
         case Revocation():
             return (body.key, body.scope) in trust.void

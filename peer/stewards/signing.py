@@ -271,14 +271,14 @@ class Signing:
             also = () if before is None else before.documents.values()
             self.show(describe_next(body, known.documents.values(), also))
 
-    def tell_again(self, document: StewardDocument, known: Known, disowned: int = 0) -> None:
-        """The same of what was signed before; `disowned`: the version whose place it takes."""
+    def tell_again(self, document: StewardDocument, known: Known, disowned: str | None) -> None:
+        """The same of what was signed before; `disowned`: the hash of what gives way to it."""
         if self.show is None:
             return
         head, *lines = describe_next(document.body, known.documents.values())
         said = [head, "(unchanged; signed again so that newcomers accept it)", *lines]
         if disowned:
-            said.append(f"{WARNING}it takes the place of version {disowned}, which is disowned")
+            said.append(f"{WARNING}it takes the place of {disowned[:8]}, which is disowned")
         if any(known.trust.is_void(key, document.scope) for key in document.keys):
             said.append(f"{WARNING}a revoked key signed this; check it, and undo what is wrong")
         self.show(said)

@@ -298,6 +298,8 @@ def _of_stewards(body: Root | Delegation) -> Iterator[Statement]:
         yield Statement(("most",), "active members of each cluster, at most", f"{most}", most)
     end = float("inf") if body.until is None else body.until
     yield Statement(("end",), "it ends", _moment(end), end)
+    for digest in (body.disowned or ()) if isinstance(body, Root) else ():
+        yield Statement(("disowned", digest), "disowned, and never signed again", digest[:8])
 
 
 def _given(body: Delegation) -> list[Role]:

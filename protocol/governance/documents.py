@@ -73,7 +73,8 @@ class Root:
     signed by the root role of version N and by its own. The network's id is the digest of version
     1, so it cannot be given another root. `network` is empty in version 1, which would have to name
     itself; `prev` is the digest of the version before. From `until`, ms since 1970,
-    on peers warn that the stewards have to sign the next one.
+    on peers warn that the stewards have to sign the next one. `disowned` are the digests of what a
+    thief signed with a key of a former root: no steward's program signs them again.
     """
 
     type: Literal["soma/root/1"] = ROOT
@@ -84,6 +85,7 @@ class Root:
     stewards: Annotated[tuple[Steward, ...], AtMost(limits.stewards_max)]
     roles: Annotated[tuple[Role, ...], AtMost(limits.stewards_max)]
     until: Millis | None = None
+    disowned: Annotated[tuple[Hash, ...], AtMost(limits.disowned_max)] | None = None
 
     def fault(self) -> str | None:
         """What keeps anybody from ever signing under it, or None."""

@@ -233,10 +233,12 @@ def test_a_stolen_key_is_replaced_and_what_it_did_disowned(peer: Typist) -> None
     (bad,) = peer.share.glob("charter/3.charter.*")
     told = peer("steward", "rotate", "--new-key", "--disown", str(bad)).err
     new, *again = told.split("to be signed:")[1:]
-    assert "signed again" not in new
+    assert "unchanged" not in new
     assert {"signed again so that newcomers accept it" in one for one in again} == {True}
     (charter,) = (one for one in again if "charter of" in one)
-    assert "WARNING: it takes the place of version 3, which is disowned" in charter
+    digest = bad.name.split(".")[2]
+    assert f"disowned, and never signed again: {digest}" in new
+    assert f"WARNING: it takes the place of {digest}, which is disowned" in charter
     peer.round()
     goals = peer("goal", "list", "--as", "core", "--json").json
     assert [goal["id"] for goal in goals] == ["good"]

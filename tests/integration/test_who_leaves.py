@@ -45,7 +45,7 @@ def test_what_is_disowned_falls_when_he_leaves(stewards: Stewards) -> None:
     assert good is not None
     bad = stewards.sign(stewards.charter("by a thief"), "max")
     stewards.tick()
-    sign_next_root(stewards.signing("kay"), Change(remove=("max",)), disowned=[bad])
+    sign_next_root(stewards.signing("kay"), Change(remove=("max",), disown=[bad]))
     stewards.tick()
     assert stewards.all_hold(CHARTER, "*", good)
 

@@ -145,7 +145,7 @@ def root(where: Where) -> None:
     "--disown",
     multiple=True,
     metavar="FILE",
-    help="A document in charter/ that somebody else signed with a stolen key; repeatable",
+    help="A file in charter/ or orders/ that a thief signed with a stolen key; repeatable",
 )
 @passphrase_option
 @common
@@ -159,7 +159,10 @@ def rotate(
     This makes the next version of the root, the document that names the stewards. As many stewards
     of the old and of the new root as each asks for have to sign it: `peer charter sign` on their
     machines. A stolen key no longer counts once the new root is in force; name what it signed
-    meanwhile with --disown. What only removed keys had signed is signed again.
+    meanwhile with --disown. All else that only removed keys had signed is signed again.
+
+    Peers that have seen them keep a thief's halt, denial and revocation, and his charter or list of
+    members where there is no earlier one: resume, give the member a new key, sign a new version.
     """
     from peer.stewards.delegation import Change
     from peer.stewards.keyring import rotate_root

@@ -1,18 +1,21 @@
-"""A delegated steward's key was stolen and is revoked: nobody signs again what fell with it."""
+"""A steward's key was stolen, and is revoked or disowned: nobody signs again what fell with it."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 import pytest
 
 from peer.governance.in_force import authorization
 from peer.stewards.cosigning import cosign, waiting
 from peer.stewards.delegation import Change, delegate, revoke, sign_next_root
-from protocol.governance.documents import ROSTER, Votable
+from protocol.errors import UsageError, WaitingError
+from protocol.governance.documents import CHARTER, ROSTER, Votable
 from tests.network import CLUSTER, settled
 from tests.stewards import Stewards
 
+NAMES = ("core", "scout")
 Revoke = Callable[[], dict[str, str]]
 
 
@@ -125,3 +128,45 @@ def test_what_he_signed_stays_where_his_rights_are_only_taken_back(stewards: Ste
     delegate(stewards.signing("kay"), "*", {}, ())
     assert set(stewards.tick().values()) == {"idle"}
     assert may_resume(stewards, "eve")
+
+
+# ------------------------------------------------------------------------------ a key of the root
+
+
+@pytest.mark.parametrize("threshold", [1, 2])
+def test_what_is_disowned_stays_so_for_every_steward(threshold: int) -> None:
+    """AUTH-24: also for one who saw it in force, and for what a steward of the thief signed."""
+    stewards = Stewards(settled())
+    stewards.rotate(("kay", "lee", "max"), 1, "kay")
+    good = stewards.sign(stewards.charter("by max himself"), "max")
+    halts = [stewards.sign(stewards.order("halt", f"{n}@{CLUSTER}"), "kay") for n in NAMES]
+    bad = [
+        stewards.sign(stewards.charter("by a thief"), "max"),
+        stewards.sign(stewards.delegation(CLUSTER, "eve"), "max"),
+        stewards.sign(stewards.order("resume", CLUSTER, lifts=(halts[0],)), "max"),
+    ]
+    stewards.sign(stewards.order("resume", CLUSTER, lifts=(halts[1],)), "eve")
+    assert set(stewards.tick().values()) == {"idle"}
+    kay, lee = stewards.signing("kay"), stewards.signing("lee")
+    lee.keep(lee.known())
+    with suppress(WaitingError):
+        sign_next_root(kay, Change(remove=("max",), thresholds={"*": threshold}, disown=bad))
+    for _ in range(2):  # the second root names nothing anew
+        for steward in (lee, kay):
+            cosign(steward)
+        assert not waiting(kay.known(), kay.clock.wall_ms())
+        stewards.tick()
+        assert set(stewards.tick().values()) == {"paused"}
+        assert stewards.all_hold(CHARTER, "*", good)
+        assert not may_resume(stewards, "eve")
+        with suppress(WaitingError):
+            sign_next_root(lee, Change(until=0))
+
+
+def test_what_would_hold_all_the_same_cannot_be_disowned(stewards: Stewards) -> None:
+    kay, change = stewards.signing("kay"), {"lee": stewards.keys["lee"].key}
+    own = stewards.sign(stewards.charter(), "kay")
+    for digest, why in ((own, "would hold all the same"), (kay.known().trust.digest, "a root")):
+        with pytest.raises(UsageError, match=why):
+            sign_next_root(kay, Change(add=change, disown=[digest]))
+    assert kay.known().trust.root.version == 1
