@@ -194,10 +194,11 @@ def sign_next(signing: Signing, current: StewardDocument, draft: Roster, **chang
         raise UsageError(
             "a newer version wrote the members' list; upgrade soma-network before you change it"
         )
+    version, prev = signing.after(current)
     body = replace(
         draft,
-        version=current.number + 1,
-        prev=current.digest,
+        version=version,
+        prev=prev,
         at=signing.clock.wall_ms(),
         **changes,
     )

@@ -40,11 +40,12 @@ def next_version(
     signing: Signing, scope: str, parts: Mapping[str, Any], base: StewardDocument | None
 ) -> Charter:
     """The charter that follows `base` (None: the first of its scope), and says these parts."""
+    version, prev = signing.after(base)
     body = Charter(
         network=signing.identity.network,
         scope=scope,
-        version=base.number + 1 if base else 1,
-        prev=base.digest if base else None,
+        version=version,
+        prev=prev,
         at=signing.clock.wall_ms(),
         **parts,
     )

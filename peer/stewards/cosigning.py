@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from peer.stewards.known import Known, order_of_signing
-from peer.stewards.resigning import may_sign, to_sign_again, upcoming
+from peer.stewards.resigning import is_revoked, is_stop, may_sign, to_sign_again, upcoming
 from peer.stewards.signing import Signing
 from peer.stewards.words import describe_next, title
 from protocol.errors import RuleError, UsageError, WaitingError
@@ -24,7 +24,7 @@ from protocol.governance.authority import (
     says_more,
     split,
 )
-from protocol.governance.documents import Decision, Order
+from protocol.governance.documents import CHARTER, ROSTER, Decision, Order
 from protocol.governance.in_force import CHANGES_TRUST
 from protocol.governance.trust import Trust
 from registry import steward_documents
@@ -59,9 +59,29 @@ def waiting(known: Known, now_ms: int) -> list[Waiting]:
     }
     begun = {part.digest: part for part in known.parts_under(soon)}
     for document in to_sign_again(known, soon, now_ms):
-        part = begun.get(document.digest) or replace(document, keys=frozenset())
-        found[document.digest] = Waiting(part, lacking(part, soon), soon)
+        part = begun.get(document.digest)
+        if part is not None or not _is_suspect(document, known, soon):
+            part = part or replace(document, keys=frozenset())
+            found[document.digest] = Waiting(part, lacking(part, soon), soon)
     return sorted(found.values(), key=lambda one: order_of_signing(one.document))
+
+
+def _is_suspect(document: StewardDocument, known: Known, soon: Trust) -> bool:
+    """Whether it may be a thief's, so that it waits only if some steward has begun to sign it.
+
+    He goes on signing while the root waits that disowns him. Yet a command that was killed must
+    not leave a scope without any charter or roster that newcomers accept.
+    """
+    if is_stop(document):
+        return False
+    if is_revoked(document, soon):
+        return True
+    former = known.documents.get(soon.root.prev or "")
+    if former is None or getattr(former.body, "disowned", None) == soon.root.disowned:
+        return False
+    place = (document.type, document.scope)
+    is_begun = any((part.type, part.scope) == place for part in known.parts_under(soon))
+    return is_begun or document.type not in (CHARTER, ROSTER)
 
 
 def _is_stale(part: StewardDocument, known: Known, now_ms: int) -> bool:
@@ -74,7 +94,9 @@ def _is_stale(part: StewardDocument, known: Known, now_ms: int) -> bool:
     newest = known.newest(part.type, part.scope)
     if not part.number or newest is None or newest.digest == part.digest:
         return False
-    return part.number <= newest.number and newest.digest not in (known.trust.root.disowned or ())
+    if known.trust.root.disowned and (part.type, part.scope) in known.ruling.unsure:
+        return False  # the newest may be the thief's
+    return part.number <= newest.number
 
 
 def cosign(
@@ -165,6 +187,9 @@ def complete(signing: Signing) -> list[str]:
     while True:
         known = signing.known()
         ready = [part for part in known.ready if part.digest not in digests]
+        if any(part.type in CHANGES_TRUST for part in known.parts):
+            # Joined now, what is signed again would keep the signature that is about to end.
+            ready = [part for part in ready if part.digest not in known.documents]
         if not ready:
             return digests
         for part in ready:

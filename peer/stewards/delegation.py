@@ -11,7 +11,14 @@ from contextlib import suppress
 from dataclasses import field, replace
 
 from peer.stewards.known import Known
-from peer.stewards.resigning import may_sign, to_sign_again, upcoming
+from peer.stewards.resigning import (
+    has_history,
+    is_lost,
+    is_revoked,
+    may_sign,
+    to_sign_again,
+    trust_after,
+)
 from peer.stewards.signing import Signing, newest_roster
 from protocol import limits
 from protocol.errors import NotFoundError, UsageError, WaitingError
@@ -27,9 +34,13 @@ from protocol.governance.documents import (
     Steward,
     contains,
 )
+from protocol.governance.in_force import ruling_of
 from protocol.governance.trust import ROLES, Trust, fault_under, trust_of
+from protocol.names import describe_scope
 from protocol.records import record
 from protocol.signing import Signer
+
+_SHOWN = 4  # stewards of one name
 
 
 @record
@@ -108,24 +119,43 @@ def sign_next_root(signing: Signing, change: Change, fresh: Signer | None = None
         known.trust.root, known.trust.digest, known.trust.network, change, signing.clock.wall_ms()
     )
     for digest in change.disown:
-        _check_falls(known.documents[digest], trust_of(known.trust.network, body, ""))
-    try:
-        signing.sign_all([body], fresh)
-    except WaitingError:
-        _sign_again(signing, known, fresh)
-        raise
-    _sign_again(signing, known, fresh)
+        _check_falls(known, digest, body, change.disown, signing.clock.wall_ms())
+    _take_away(signing, known, body, fresh)
     return body
 
 
-def _check_falls(document: StewardDocument, after: Trust) -> None:
+def _check_falls(
+    known: Known, digest: str, root: Root, disowned: Collection[str], now: int
+) -> None:
+    document, network = known.documents[digest], known.trust.network
     if isinstance(document.body, Root):
         raise UsageError("a root cannot be disowned; the next one takes its place")
+    if any(map(known.trust.root.steward_of, document.keys)):
+        after, mend = trust_of(network, root, ""), "--remove that steward, or take a --new-key"
+    else:
+        kept = [one for one in known.documents.held() if one.digest not in disowned]
+        ruling = ruling_of(network, kept, now)
+        after, mend = ruling.trust if ruling else known.trust, "`peer revoke` that steward"
     if fault_under(document.body, document.scope, document.keys, after) is None:
         raise UsageError(
-            f"who signed {document.digest[:8]} stays a steward, so it would hold all the same;"
-            " --remove that steward, or take a --new-key if it was yours"
+            f"who signed {digest[:8]} stays a steward, so it would hold all the same; {mend}"
         )
+
+
+def _take_away(
+    signing: Signing, before: Known, body: Root | Delegation, fresh: Signer | None = None
+) -> StewardDocument:
+    """Sign what may end rights, and again what rests on them; as parts where that has to wait."""
+    try:
+        (document,) = signing.sign_all([body], fresh)
+    except WaitingError:
+        known, now = signing.known(), signing.clock.wall_ms()
+        for part in known.parts:
+            if part.body == body:  # not a rival, which may be a thief's
+                _sign_again(signing, before, before, fresh, trust_after(known, part, now))
+        raise
+    _sign_again(signing, before, before, fresh)
+    return document
 
 
 def delegate(
@@ -146,11 +176,12 @@ def delegate(
     before = known.newest(DELEGATION, scope)
     former = before.body if before else None
     assert former is None or isinstance(former, Delegation)
+    version, prev = signing.after(before)
     body = Delegation(
         network=signing.identity.network,
         scope=scope,
-        version=before.number + 1 if before else 1,
-        prev=before.digest if before else None,
+        version=version,
+        prev=prev,
         at=signing.clock.wall_ms(),
         stewards=tuple(Steward(name=name, key=key) for name, key in stewards.items())
         or (former.stewards if former else ()),
@@ -166,9 +197,7 @@ def delegate(
     if fault := body.fault():
         raise UsageError(f"that says nothing that could hold: {fault}")
     signing.keep(known)
-    document = signing.sign(body)
-    _sign_again(signing, known)
-    return document
+    return _take_away(signing, known, body)
 
 
 def _widest(trust: Trust, scope: str, key: str) -> int:
@@ -185,7 +214,7 @@ def revoke(signing: Signing, key: str, scope: str, because: str) -> StewardDocum
         raise UsageError(
             f"the root names {name}; `peer steward rotate --remove {name}` withdraws that key"
         )
-    if (done := _revoked(known, key, scope)) is not None:
+    if (done := _revoked(known, key, scope, signing.identity.key)) is not None:
         signing.put_back()
         return done
     document = signing.sign(
@@ -199,28 +228,37 @@ def revoke(signing: Signing, key: str, scope: str, because: str) -> StewardDocum
     )
     # After it: whoever has the key must not win time. What only that key bore out falls, where
     # there is something before it that others bear out.
-    _sign_again(signing)
+    _sign_again(signing, known, signing.known())
     return document
 
 
-def _revoked(known: Known, key: str, scope: str) -> StewardDocument | None:
-    """What takes the word of a key for all of `scope` already."""
+def _revoked(known: Known, key: str, scope: str, by: str) -> StewardDocument | None:
+    """What takes the word of a key for all of `scope` already, as firmly as the key `by` can.
+
+    A thief who revokes himself can go on revoking others, until a key of the root revokes him.
+    """
+    trust = known.trust
+    if trust.root.steward_of(by) is not None:
+        trust = trust.weighing or trust
     for document in known.documents.of(REVOCATION):
         body = document.body
         if isinstance(body, Revocation) and body.key == key and contains(body.scope, scope):
-            return document if known.trust.is_void(key, scope) else None
+            return document if trust.is_void(key, scope) else None
     return None
 
 
 def keys_of(signing: Signing, known: Known, word: str) -> tuple[list[str], str]:
     """(keys, the scope that is meant where none is named) of a member, a steward, or a key.
 
-    UsageError where a bare name is that of a steward of the root and of a mailbox: what is
-    revoked comes never back.
+    UsageError where a name is that of a steward and of a member, or of several stewards: what is
+    revoked never comes back, and a thief can give names.
     """
     body = newest_roster(signing).body
     assert isinstance(body, Roster)
     member = body.member(word.partition("@")[0])
+    named = list(dict.fromkeys(key for key, name in known.trust.called if word in (key, name)))
+    if len(named) + (member is not None and word == member.name) > 1:
+        raise UsageError(_several(known.trust, word, named, body.cluster if member else None))
     if member is not None and word in (member.name, f"{member.name}@{body.cluster}"):
         if any(steward.name == word for steward in known.trust.root.stewards):
             raise UsageError(
@@ -229,7 +267,6 @@ def keys_of(signing: Signing, known: Known, word: str) -> tuple[list[str], str]:
                 f" `peer revoke {word}@{body.cluster}` the mailbox"
             )
         return [one.key for one in member.keys if one.state == "active"], body.cluster
-    named = sorted({key for key, name in known.trust.called if word in (key, name)})
     named += [steward.key for steward in known.trust.root.stewards if steward.name == word]
     if not named and len(word) == 43:
         named = [word]
@@ -238,26 +275,41 @@ def keys_of(signing: Signing, known: Known, word: str) -> tuple[list[str], str]:
     return named, "*"
 
 
+def _several(trust: Trust, name: str, keys: list[str], cluster: str | None) -> str:
+    """Which command means whom; of the stewards the first few, those whom the root named first."""
+    given = sorted((g.depth, g.scope, key) for g in trust.grants for key in g.keys & set(keys))
+    said = {key: f"the steward of {describe_scope(scope)}" for _, scope, key in reversed(given)}
+    first = list(dict.fromkeys([*(key for _, _, key in given), *keys]))[:_SHOWN]
+    ways = [f"`peer revoke -- {key}` {said.get(key, 'one without rights')}" for key in first]
+    ways += [f"`peer revoke {name}@{cluster}` the member"] if cluster else []
+    return f"several are called {name}; say whom you mean: {', '.join(ways)}"
+
+
 def _sign_again(
     signing: Signing,
-    before: Known | None = None,
+    before: Known,
+    base: Known,
     fresh: Signer | None = None,
+    soon: Trust | None = None,
 ) -> None:
-    """Sign what is in force, and not by those who may sign it now; or put a part of it there.
+    """Sign what is in force in `base` and has just lost its signers; or put a part of it there.
 
-    `before`: what was in force before a right was taken away, where that alone takes nothing out.
+    Nobody is asked, so it is only what a newcomer would have accepted `before` the command.
+    `soon`: who may sign what once others have signed the change, too.
     """
     signer, done = fresh or signing.unlock(), set[str]()
-    former = dict(before.ruling.newest) if before else {}
+    former = dict(before.ruling.newest)
     while True:  # what is left of somebody's crowd comes in the next round
-        known, now = signing.known(), signing.clock.wall_ms()
-        trust = upcoming(known, now)
-        again = to_sign_again(before or known, trust, now, done)
+        known = signing.known()
+        trust = soon or known.trust
+        again = to_sign_again(base, trust, signing.clock.wall_ms(), done)
         if not again:
             return
         done.update(document.digest for document in again)
         for document in again:
-            if not may_sign(document, trust, signer.key):
+            if is_lost(document, before.trust) or not may_sign(document, trust, signer.key):
+                continue
+            if is_revoked(document, trust) and not has_history(before, document):
                 continue
             # Of one type and scope the newest comes first.
             gone = former.pop((document.type, document.scope), "")

@@ -30,7 +30,7 @@ from protocol.governance.documents import (
     halts_in_force,
 )
 from protocol.governance.in_force import Held, Ruling, holds, ruling_of, votes_rest_on
-from protocol.governance.trust import Trust, act_of, fault_under, trust_of
+from protocol.governance.trust import STOPS, Trust, act_of, fault_under, trust_of
 
 
 def may_sign(document: StewardDocument, trust: Trust, key: str) -> bool:
@@ -43,13 +43,20 @@ def may_sign(document: StewardDocument, trust: Trust, key: str) -> bool:
 
 
 def upcoming(known: Known, now_ms: int) -> Trust:
-    """Who may sign what once the root that waits for signatures is there; else the present one."""
+    """Who may sign what once the root that waits for signatures is there; else the present one.
+
+    Of several that wait nobody can tell which will come, and one may be a thief's.
+    """
     waiting = [part for part in known.parts if part.type == ROOT]
-    if not waiting:
-        return known.trust
-    one = waiting[0]
-    root = Held(one.type, one.scope, one.number, one.digest, one.keys, lambda: one.body)
-    ruling = ruling_of(known.trust.network, [*known.documents.held(), root], now_ms)
+    return trust_after(known, waiting[0], now_ms) if len(waiting) == 1 else known.trust
+
+
+def trust_after(known: Known, part: StewardDocument, now_ms: int) -> Trust:
+    """Who may sign what once all have signed this root or delegation."""
+    every = {key for grant in known.trust.grants for key in grant.keys}
+    keys = frozenset(key for key in every if may_sign(part, known.trust, key))
+    whole = Held(part.type, part.scope, part.number, part.digest, keys, lambda: part.body)
+    ruling = ruling_of(known.trust.network, [*known.documents.held(), whole], now_ms)
     assert ruling is not None  # the first root is known
     return ruling.trust
 
@@ -79,7 +86,7 @@ def to_sign_again(
         *(one.digest for one in sure if one.type in (REVOCATION, DECISION)),
     )
     documents = (known.documents[digest] for digest in chosen if digest not in done)
-    lost = (one for one in documents if not _is_yes(one) and _is_lost(one, trust))
+    lost = (one for one in documents if not _is_yes(one) and is_lost(one, trust))
     quota = Quota(trust)
     return [one for one in lost if one.number or quota.takes(one.keys, len(one.data))]
 
@@ -126,7 +133,7 @@ def _orders(known: Known, digests: Iterable[str], trust: Trust) -> list[str]:
     """
     bodies = {one: body for one in digests if isinstance(body := known.documents[one].body, Order)}
     halts, chosen = halts_in_force(bodies), dict[object, str]()
-    lost = {digest for digest in bodies if _is_lost(known.documents[digest], trust)}
+    lost = {digest for digest in bodies if is_lost(known.documents[digest], trust)}
     ends = {digest: inf if body.ms is None else body.ms for digest, body in bodies.items()}
     for digest in sorted(bodies, key=lambda one: (ends[one], one not in lost, one)):
         body = bodies[digest]
@@ -137,12 +144,35 @@ def _orders(known: Known, digests: Iterable[str], trust: Trust) -> list[str]:
     return list(chosen.values())
 
 
+def is_stop(document: StewardDocument) -> bool:
+    """Whether it halts, pauses or denies: that gives nobody a right, whoever signed it."""
+    return act_of(document.body) in (*STOPS, "deny")
+
+
+def is_revoked(document: StewardDocument, trust: Trust) -> bool:
+    """Whether a key that is revoked signed it."""
+    return any(trust.is_void(key, document.scope) for key in document.keys)
+
+
+def has_history(known: Known, document: StewardDocument) -> bool:
+    """Whether every version before it is known: else one by an honest steward may be hidden."""
+    number, body = document.number, document.body
+    while prev := getattr(body, "prev", None):
+        if prev not in known.documents:
+            return False
+        earlier = known.documents[prev]
+        if (earlier.type, earlier.scope, earlier.number) != (body.type, document.scope, number - 1):
+            return False
+        number, body = earlier.number, earlier.body
+    return True
+
+
 def _is_yes(document: StewardDocument) -> bool:
     """A no stays with those who know it, so newcomers must learn it, too; a yes ends."""
     return isinstance(document.body, Decision) and document.body.decision == "approve"
 
 
-def _is_lost(document: StewardDocument, trust: Trust) -> bool:
+def is_lost(document: StewardDocument, trust: Trust) -> bool:
     """Whether somebody who sees it for the first time would refuse it."""
     if any(not may_sign(document, trust, key) for key in document.keys):
         return True

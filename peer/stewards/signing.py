@@ -21,8 +21,9 @@ from peer.governance.moved import move_stewards, moved
 from peer.governance.quotas import Quota
 from peer.governance.verify import open_marker
 from peer.stewards.known import Known, gather_documents
+from peer.stewards.resigning import is_revoked
 from peer.stewards.signed_documents import SignedDocuments, first_root
-from peer.stewards.words import WARNING, describe_next
+from peer.stewards.words import WARNING, describe_next, title
 from peer.storage.paths import Identity
 from protocol.errors import (
     HomeError,
@@ -52,6 +53,7 @@ from registry.share import Share
 
 T = TypeVar("T")
 _rivals_max = 8
+_version_max = 2**32  # no steward counts that far: a thief has leapt, so that none can follow
 
 
 @dataclass(slots=True)
@@ -234,6 +236,17 @@ class Signing:
         place = (found.type, found.scope, found.number)
         return rival if (rival.type, rival.scope, rival.number) == place else found
 
+    def after(self, base: StewardDocument | None) -> tuple[int, str | None]:
+        """`version` and `prev` of what follows `base`; UsageError where nothing can follow it."""
+        if base is not None and base.number < _version_max:
+            return base.number + 1, base.digest
+        if base is None or (base.type, base.scope) in self.known().ruling.unsure:
+            return 1, None  # AUTH-17: numbers that a withdrawn key used up count no more
+        raise UsageError(
+            f"whoever signed {title(base.body)} has used up all numbers; `peer audit` shows who:"
+            " revoke that key, or disown the document"
+        )
+
     def sign(self, body: StewardBody) -> StewardDocument:
         """Sign a document and place it; WaitingError where others have to sign it, too.
 
@@ -279,7 +292,7 @@ class Signing:
         said = [head, "(unchanged; signed again so that newcomers accept it)", *lines]
         if disowned:
             said.append(f"{WARNING}it takes the place of {disowned[:8]}, which is disowned")
-        if any(known.trust.is_void(key, document.scope) for key in document.keys):
+        if is_revoked(document, known.trust):
             said.append(f"{WARNING}a revoked key signed this; check it, and undo what is wrong")
         self.show(said)
 

@@ -202,7 +202,7 @@ def _describe_act(body: Revocation | Order | Decision, named: Named) -> list[str
             return [
                 f"revokes the key {key_fingerprint(key)}{whose} for {whom}",
                 "nothing that it signs counts there any more; this cannot be undone",
-                "what it signed as a steward falls, its revocations too (`peer audit` lists all);"
+                "what it signed as a steward falls, its revocations too;"
                 " halts and denials stay in force, and so does a charter or a list of members that"
                 " has no earlier version by somebody else",
             ]

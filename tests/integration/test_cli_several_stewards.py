@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -305,6 +306,19 @@ def test_who_revokes_a_steward_is_warned_of_what_stays_in_force(peer: Typist) ->
     assert "stay in force" in revocation
     assert "WARNING: a revoked key signed this" in charter
     assert "goal bad" in charter
+
+
+def test_who_revokes_a_steward_is_told_what_is_undone_and_how_to_redo_it(peer: Typist) -> None:
+    """AUTH-19."""
+    roles = ("--role", "order", "--role", "revocation")
+    peer("steward", "delegate", "lab", "--to", steward(peer, ANN), *roles)
+    peer("halt", "core")
+    as_(peer, ANN, "resume", "core")
+    as_(peer, ANN, "revoke", "scout")
+    _, halted, counts, _ = peer("revoke", ANN).out.splitlines()
+    assert halted.startswith("core@lab is halted again")
+    peer(*shlex.split(counts.split("`")[1])[1:])
+    assert "scout      no active key" in peer("network", "show").out
 
 
 def test_a_revoked_member_counts_no_more(peer: Typist) -> None:

@@ -147,7 +147,7 @@ def test_a_halt_for_more_is_signed_again_beside_one_for_less(narrow: Stewards) -
 
 @pytest.mark.parametrize("stolen", [True, False])
 def test_a_resume_that_somebody_lives_by_is_signed_again(narrow: Stewards, stolen: bool) -> None:
-    """HALT-1, AUTH-23: else who was let go would halt again when the resumer's right ends."""
+    """HALT-1, AUTH-19, AUTH-24: else who was let go would halt again; as he does after a theft."""
     digest = narrow.sign(narrow.order("halt", MINE), "kay")
     for _ in range(3):
         narrow.sign(narrow.order("resume", MINE, lifts=(digest,)), "eve")
@@ -156,9 +156,9 @@ def test_a_resume_that_somebody_lives_by_is_signed_again(narrow: Stewards, stole
         revoke(narrow.signing("kay"), narrow.keys["eve"].key, "*", "")
     else:
         delegate(narrow.signing("kay"), MINE, {}, ())
-    assert narrow.tick()["core"] == "idle"
+    assert narrow.tick()["core"] == ("paused" if stolen else "idle")
     again = [d for d in narrow.signing("kay").documents(ORDER) if narrow.keys["kay"].key in d.keys]
-    assert len(again) == 2, "the halt, and one resume"
+    assert len(again) == (1 if stolen else 2), "the halt, and one resume that was no thief's"
 
 
 def test_parts_of_one_steward_hide_none_of_others(narrow: Stewards) -> None:

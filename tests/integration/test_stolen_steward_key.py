@@ -8,12 +8,16 @@ from contextlib import suppress
 import pytest
 
 from peer.governance.in_force import authorization
+from peer.stewards.charters import newest_charter, next_version
 from peer.stewards.cosigning import cosign, waiting
-from peer.stewards.delegation import Change, delegate, revoke, sign_next_root
+from peer.stewards.delegation import Change, delegate, keys_of, next_root, revoke, sign_next_root
+from protocol import limits
 from protocol.errors import UsageError, WaitingError
-from protocol.governance.documents import CHARTER, ROSTER, Votable
+from protocol.governance.authority import open_part
+from protocol.governance.documents import CHARTER, ROOT, ROSTER, Steward, Votable
+from registry import steward_documents
 from tests.network import CLUSTER, settled
-from tests.stewards import Stewards
+from tests.stewards import Stewards, path_and_digest
 
 NAMES = ("core", "scout")
 Revoke = Callable[[], dict[str, str]]
@@ -130,7 +134,125 @@ def test_what_he_signed_stays_where_his_rights_are_only_taken_back(stewards: Ste
     assert may_resume(stewards, "eve")
 
 
+def test_a_thief_who_revokes_himself_is_revoked_all_the_same(stewards: Stewards) -> None:
+    """AUTH-19: by his own revocation he could go on revoking others."""
+    stewards.sign(stewards.revocation(stewards.keys["max"].key), "max")
+    revoke(stewards.signing("kay"), stewards.keys["max"].key, "*", "stolen")
+    stewards.tick()
+    stewards.sign(stewards.revocation(stewards.network.peers["scout"].signer.key), "max")
+    stewards.tick()
+    assert "scout" in authorization(stewards.network.peers["core"]).active
+
+
+@pytest.mark.parametrize("namesake", ["steward", "member"])
+def test_he_does_not_decide_whom_his_name_means(stewards: Stewards, namesake: str) -> None:
+    """He calls a member's key by his name, or admits a member of that name."""
+    if namesake == "steward":
+        scout = Steward(name="max", key=stewards.network.peers["scout"].signer.key)
+        stewards.sign(stewards.delegation(CLUSTER, stewards=(scout,)), "max")
+    else:
+        stewards.network.add("max")
+        stewards.sign(stewards.roster("max"), "max")
+    kay, key = stewards.signing("kay"), stewards.keys["max"].key
+    with pytest.raises(UsageError, match=f"you mean: `peer revoke -- {key}` the steward of the"):
+        keys_of(kay, kay.known(), "max")
+    assert keys_of(kay, kay.known(), key) == ([key], "*")
+
+
+def test_another_command_signs_nothing_that_he_left_without_signer(stewards: Stewards) -> None:
+    """AUTH-24: he takes eve's rights back, so that whom she named would get kay's signature."""
+    kay = stewards.signing("kay")
+    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    stewards.sign(stewards.delegation(f"core@{CLUSTER}", "fay"), "eve")
+    kay.keep(kay.known())
+    stewards.sign(stewards.delegation(CLUSTER, "eve", roles=()), "max")
+    for key in (stewards.network.peers["scout"].signer.key, stewards.keys["max"].key):
+        revoke(kay, key, "*", "stolen")
+    cosign(kay)
+    stewards.tick()
+    assert not may_resume(stewards, "fay")
+
+
+def test_his_charter_is_not_signed_where_he_hid_an_honest_one(stewards: Stewards) -> None:
+    """AUTH-17, AUTH-24: peers that hold the earlier one fall back on it."""
+    stewards.rotate(("kay", "lee"), 1, "kay")
+    honest = stewards.charter("honest", scope=CLUSTER)
+    good = stewards.sign(honest, "lee")
+    stewards.tick()
+    stewards.sign(stewards.charter("by a thief", scope=CLUSTER), "max")
+    stewards.tick()
+    stewards.network.memory.remove(path_and_digest(stewards.signed(honest, "lee"))[0])
+    kay = stewards.signing("kay")
+    revoke(kay, stewards.keys["max"].key, "*", "stolen")
+    assert not cosign(kay)
+    stewards.tick()
+    assert stewards.all_hold(CHARTER, CLUSTER, good)
+
+
+def test_the_last_number_blocks_no_scope_once_he_is_revoked(stewards: Stewards) -> None:
+    """AUTH-17: nobody builds on it before, for then it would be an honest steward's."""
+    leap = {"version": limits.int_abs_max - 1, "prev": "0" * 64}
+    stewards.sign(stewards.charter("by a thief", scope=CLUSTER, **leap), "max")
+    stewards.sign(stewards.delegation(CLUSTER, "eve", **leap), "max")
+    stewards.tick()
+    kay, lee = stewards.signing("kay"), {"lee": stewards.keys["lee"].key}
+    with pytest.raises(UsageError, match="has used up all numbers"):
+        delegate(kay, CLUSTER, lee, ["order"])
+    revoke(kay, stewards.keys["max"].key, "*", "stolen")
+    delegate(kay, CLUSTER, lee, ["order"])
+    good = kay.sign(next_version(kay, CLUSTER, {}, newest_charter(kay, CLUSTER)))
+    stewards.tick()
+    assert may_resume(stewards, "lee")
+    assert stewards.all_hold(CHARTER, CLUSTER, good.digest)
+
+
+def test_an_honest_roster_stays_where_taking_back_needs_two(stewards: Stewards) -> None:
+    """AUTH-24: else a member who was removed would be one again."""
+    kay, lee = stewards.signing("kay"), stewards.signing("lee")
+    with pytest.raises(WaitingError):
+        sign_next_root(kay, Change(add={"lee": stewards.keys["lee"].key}, thresholds={"*": 2}))
+    cosign(lee)
+    good = stewards.sign(stewards.roster(without="scout"), "max")
+    stewards.tick()
+    with pytest.raises(WaitingError):
+        delegate(kay, "*", {}, ())
+    for steward in (kay, lee):
+        cosign(steward)
+    stewards.tick()
+    assert not may_resume(stewards, "max")
+    assert stewards.in_force("core", ROSTER, CLUSTER) == good
+
+
 # ------------------------------------------------------------------------------ a key of the root
+
+
+@pytest.mark.parametrize("attack", ["rival root", "signs on"])
+def test_he_gains_nothing_while_the_root_waits_that_disowns_him(attack: str) -> None:
+    """AUTH-24: two sign a root, one anything else; so one signature would make eve a steward."""
+    stewards = Stewards(settled())
+    kay, lee = stewards.signing("kay"), stewards.signing("lee")
+    sign_next_root(kay, Change(add={name: stewards.keys[name].key for name in ("lee", "max")}))
+    with pytest.raises(WaitingError):
+        sign_next_root(kay, Change(thresholds={"root": 2}))
+    cosign(lee)
+    bad, trust = stewards.sign(stewards.delegation(CLUSTER, "eve"), "max"), kay.known().trust
+    if attack == "rival root":
+        gone = Change(remove=("max",))
+        roots = (next_root(trust.root, trust.digest, trust.network, gone, at) for at in range(200))
+        parts = (open_part(stewards.signed(root, "max"), trust) for root in roots)
+        steward_documents.place_part(kay.share, min(parts, key=lambda one: one.digest))
+    with pytest.raises(WaitingError):
+        sign_next_root(kay, Change(remove=("max",), disown=[bad]))
+    if attack == "signs on":
+        stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    (honest,) = (one for one in kay.known().parts if getattr(one.body, "disowned", None))
+    assert {one.document.type for one in waiting(lee.known(), lee.clock.wall_ms())} == {ROOT}
+    cosign(lee, only=[honest.digest])
+    delegate(lee, "other.eu", {"ned": stewards.keys["ned"].key}, ["order"])
+    for steward in (lee, kay):
+        cosign(steward)
+    stewards.tick()
+    assert not may_resume(stewards, "eve")
 
 
 @pytest.mark.parametrize("threshold", [1, 2])
@@ -166,7 +288,8 @@ def test_what_is_disowned_stays_so_for_every_steward(threshold: int) -> None:
 def test_what_would_hold_all_the_same_cannot_be_disowned(stewards: Stewards) -> None:
     kay, change = stewards.signing("kay"), {"lee": stewards.keys["lee"].key}
     own = stewards.sign(stewards.charter(), "kay")
-    for digest, why in ((own, "would hold all the same"), (kay.known().trust.digest, "a root")):
+    his, root = stewards.sign(stewards.charter(), "max"), kay.known().trust.digest
+    for digest, why in ((own, "--remove that steward"), (his, "`peer revoke`"), (root, "a root")):
         with pytest.raises(UsageError, match=why):
             sign_next_root(kay, Change(add=change, disown=[digest]))
     assert kay.known().trust.root.version == 1

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
 import click
 
 from peer.cli import output
@@ -10,6 +13,9 @@ from peer.cli.signing import checked_scope, open_signing, passphrase_option
 from peer.cli.typed import because_option, one_line
 from peer.cli.where import Where
 from protocol.names import describe_scope
+
+if TYPE_CHECKING:
+    from peer.stewards.known import Known
 
 
 @click.command(
@@ -38,7 +44,8 @@ def command(
 
     why = one_line(because, "the reason")
     signing = open_signing(where, passphrase_file)
-    found, usual = keys_of(signing, signing.known(), who)
+    before = signing.known()
+    found, usual = keys_of(signing, before, who)
     there = checked_scope(scope_) if scope_ else usual
     digests = [revoke(signing, key, there, why).digest for key in found]
     shown = [key_fingerprint(key) for key in found]
@@ -46,4 +53,18 @@ def command(
     what = output.counted(len(found), "key")
     scope = describe_scope(there)
     said = f"{what} of {output.line(who)} revoked for {scope}; peers see it at their next tick"
-    output.done(where, value, lambda: [said, "who has confirmed it: peer network show"])
+    lines = [said, *_undone(before, signing.known()), "who has confirmed it: peer network show"]
+    output.done(where, value, lambda: lines)
+
+
+def _undone(before: Known, after: Known) -> Iterator[str]:
+    """What a revoked steward may have been right to do, and somebody has to do anew then."""
+    from peer.stewards.words import key_fingerprint
+
+    halts = after.ruling.halts
+    for scope in sorted({halts[one].scope for one in halts.keys() - before.ruling.halts.keys()}):
+        yield f"{describe_scope(scope)} is halted again; `peer resume` lets it go on"
+    for key, scope in sorted(before.trust.void - after.trust.void):
+        if not after.trust.is_void(key, scope):
+            again = f"`peer revoke -- {key} '{scope}'`"
+            yield f"the key {key_fingerprint(key)} counts again; {again} withdraws it anew"
