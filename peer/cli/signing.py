@@ -201,6 +201,15 @@ def _settle_also(signing: Signing, folder: str) -> None:
         output.aside(f"peer: invitations wait: {output.line(str(error))}")
 
 
+def left_to_sign(signing: Signing) -> list[str]:
+    """A line where documents wait for this steward, after a command that took rights away."""
+    from peer.stewards.cosigning import is_mine, waiting
+
+    count = sum(is_mine(signing, one) for one in waiting(signing.known(), signing.clock.wall_ms()))
+    many = output.counted(count, "document waits", "documents wait")
+    return [f"{many} for your signature; read first: `peer charter waiting`"] if count else []
+
+
 def settle_invitations(signing: Signing, folder: str, over: str | None = None) -> None:
     """See `peer.stewards.invitations.settle`; what a person should know goes to stderr."""
     from peer.stewards.invitations import settle

@@ -11,8 +11,8 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from peer.stewards.known import Known, order_of_signing
-from peer.stewards.resigning import is_revoked, is_stop, may_sign, to_sign_again, upcoming
-from peer.stewards.signing import Signing
+from peer.stewards.resigning import is_lost, is_stop, may_sign, to_sign_again, upcoming
+from peer.stewards.signing import Signing, describe_again
 from peer.stewards.words import describe_next, title
 from protocol.errors import RuleError, UsageError, WaitingError
 from protocol.governance.authority import (
@@ -24,7 +24,7 @@ from protocol.governance.authority import (
     says_more,
     split,
 )
-from protocol.governance.documents import CHARTER, ROSTER, Decision, Order
+from protocol.governance.documents import CHARTER, ROSTER, Decision, Order, Root
 from protocol.governance.in_force import CHANGES_TRUST
 from protocol.governance.trust import Trust
 from registry import steward_documents
@@ -72,12 +72,11 @@ def _is_suspect(document: StewardDocument, known: Known, soon: Trust) -> bool:
     He goes on signing while the root waits that disowns him. Yet a command that was killed must
     not leave a scope without any charter or roster that newcomers accept.
     """
-    if is_stop(document):
+    before = known.documents.get(soon.root.prev or "")
+    former = before.body if before else None
+    if is_stop(document) or not isinstance(former, Root) or former.disowned == soon.root.disowned:
         return False
-    if is_revoked(document, soon):
-        return True
-    former = known.documents.get(soon.root.prev or "")
-    if former is None or getattr(former.body, "disowned", None) == soon.root.disowned:
+    if not any(former.steward_of(key) and not soon.root.steward_of(key) for key in document.keys):
         return False
     place = (document.type, document.scope)
     is_begun = any((part.type, part.scope) == place for part in known.parts_under(soon))
@@ -120,7 +119,10 @@ def cosign(
         document, waits_for = one.document, None
         _check_known(document)
         # Under a root that came meanwhile former versions may count no more; they are compared.
-        signing.tell(document.body, known, first)
+        if (former := known.documents.get(document.digest)) is not None:
+            signing.tell_again(former, known, first)
+        else:
+            signing.tell(document.body, known, first)
         if not agree(document):
             done[document.digest] = None
             continue
@@ -189,7 +191,7 @@ def complete(signing: Signing) -> list[str]:
         ready = [part for part in known.ready if part.digest not in digests]
         if any(part.type in CHANGES_TRUST for part in known.parts):
             # Joined now, what is signed again would keep the signature that is about to end.
-            ready = [part for part in ready if part.digest not in known.documents]
+            ready = [part for part in ready if not _holds_already(part, known)]
         if not ready:
             return digests
         for part in ready:
@@ -197,6 +199,11 @@ def complete(signing: Signing) -> list[str]:
             digests.append(part.digest)
             if part.type in CHANGES_TRUST:
                 break  # what is enough is another thing now
+
+
+def _holds_already(part: StewardDocument, known: Known) -> bool:
+    whole = known.documents.get(part.digest)
+    return whole is not None and not is_lost(whole, known.trust)
 
 
 def place_file(signing: Signing, data: bytes) -> tuple[StewardDocument, bool]:
@@ -217,7 +224,12 @@ def waiting_rows(signing: Signing) -> list[dict[str, Any]]:
     signing.keep(known)
     rows = []
     for one in waiting(known, signing.clock.wall_ms()):
-        document = one.document
+        document, former = one.document, known.documents.get(one.document.digest)
+        lines = (
+            describe_next(document.body, known.documents.values())
+            if former is None
+            else describe_again(former, known, known)
+        )
         rows.append(
             {
                 "document": title(document.body),
@@ -225,7 +237,7 @@ def waiting_rows(signing: Signing) -> list[dict[str, Any]]:
                 "signed": sorted(one.trust.name_of(key) for key in document.keys),
                 "more": one.lacking.more,
                 "missing": sorted(one.lacking.names),
-                "lines": describe_next(document.body, known.documents.values()),
+                "lines": lines,
             }
         )
     return rows

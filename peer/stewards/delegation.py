@@ -6,15 +6,14 @@ that newcomers find documents that verify; what somebody else did with a stolen 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import field, replace
 
 from peer.stewards.known import Known
 from peer.stewards.resigning import (
-    has_history,
     is_lost,
-    is_revoked,
+    is_stop,
     may_sign,
     to_sign_again,
     trust_after,
@@ -130,16 +129,18 @@ def _check_falls(
     document, network = known.documents[digest], known.trust.network
     if isinstance(document.body, Root):
         raise UsageError("a root cannot be disowned; the next one takes its place")
-    if any(map(known.trust.root.steward_of, document.keys)):
-        after, mend = trust_of(network, root, ""), "--remove that steward, or take a --new-key"
-    else:
-        kept = [one for one in known.documents.held() if one.digest not in disowned]
-        ruling = ruling_of(network, kept, now)
-        after, mend = ruling.trust if ruling else known.trust, "`peer revoke` that steward"
-    if fault_under(document.body, document.scope, document.keys, after) is None:
-        raise UsageError(
-            f"who signed {digest[:8]} stays a steward, so it would hold all the same; {mend}"
-        )
+    kept = [one for one in known.documents.held() if one.digest not in disowned]
+    ruling = ruling_of(network, kept, now)
+    trust = ruling.trust if ruling else known.trust
+    delegated = replace(trust, grants=tuple(grant for grant in trust.grants if grant.depth))
+    for after, mend in (
+        (trust_of(network, root, ""), "--remove that steward, or take a --new-key"),
+        (replace(delegated, weighing=None), "`peer revoke` that steward, or take the rights back"),
+    ):
+        if fault_under(document.body, document.scope, document.keys, after) is None:
+            raise UsageError(
+                f"who signed {digest[:8]} stays a steward, so it would hold all the same; {mend}"
+            )
 
 
 def _take_away(
@@ -152,9 +153,9 @@ def _take_away(
         known, now = signing.known(), signing.clock.wall_ms()
         for part in known.parts:
             if part.body == body:  # not a rival, which may be a thief's
-                _sign_again(signing, before, before, fresh, trust_after(known, part, now))
+                _sign_again(signing, before, fresh, trust_after(known, part, now))
         raise
-    _sign_again(signing, before, before, fresh)
+    _sign_again(signing, before, fresh)
     return document
 
 
@@ -226,9 +227,9 @@ def revoke(signing: Signing, key: str, scope: str, because: str) -> StewardDocum
             because=because,
         )
     )
-    # After it: whoever has the key must not win time. What only that key bore out falls, where
-    # there is something before it that others bear out.
-    _sign_again(signing, known, signing.known())
+    # After it: whoever has the key must not win time. Of what stays in force only halts and
+    # denials are signed unasked: who hid an honest charter would else have his own adopted.
+    _sign_again(signing, known, only=is_stop)
     return document
 
 
@@ -288,13 +289,13 @@ def _several(trust: Trust, name: str, keys: list[str], cluster: str | None) -> s
 def _sign_again(
     signing: Signing,
     before: Known,
-    base: Known,
     fresh: Signer | None = None,
     soon: Trust | None = None,
+    only: Callable[[StewardDocument], bool] = lambda document: True,
 ) -> None:
-    """Sign what is in force in `base` and has just lost its signers; or put a part of it there.
+    """Sign what was in force `before` and has just lost its signers; or put a part of it there.
 
-    Nobody is asked, so it is only what a newcomer would have accepted `before` the command.
+    Nobody is asked, so it is only what a newcomer would have accepted before the command.
     `soon`: who may sign what once others have signed the change, too.
     """
     signer, done = fresh or signing.unlock(), set[str]()
@@ -302,18 +303,16 @@ def _sign_again(
     while True:  # what is left of somebody's crowd comes in the next round
         known = signing.known()
         trust = soon or known.trust
-        again = to_sign_again(base, trust, signing.clock.wall_ms(), done)
+        again = to_sign_again(before, trust, signing.clock.wall_ms(), done)
         if not again:
             return
         done.update(document.digest for document in again)
-        for document in again:
+        for document in filter(only, again):
             if is_lost(document, before.trust) or not may_sign(document, trust, signer.key):
-                continue
-            if is_revoked(document, trust) and not has_history(before, document):
                 continue
             # Of one type and scope the newest comes first.
             gone = former.pop((document.type, document.scope), "")
             is_disowned = gone in (trust.root.disowned or ())
-            signing.tell_again(document, known, gone if is_disowned else None)
+            signing.tell_again(document, known, before, gone if is_disowned else None)
             with suppress(WaitingError):
                 signing.put(signing.parts(document.body, trust, [signer]), known, trust)

@@ -32,6 +32,8 @@ from protocol.governance.documents import (
 from protocol.governance.in_force import Held, Ruling, holds, ruling_of, votes_rest_on
 from protocol.governance.trust import STOPS, Trust, act_of, fault_under, trust_of
 
+version_max = 2**32  # no steward counts that far: a thief has leapt, so that none can follow
+
 
 def may_sign(document: StewardDocument, trust: Trust, key: str) -> bool:
     """Whether a key may be one of those who sign a document; of a root, by either root."""
@@ -76,7 +78,7 @@ def to_sign_again(
     kept = [one for one in known.documents.held() if one.digest not in disowned or one.type == ROOT]
     ruling = ruling_of(known.trust.network, kept, now_ms)
     assert ruling is not None
-    fallen = _fallen(known, ruling, disowned)
+    fallen, _ = _fallen(known, ruling, disowned)
     newest = [ruling.newest[place] for place in sorted(ruling.newest) if place[0] != ROOT]
     votes = sorted(votes_rest_on(kept, ruling) - set(newest))
     sure = [one for one in kept if one.digest not in known.hearsay and one.digest not in fallen]
@@ -86,16 +88,20 @@ def to_sign_again(
         *(one.digest for one in sure if one.type in (REVOCATION, DECISION)),
     )
     documents = (known.documents[digest] for digest in chosen if digest not in done)
-    lost = (one for one in documents if not _is_yes(one) and is_lost(one, trust))
+    lost = (
+        one
+        for one in documents
+        if one.number < version_max and not _is_yes(one) and is_lost(one, trust)
+    )
     quota = Quota(trust)
     return [one for one in lost if one.number or quota.takes(one.keys, len(one.data))]
 
 
-def _fallen(known: Known, ruling: Ruling, disowned: frozenset[str]) -> set[str]:
+def _fallen(known: Known, ruling: Ruling, disowned: frozenset[str]) -> tuple[set[str], set[str]]:
     """What counts no more since a key was stolen, and would count with another's signature.
 
     That is what is disowned, what a revoked key signed, and what those signed whom either made
-    stewards. `ruling`: what is in force without the disowned.
+    stewards, whose keys are returned, too. `ruling`: what is in force without the disowned.
     """
     trust, named, fallen = ruling.trust, set[str](), set[str]()
     held = list(known.documents.held()) if trust.void or disowned else []
@@ -108,7 +114,7 @@ def _fallen(known: Known, ruling: Ruling, disowned: frozenset[str]) -> set[str]:
         fallen.update(one.digest for one in found)
         given = (one.read() for one in found if one.type == DELEGATION)
         named.update(s.key for body in given if isinstance(body, Delegation) for s in body.stewards)
-    return fallen
+    return fallen, named
 
 
 def _stands(one: Held, known: Known, ruling: Ruling) -> bool:
@@ -149,22 +155,10 @@ def is_stop(document: StewardDocument) -> bool:
     return act_of(document.body) in (*STOPS, "deny")
 
 
-def is_revoked(document: StewardDocument, trust: Trust) -> bool:
-    """Whether a key that is revoked signed it."""
-    return any(trust.is_void(key, document.scope) for key in document.keys)
-
-
-def has_history(known: Known, document: StewardDocument) -> bool:
-    """Whether every version before it is known: else one by an honest steward may be hidden."""
-    number, body = document.number, document.body
-    while prev := getattr(body, "prev", None):
-        if prev not in known.documents:
-            return False
-        earlier = known.documents[prev]
-        if (earlier.type, earlier.scope, earlier.number) != (body.type, document.scope, number - 1):
-            return False
-        number, body = earlier.number, earlier.body
-    return True
+def is_stolen(document: StewardDocument, known: Known) -> bool:
+    """Whether a revoked key signed it, or a steward whom a thief has named."""
+    _, named = _fallen(known, known.ruling, frozenset(known.trust.root.disowned or ()))
+    return any(key in named or known.trust.is_void(key, document.scope) for key in document.keys)
 
 
 def _is_yes(document: StewardDocument) -> bool:

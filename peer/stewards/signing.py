@@ -21,7 +21,7 @@ from peer.governance.moved import move_stewards, moved
 from peer.governance.quotas import Quota
 from peer.governance.verify import open_marker
 from peer.stewards.known import Known, gather_documents
-from peer.stewards.resigning import is_revoked
+from peer.stewards.resigning import is_stolen, version_max
 from peer.stewards.signed_documents import SignedDocuments, first_root
 from peer.stewards.words import WARNING, describe_next, title
 from peer.storage.paths import Identity
@@ -53,7 +53,6 @@ from registry.share import Share
 
 T = TypeVar("T")
 _rivals_max = 8
-_version_max = 2**32  # no steward counts that far: a thief has leapt, so that none can follow
 
 
 @dataclass(slots=True)
@@ -238,7 +237,7 @@ class Signing:
 
     def after(self, base: StewardDocument | None) -> tuple[int, str | None]:
         """`version` and `prev` of what follows `base`; UsageError where nothing can follow it."""
-        if base is not None and base.number < _version_max:
+        if base is not None and base.number < version_max:
             return base.number + 1, base.digest
         if base is None or (base.type, base.scope) in self.known().ruling.unsure:
             return 1, None  # AUTH-17: numbers that a withdrawn key used up count no more
@@ -284,16 +283,15 @@ class Signing:
             also = () if before is None else before.documents.values()
             self.show(describe_next(body, known.documents.values(), also))
 
-    def tell_again(self, document: StewardDocument, known: Known, disowned: str | None) -> None:
+    def tell_again(
+        self, document: StewardDocument, known: Known, before: Known, disowned: str | None = None
+    ) -> None:
         """The same of what was signed before; `disowned`: the hash of what gives way to it."""
         if self.show is None:
             return
-        head, *lines = describe_next(document.body, known.documents.values())
-        said = [head, "(unchanged; signed again so that newcomers accept it)", *lines]
+        said = describe_again(document, known, before)
         if disowned:
             said.append(f"{WARNING}it takes the place of {disowned[:8]}, which is disowned")
-        if is_revoked(document, known.trust):
-            said.append(f"{WARNING}a revoked key signed this; check it, and undo what is wrong")
         self.show(said)
 
     def parts(
@@ -430,6 +428,14 @@ def _newest_roster(signing: Signing, known: Known) -> StewardDocument:
             f"the members' list of {cluster} is missing in the shared folder; restore charter/"
         )
     return found
+
+
+def describe_again(document: StewardDocument, known: Known, before: Known) -> list[str]:
+    """Lines for whoever signs what was signed before; `before` as in `Signing.tell`."""
+    head, *lines = describe_next(document.body, known.documents.values(), before.documents.values())
+    if is_stolen(document, known):
+        lines.append(f"{WARNING}it rests on a key that was withdrawn; a thief may have signed it")
+    return [head, "(unchanged; signed again so that newcomers accept it)", *lines]
 
 
 def roster_base(signing: Signing, known: Known) -> tuple[StewardDocument, Roster]:

@@ -302,9 +302,13 @@ def test_who_revokes_a_steward_is_warned_of_what_stays_in_force(peer: Typist) ->
     """AUTH-17: the first version has none to fall back on."""
     peer("steward", "delegate", "lab", "--to", steward(peer, ANN), "--role", "charter")
     as_(peer, ANN, "goal", "add", "bad", "We want what is bad.", "--scope", "lab")
-    revocation, charter = peer("revoke", ANN).err.split("to be signed:")[1:]
-    assert "stay in force" in revocation
-    assert "WARNING: a revoked key signed this" in charter
+    said = peer("revoke", ANN)
+    assert said.err.count("to be signed:") == 1
+    assert "stay in force" in said.err
+    assert "1 document waits for your signature" in said.out
+    listed, charter = peer("charter", "waiting").out, peer("charter", "sign").err
+    for text in (listed, charter):
+        assert "WARNING: it rests on a key that was withdrawn" in text
     assert "goal bad" in charter
 
 

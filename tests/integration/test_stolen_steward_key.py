@@ -11,12 +11,15 @@ from peer.governance.in_force import authorization
 from peer.stewards.charters import newest_charter, next_version
 from peer.stewards.cosigning import cosign, waiting
 from peer.stewards.delegation import Change, delegate, keys_of, next_root, revoke, sign_next_root
+from peer.stewards.known import gather_documents
+from peer.stewards.signing import Signing
 from protocol import limits
 from protocol.errors import UsageError, WaitingError
 from protocol.governance.authority import open_part
 from protocol.governance.documents import CHARTER, ROOT, ROSTER, Steward, Votable
+from protocol.governance.in_force import Ruling
 from registry import steward_documents
-from tests.network import CLUSTER, settled
+from tests.network import CLUSTER, DAY_MS, settled
 from tests.stewards import Stewards, path_and_digest
 
 NAMES = ("core", "scout")
@@ -40,7 +43,8 @@ def revoked(stewards: Stewards, request: pytest.FixtureRequest) -> Revoke:
         stewards.tick()
         kay = stewards.signing("kay")
         revoke(kay, stewards.keys["max"].key, "*", "stolen")
-        assert not waiting(kay.known(), kay.clock.wall_ms())
+        left = waiting(kay.known(), kay.clock.wall_ms())
+        assert {one.document.type for one in left} <= {CHARTER}, "the first of its scope stays"
         if request.param == "charter sign":
             cosign(kay)
         elif request.param == "rotate":
@@ -173,18 +177,22 @@ def test_another_command_signs_nothing_that_he_left_without_signer(stewards: Ste
     assert not may_resume(stewards, "fay")
 
 
-def test_his_charter_is_not_signed_where_he_hid_an_honest_one(stewards: Stewards) -> None:
-    """AUTH-17, AUTH-24: peers that hold the earlier one fall back on it."""
+@pytest.mark.parametrize("by", ["max", "eve"])
+def test_his_charter_is_not_signed_where_he_hid_an_honest_one(stewards: Stewards, by: str) -> None:
+    """AUTH-17, AUTH-24: peers that hold the earlier one fall back on it, and kay is warned."""
     stewards.rotate(("kay", "lee"), 1, "kay")
     honest = stewards.charter("honest", scope=CLUSTER)
     good = stewards.sign(honest, "lee")
+    stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
     stewards.tick()
-    stewards.sign(stewards.charter("by a thief", scope=CLUSTER), "max")
+    stewards.sign(stewards.charter("by a thief", scope=CLUSTER), by)
     stewards.tick()
     stewards.network.memory.remove(path_and_digest(stewards.signed(honest, "lee"))[0])
-    kay = stewards.signing("kay")
+    kay, told = stewards.signing("kay"), list[str]()
     revoke(kay, stewards.keys["max"].key, "*", "stolen")
-    assert not cosign(kay)
+    kay.show = told.extend
+    cosign(kay, agree=lambda document: False)
+    assert "a thief may have signed it" in told[-1]
     stewards.tick()
     assert stewards.all_hold(CHARTER, CLUSTER, good)
 
@@ -199,6 +207,7 @@ def test_the_last_number_blocks_no_scope_once_he_is_revoked(stewards: Stewards) 
     with pytest.raises(UsageError, match="has used up all numbers"):
         delegate(kay, CLUSTER, lee, ["order"])
     revoke(kay, stewards.keys["max"].key, "*", "stolen")
+    assert not cosign(kay)
     delegate(kay, CLUSTER, lee, ["order"])
     good = kay.sign(next_version(kay, CLUSTER, {}, newest_charter(kay, CLUSTER)))
     stewards.tick()
@@ -293,3 +302,73 @@ def test_what_would_hold_all_the_same_cannot_be_disowned(stewards: Stewards) -> 
         with pytest.raises(UsageError, match=why):
             sign_next_root(kay, Change(add=change, disown=[digest]))
     assert kay.known().trust.root.version == 1
+
+
+def test_nor_can_that_of_a_removed_key_that_has_a_delegation_too(stewards: Stewards) -> None:
+    stewards.rotate(("kay", "max"), 1, "kay")
+    bad = stewards.sign(stewards.charter("by a thief"), "max")
+    with pytest.raises(UsageError, match="take the rights back"):
+        sign_next_root(stewards.signing("kay"), Change(remove=("max",), disown=[bad]))
+
+
+# ------------------------------------------------------- caution costs honest stewards nothing
+
+
+def newcomer(stewards: Stewards) -> Ruling:
+    """What is in force for somebody who has only the shared folder."""
+    network = stewards.network
+    return gather_documents([], network.memory, network.root, network.clock.wall_ms()).ruling
+
+
+def sign_in_turn(*stewards: Signing) -> None:
+    """All that waits, but for a delegation that nobody wants."""
+    for steward in stewards * 3:
+        cosign(steward, agree=lambda document: document.scope != "other.eu")
+
+
+def several(thresholds: dict[str, int]) -> tuple[Stewards, list[Signing]]:
+    """Kay, lee and max are the root."""
+    stewards = Stewards(settled())
+    all_ = [stewards.signing(name) for name in ("kay", "lee", "max")]
+    added = {name: stewards.keys[name].key for name in ("lee", "max")}
+    with suppress(WaitingError):
+        sign_next_root(all_[0], Change(add=added, thresholds=thresholds))
+    sign_in_turn(*all_)
+    return stewards, all_
+
+
+def test_the_only_charter_can_be_signed_again_where_revoking_needs_two() -> None:
+    """AUTH-17: old peers keep it, so newcomers must get it."""
+    stewards, (kay, lee, _) = several({"*": 2})
+    stewards.sign(stewards.delegation(CLUSTER, "ned"), "kay", "lee")
+    only = [stewards.sign(stewards.charter(text, scope=CLUSTER), "ned") for text in "ab"][-1]
+    with pytest.raises(WaitingError):
+        revoke(kay, stewards.keys["ned"].key, "*", "gone")
+    sign_in_turn(lee, kay)
+    assert newcomer(stewards).newest[CHARTER, CLUSTER] == only
+
+
+def test_a_delegation_that_waits_for_ever_holds_up_nothing() -> None:
+    """AUTH-24: parts that are enough are put together all the same."""
+    stewards, (kay, lee, max_) = several({"*": 2, "root": 3})
+    roster = newcomer(stewards).newest[ROSTER, CLUSTER]
+    with pytest.raises(WaitingError):
+        delegate(lee, "other.eu", {"ned": stewards.keys["ned"].key}, ["order"])
+    with pytest.raises(WaitingError):
+        sign_next_root(max_, Change(remove=("kay",), thresholds={"root": 2}))
+    sign_in_turn(lee, kay, max_)
+    assert newcomer(stewards).newest[ROSTER, CLUSTER] == roster
+
+
+def test_an_old_theft_makes_nobody_else_suspect() -> None:
+    """AUTH-24: the resume of a steward whose term has ended can be signed again."""
+    stewards, (kay, _, _) = several({})
+    bad = stewards.sign(stewards.order("halt", "far.eu"), "max")
+    sign_next_root(kay, Change(remove=("max",), disown=[bad]))
+    stewards.sign(stewards.delegation(CLUSTER, "ned", until=kay.clock.wall_ms() + DAY_MS), "kay")
+    halt = stewards.sign(stewards.order("halt", CLUSTER), "kay")
+    stewards.sign(stewards.order("resume", CLUSTER, lifts=(halt,)), "ned")
+    kay.keep(kay.known())
+    stewards.network.clock.go(4 * DAY_MS)
+    sign_in_turn(kay)
+    assert halt not in newcomer(stewards).halts

@@ -9,7 +9,7 @@ import click
 
 from peer.cli import output
 from peer.cli.options import common
-from peer.cli.signing import checked_scope, open_signing, passphrase_option
+from peer.cli.signing import checked_scope, left_to_sign, open_signing, passphrase_option
 from peer.cli.typed import because_option, one_line
 from peer.cli.where import Where
 from protocol.names import describe_scope
@@ -35,9 +35,9 @@ def command(
 
     WHO is a member, a delegated steward or a key. What a member signed with them and nobody has
     read yet no longer counts. What a steward signed falls, too, but for halts, denials, and a
-    charter or a list of members that has no earlier version by somebody else: those are shown and
-    signed again. To come back, WHO needs a new key. The keys of the network's own stewards are
-    changed with `peer steward rotate`.
+    charter or a list of members that has no earlier version by somebody else: sign a new version
+    of that, or the same again with `peer charter sign`. To come back, WHO needs a new key. The keys
+    of the network's own stewards are changed with `peer steward rotate`.
     """
     from peer.stewards.delegation import keys_of, revoke
     from peer.stewards.words import key_fingerprint
@@ -53,8 +53,8 @@ def command(
     what = output.counted(len(found), "key")
     scope = describe_scope(there)
     said = f"{what} of {output.line(who)} revoked for {scope}; peers see it at their next tick"
-    lines = [said, *_undone(before, signing.known()), "who has confirmed it: peer network show"]
-    output.done(where, value, lambda: lines)
+    lines = [said, *_undone(before, signing.known()), *left_to_sign(signing)]
+    output.done(where, value, lambda: [*lines, "who has confirmed it: peer network show"])
 
 
 def _undone(before: Known, after: Known) -> Iterator[str]:

@@ -11,6 +11,7 @@ from peer.cli.options import common
 from peer.cli.signing import (
     checked_scope,
     key_ring,
+    left_to_sign,
     new_passphrase,
     open_signing,
     passphrase_option,
@@ -176,14 +177,15 @@ def rotate(
         until=None if until is None else _end(until),
     )
     ring = key_ring(where, passphrase_file)
-    body = rotate_root(signing_of(where, ring), ring, change, disown, new_key=new_key)
+    signing = signing_of(where, ring)
+    body = rotate_root(signing, ring, change, disown, new_key=new_key)
     value = {
         "root": body.version,
         "stewards": [steward.name for steward in body.stewards],
         "thresholds": {role.role: role.threshold for role in body.roles},
     }
     said = f"root {body.version} is in force; peers see it at their next tick"
-    output.done(where, value, lambda: [said])
+    output.done(where, value, lambda: [said, *left_to_sign(signing)])
 
 
 @command.command(
@@ -232,8 +234,9 @@ def delegate(
         raise UsageError("--take-back ends the whole delegation; leave out the other options")
     where_to, named = checked_scope(scope_), _keys(stewards)
     end = SystemClock().wall_ms() + duration(until, "the time") if until else None
+    signing = open_signing(where, passphrase_file)
     document = delegation.delegate(
-        open_signing(where, passphrase_file), where_to, named,
+        signing, where_to, named,
         () if take_back else roles or ROLES,
         threshold=threshold, members_max=members_max, until=end,
     )  # fmt: skip
@@ -243,7 +246,7 @@ def delegate(
     }  # fmt: skip
     who = ", ".join(sorted(named))
     said = "nobody signs for it by delegation now" if take_back else f"{who} may sign for it now"
-    output.done(where, value, lambda: [f"{output.bold(where_to)}: {said}"])
+    output.done(where, value, lambda: [f"{output.bold(where_to)}: {said}", *left_to_sign(signing)])
 
 
 def _threshold(typed: str) -> tuple[str, int]:
