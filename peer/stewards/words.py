@@ -299,7 +299,7 @@ def _of_stewards(body: Root | Delegation) -> Iterator[Statement]:
     end = float("inf") if body.until is None else body.until
     yield Statement(("end",), "it ends", _moment(end), end)
     for digest in (body.disowned or ()) if isinstance(body, Root) else ():
-        yield Statement(("disowned", digest), "disowned, and never signed again", digest[:8])
+        yield Statement(("disowned", digest), "disowned, and never signed again", digest[:16])
 
 
 def _given(body: Delegation) -> list[Role]:

@@ -70,7 +70,7 @@ OTHERWISE: dict[str, Any] = {
     "of": "1" * 64,
     "decision": "deny", "order": "halt", "because": "why not", "verdict": "free", "kind": "*",
     "cluster": "other", "share": "/mnt/new", "lifts": ("1" * 64,), "stewards": ROOT.stewards[:1],
-    "linked": (Linked(cluster="eu", root="a" * 26),),
+    "linked": (Linked(cluster="eu", root="a" * 26),), "disowned": ("1" * 64,),
 }  # fmt: skip
 
 
