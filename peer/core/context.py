@@ -43,7 +43,7 @@ def _always() -> bool:
     return True
 
 
-def _waiting(look: Callable[[], bytes]) -> bytes:
+def _waiting(look: Callable[[], Any]) -> Any:
     return look()
 
 
@@ -85,7 +85,7 @@ class Context:
     # Asked between two items: once it is False, a tick ends where it is.
     goes_on: Callable[[], bool] = _always
     # A first look at the shared folder by a command that would rather keep a message than wait.
-    quick_look: Callable[[Callable[[], bytes]], bytes] = _waiting
+    quick_look: Callable[[Callable[[], Any]], Any] = _waiting
     # Told what is to be said, should a frozen shared folder end the process from now on.
     foresee: Callable[[str], None] = _ignore
 

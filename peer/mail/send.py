@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 from peer.core.context import Context
@@ -419,17 +418,21 @@ def _has_heard_all(peer: Context) -> bool:
     known = in_force.paths(peer.home)
     if not known.issuperset(signed_here(peer.folder, peer.identity.network)):
         return False
-    try:
-        marker = peer.quick_look(partial(steward_documents.fetch_marker, peer.share))
-    except WrongShareError:  # somebody may have deleted it
-        return False
-    if marker != peer.home.state.data("marker"):
-        return False
+    share, marker = peer.share, peer.home.state.data("marker")
 
     def rank(path: str) -> tuple[bool, str]:
         return path in known, path
 
-    if not known.issuperset(steward_documents.listed(peer.share, len(known) + 1, rank)):
+    def is_known() -> bool:
+        # One look for both: the cache of a frozen drive may still answer for the marker.
+        if steward_documents.fetch_marker(share) != marker:
+            return False
+        return known.issuperset(steward_documents.listed(share, len(known) + 1, rank))
+
+    try:
+        if not peer.quick_look(is_known):
+            return False
+    except WrongShareError:  # somebody may have deleted the marker
         return False
     peer.looked["stewards"] = lately
     return True

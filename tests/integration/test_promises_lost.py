@@ -109,6 +109,22 @@ def test_who_writes_does_not_wait_for_a_frozen_share(monkeypatch: pytest.MonkeyP
     assert network.processed("scout") == ["core: kept"]
 
 
+def test_nor_where_a_cache_still_shows_its_marker(monkeypatch: pytest.MonkeyPatch) -> None:
+    """SEND-1: an NFS client answers for a file that never changes, while its server is frozen."""
+    monkeypatch.setattr("peer.core.share.quick_look_seconds", 0.2)
+    network, thawed = settled(), threading.Event()
+    core = network.peers["core"]
+    slow = Fault(name="slow", op="names", seconds=60)
+
+    def freeze(seconds: float) -> None:
+        thawed.wait(20)
+
+    core.share = FaultyShare(network.memory, [slow], sleep=freeze)
+    core.quick_look, core.looked = quick_look, {}
+    assert send(core, ["scout"], [Note(text="kept")]).state == "queued"
+    thawed.set()
+
+
 def test_a_share_that_vanished_and_came_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """SEND-9.
 
