@@ -2,9 +2,10 @@
 
 Here alone is said which adapter of the port is meant. A process inside a dead network mount cannot
 be interrupted, only ended. So a short look, by a command that would rather say less than wait, runs
-in a thread that is left behind after `quick_look_seconds`; it reads and never writes. For all other
-work `watch` starts a thread that ends the process (exit 5) when one operation in the shared folder
-has not returned in time; whatever was committed stays, and the next tick goes on from there.
+in a thread that is left behind after `quick_look_seconds`; it reads, and at most makes a missing
+folder anew. For all other work `watch` starts a thread that ends the process (exit 5) when one
+operation in the shared folder has not returned in time; whatever was committed stays, and the next
+tick goes on from there.
 """
 
 from __future__ import annotations
