@@ -8,6 +8,7 @@ a person must hear that.
 from __future__ import annotations
 
 from peer.core.context import Context
+from protocol.governance.documents import Member
 from protocol.self_signed import Heartbeat
 
 looks_min = 3
@@ -27,6 +28,28 @@ def end(peer: Context, address: str, epochs: tuple[str, ...]) -> None:
         peer.home.state.put(f"over:{address}", " ".join(known + fresh))
         peer.home.received.end_epochs(address, fresh, peer.home.state.days_lived)
         peer.home.receipts.end(address, fresh)
+
+
+def is_superseded(peer: Context, member: Member, key: str, epoch: str) -> bool:
+    """Return whether a file is an expected leftover of a member's closed invitation.
+
+    An invited peer signs with the invitation key until it learns that a steward has admitted its
+    own key, and then sends everything again. Such a file is never accepted, because anyone who saw
+    the code could have signed it, but it is no sign of an attack either. A file from an epoch that
+    the member is not known to have had is such a sign, and belongs in quarantine.
+
+    Args:
+        peer: The local peer.
+        member: The roster entry of the file's author.
+        key: The key that signed the file.
+        epoch: The author's epoch, as the file states it.
+    """
+    if member.state_of(key) != "compromised" or not member.came_with(key):
+        return False
+    neighbour = peer.home.neighbours.all().get(member.name)
+    if neighbour is None:
+        return True
+    return epoch == neighbour.epoch or epoch in ended(peer, peer.full(member.name))
 
 
 def heard_again(peer: Context, beat: Heartbeat) -> None:

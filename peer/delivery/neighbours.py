@@ -81,8 +81,7 @@ def _open(
         state = member.state_of(beat.key)
         if state == "retired":
             return None  # of before it changed its key: seen old, and no fault of anybody
-        is_no_news = row is None or row.epoch == beat.epoch
-        if state == "compromised" and is_no_news and member.came_with(beat.key):
+        if epochs.is_superseded(peer, member, beat.key, beat.epoch):
             return None  # it has yet to hear that a steward admitted its own key
         if state != "active":
             raise RuleError("HB-4", f"no steward admitted {address} with this key")

@@ -63,7 +63,11 @@ def read_receipt(peer: Context, reader: str) -> bool:
 
 def _is_of_old_key(peer: Context, reader: str, receipt: Receipt) -> bool:
     """Whether its reader wrote it before it changed its key, and will write another one."""
+    from peer.delivery import epochs
+
     member = authorization(peer).find(reader)
+    if member is not None and epochs.is_superseded(peer, member, receipt.key, receipt.reader_epoch):
+        return True
     state = None if member is None else member.state_of(receipt.key)
     if state not in ("active", "retired"):
         raise RuleError("RCPT-4", f"no steward admitted {receipt.reader} with this key")

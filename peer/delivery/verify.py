@@ -86,6 +86,8 @@ def accept_page(
     try:
         page = opened or _open(peer, found, data)
         _check_place(peer, page, found)
+        if _is_superseded(peer, authorization, page):
+            return Accepted()  # Its author sends the items again under its own key.
         _check_author(peer, authorization, page)
     except RuleError as error:
         if error.rule == "PAGE-7" and found.audience == ALL:
@@ -159,6 +161,12 @@ def _check_place(peer: Context, page: Page, found: FoundPage) -> None:
             "PAGE-10",
             f"page {header.seq} of {header.author} to {header.audience} lies under another name",
         )
+
+
+def _is_superseded(peer: Context, authorization: Authorization, page: Page) -> bool:
+    header = page.header
+    member = authorization.find(peer.bare(header.author))
+    return member is not None and epochs.is_superseded(peer, member, header.key, header.epoch)
 
 
 def _check_author(peer: Context, authorization: Authorization, page: Page) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from peer.core.context import Context
 from peer.core.share import WatchedShare
 from peer.delivery.card import place_card
+from peer.delivery.own_key import asked_key
 from peer.governance.in_force import authorization
 from peer.governance.moved import move_stewards, moved
 from peer.storage.paths import home_of, save_identity
@@ -36,7 +37,8 @@ def follow(peer: Context) -> bool:
     if found is None or peer.folder is None:
         return False
     peer_folder.make_folders(found.share, peer.name)
-    place_card(found.identity, found.share, peer.signer, peer.clock, peer.next_signer)
+    # The card must repeat a pending key request. Without it, an invited peer disputes its own code.
+    place_card(found.identity, found.share, peer.signer, peer.clock, asked_key(peer))
     home = home_of(peer.folder)
     move_stewards(home, before, found.identity.share)
     save_identity(home, "peers", found.identity)

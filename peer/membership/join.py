@@ -136,12 +136,13 @@ def join(
     here = Identity(name=name, cluster=cluster, network=document.digest, share=path, key="")
     there, warning = _moved_on(here, members, entropy, warning)
     if there is not None:  # should it have moved on from there, ticks follow
-        path, share = there.identity.share, there.share
+        here, share = there
+        path = here.share
         warning = check_home(home, path)
         members = replace(_check_cluster(share, document, cluster, clock), share=path)
     if by_code:
         assert seed is not None
-        _check_unused(home, share, members, name, document.digest, Signer(seed).key)
+        _check_unused(home, share, members, replace(here, key=Signer(seed).key))
     elif not rekey:
         _check_free(home, path, share, members, name, document.digest)
     identity, folder = _identity(
@@ -211,11 +212,15 @@ def join_by_code(home: str, share_path: str, text: str, clock: Clock, entropy: E
     return replace(joined, links=links)
 
 
-def _check_unused(
-    home: str, share: Share, members: Roster, name: str, network: str, key: str
-) -> None:
-    """HumanNeededError where the key of a code is no member's, or somebody else came with it."""
-    folder = directory(home, "peers", f"{name}@{members.cluster}", network)
+def _check_unused(home: str, share: Share, members: Roster, invitee: Identity) -> None:
+    """Check that an invitation key is active and that no other home has used it.
+
+    Raises:
+        HumanNeededError: The roster does not list the key, or another home has used it.
+    """
+    name = invitee.name
+    key = invitee.key
+    folder = directory(home, "peers", invitee.address, invitee.network)
     if os.path.exists(folder) and key in keys.own_keys(folder):
         return  # it was this home
     member = members.member(name)
@@ -225,8 +230,7 @@ def _check_unused(
             f"the code for {name} has ended, or other stewards have yet to sign it; ask one, or for"
             f" a new one: `peer invite {name}`"
         )
-    identity = Identity(name=name, cluster=members.cluster, network=network, share="", key=key)
-    if state != "active" or use_of(share, identity) is not None:
+    if state != "active" or use_of(share, invitee) is not None:
         raise HumanNeededError(
             f"somebody has joined as {name} with this code already; if that was not you, tell a"
             f" steward, who runs `peer revoke {name}` and invites you again"

@@ -15,9 +15,11 @@ from __future__ import annotations
 import os
 from collections.abc import Collection
 from contextlib import closing, suppress
+from functools import partial
 from hashlib import sha256
 from typing import Any
 
+from peer.core.share import open_share, quick_look
 from peer.delivery.own_epochs import lives_on_share
 from peer.governance.pinning import root_fingerprint
 from peer.stewards.admission import (
@@ -40,7 +42,7 @@ from peer.storage.paths import (
 )
 from protocol import canonical, names
 from protocol.encryption import opener_of
-from protocol.errors import HomeError, MissingError, RuleError, UsageError, WaitingError
+from protocol.errors import HomeError, MissingError, RuleError, ShareError, UsageError, WaitingError
 from protocol.governance.documents import INVITED, Member, Roster
 from protocol.records import record, replace
 from protocol.self_signed import Card, open_card, predecessor
@@ -115,10 +117,36 @@ class Use:
 
 
 def use_of(share: Share, identity: Identity) -> Use | None:
-    """How the key of `identity` was used; None where nobody has come with it.
+    """Return how an invitation key was used, in the shared folder and in its former locations.
 
-    ShareError where that cannot be seen: then nobody may take it for unused.
+    A peer that has not yet followed a move has left its traces only in a former location. Former
+    locations may be deleted at any time, so one that cannot be read is skipped.
+
+    Args:
+        share: The current shared folder.
+        identity: The invited peer, with the invitation key and the former locations.
+
+    Returns:
+        The combined use, or None if no location shows that the key was used.
+
+    Raises:
+        ShareError: The current shared folder cannot be read, so the key may have been used.
     """
+    use_by_location = [_read_use(share, identity)]
+    for location in identity.former:
+        with suppress(ShareError, UsageError):
+            former_share = open_share(location, identity.name)
+            use_by_location.append(quick_look(partial(_read_use, former_share, identity)))
+    uses = [use for use in use_by_location if use is not None]
+    if not uses:
+        return None
+    cards = {use.card.key: use.card for use in uses if use.card is not None}
+    # Cards that request different keys come from different homes.
+    lives = max(len(cards), *(use.lives for use in uses))
+    return Use(next(iter(cards.values()), None), lives)
+
+
+def _read_use(share: Share, identity: Identity) -> Use | None:
     card = None
     try:
         data = peer_folder.fetch_card(share, identity.name)

@@ -154,6 +154,15 @@ class Retention:
         )
         return [Retired(*row) for row in rows]
 
+    def list_feed_pages(self, epoch: str) -> list[Retired]:
+        """Return the published pages of one epoch, oldest first."""
+        rows = self._db.read(
+            "SELECT n, epoch, audience, seq FROM own_page WHERE audience = 'all' AND epoch = ?"
+            " ORDER BY n",
+            epoch,
+        )
+        return [Retired(*row) for row in rows]
+
     def forget_pages(self, ns: list[int]) -> None:
         """Own pages are kept no more; the floors of their streams rise."""
         for table in ("own_page", "own_page_data"):

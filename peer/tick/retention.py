@@ -15,10 +15,11 @@ from contextlib import contextmanager
 
 from peer.core.context import Context
 from peer.core.report import Report
+from peer.governance.in_force import authorization
 from peer.governance.policy import BOUND_KEY
 from peer.storage import statistics
 from peer.storage.retention import NOTHING, Ages, Retention, Retired
-from protocol import DAY_MS
+from protocol import DAY_MS, canonical
 from protocol.errors import (
     MissingError,
     OversizedError,
@@ -46,6 +47,7 @@ said_days = 90  # how long a concern stays after it is resolved, or an alert wit
 def retire(peer: Context, report: Report) -> None:
     """Let go of what is old, once a day; of a feed that is too long, at once."""
     _end_terms(peer, report)
+    _withdraw_compromised_pages(peer, report)
     past, day = peer.home.retention, peer.home.state.days_lived
     if day <= peer.home.state.number("retired_day"):
         if len(peer.home.sent.sizes(ALL)) > feed_pages_max * 5 // 4:
@@ -189,6 +191,28 @@ def _feed(peer: Context, past: Retention, day: int, report: Report) -> None:
     if old:
         with peer.home.transaction():
             past.forget_pages([page.n for page in old])
+
+
+def _withdraw_compromised_pages(peer: Context, report: Report) -> None:
+    """Remove the feed pages that this peer signed with a key that is now compromised.
+
+    No reader accepts them, and their items were published again when the key changed (REKEY-2).
+    """
+    former_epochs = (peer.home.state.text("former_epochs") or "").split()
+    member = authorization(peer).member if former_epochs else None
+    if member is None or all(key.state != "compromised" for key in member.keys):
+        return
+    past = peer.home.retention
+    for epoch in {epoch for epoch, _ in peer.home.sent.sizes(ALL)}.intersection(former_epochs):
+        pages = past.list_feed_pages(epoch)
+        first_page = peer.home.sent.page(epoch, ALL, pages[0].seq)
+        assert first_page is not None
+        # One key signs all pages of an epoch (REKEY-3).
+        if member.state_of(canonical.decode(first_page.data)["signed"]["key"]) != "compromised":
+            continue
+        withdrawn = _withdrawn(peer, pages, report)
+        with peer.home.transaction():
+            past.forget_pages([page.n for page in withdrawn])
 
 
 def _lost_lives(peer: Context, day: int, report: Report) -> None:

@@ -160,7 +160,7 @@ def test_what_a_steward_signs_next_replaces_the_key_of_the_code(
     assert f"now has a key that nobody else saw: {after}" in said
     assert "\n  codex: the key in its code counts no more\n" in said
     assert "compromised" not in said, "which nobody is to blame for"
-    assert kay("tick", "--json").json["quarantined"] == 1, "only what nobody had received"
+    assert kay("tick", "--json").json["quarantined"] == 0, "codex sends it again under its own key"
     third = Machine(tmp_path, "third")
     third("join", str(kay.share), "--code", code_for(kay, "third"))
     assert third("quarantine", "list", "--json").json == [], "codex has yet to hear of its key"

@@ -22,7 +22,7 @@ from peer.stewards.delegation import revoke
 from peer.storage.paths import choose, read_identity
 from protocol import canonical, self_signed
 from protocol.errors import HomeError, HumanNeededError, ShareError, UsageError
-from protocol.governance.documents import Roster
+from protocol.governance.documents import KeyState, Roster
 from protocol.self_signed import Receipt, StreamReceipt, Succeeds, open_card, predecessor, succeed
 from protocol.signing import Signer
 from registry import layout
@@ -367,6 +367,21 @@ def test_a_compromised_key_counts_no_more_and_the_peer_goes_on() -> None:
     network.tick("core")
     network.round(3)
     assert network.processed("scout") == ["core: one", "core: two"]
+
+
+@pytest.mark.parametrize(("old_state", "feed_pages"), [("retired", 2), ("compromised", 1)])
+def test_feed_keeps_pages_of_a_former_key_unless_it_is_compromised(
+    old_state: KeyState, feed_pages: int
+) -> None:
+    """REKEY-6."""
+    network = settled()
+    network.send("core", "all", insight("two"))
+    network.admit_next("core", old=old_state)
+    network.tick("core")
+    network.round(2)
+    assert len(network.files(layout.feed("core"))) == feed_pages
+    assert network.processed("scout") == ["core: two"]
+    assert "PAGE-12" not in network.rules("scout")
 
 
 def test_a_tick_that_died_before_the_files_followed(
