@@ -19,12 +19,17 @@ BENCH   := $(VENV)/.bench
 MODEL   := $(BIN)/python -m peer.knowledge.embedding || echo 'finding by meaning is not tested'
 ASKED   := $(MADE) pyproject.toml constraints.txt
 
+LATEST      := build/latest
+EXTRA_TESTS := tests/unit/test_embedding.py tests/unit/test_vectors.py tests/contract \
+               tests/simulation/test_plots.py \
+               $(patsubst %,tests/integration/test_%.py,recalling cli_recall mcp nats web a2a)
+
 # Some environments set it; then each of many processes would compile everything again.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help demo test test-all coverage lint format format-check types layers sample \
+.PHONY: help demo test test-all test-latest coverage lint format format-check types layers sample \
         sample-is-current schemas reference bench sim years floods bugs fuzz soak drives crash \
         networks agents check constraints clean
 
@@ -40,6 +45,14 @@ test: $(DEV)  ## the tests that every change runs; minutes
 
 test-all: $(DEV)  ## the slow ones as well: campaigns of kills and faults, real drives, planted bugs
 	HYPOTHESIS_PROFILE=$${HYPOTHESIS_PROFILE:-ci} $(BIN)/python -m pytest -n $(TESTERS) --dist worksteal
+
+# Users install without constraints.txt, so this checks that the ranges in pyproject.toml are true.
+test-latest:  ## the tests that use an extra, with the newest allowed version of every package
+	$(PYTHON) -m venv --clear $(LATEST)
+	$(LATEST)/bin/python -m pip --disable-pip-version-check install --quiet \
+	  -e '.[dev,embed,mcp,nats,plot,web]'
+	$(LATEST)/bin/python -m peer.knowledge.embedding
+	$(LATEST)/bin/python -m pytest -n $(TESTERS) --dist worksteal $(EXTRA_TESTS)
 
 coverage: $(DEV)  ## all tests, held to the coverage this project promises
 	$(BIN)/python -m coverage erase

@@ -44,6 +44,7 @@ class Finding(Opened):
         `embed_all` first makes every vector that is missing. `budget` bounds the whole answer, in
         tokens of 3 bytes of UTF-8 of its JSON, or of what `size` says. UsageError for what cannot
         be asked, SomaError where `hybrid` is wanted and the extra is not there.
+        If `hybrid` is None and the model fails, the search uses words only and logs a warning.
         """
         from peer.core.clock import SystemClock
         from peer.core.validation import checked_topics

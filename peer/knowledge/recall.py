@@ -169,19 +169,15 @@ class KnowledgeSearch:
     def _find(self, asked: Query, progress: Progress) -> _Found:
         newest = self._home.knowledge.newest()  # before looking: what comes meanwhile is new
         which, pool = self._filter(asked), max(pool_hits, asked.limit)
-        by_meaning = self._by_meaning(asked)
-        left = 0
-        if by_meaning is not None:
-            left = by_meaning.catch_up(10**9 if asked.embed_all else embedded_max, progress)
+        cosines, left = self._search_by_meaning(asked, which, pool, progress)
         if not asked.text.strip():
             return replace(self._unasked(asked, which, newest), unembedded=left)
         recalled = self._home.knowledge_index
         recalled.catch_up(progress)
-        words, cosines = query_words(asked.text), None
-        if by_meaning is None:
+        words = query_words(asked.text)
+        if cosines is None:
             lists: list[Sequence[int]] = [recalled.find(words, which, pool)]
         else:
-            cosines = by_meaning.find(by_meaning.vector(asked.text), which, pool)
             lists = [recalled.find(words, which, pool, least=WORDS_LEAST), list(cosines)]
         with self._home.db.glance():
             hits = self._knowing.ranked(lists)
@@ -199,6 +195,35 @@ class KnowledgeSearch:
         hits = knowing.ranked([recalled.oldest(which, asked.limit)])
         hits.sort(key=lambda hit: hit.node.n)
         return _Found(hits, total, newest, in_order=True)
+
+    def _search_by_meaning(
+        self, query: Query, which: Filter, max_hits: int, progress: Progress
+    ) -> tuple[dict[int, float] | None, int]:
+        """Embed new items and run the semantic search, or warn if the model fails.
+
+        Returns:
+            The cosine similarity by node number, or None if no semantic search ran, and the number
+            of items that still have no vector.
+
+        Raises:
+            SomaError: The query demands the model, and it is missing or has failed.
+        """
+        try:
+            with embedding.wrap_model_errors():
+                index = self._by_meaning(query)
+                if index is None:
+                    return None, 0
+                unembedded = index.catch_up(10**9 if query.embed_all else embedded_max, progress)
+                if not query.text.strip():
+                    return None, unembedded
+                return index.find(index.vector(query.text), which, max_hits), unembedded
+        except embedding.ModelError as error:
+            if query.meaning or query.embed_all:
+                raise
+            import logging  # Slow to import. Unless configured otherwise, it writes to stderr.
+
+            logging.getLogger(__name__).warning("peer: searching by words only, because %s", error)
+            return None, 0
 
     def _by_meaning(self, asked: Query) -> SemanticIndex | None:
         wanted = asked.meaning or asked.embed_all

@@ -90,6 +90,29 @@ def test_what_cannot_be_asked_is_a_usage_error(peer: Typist) -> None:
         peer("recall", "--as", "core", "copper", *words, code=2)
 
 
+@pytest.mark.skipif(bool(embedding.missing()), reason="needs the extra `embed`")
+@pytest.mark.parametrize("damaged_file", embedding.FILES)
+def test_recall_with_a_damaged_model_warns_and_searches_by_words(
+    peer: Typist, tmp_path: Path, damaged_file: str
+) -> None:
+    model = Path(embedding.folder())
+    copy = tmp_path / "cache" / model.relative_to(model.parents[2])
+    copy.mkdir(parents=True)
+    for name in embedding.FILES:
+        if name == damaged_file:
+            (copy / name).write_text("damaged")
+        else:
+            (copy / name).symlink_to(model / name)
+    peer.env["HF_HUB_CACHE"] = str(tmp_path / "cache")
+    peer.warm = False
+
+    result = peer("recall", "--as", "core", "copper", "--json")
+    assert result.json["by"] == "words"
+    assert [hit["text"] for hit in result.json["hits"]] == ["copper conducts heat"]
+    assert len(result.err.splitlines()) == 1
+    peer("recall", "--as", "core", "copper", "--hybrid", code=1)
+
+
 @pytest.mark.skipif(not embedding.missing(), reason="the extra `embed` is here")
 def test_without_the_extra_it_says_how_to_get_it(peer: Typist) -> None:
     said = peer("recall", "--as", "core", "copper", "--hybrid", code=1)

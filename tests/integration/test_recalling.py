@@ -306,6 +306,27 @@ class TestMeaning:
         with pytest.raises(SomaError, match="pip install"):
             ask(home, "copper", meaning=True)
 
+    @pytest.mark.parametrize("failure", [Exception, type("PanicException", (BaseException,), {})])
+    def test_search_falls_back_to_words_when_the_model_fails_to_run(
+        self,
+        monkeypatch: pytest.MonkeyPatch,
+        caplog: pytest.LogCaptureFixture,
+        failure: type[BaseException],
+    ) -> None:
+        class FailingModel:
+            def embed(self, texts: list[str]) -> None:
+                raise failure
+
+        monkeypatch.setattr(embedding, "missing", list)
+        monkeypatch.setattr(embedding, "embedder", FailingModel)
+        home = fresh()
+        fold(home, 1, Insight(text="copper"))
+        answer = ask(home, "copper", meaning=None)
+        assert (len(answer["hits"]), answer["by"]) == (1, "words")
+        assert [record.levelname for record in caplog.records] == ["WARNING"]
+        with pytest.raises(embedding.ModelError):
+            ask(home, "copper", meaning=True)
+
     @pytest.mark.skipif(bool(embedding.missing()), reason="needs the extra `embed`")
     def test_what_shares_no_word_is_found(self, monkeypatch: pytest.MonkeyPatch) -> None:
         home = fresh()

@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import lru_cache
 from importlib.util import find_spec
 from shlex import quote
@@ -27,6 +29,30 @@ MODEL = "sentence-transformers/all-MiniLM-L6-v2"
 REVISION = "1110a243fdf4706b3f48f1d95db1a4f5529b4d41"  # homes keep vectors of just these weights
 FILES = ("model.safetensors", "tokenizer.json")
 _PACKAGES = ("numpy", "tokenizers", "safetensors", "huggingface_hub")
+_MAX_REASON_CHARS = 200
+
+
+class ModelError(SomaError):
+    """The model is installed, but it failed to load or to run."""
+
+
+@contextmanager
+def wrap_model_errors() -> Iterator[None]:
+    """Turn any failure of the model's files or libraries into a `ModelError`."""
+    try:
+        yield
+    except SomaError:
+        raise
+    except BaseException as error:
+        # tokenizers raises plain Exception, and a panic in its Rust code is not even that.
+        if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
+            raise
+        reason = " ".join(f"{type(error).__name__}: {error}".split())[:_MAX_REASON_CHARS]
+        raise ModelError(
+            f"the embedding model failed ({reason}); check the packages with"
+            f" `{how_to_install('embed')}` and download the model again with"
+            f" `{quote(sys.executable)} -m {__name__} --force`"
+        ) from error
 
 
 def folder() -> str:

@@ -1,4 +1,7 @@
-"""Fetches the model from Hugging Face, once: `python -m peer.knowledge.embedding`."""
+"""Fetches the model from Hugging Face, once: `python -m peer.knowledge.embedding`.
+
+With `--force`, files that are already in the cache are downloaded again.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ if __name__ == "__main__":
         from huggingface_hub import hf_hub_download
 
         for name in FILES:
-            hf_hub_download(MODEL, name, revision=REVISION)
+            hf_hub_download(MODEL, name, revision=REVISION, force_download="--force" in sys.argv)
     except ImportError:
         sys.exit(f"the extra `embed` is missing; run `{how_to_install('embed')}`")
     except OSError as error:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     import numpy as np
@@ -30,11 +30,8 @@ class Embedder:
 
     def __init__(self, folder: str) -> None:
         from safetensors import safe_open
-        from tokenizers import Tokenizer
 
-        self._tokenizer = Tokenizer.from_file(os.path.join(folder, "tokenizer.json"))
-        self._tokenizer.no_padding()
-        self._tokenizer.enable_truncation(tokens_max)
+        self._tokenizer = _load_tokenizer(os.path.join(folder, "tokenizer.json"))
         with safe_open(os.path.join(folder, "model.safetensors"), framework="np") as file:
             names = file.keys()
             weights: dict[str, Array] = {name: file.get_tensor(name) for name in names}
@@ -75,6 +72,21 @@ class Embedder:
         mean = np.einsum("btd,bt->bd", x, here) / here.sum(axis=1, keepdims=True)
         found: Array = mean / np.linalg.norm(mean, axis=1, keepdims=True)
         return found
+
+
+def _load_tokenizer(path: str) -> Any:
+    """Load a tokenizer that truncates and does not pad, with tokenizers 0.x or 1.x."""
+    import tokenizers
+
+    library: Any = tokenizers  # The two major versions have different types.
+    tokenizer = library.Tokenizer.from_file(path)
+    if hasattr(tokenizer, "compile"):
+        tokenizer.padding = None
+        tokenizer.truncation = library.Truncation(tokens_max)
+        return tokenizer.compile()
+    tokenizer.no_padding()
+    tokenizer.enable_truncation(tokens_max)
+    return tokenizer
 
 
 class _Layer:
