@@ -136,13 +136,12 @@ def join(
     here = Identity(name=name, cluster=cluster, network=document.digest, share=path, key="")
     there, warning = _moved_on(here, members, entropy, warning)
     if there is not None:  # should it have moved on from there, ticks follow
-        here, share = there
-        path = here.share
+        path, share = there.identity.share, there.share
         warning = check_home(home, path)
         members = replace(_check_cluster(share, document, cluster, clock), share=path)
     if by_code:
         assert seed is not None
-        _check_unused(home, share, members, replace(here, key=Signer(seed).key))
+        _check_unused(home, share, members, there.identity if there else here, seed)
     elif not rekey:
         _check_free(home, path, share, members, name, document.digest)
     identity, folder = _identity(
@@ -212,14 +211,14 @@ def join_by_code(home: str, share_path: str, text: str, clock: Clock, entropy: E
     return replace(joined, links=links)
 
 
-def _check_unused(home: str, share: Share, members: Roster, invitee: Identity) -> None:
+def _check_unused(home: str, share: Share, members: Roster, invitee: Identity, seed: bytes) -> None:
     """Check that an invitation key is active and that no other home has used it.
 
     Raises:
         HumanNeededError: The roster does not list the key, or another home has used it.
     """
     name = invitee.name
-    key = invitee.key
+    key = Signer(seed).key
     folder = directory(home, "peers", invitee.address, invitee.network)
     if os.path.exists(folder) and key in keys.own_keys(folder):
         return  # it was this home
@@ -230,7 +229,7 @@ def _check_unused(home: str, share: Share, members: Roster, invitee: Identity) -
             f"the code for {name} has ended, or other stewards have yet to sign it; ask one, or for"
             f" a new one: `peer invite {name}`"
         )
-    if state != "active" or use_of(share, invitee) is not None:
+    if state != "active" or use_of(share, replace(invitee, key=key)) is not None:
         raise HumanNeededError(
             f"somebody has joined as {name} with this code already; if that was not you, tell a"
             f" steward, who runs `peer revoke {name}` and invites you again"

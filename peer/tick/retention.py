@@ -47,7 +47,6 @@ said_days = 90  # how long a concern stays after it is resolved, or an alert wit
 def retire(peer: Context, report: Report) -> None:
     """Let go of what is old, once a day; of a feed that is too long, at once."""
     _end_terms(peer, report)
-    _withdraw_compromised_pages(peer, report)
     past, day = peer.home.retention, peer.home.state.days_lived
     if day <= peer.home.state.number("retired_day"):
         if len(peer.home.sent.sizes(ALL)) > feed_pages_max * 5 // 4:
@@ -193,7 +192,7 @@ def _feed(peer: Context, past: Retention, day: int, report: Report) -> None:
             past.forget_pages([page.n for page in old])
 
 
-def _withdraw_compromised_pages(peer: Context, report: Report) -> None:
+def withdraw_compromised_pages(peer: Context, report: Report) -> None:
     """Remove the feed pages that this peer signed with a key that is now compromised.
 
     No reader accepts them, and their items were published again when the key changed (REKEY-2).

@@ -28,7 +28,7 @@ from peer.health.self_check import check_self
 from peer.knowledge.mentor_search import guide
 from peer.storage import statistics
 from peer.storage.state import SHOWN_BY
-from peer.tick.retention import retire
+from peer.tick.retention import retire, withdraw_compromised_pages
 from protocol import canonical
 from protocol.errors import HumanNeededError, ShareError, ShareUnavailableError
 from protocol.governance.documents import SQUAD, describe_halts
@@ -302,6 +302,7 @@ def _write_results(
     write_receipts(peer, report)
     discard(peer, done, report)
     if authorization.may_act:
+        withdraw_compromised_pages(peer, report)
         retire(peer, report)
     lifecycle = statistics.lifecycle(peer.home.db, peer.home.state, peer.clock.wall_ms())
     report.seq = beat(
