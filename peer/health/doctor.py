@@ -10,7 +10,7 @@ from __future__ import annotations
 import importlib
 import os
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 
 from peer.core import keys, lock, settings
@@ -20,6 +20,7 @@ from peer.delivery.own_key import mend_of
 from peer.governance.verify import open_marker
 from peer.health import drives, fixes, streams, textfile
 from peer.health.findings import Finding, Findings, bad, fault, ok, warn
+from peer.health.share_permissions import check_share_permissions
 from peer.storage import Home, home_in
 from peer.storage.filesystem import check_home, kind_of, network_kind
 from peer.storage.paths import Identity, home_of, identities, is_stream, refusal
@@ -43,7 +44,7 @@ free_bytes_min = 64 * 1024 * 1024
 
 def examine(
     home: str,
-    mine: Iterable[tuple[str, Identity]],
+    mine: Sequence[tuple[str, Identity]],
     clock: Clock,
     faults: Iterable[HomeError] = (),
 ) -> list[Finding]:
@@ -62,6 +63,9 @@ def examine(
         found += _database(folder, identity, clock)
         found += _drive(home, identity)
         found += _share(identity, clock, folder)
+    members = [*mine, *identities(home, "stewards", faults=[])]
+    for identity in {identity.share: identity for _, identity in members}.values():
+        found += check_share_permissions(identity)
     return found
 
 

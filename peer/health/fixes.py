@@ -32,7 +32,6 @@ POSIX = os.name == "posix"
 paths_max = 20_000
 leftover_ns_min = 3600 * 10**9  # what is being written now is younger
 _HOME_LEFTOVER = re.compile(r".*\.[0-9]+\.(?:new|export(?:-wal|-shm)?)\Z").match
-_SHARED = 0o1777
 _PARTS = ("peers", "stewards")
 
 
@@ -87,7 +86,7 @@ def rights(name: str, folder: str, shown: Sequence[str] = ()) -> Findings:
 
 
 def own_folders(share: Share, identity: Identity) -> Findings:
-    """The folders of a peer in the shared folder, and whether others can put messages there."""
+    """Check that a peer's folders exist in the shared folder and that it can write to them."""
     check, name = f"{identity.name}: folder", identity.name
     top = layout.peer_folder(name)
     wanted = (layout.inbox(name), layout.feed(name), f"{top}/outbox/mail", f"{top}/receipts")
@@ -101,15 +100,6 @@ def own_folders(share: Share, identity: Identity) -> Findings:
     if foreign := [path for path in _below(_on_disk(identity, top)) if _takes_nothing(path)]:
         yield bad(
             check, f"{foreign[0]} takes nothing that I write", _give_back(_on_disk(identity, top))
-        )
-        return
-    path = _on_disk(identity, layout.inbox(name))
-    if POSIX and stat.S_IMODE(os.lstat(path).st_mode) & 0o1003 != 0o1003:
-        yield warn(
-            check,
-            "others cannot create messages in the inbox, or could remove each other's",
-            f"`chmod 1777 {path}`; meanwhile messages are fetched from their authors' outboxes",
-            partial(os.chmod, path, _SHARED),
         )
 
 
