@@ -7,6 +7,7 @@ is said before anything else is imported, because imports are what makes the obj
 from __future__ import annotations
 
 import gc
+import os
 import sys
 
 gc.set_threshold(50_000, 20, 100)
@@ -20,7 +21,10 @@ def main() -> int:
         if goes_on(sys.argv[1:]):
             return 0
     from peer.cli import main
+    from peer.core.programs import restrict_search_path
 
+    # Libraries such as webbrowser and matplotlib look up programs by name themselves.
+    os.environ.update(restrict_search_path(os.environ))
     try:
         return main()
     finally:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Mapping
 
 
 def absolute_path_entries(search_path: str | None = None) -> list[str]:
@@ -21,6 +22,19 @@ def absolute_path_entries(search_path: str | None = None) -> list[str]:
         search_path = os.environ.get("PATH", os.defpath)
     entries = search_path.split(os.pathsep)
     return list(dict.fromkeys(entry for entry in entries if os.path.isabs(entry)))
+
+
+def restrict_search_path(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return a copy of an environment whose PATH has only absolute entries.
+
+    Child processes and libraries search PATH themselves, as `#!/usr/bin/env sh` does.
+    """
+    restricted = dict(environment)
+    if "PATH" in restricted:
+        # An empty PATH means the current directory, so it is replaced by the system's default.
+        entries = absolute_path_entries(restricted["PATH"]) or absolute_path_entries(os.defpath)
+        restricted["PATH"] = os.pathsep.join(entries)
+    return restricted
 
 
 def find_program(name: str, search_path: str | None = None) -> str | None:

@@ -15,6 +15,7 @@ from threading import Thread
 from typing import IO
 
 from peer.core.clock import Clock
+from peer.core.programs import require_program, restrict_search_path
 from protocol.records import record
 
 output_bytes_max = 16 * 1024
@@ -40,9 +41,14 @@ def run(
     end = clock.monotonic_ms() + timeout_ms
     try:
         process = subprocess.Popen(
-            command, cwd=folder, env=dict(environment), stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True,
-        )  # fmt: skip
+            _resolve_command(command, environment),
+            cwd=folder,
+            env=restrict_search_path(environment),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
     except (OSError, ValueError) as error:  # a NUL in it is a ValueError
         why = error.strerror if isinstance(error, OSError) else None
         return Ran("", f"cannot be run ({why or 'it is no program'})")
@@ -68,6 +74,16 @@ def run(
     if not reader.is_alive():
         process.stdout.close()
     return Ran(bytes(reader.data).decode(errors="replace"), fault)
+
+
+def _resolve_command(command: Sequence[str], environment: Mapping[str, str]) -> list[str]:
+    """Replace a bare program name by its absolute path. A path that the user gave is kept."""
+    program, *arguments = command
+    if "\0" in program:
+        raise ValueError("a program name cannot contain NUL")
+    if not os.path.dirname(program):
+        program = require_program(program, environment.get("PATH"))
+    return [program, *arguments]
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:

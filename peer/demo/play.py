@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import os
 import shlex
-import shutil
 import sys
 import tempfile
 
 from peer.core.clock import SystemClock, SystemEntropy
+from peer.core.programs import find_program
 from peer.demo.narrator import Narrator, Say
 from peer.demo.stage import CLUSTER, NEWCOMER, PEERS, STEWARD, PlayedClock, Stage
 from peer.demo.story import EARLY_MS, STORY_MS, Said, Story
@@ -92,7 +92,7 @@ def program() -> str:
     name = os.path.basename(called)
     if name not in ("peer", "soma-peer"):
         return f"{shlex.quote(sys.executable)} -m peer"
-    found = shutil.which(name)
+    found = find_program(name)
     if found is not None and os.path.exists(called) and os.path.samefile(found, called):
         return name
     return shlex.quote(called)

@@ -6,12 +6,12 @@ Tools have a short time limit and a plain locale. What somebody else wrote is ke
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from peer.core.programs import find_program, restrict_search_path
 from peer.scheduling.plan import Remove, Run, SchedulerError, Step
 from peer.storage.paths import expanded
 
@@ -47,11 +47,11 @@ class Machine:
 
     def has(self, tool: str) -> bool:
         """Whether a tool is installed."""
-        return shutil.which(tool, path=self.environment.get("PATH")) is not None
+        return find_program(tool, self.environment.get("PATH")) is not None
 
     def ask(self, argv: Sequence[str], stdin: str | None = None) -> Done:
         """Run a tool; it never raises."""
-        tool = shutil.which(argv[0], path=self.environment.get("PATH"))
+        tool = find_program(argv[0], self.environment.get("PATH"))
         if tool is None:
             return Done(127, "", f"{argv[0]} is not installed")
         try:
@@ -59,7 +59,7 @@ class Machine:
                 [tool, *argv[1:]],
                 input=b"" if stdin is None else stdin.encode("utf-8", "surrogateescape"),
                 capture_output=True,
-                env=self.environment,
+                env=restrict_search_path(self.environment),
                 timeout=tool_seconds_max,
                 check=False,
             )

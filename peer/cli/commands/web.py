@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import suppress
 
 import click
 
@@ -70,5 +71,9 @@ def _open(link: str) -> None:
     """In a window, where there are any: what reads in this terminal would take it away."""
     import webbrowser
 
-    if sys.platform in ("win32", "darwin") or {"DISPLAY", "WAYLAND_DISPLAY"} & os.environ.keys():
+    if sys.platform == "win32":
+        # `webbrowser` would also try browsers that it finds in the current directory.
+        with suppress(OSError):
+            os.startfile(link)
+    elif sys.platform == "darwin" or {"DISPLAY", "WAYLAND_DISPLAY"} & os.environ.keys():
         webbrowser.open(link)
