@@ -97,8 +97,8 @@ def test_move_keeps_a_member_whose_code_has_expired_since_it_joined(
     kay: Typist, tmp_path: Path
 ) -> None:
     """JOIN-8, JOIN-10: only the former folder shows that the code was used."""
-    ann = join(kay, invite(kay, "ann"), "ann")
     invite(kay, "absent")
+    ann = join(kay, invite(kay, "ann"), "ann")
     steward = hide_steward(tmp_path)
     [invitations] = tmp_path.glob("keys/stewards/*/invitations.*.json")
     invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
