@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import sys
 from collections.abc import Iterator
 from shlex import join, quote
 
 from peer.connect.agents import AGENTS, Agent
 from peer.connect.files import Words, difference, read, write
+from peer.core.programs import find_program
 from peer.core.version import PEER_COMMAND
 from peer.storage.paths import Identity, directory, expanded
 from protocol.records import record
@@ -44,7 +44,7 @@ def installed() -> list[Agent]:
     return [
         one
         for one in AGENTS
-        if one.parts and (os.path.isdir(_place(one, one.folder)) or shutil.which(one.program))
+        if one.parts and (os.path.isdir(_place(one, one.folder)) or find_program(one.program))
     ]
 
 
@@ -58,7 +58,7 @@ def connected_as(agent: Agent) -> str | None:
 
 def words(home: str, of: Identity) -> Words:
     """What `agents` leaves open, for a peer that may not be made yet."""
-    beside = shutil.which("peer", path=os.path.dirname(sys.executable))
+    beside = find_program("peer", os.path.dirname(sys.executable))
     program = [beside] if beside else [*PEER_COMMAND]
     home = os.path.abspath(home)
     return {

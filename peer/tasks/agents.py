@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 from shlex import quote, split
 from typing import Final
 
 from peer.core.context import Context
+from peer.core.programs import find_program
 from peer.tasks.starting import path_of
 from protocol import DAY_MS
 from protocol.tasks import Reach
@@ -55,6 +55,6 @@ def is_one_free(peer: Context, reach: Reach) -> bool:
     return any(
         can_reach(peer, name, reach)
         and resting(peer, name) is None
-        and shutil.which(os.path.expanduser(split(own.get(name, name))[0]), path=path)
+        and find_program(os.path.expanduser(split(own.get(name, name))[0]), path)
         for name in named
     )

@@ -6,9 +6,8 @@ one, cheapest first. After a failed try the next level is asked. Who was interru
 
 from __future__ import annotations
 
-import shutil
-
 from peer.core.context import Context
+from peer.core.programs import find_program
 from peer.storage.task_options import Options
 from peer.storage.tasks import Session, Task
 from peer.tasks.agents import can_reach, resting
@@ -105,7 +104,7 @@ def engine(peer: Context, name: str) -> Engine:
 
 def is_here(peer: Context, name: str) -> bool:
     """Whether an engine is known, and its program installed."""
-    return name in names(peer) and shutil.which(engine(peer, name).program) is not None
+    return name in names(peer) and find_program(engine(peer, name).program) is not None
 
 
 def can(peer: Context, name: str) -> bool:

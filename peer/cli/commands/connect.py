@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 from collections.abc import Callable, Iterator
 from functools import cache
@@ -21,6 +20,7 @@ from peer.cli.where import Where
 from peer.connect import plug
 from peer.connect.agents import AGENTS, Agent
 from peer.core import keys, settings
+from peer.core.programs import find_program
 from peer.core.version import how_to_install
 from peer.storage import paths
 from peer.worker.engines import ENGINES
@@ -111,7 +111,7 @@ def _connect(
     changes, notes = plug.changes(agent, known)
     if agent.parts and find_spec("mcp") is None:
         notes.append(f"hooks and commands work; its tools need this first: {how_to_install('mcp')}")
-    if agent.parts and shutil.which("peer") is None:
+    if agent.parts and find_program("peer") is None:
         folder = os.path.dirname(sys.executable)
         notes.append(f"its shell finds no `peer`: put {folder} into the PATH of your login shell")
     ticks = None

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import tomllib
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any
 
+from peer.core.programs import find_program
 from peer.worker.engines.engine import Heard, Turn
 from protocol.tasks import Reach
 
@@ -103,7 +103,7 @@ def _others() -> Iterable[str]:
 
 def _folder(turn: Turn) -> Json:
     """A sandbox whose commands find nothing of this machine but programs and their task's files."""
-    found = os.path.realpath(shutil.which(Codex.program) or "/usr/bin/env")
+    found = os.path.realpath(find_program(Codex.program) or "/usr/bin/env")
     package = os.path.dirname(os.path.dirname(os.path.dirname(found)))
     # It starts itself once more inside, and npm puts it where that would not find it.
     read = [
