@@ -158,7 +158,7 @@ def what_became(what: Sent) -> str:
 def cancelled(where: Where, what: Cancelled) -> None:
     """What became of something that was taken back, or put away, before anybody saw it."""
     expired = f"{what.id} had expired, and is removed from the outbox"
-    said = expired if what.was == "expired" else f"{what.id} is taken back; nobody has seen it"
+    said = expired if what.was == "expired" else f"{what.id} is cancelled and will not be sent"
     done(where, what, lambda: [said])
 
 

@@ -15,6 +15,7 @@ from peer.mail.encryption import open_item
 from peer.mail.inbox import Mailbox
 from peer.mail.send import Sent, alert, send
 from peer.storage.messages import Message
+from protocol import canonical
 from protocol.errors import ShareError, SomaError, TimedOutError, UsageError
 from protocol.messages import (
     Alert,
@@ -95,6 +96,8 @@ def _asked_by(peer: Context, message: Message) -> tuple[list[str], str]:
     Of a question that was passed on the asker knows only the original. Who passes something on by
     hand, or on behalf of nobody who is here, gets the answer.
     """
+    if not message.has_content:
+        return [message.author], message.id
     item = stored_item(message.data, understood=bool(message.understood))
     if not (isinstance(item.body, Question) and item.head.auto and item.head.re):
         return [message.author], message.id
@@ -207,7 +210,7 @@ def alert_over(peer: Context, prefix: str, text: str) -> Sent:
         raise UsageError(
             f"{short} is no alert that you published; `peer feed {peer.name}` has them"
         )
-    first = stored_item(message.data, understood=True).head.re or message.id
+    first = canonical.decode(message.data).get("re") or message.id  # It may have been erased.
     return send(
         peer, [ALL], [alert(text, "info")], re=first, thread=first,
         along=lambda: forget(peer, first),

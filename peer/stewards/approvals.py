@@ -104,13 +104,16 @@ def _wish(row: Row) -> str:
 
 def _ask_row(peer: Context, ask: Approval) -> Row:
     stored = peer.home.messages.get(ask.item, cancelled=True)
-    item = stored_item(stored.data, understood=bool(stored.understood))
+    if stored.has_content:
+        content = _content(stored_item(stored.data, understood=bool(stored.understood)))
+    else:
+        content = _describe_missing_content(ask.kind, canonical.decode(stored.data))
     until = moment(ask.until)
     return {
         "id": ask.item, "request": None, "from": peer.name, "to": peer.bare(ask.audience),
         "state": ask.state, "because": ask.because, "rule": ask.rule, "effect": ask.effect,
         "at": moment(ask.at), "until": until, "hash": ask.hash,
-        "signed": signed_answer(peer, ask.hash, peer.address), **_content(item),
+        "signed": signed_answer(peer, ask.hash, peer.address), **content,
     }  # fmt: skip
 
 
@@ -124,7 +127,7 @@ def _request_row(
         "at": moment(message.head.at), "until": moment(body.until),
     }  # fmt: skip
     if isinstance(asked, RuleError):
-        nothing = {"kind": "", "text": "", "encrypted": False, "attachments": [], "item": body.item}
+        nothing = _describe_missing_content("", body.item)
         return {"id": message.id, "state": "invalid", "because": str(asked), "hash": None} | (
             {"signed": None} | row | nothing
         )
@@ -148,6 +151,11 @@ def _content(item: Item) -> Row:
     }
 
 
+def _describe_missing_content(kind: str, item: object) -> Row:
+    """Return the fields of `_content` for an item that is invalid, cancelled or erased."""
+    return {"kind": kind, "text": "", "encrypted": False, "attachments": [], "item": item}
+
+
 def _state(peer: Context, asked: Asked, body: Request) -> tuple[str, str]:
     said, now = authorization(peer).decided(asked.hash, asked.author), peer.clock.wall_ms()
     if said is not None and said.decision == "deny":
@@ -164,8 +172,9 @@ def _requests(peer: Context) -> list[tuple[Item, Request, Asked | RuleError]]:
     """
     found: list[tuple[Item, Request, Asked | RuleError]] = []
     for ask in peer.home.approvals.all():
-        if ask.state in ("open", "approved", "denied"):
-            item = stored_item(peer.home.messages.get(ask.item).data, understood=True)
+        stored = peer.home.messages.get(ask.item, cancelled=True)
+        if ask.state in ("open", "approved", "denied") and stored.has_content:
+            item = stored_item(stored.data, understood=True)
             body = Request(
                 audience=ask.audience, item=canonical.decode(item.data), rule=ask.rule,
                 until=ask.until,

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from peer.storage.database import Database
+from protocol import canonical
 from protocol.errors import NotFoundError, UsageError
 from protocol.records import record
 
@@ -36,6 +39,11 @@ class Message:
     page_processed_at: int | None
     expired_at: int | None
     cancelled_at: int | None
+
+    @property
+    def has_content(self) -> bool:
+        """Return whether `data` is still a whole item. Cancelling or erasing leaves a stub."""
+        return self.state not in ("cancelled", "erased")
 
 
 _MESSAGE = (
@@ -181,6 +189,15 @@ class Messages:
         where = "carried.id BETWEEN ? AND ? GROUP BY carried.id ORDER BY carried.id LIMIT 3"
         rows = self._db.read(f"SELECT {_CARRIED} WHERE {where}", first, last)
         return [one for one in (Message(*row) for row in rows) if one.id not in but]
+
+    def find_withheld(self, ids: Collection[str]) -> set[str]:
+        """Return those of `ids` that await approval or were denied, cancelled or erased."""
+        rows = self._db.read(
+            "SELECT id FROM item WHERE id IN (SELECT value FROM json_each(?))"
+            " AND +state IN ('asked', 'dropped', 'cancelled', 'erased')",
+            canonical.encode(sorted(ids)).decode(),
+        )
+        return {row[0] for row in rows}
 
     def mark_read(self, ns: list[int], at: int) -> None:
         """A person has read these; inside a transaction."""

@@ -123,6 +123,23 @@ def test_what_waits_for_a_yes_is_retracted_without_a_word() -> None:
         retract(core, denied, "")
 
 
+@pytest.mark.parametrize("ending", ["retract", "deny", "lapse"])
+def test_approvals_can_be_listed_until_an_ended_request_is_forgotten(ending: str) -> None:
+    """ASK-16."""
+    network = governed()
+    core = network.peers["core"]
+    item_id = network.send("core", "all", insight("copper conducts")).ids[0]
+    network.round()
+    if ending == "retract":
+        retract(core, item_id, "")
+    if ending == "deny":
+        decide(network, item_id, yes=False)
+    for _ in range(400):
+        network.round(hours=24, only=("core",))
+        rows = approval_rows(core)
+    assert rows == []
+
+
 def test_a_no_drops_it_and_is_told() -> None:
     """ASK-5: of a yes and a no the no holds, also where the yes was first."""
     network = governed()

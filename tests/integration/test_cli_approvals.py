@@ -138,7 +138,7 @@ def test_an_approval_from_end_to_end(office: Office, tmp_path: Path) -> None:
     ]
     assert core("trace", second, "--json").json["state"] == "dropped"
     third = core("share", "tin", code=6).out.strip()
-    assert "nobody has seen it" in core("knowledge", "retract", third).out
+    assert core("knowledge", "retract", third, "--json").json["state"] == "cancelled"
     kay("approve", second, code=1)
     kay("approve", "aaaaaaaa", code=3)
     kay("deny", "a", code=2)
