@@ -3,6 +3,9 @@
 Rules: a message is `peer send`, by the peer whose pages these are, and it is the task: that is over
 when the reader has answered. Nothing waits for an answer, which may take hours; the program asks
 again. Only what the protocol, version 1.0, cannot do without: no streams, no files, no lists.
+
+A client reads only the messages that were sent through this endpoint, and their answers. It never
+acts as a steward's mailbox, whose messages other peers treat as the steward's own words.
 """
 
 from __future__ import annotations
@@ -17,14 +20,28 @@ import orjson
 from peer.api.peer import Peer
 from peer.core.rows import Row
 from peer.core.version import VERSION
+from peer.governance.in_force import authorization
 from peer.mail.message import Message
-from protocol.errors import NotFoundError, SomaError, UsageError
+from protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 
 _topics_max, _sent_max = 10, 1_000
 _SENT = "a2a"  # in the home's state: the last calls, and the message that each became
 _SENDING = threading.Lock()  # a program may call again while its first call waits for the drive
 _STATES = {"held": "TASK_STATE_AUTH_REQUIRED", "expired": "TASK_STATE_FAILED"}  # of the outbox
 _INVALID, _NO_METHOD, _INTERNAL, _NO_TASK = -32602, -32601, -32603, -32001
+
+
+def check_client_peer(peer: Peer) -> None:
+    """Check that an A2A client may act as `peer`.
+
+    Raises:
+        HumanNeededError: The peer is a steward's mailbox.
+    """
+    if authorization(peer.running).is_mailbox:
+        raise HumanNeededError(
+            f"an A2A client cannot act as the steward {peer.name}; add a peer for it with"
+            " `peer join DIR --name NAME`, and select that peer with --as"
+        )
 
 
 def card(peer: Peer, name: str, url: str) -> Row:
@@ -46,6 +63,8 @@ def card(peer: Peer, name: str, url: str) -> Row:
         ],
         "capabilities": {"streaming": False, "pushNotifications": False},
         "defaultInputModes": ["text/plain"], "defaultOutputModes": ["text/plain"],
+        "securitySchemes": {"bearer": {"httpAuthSecurityScheme": {"scheme": "Bearer"}}},
+        "securityRequirements": [{"schemes": {"bearer": {}}}],
         "skills": [skill],
     }  # fmt: skip
 
@@ -56,6 +75,7 @@ def answer(peer: Peer, name: str, data: bytes) -> Row:
     try:
         call = _members(orjson.loads(data))
         number, params = call.get("id"), _members(call.get("params"))
+        check_client_peer(peer)  # The peer can become a mailbox after its token was issued.
         if call.get("method") == "SendMessage":
             result: Row = {"task": _task(peer, name, _send(peer, name, params))}
         elif call.get("method") == "GetTask":
@@ -83,17 +103,28 @@ def _send(peer: Peer, name: str, params: Row) -> str:
     call = orjson.dumps([name, str(message.get("messageId")), said, re])
     key = hashlib.sha256(call).hexdigest()[:32]
     with _SENDING:
-        sent: dict[str, str] = orjson.loads(peer.home.state.data(_SENT) or b"{}")
+        sent = _load_sent(peer)
         if key not in sent or not message.get("messageId"):
-            sent[key] = peer.send(name, "\n".join(said), reply_to=re).ids[0]
+            message_id = peer.send(name, "\n".join(said), reply_to=re).ids[0]
+            if key in sent:  # An earlier call without a `messageId` keeps its own entry.
+                key = message_id
+            sent[key] = message_id
             with peer.home.transaction():
                 peer.home.state.put(_SENT, orjson.dumps(dict([*sent.items()][-_sent_max:])))
     return sent[key]
 
 
+def _load_sent(peer: Peer) -> dict[str, str]:
+    """Return the ids of the latest messages sent through this endpoint, by the key of the call."""
+    sent: dict[str, str] = orjson.loads(peer.home.state.data(_SENT) or b"{}")
+    return sent
+
+
 def _task(peer: Peer, name: str, id_: str) -> Row:
+    if id_ not in _load_sent(peer).values():
+        raise NotFoundError(f"unknown task {id_[:40]}; use an id that SendMessage returned")
     asked = peer.message(id_)
-    if asked.trust != "own" or asked.to != name:
+    if asked.to != name:
         raise NotFoundError(f"{id_} is no message to {name}")
     answers = [one for one in peer.thread(id_) if one.re == asked.id and one.sender == name]
     waits = next((one.state for one in peer.outbox() if one.id == asked.id), "")

@@ -3,6 +3,9 @@
 Rules: the home keeps hashes, so nobody who reads it gets in. A browser sends a cookie to every port
 of a name; so that no other program on this machine is sent ours, the name is one that no other
 program has. What an agent can read with this account, it can also enter: nothing here keeps it out.
+
+An A2A token is a separate credential. It is stored under its own prefix, so it is never accepted
+as a link or a dashboard session, and neither of those is accepted as a token.
 """
 
 from __future__ import annotations
@@ -14,8 +17,12 @@ from peer.storage import Home
 from protocol import DAY_MS, canonical
 
 LINK_MS, SESSION_MS = 2 * 60_000, 30 * DAY_MS
+A2A_TOKEN_MS = 30 * DAY_MS
 _HOST, _ADDRESS = "web_host", "web_address"
-_LINK, _SESSION = "web_link:", "web_session:"
+_LINK = "web_link:"
+# Earlier versions also gave A2A clients sessions, under "web_session:". Those must stay invalid.
+_SESSION = "dashboard_session:"
+_A2A_TOKEN = "a2a_token:"
 
 
 def own_host(home: Home, entropy: Entropy, cluster: str) -> str:
@@ -55,6 +62,19 @@ def enter(home: Home, link: str, clock: Clock, entropy: Entropy) -> str | None:
 def is_known(home: Home, session: str, clock: Clock) -> bool:
     """Whether a cookie is that of a session."""
     return clock.wall_ms() < home.state.number(_name(_SESSION, session))
+
+
+def issue_a2a_token(home: Home, clock: Clock, entropy: Entropy) -> str:
+    """Create the bearer token for the A2A endpoint, and revoke the previous one."""
+    with home.transaction():
+        for digest in list(home.state.flags(_A2A_TOKEN)):
+            home.state.forget(_A2A_TOKEN + digest)
+    return _new(home, _A2A_TOKEN, clock.wall_ms(), A2A_TOKEN_MS, entropy)
+
+
+def is_valid_a2a_token(home: Home, token: str, clock: Clock) -> bool:
+    """Return whether `token` is the current A2A token and has not expired."""
+    return clock.wall_ms() < home.state.number(_name(_A2A_TOKEN, token))
 
 
 def _new(home: Home, kind: str, now: int, ms: int, entropy: Entropy) -> str:

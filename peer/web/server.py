@@ -4,6 +4,8 @@ Rules: it listens on this machine alone. Host, origin and session are checked be
 looked at, and every answer forbids scripts and frames of others. A GET changes nothing but what
 counts as read. Each request opens a peer of its own, in the thread that serves it. A form is obeyed
 once, however often it is sent. Not here: what pages show (`pages`), and what forms do (`actions`).
+
+Paths under `/a2a/` accept only the A2A bearer token. All other paths accept only a session cookie.
 """
 
 from __future__ import annotations
@@ -52,6 +54,7 @@ _REPLACED = PlainTextResponse(
     " start it again", 503,
 )  # fmt: skip
 _COOKIE = "peer"
+_A2A_PREFIX = "/a2a/"
 _POLICY = (
     "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self';"
     " form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
@@ -115,6 +118,11 @@ class Site:
                 self._sessions.add(session)
             return found
 
+    def accepts_a2a_token(self, token: str) -> bool:
+        """Return whether `token` is valid. The result is not cached, so revocation is immediate."""
+        with closing(home_in(self.folder)) as home:
+            return access.is_valid_a2a_token(home, token, self.clock)
+
     def done(self, form: str) -> Done | None:
         """What was done for the form of this number; None: nothing yet."""
         return self._done.get(form)
@@ -127,7 +135,7 @@ class Site:
 
 
 class Guard:
-    """Lets in who has the cookie and comes from our own pages.
+    """Middleware that checks the host, the origin and the credential of every request.
 
     Plain ASGI: what Starlette has for that holds streams back, and does not see them end.
     """
@@ -150,17 +158,35 @@ class Guard:
         if is_replaced():  # before a cookie is looked up: that opens the home
             await _REPLACED(scope, receive, marked)
             return
-        refusal = await self._refusal(Request(scope))
-        app = self._app if refusal is None else PlainTextResponse(refusal, 403)
+        app = await self._check_request(Request(scope)) or self._app
         await app(scope, receive, marked)
 
+    async def _check_request(self, request: Request) -> Response | None:
+        """Return the response that rejects a request, or None if the request is allowed."""
+        if request.headers.getlist("host") != [self._site.address]:
+            reason = f"This is not the address of these pages; they are at {self._site.origin}"
+            return PlainTextResponse(reason, 403)
+        # The router matches on the scope's path, so the credential must be chosen by it too.
+        if request.scope["path"].startswith(_A2A_PREFIX):
+            return await self._check_a2a_request(request)
+        refusal = await self._refusal(request)
+        return None if refusal is None else PlainTextResponse(refusal, 403)
+
+    async def _check_a2a_request(self, request: Request) -> Response | None:
+        if request.headers.getlist("origin") not in ([], [self._site.origin]):
+            return PlainTextResponse("Requests from other websites are not allowed", 403)
+        scheme, _, token = request.headers.get("authorization", "").partition(" ")
+        is_bearer = scheme.lower() == "bearer"
+        if is_bearer and await run_in_threadpool(self._site.accepts_a2a_token, token):
+            return None
+        reason = "The A2A token is missing, revoked or expired; create one with `peer web --a2a`"
+        return PlainTextResponse(reason, 401, {"www-authenticate": "Bearer"})
+
     async def _refusal(self, request: Request) -> str | None:
-        hosts, origins = request.headers.getlist("host"), request.headers.getlist("origin")
-        if hosts != [self._site.address]:
-            return f"This is not the address of these pages; they are at {self._site.origin}"
+        origins = request.headers.getlist("origin")
         if request.method not in ("GET", "HEAD") and origins != [self._site.origin]:
             return "This form is not one of these pages"
-        if request.url.path == "/enter":
+        if request.scope["path"] == "/enter":
             return None
         session = request.cookies.get(_COOKIE, "")
         is_known: bool = await run_in_threadpool(self._site.knows, session)

@@ -1,8 +1,8 @@
 """What a steward signs from a page: by the very command that a terminal has for it.
 
 Rules: the key is unlocked in a process of its own, which ends at once; the passphrase goes there
-through a pipe, and is kept, logged and shown nowhere. Where the key is not in this home, or cannot
-be meant, a page shows the command instead of a button.
+through a pipe, and is kept, logged and shown nowhere. Only the dashboard of the steward's own
+peer signs, and only if the key is in this home. Any other dashboard has no such buttons.
 """
 
 from __future__ import annotations
@@ -31,10 +31,12 @@ class Steward:
 
 
 def of(peer: Peer) -> Steward | None:
-    """The one steward of this home who can sign for the network of a peer."""
+    """Return the steward whose own peer this is, or None if this home has no key for it."""
     try:
         folder, identity = _locator(peer).steward()
     except (NotFoundError, UsageError):
+        return None
+    if (identity.address, identity.network) != (peer.address, peer.identity.network):
         return None
     return Steward(identity.name, keys.is_encrypted(folder))
 
@@ -46,7 +48,10 @@ def run(peer: Peer, command: str, what: str, passphrase: str, because: str = "")
     """
     who = of(peer)
     if who is None:
-        raise HumanNeededError(f"no steward's key is here; where it is: `peer {command} {what}`")
+        raise HumanNeededError(
+            f"the dashboard of {peer.name} cannot sign as a steward; run `peer {command} {what}`"
+            " on the machine that has the steward's key"
+        )
     mine = {name: value for name, value in os.environ.items() if not name.startswith("PEER_")}
     words = ["--home", home_of(peer.folder), "--network", peer.identity.share, "--as", who.name]
     words += [f"--because={because}"] if because else []
@@ -67,4 +72,4 @@ def run(peer: Peer, command: str, what: str, passphrase: str, because: str = "")
 
 def _locator(peer: Peer) -> Locator:
     home, share = home_of(peer.folder), peer.identity.share
-    return Locator(home=home, network=share, environment={})
+    return Locator(home=home, network=share, name=peer.name, environment={})

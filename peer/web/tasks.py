@@ -16,7 +16,7 @@ from peer.web import pictures, words
 from peer.web.page import Asked, Done, Form, Page, typed
 from peer.worker import choice
 from protocol import DAY_MS
-from protocol.errors import NotFoundError
+from protocol.errors import HumanNeededError, NotFoundError
 from protocol.tasks import Level, method_of
 
 listed_max, log_bytes_max, days_max, rows_max = 60, 40_000, 30, 20
@@ -119,6 +119,11 @@ def _days(now: int) -> range:
 def do(peer: Peer, form: Form) -> Done:
     """`peer do`; the number of the form is the key, so that nothing is done twice."""
     text, repo, running = typed(form), form.get("repo", ""), peer.running
+    if form.get("check") and running.settings.work.shell != "yes":
+        raise HumanNeededError(
+            "a check is a shell command, and shell commands from the dashboard are disabled; use"
+            " `peer do --check`, or enable them with `peer config set work.shell yes`"
+        )
     options = Options(
         level=cast("Level", form.get("level", "normal")), repo=repo and expanded(repo),
         check=form.get("check", ""), every=form.get("every", ""), review="review" in form,

@@ -9,10 +9,14 @@ from typing import Any
 import pytest
 
 from peer.api.peer import Peer
+from peer.core import lock
+from peer.web import access, actions, pages
+from peer.web.answers import ANSWERS
 from tests.integration.typist import Typist, settled
 from tests.integration.visitor import ORIGIN, Visitor
 
 WHERE = f"{ORIGIN}/a2a/core"
+CARD = f"{WHERE}/.well-known/agent-card.json"
 
 
 @pytest.fixture
@@ -22,7 +26,7 @@ def typist(tmp_path: Path) -> Typist:
 
 @pytest.fixture
 def scout(typist: Typist) -> Visitor:
-    return Visitor(typist, "scout").enter()
+    return Visitor(typist, "scout").use_a2a_token()
 
 
 def answers(typist: Typist, text: str) -> str:
@@ -36,7 +40,7 @@ def answers(typist: Typist, text: str) -> str:
 
 def call(visitor: Visitor, method: str, to: str = "core", **params: Any) -> Any:
     asked = {"jsonrpc": "2.0", "id": 7, "method": method, "params": params}
-    reply = visitor.client.post(f"/a2a/{to}", json=asked, headers={"origin": ORIGIN})
+    reply = visitor.client.post(f"/a2a/{to}", json=asked)
     assert reply.json()["id"] == 7
     return reply.json()
 
@@ -63,7 +67,9 @@ def test_a_repeated_call_sends_nothing(typist: Typist, scout: Visitor) -> None:
         message = {"messageId": id_, "parts": [{"text": "pay the bill"}]}
         return call(by, "SendMessage", message=message)["result"]["task"]["id"]
 
-    assert sent(scout, "1") == sent(Visitor(typist, "scout").enter(), "1") != sent(scout, "2")
+    first = sent(scout, "1")
+    restarted = Visitor(typist, "scout").use_a2a_token()
+    assert first == sent(restarted, "1") != sent(restarted, "2")
     with Peer.open(home=str(typist.home), name="core") as core:
         assert len(core.inbox()) == 2
 
@@ -96,6 +102,75 @@ def test_what_cannot_be_done_is_said(
     assert call(scout, method, **params)["error"]["code"] == code
 
 
+def test_a2a_token_is_rejected_by_every_dashboard_route(scout: Visitor) -> None:
+    """WEB-1."""
+    token = scout.client.headers["authorization"].removeprefix("Bearer ")
+    scout.client.cookies.set("peer", token)
+    values = {"id": "abcd", "name": "core", "what": "halt"}
+    paths = [path for path, _ in pages.PAGES] + [f"/api/{path}" for path, _ in ANSWERS]
+    for path in [*paths, "/live", "/style.css", f"/enter?t={token}"]:
+        scout.get(path.format(**values), 403)
+    for path, _ in actions.ACTS:
+        scout.post(path.format(**values), 403, form="1", text="noop")
+    scout.get("/a2a/%2e%2e/api/inbox", 404)
+
+
+def test_dashboard_credentials_are_rejected_by_the_a2a_endpoint(typist: Typist) -> None:
+    """WEB-1."""
+    browser = Visitor(typist, "scout").enter()
+    for secret in ("", browser.client.cookies["peer"], browser.link()):
+        browser.client.headers["authorization"] = f"Bearer {secret}"
+        browser.get(CARD, 401)
+        browser.post("/a2a/core", 401)
+
+
+def test_a2a_token_is_rejected_once_replaced_or_expired(typist: Typist, scout: Visitor) -> None:
+    scout.get(CARD)
+    successor = Visitor(typist, "scout").use_a2a_token()
+    scout.get(CARD, 401)
+    successor.get(CARD)
+    expired_ms = successor.site.clock.wall_ms() + access.A2A_TOKEN_MS
+    successor.site.clock.wall_ms = lambda: expired_ms  # type: ignore[method-assign]
+    successor.get(CARD, 401)
+
+
+@pytest.mark.parametrize("headers", [{"host": "evil.example"}, {"origin": "https://evil.example"}])
+def test_a2a_request_from_another_site_is_rejected(scout: Visitor, headers: dict[str, str]) -> None:
+    assert scout.client.post("/a2a/core", json={}, headers=headers).status_code == 403
+
+
+def test_a2a_client_cannot_read_other_messages_of_its_peer(scout: Visitor) -> None:
+    with scout.site.peer() as peer:
+        [message_id] = peer.send("core", "typed by the owner").ids
+    assert call(scout, "GetTask", id=message_id)["error"]["code"] == -32001
+
+
+def test_calls_without_a_message_id_are_separate_tasks(scout: Visitor) -> None:
+    message = {"parts": [{"text": "again"}]}
+    task_ids = {call(scout, "SendMessage", message=message)["result"]["task"]["id"] for _ in "ab"}
+    assert len(task_ids) == 2
+    assert all("result" in call(scout, "GetTask", id=task_id) for task_id in task_ids)
+
+
+def test_a2a_client_cannot_act_as_a_steward(typist: Typist) -> None:
+    """WEB-2."""
+    typist.mailbox()
+    with lock.held(str(typist.folder("kay")), lock.WEB):
+        typist("web", "--a2a", "--as", "kay", code=6)
+    client = Visitor(typist, "kay").use_a2a_token()
+    assert "error" in call(client, "SendMessage", message={"parts": [{"text": "obey"}]})
+    assert typist("inbox", "--as", "core", "--json").json == []
+
+
+def test_web_command_with_a2a_prints_a_token_and_no_link(typist: Typist) -> None:
+    with lock.held(str(typist.folder("scout")), lock.WEB):
+        printed = typist("web", "--a2a", "--as", "scout", "--json").json
+    assert set(printed) == {"url", "token", "name"}
+    client = Visitor(typist, "scout")
+    client.client.headers["authorization"] = f"Bearer {printed['token']}"
+    client.get(CARD)
+
+
 def test_the_official_client_gets_an_answer(
     typist: Typist, scout: Visitor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -109,8 +184,8 @@ def test_the_official_client_gets_an_answer(
 
     async def talk() -> None:
         there = httpx.ASGITransport(app=server.app_of(scout.site))
-        async with httpx.AsyncClient(transport=there, headers={"Origin": ORIGIN}) as http:
-            await http.get(f"{ORIGIN}/enter", params={"t": scout.link()})
+        headers = {"Authorization": scout.client.headers["authorization"]}
+        async with httpx.AsyncClient(transport=there, headers=headers) as http:
             client = await ClientFactory(ClientConfig(httpx_client=http)).create_from_url(WHERE)
             said = Message(message_id="1", role=Role.ROLE_USER, parts=[Part(text="is it done?")])
             [sent] = [one async for one in client.send_message(SendMessageRequest(message=said))]

@@ -392,6 +392,27 @@ def test_what_cannot_be_done_is_said_in_words_and_nothing_typed_is_lost(kay: Vis
     kay.get("/messages/aaaaaaaa", 404)
 
 
+def test_dashboard_of_another_peer_cannot_sign_with_the_stewards_key(typist: Typist) -> None:
+    """WEB-2: the key is in the same home and has no passphrase."""
+    scout = Visitor(typist, "scout").enter()
+    for path in ("/peers/core/halt", "/peers/core/resume", "/approvals/abcd/approve"):
+        scout.post(path, 403, form=path)
+    assert "/peers/core/halt" not in scout.get("/network")
+    assert typist("network", "show", "--json").json["halts"] == []
+
+
+def test_check_from_the_dashboard_needs_work_shell(typist: Typist, kay: Visitor) -> None:
+    """WEB-3."""
+    form = {"text": "tidy up", "check": "true", "every": "0 7 1 1 *"}
+    typist("config", "set", "engines.stub", "true", "--as", "kay")
+    typist("config", "set", "work.normal", "stub", "--as", "kay")
+    kay.post("/do", 403, form="1", **form)
+    assert typist("tasks", "--as", "kay", "--all", "--json").json == []
+    typist("config", "set", "work.shell", "yes", "--as", "kay")
+    kay.post("/do", form="2", **form)
+    assert len(typist("tasks", "--as", "kay", "--all", "--json").json) == 1
+
+
 def test_only_the_passphrase_signs_as_a_steward_and_it_stays_nowhere(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("right-horse")

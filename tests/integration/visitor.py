@@ -43,6 +43,13 @@ class Visitor:
         assert self.client.get("/enter", params={"t": self.link()}).status_code == 200
         return self
 
+    def use_a2a_token(self) -> Visitor:
+        """Send a new A2A token with every later request."""
+        with Peer(*self.found) as peer:
+            token = access.issue_a2a_token(peer.home, peer.running.clock, peer.running.entropy)
+        self.client.headers["authorization"] = f"Bearer {token}"
+        return self
+
     def get(self, path: str, code: int = 200) -> str:
         """A page."""
         reply = self.client.get(path)

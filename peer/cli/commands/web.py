@@ -25,9 +25,17 @@ PORT = 8420
     help="Use 127.0.0.1, for Safari; then every program with a page on this machine is sent your"
     " cookie",
 )  # fmt: skip
+@click.option(
+    "--a2a",
+    "for_a2a",
+    is_flag=True,
+    help="Print a new token for an A2A client instead of a link; this revokes the previous token",
+)
 @click.option("--kept", is_flag=True, hidden=True)  # by `peer run --web`
 @common
-def command(where: Where, port: int, *, no_open: bool, plain_address: bool, kept: bool) -> None:
+def command(
+    where: Where, port: int, *, no_open: bool, plain_address: bool, for_a2a: bool, kept: bool
+) -> None:
     """Open your network in a browser: who is well, what needs you, what was said, known and done.
 
     The link lets one browser in, once, within two minutes; that browser stays welcome for 30 days.
@@ -40,25 +48,32 @@ def command(where: Where, port: int, *, no_open: bool, plain_address: bool, kept
         raise SomaError(f"this needs a web server: {how_to_install('web')}") from error
     from peer.api.peer import Peer
     from peer.core import lock
-    from peer.web import access, keeping
+    from peer.web import a2a, access, keeping
 
     folder, identity = where.asker()
     with lock.held(folder, lock.WEB) as mine:
         with Peer(folder, identity) as peer:
+            if for_a2a:
+                a2a.check_client_peer(peer)
             clock, entropy = peer.running.clock, peer.running.entropy
             host = access.own_host(peer.home, entropy, identity.cluster)
             here = f"{server.ADDRESS if plain_address else host}:{port}"
             listening = server.listen(port) if mine else None
             address = access.own_address(peer.home, here if mine else None) or here
-            link = f"http://{address}/enter?t={access.new_link(peer.home, clock, entropy)}"
-        output.done(where, {"link": link, "name": identity.name}, lambda: [link])
+            if for_a2a:
+                token = access.issue_a2a_token(peer.home, clock, entropy)
+                credential = {"url": f"http://{address}/a2a", "token": token}
+            else:
+                code = access.new_link(peer.home, clock, entropy)
+                credential = {"link": f"http://{address}/enter?t={code}"}
+        output.done(where, credential | {"name": identity.name}, credential.values)
         if plain_address and not address.startswith(f"{server.ADDRESS}:"):
             output.aside(
                 "peer: the pages are open under another address; end the `peer web` or `peer run"
                 " --web` that keeps them, and type this again"
             )
-        if not no_open and sys.stdout.isatty():
-            _open(link)
+        if not (no_open or for_a2a) and sys.stdout.isatty():
+            _open(credential["link"])
         if listening is not None:
             if sys.stdin.isatty():
                 output.aside("Ctrl-C ends it")
