@@ -24,7 +24,7 @@ class FoundClaim:
 
 
 class View(Protocol):
-    """What a handler may know."""
+    """A handler's view of the home. It returns only the items that the sender may see."""
 
     @property
     def address(self) -> str:
@@ -44,7 +44,7 @@ class View(Protocol):
     def recall(
         self, text: str, topics: Sequence[str], hits_max: int, *, by: str = "", but: str = ""
     ) -> list[FoundClaim]:
-        """What everybody may know of a text and topics: insights that fit, the best first.
+        """Find the insights that match a text and topics and that the sender may see, best first.
 
         Of `by` alone, where somebody is named, and never of `but` (full addresses).
         """

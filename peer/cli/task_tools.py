@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections.abc import Iterator
+from functools import partial
 from typing import TYPE_CHECKING
 
 from peer.api.peer import Peer
@@ -23,6 +24,7 @@ from peer.mail.send import insight, send
 from peer.storage.task_options import Options
 from peer.tasks import queue
 from peer.tasks.fetching import RESULT
+from peer.tasks.readers import list_readers
 from peer.tasks.rights import reach
 from peer.tasks.starting import AGENT, start_worker
 from protocol import canonical
@@ -49,8 +51,9 @@ def tools_of(where: Where, attempt: str) -> list[Tool]:
     keeper.check = one.check
     work: list[mcp_server.Work] = [one.finish, one.read_notes]
     if one.task.method == THINK or reach(keeper.peer().running, one.task) != "own":
-        return [*map(keeper.tool, work), keeper.tool(recall)]
-    work += [one.add_task, one.tell_task, mcp_server.recall, read_skill]
+        return [*map(keeper.tool, work), keeper.tool(one.recall)]
+    recall = one.recall if list_readers(keeper.peer().running, one.task) else mcp_server.recall
+    work += [one.add_task, one.tell_task, recall, read_skill]
     if speaker is None:
         return [*map(keeper.tool, work)]
     speaker.check = one.check
@@ -131,6 +134,18 @@ class _Attempt:
         if not notes and not added:
             yield "No notes"
 
+    def recall(self, peer: Peer, query: str) -> Iterator[str]:
+        """Search what is known here, in plain words; the best comes first."""
+        from peer.knowledge.recall import KnowledgeSearch, Query, silently
+        from peer.knowledge.visibility import filter_visible
+
+        visible = partial(filter_visible, peer.running, list_readers(peer.running, self.task))
+        search = KnowledgeSearch(peer.home, peer.address, peer.running.clock.wall_ms(), visible)
+        hits = search.answer(Query(text=query, limit=hits_max), silently, lambda answer: 0).hits
+        yield NOTE if hits else "Nothing known about that"
+        for hit in hits:
+            yield from recalled_lines(hit)
+
     def add_task(
         self, peer: Peer, text: str, after: str = "", method: str = "", on: str = "",
         squad: str = "",
@@ -177,18 +192,6 @@ def _publish(speaker: Peer, task: Task, learned: str) -> Iterator[str]:
 
 class _PublishedError(Exception):
     """It was published before."""
-
-
-def recall(peer: Peer, query: str) -> Iterator[str]:
-    """Search what is known here, in plain words; the best comes first."""
-    from peer.knowledge.recall import KnowledgeSearch, Query, silently
-
-    asked = Query(text=query, limit=hits_max, public=True)
-    search = KnowledgeSearch(peer.home, peer.address, peer.running.clock.wall_ms())
-    found = search.answer(asked, silently, lambda answer: 0)
-    yield NOTE if found.hits else "Nothing known about that"
-    for hit in found.hits:
-        yield from recalled_lines(hit)
 
 
 def read_skill(peer: Peer, name: str = "") -> Iterator[str]:

@@ -31,6 +31,8 @@ WORDS_CHARS = 4_000  # of a text that are compared with a question
 _WORDS_MAX = 32
 RRF_K = 60
 
+NodeFilter = Callable[[Iterable[Node]], list[Node]]
+
 
 @record
 class Hit:
@@ -43,9 +45,22 @@ class Hit:
 
 
 class Beliefs:
-    """What is known in one home; `address` is its peer's own, `now_ms` its clock."""
+    """The knowledge stored in one home, as its owner or another reader sees it."""
 
-    def __init__(self, home: Home, address: str, now_ms: int) -> None:
+    def __init__(
+        self, home: Home, address: str, now_ms: int, visible: NodeFilter | None = None
+    ) -> None:
+        """Open the knowledge of a home.
+
+        Args:
+            home: The home that stores the items.
+            address: The full address of the home's peer.
+            now_ms: The peer's wall clock.
+            visible: Selects the items that may be returned; None returns all of them. Use
+                `peer.knowledge.visibility.build_reader_beliefs` for any reader but the owner.
+        """
+        self.is_restricted = visible is not None
+        self.select_visible: NodeFilter = visible or list
         self.home = home
         self.address = address
         self.now_ms = now_ms
@@ -126,7 +141,8 @@ class Beliefs:
         for one in lists:
             for place, n in enumerate(one, 1):
                 fitting[n] += 1 / (RRF_K + place)
-        nodes = self.home.knowledge.by_number(list(fitting))
+        candidates = self.home.knowledge.by_number(list(fitting)).values()
+        nodes = {node.n: node for node in self.select_visible(candidates)}
         beliefs = self.beliefs(nodes.values())
         topics = self.home.knowledge.topics_of(sorted(nodes))
         asked = {node.id: fitting[n] for n, node in nodes.items() if node.kind == Question.kind}
@@ -142,18 +158,12 @@ class Beliefs:
             )
         return sorted(hits, key=_by_score)
 
-    def on_topic(
-        self, topics: Sequence[str], hits_max: int, *, public: bool = False, by: str | None = None
-    ) -> list[Hit]:
+    def on_topic(self, topics: Sequence[str], hits_max: int, *, by: str | None = None) -> list[Hit]:
         """Insights on one of these topics: what holds first, then what has most standing.
 
         `by`: only of somebody, by its full address.
         """
-        nodes = [
-            node
-            for node in self.home.knowledge.about(topics, TOPIC_NODES_MAX, by)
-            if node.public or not public
-        ]
+        nodes = self.select_visible(self.home.knowledge.about(topics, TOPIC_NODES_MAX, by))
         beliefs = self.beliefs(nodes)
         named = self.home.knowledge.topics_of([node.n for node in nodes])
         hits = [
@@ -165,7 +175,7 @@ class Beliefs:
     def fitting(
         self, text: str, topics: Sequence[str], hits_max: int, *, by: str = "", but: str = ""
     ) -> list[Hit]:
-        """What everybody may know and may answer a question; what has most standing first.
+        """Find the visible insights that may answer a question, the best supported first.
 
         Of `by` alone, where somebody is named, and never of `but`. With topics what is on one of
         them, and of that, if there is any, what shares a word with the question; else what shares
@@ -175,14 +185,14 @@ class Beliefs:
         if topics:
             on_topic = [
                 hit
-                for hit in self.on_topic(topics, TOPIC_NODES_MAX, public=True, by=by or None)
+                for hit in self.on_topic(topics, TOPIC_NODES_MAX, by=by or None)
                 if hit.node.author != but
             ]
             sharing = [hit for hit in on_topic if asked & _words_of(hit.node)]
             return (sharing or on_topic)[:hits_max]
         if not asked:
             return []  # nothing is said that anything could fit
-        which = Filter(kinds=(Insight.kind,), public=True, author=by or None)
+        which = Filter(kinds=(Insight.kind,), public=self.is_restricted, author=by or None)
         hits = [
             hit
             for hit in self.recall(" ".join(sorted(asked)), which, POOL_MAX)
@@ -225,11 +235,25 @@ class Beliefs:
     def experts(self, topics: Sequence[str], among: Collection[str]) -> list[Candidate]:
         """Those of `among` (full addresses) who know something about these topics."""
         load = self.home.knowledge.asked_lately(self.address, self.day - LATELY_DAYS)
+        if self.is_restricted:
+            # Naming an expert on a topic would otherwise reveal that hidden items exist.
+            among = self._find_visible_contributors(topics).intersection(among)
         return [
             Candidate(address, score, load.get(address, 0))
             for address, score in sorted(self.scores(topics).items())
             if address in among and score > NOBODY
         ]
+
+    def _find_visible_contributors(self, topics: Sequence[str]) -> set[str]:
+        """Return the authors of the visible, endorsed items on any of the topics."""
+        knowledge = self.home.knowledge
+        endorsed_ids = {
+            opinion.target
+            for topic in topics
+            for opinion in knowledge.judged_on(topic, TOPIC_NODES_MAX)
+            if opinion.good
+        }
+        return {node.author for node in self.select_visible(knowledge.many(endorsed_ids).values())}
 
     def working_on(self) -> list[Node]:
         """My own announcements of the last weeks that I did not take back, the newest first."""
@@ -237,7 +261,7 @@ class Beliefs:
         said = self.home.knowledge.said_of([node.id for node in mine])
         return [
             node
-            for node in mine
+            for node in self.select_visible(mine)
             if node.public
             and node.seen >= self.day - WORKING_DAYS
             and not any(one.link == "retracts" for one in said.get(node.id, ()))

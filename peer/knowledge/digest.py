@@ -134,15 +134,13 @@ class Digest(Shown):
         return "\n".join(self.lines())
 
 
-def digest(
-    knowing: Beliefs, topics: Sequence[str] = (), since_day: int = 0, *, public: bool = False
-) -> Digest:
+def digest(knowing: Beliefs, topics: Sequence[str] = (), since_day: int = 0) -> Digest:
     """What came, and what changed, from a day of this home's life (0 is its first) on.
 
-    Of these topics; of none given, those on which most came. `public`: only what everybody may
-    know, so that it can be told to others.
+    Of these topics; of none given, those on which most came. It contains only the items that are
+    visible in `knowing`.
     """
-    news = _gather(knowing, topics, since_day, public)
+    news = _gather(knowing, topics, since_day)
     days = max(knowing.day - since_day, 0) + 1
     wanted = list(dict.fromkeys(topics)) or news.busiest()
     told = [_learned(knowing, news, topic) for topic in wanted[:topics_max]]
@@ -179,11 +177,11 @@ class _News:
         return sorted(count, key=lambda topic: (-len(authors[topic]), -count[topic], topic))
 
 
-def _gather(knowing: Beliefs, topics: Sequence[str], since_day: int, public: bool) -> _News:
+def _gather(knowing: Beliefs, topics: Sequence[str], since_day: int) -> _News:
     known = knowing.home.knowledge
     after, upto = known.before(since_day), known.newest()
     fresh = heard(knowing.home, known.between(after, upto, nodes_max))
-    came = [one for one in fresh if one.public or not public]
+    came = knowing.select_visible(fresh)
     spoken = known.spoken_by([one.n for one in came])
     by_number = {one.n: one for one in came}
     touched = known.many({one.target for one in spoken})
@@ -193,7 +191,7 @@ def _gather(knowing: Beliefs, topics: Sequence[str], since_day: int, public: boo
         if _expired_since(one, since_day, knowing)
     ] if topics else []  # fmt: skip
     told = heard(knowing.home, [*said, *expired])
-    nodes = {one.id: one for one in told if one.public or not public}
+    nodes = {node.id: node for node in knowing.select_visible(told)}
     names = known.topics_of([one.n for one in nodes.values()])
     questions = [one.id for one in nodes.values() if one.kind == Question.kind]
     answered = {

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from peer.core.context import Context
 from peer.governance.in_force import authorization, living_members
 from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.visibility import build_reader_beliefs
 from peer.storage import mentoring
 from protocol import limits
 from protocol.errors import NotFoundError, UsageError
@@ -31,7 +32,8 @@ def first(
         return _members(peer, named)
     known = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
     alive = living_members(peer)
-    found = whom_to_ask(known.experts(topics or _recalled(known, text), alive), limits.first_max)
+    topics = topics or _recalled(build_reader_beliefs(peer, ()), text)
+    found = whom_to_ask(known.experts(topics, alive), limits.first_max)
     if not found:
         mentor = guided(mentoring.ties(peer.home, peer.lived_ms))
         found = [mentor] if mentor in alive and mentor is not None else []

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from peer.core.rows import Shown
 from peer.core.validation import check_utf8, duration
 from peer.knowledge import claims, embedding
-from peer.knowledge.beliefs import Beliefs, Hit, query_words
+from peer.knowledge.beliefs import Beliefs, Hit, NodeFilter, query_words
 from peer.knowledge.cursors import cursor, is_cursor, place
 from peer.knowledge.muting import muted
 from peer.knowledge.semantic import WORDS_LEAST, SemanticIndex
@@ -80,8 +80,7 @@ class Query:
 
     `author` is a bare name of my cluster or a full address. `since` is a time such as 7d or a
     cursor, `until` a time; times are those that authors claim. `meaning`: by vectors, too; None
-    where the extra for it is installed. `budget_tokens` bounds the whole answer. `public`:
-    only what everybody may know.
+    where the extra for it is installed. `budget_tokens` bounds the whole answer.
     """
 
     text: str = ""
@@ -95,7 +94,6 @@ class Query:
     budget_tokens: int | None = None
     meaning: bool | None = None
     embed_all: bool = False
-    public: bool = False
 
     def __post_init__(self) -> None:
         """UsageError for what cannot be asked."""
@@ -135,14 +133,17 @@ class _Found:
 
 
 class KnowledgeSearch:
-    """One home, as its peer asks it; `cluster` is its own, `now_ms` its clock."""
+    """A search of one home's knowledge."""
 
-    def __init__(self, home: Home, address: str, now_ms: int) -> None:
+    def __init__(
+        self, home: Home, address: str, now_ms: int, visible: NodeFilter | None = None
+    ) -> None:
+        """Open a search; the arguments are those of `Beliefs`."""
         self._home = home
         self._address = address
         self._cluster = address.partition("@")[2]
         self._now_ms = now_ms
-        self._knowing = Beliefs(home, address, now_ms)
+        self._knowing = Beliefs(home, address, now_ms, visible)
 
     def answer(self, asked: Query, progress: Progress, size: Size) -> Recall:
         """The hits, where to go on, and how much was left out; within the budget by `size`."""
@@ -246,7 +247,7 @@ class KnowledgeSearch:
         return Filter(
             kinds=asked.kinds, topic=asked.topic, author=author, cluster=asked.cluster,
             since_ms=since_ms, until_ms=until_ms, above=above, muted=muted(self._home),
-            public=asked.public,
+            public=self._knowing.is_restricted,
         )  # fmt: skip
 
     # -------------------------------------------------------------------------------------- hits

@@ -66,7 +66,7 @@ def starter(
     for topic in topics:
         hits = [
             hit
-            for hit in knowing.on_topic([topic], PER_TOPIC * 4, public=True)
+            for hit in knowing.on_topic([topic], PER_TOPIC * 4)
             if hit.belief.state == "current" and hit.belief.opinion.certainty >= 0.5
             and hit.node.author != reader and hit.node.id not in taken
         ][: min(PER_TOPIC, CLAIMS_MAX - len(taken))]  # fmt: skip

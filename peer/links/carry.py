@@ -22,6 +22,7 @@ from peer.governance.members_abroad import show_members
 from peer.governance.refresh import refresh_documents
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.muting import is_muted
+from peer.knowledge.visibility import filter_visible
 from peer.links.budget import weekly
 from peer.links.checking import check_others
 from peer.links.erasing import follow_erasures
@@ -43,7 +44,6 @@ from protocol.messages import (
 )
 from protocol.relay import (
     OPINIONS,
-    STAYS,
     cluster_of,
     fate,
     weight,
@@ -132,6 +132,7 @@ class _Carrier:
         self.weights: dict[str, float] = {}
         self.words: set[tuple[str, str]] = set()  # (claim, kind) of opinions that go in this tick
         self.brought: dict[str, list[str]] = {}  # by whom, of what is from a third cluster
+        self.visible_ids: set[str] = set()  # The due items that this cluster may see.
         self.stewards = {other.full(name) for name in authorization(other).mailboxes}
 
     def carry(self) -> int:
@@ -143,6 +144,8 @@ class _Carrier:
         if not due:
             return 0
         nodes = self.other.home.knowledge.many(due)
+        visible = filter_visible(self.other, [self.peer.address], nodes.values())
+        self.visible_ids = {node.id for node in visible}
         known = self.peer.home.knowledge.many(due)
         self.brought = self.other.home.knowledge.carriers(due)
         said = self.other.home.knowledge.said_of(list(nodes), (*OPINION_LINKS, "answers"))
@@ -213,13 +216,15 @@ class _Carrier:
             if claim is not None and claim.author == node.author:
                 return _FREE  # whatever is forbidden by now
         topics = self.other.home.knowledge.topics_of([node.n]).get(node.n, [])
-        if self._must_stay(node) or is_muted(self.peer.home, node.author, topics):
+        if node.id not in self.visible_ids or is_muted(self.peer.home, node.author, topics):
             return _NEVER
         if node.kind in OPINIONS:
             return self._judge_opinion(node)
-        taken_back = {one.link for one in said if one.author == node.author}
+        is_superseded = any(
+            link.link == "supersedes" and link.author == node.author for link in said
+        )
         is_answered = node.kind == Question.kind and any(one.link == "answers" for one in said)
-        if is_answered or taken_back & {"retracts", "supersedes"}:
+        if is_answered or is_superseded:
             return _NEVER
         as_author = self.there.evidence.as_author
         brought = self.brought.get(node.id)
@@ -240,17 +245,6 @@ class _Carrier:
         ready_ms = crossing.since_ms + PERIODS * self.peer.next_beat_ms
         is_ready = self.lived_ms >= ready_ms
         return _NOW if is_ready else _Verdict(ready_ms, "so that others can look at it first")
-
-    def _must_stay(self, node: Node) -> bool:
-        """Whether an item, or what an answer repeats, is local, or kept back by a charter."""
-        known, policy = self.other.home.knowledge, authorization(self.other).policy
-        body = node.item.body if node.kind == Answer.kind else None
-        said = [node, *known.many(body.claims if isinstance(body, Answer) else ()).values()]
-        asked = known.many([about(node)]).values() if body else ()
-        topics = known.topics_of([one.n for one in (*said, *asked)])
-        return any(STAYS in several for several in topics.values()) or any(
-            policy.rule("carry", one.kind).verdict in ("approve", "forbidden") for one in said
-        )
 
     def _judge_opinion(self, node: Node) -> _Verdict:
         """A word on a claim follows the claim; of each side the weightiest word does."""

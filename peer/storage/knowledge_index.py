@@ -45,7 +45,8 @@ class Filter:
     """Which nodes count; what is None does not matter.
 
     `author` and `cluster` are full, `since` and `until` ms of their authors' clocks, `above` the
-    number after which they came here; `muted` as in `peer.knowledge.muting`.
+    number after which they came here; `muted` as in `peer.knowledge.muting`. `public` only keeps
+    direct messages from filling the candidate pool; `peer.knowledge.visibility` decides access.
     """
 
     def __init__(

@@ -245,7 +245,7 @@ def _before(peer: Context, task: Task, to: str) -> str:
 
     All of it each time: whoever had it before may have lost its home since.
     """
-    from peer.knowledge.beliefs import Beliefs  # which a tick can spare
+    from peer.knowledge.visibility import build_reader_beliefs  # which a tick can spare
 
     options, said = task.options, list[str]()
     if options.check:
@@ -254,7 +254,7 @@ def _before(peer: Context, task: Task, to: str) -> str:
     for one in peer.home.tasks.before(task):
         said.append(_quoted(f"Result of `{one_line(one.text, 80)}`", one.result or ""))
     if task.method not in PLAIN and "@" not in peer.bare(to):  # what crosses links, charters say
-        known = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+        known = build_reader_beliefs(peer, [to])
         for hit in known.fitting(one_line(task.text, 200), (), _KNOWN):
             text = getattr(hit.node.item.body, "text", "")
             said.append(_quoted(f"Known here, from {hit.node.author}", text))

@@ -18,6 +18,7 @@ from peer.governance.goals import policy_for
 from peer.governance.in_force import authorization, living_members
 from peer.knowledge import starter
 from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.visibility import build_reader_beliefs, is_external
 from peer.mail import encryption
 from peer.storage import mentoring
 from peer.storage.received import New
@@ -45,10 +46,11 @@ Failed = list[tuple[New, Exception]]
 
 
 class HomeView:
-    """What handlers see of the home."""
+    """A handler's view of the home, limited to the items that the sender may see."""
 
-    def __init__(self, peer: Context) -> None:
+    def __init__(self, peer: Context, received: Received) -> None:
         self._peer = peer
+        self._readers = _list_readers(received)
 
     @property
     def address(self) -> str:
@@ -71,12 +73,12 @@ class HomeView:
 
     @property
     def _knowing(self) -> Beliefs:
-        return Beliefs(self._peer.home, self._peer.address, self._peer.clock.wall_ms())
+        return build_reader_beliefs(self._peer, self._readers)
 
     def recall(
         self, text: str, topics: Sequence[str], hits_max: int, *, by: str = "", but: str = ""
     ) -> list[FoundClaim]:
-        """What everybody may know of a text and topics: insights that fit, the best first."""
+        """Find the insights that match a text and topics and that the sender may see."""
         if but:
             self._peer.looked_up.setdefault(but, []).append(self._peer.clock.monotonic_ms())
         hits = self._knowing.fitting(text, topics, hits_max, by=by, but=but)
@@ -122,8 +124,10 @@ class HomeView:
 
     def starter(self, topics: Sequence[str], reader: str) -> Starter | None:
         """What `reader` (full address) should know first; None where I know nothing."""
-        goals, alive = self.goals_of(reader), living_members(self._peer)
-        return starter.starter(self._knowing, goals, topics, reader, alive)
+        # The goals in this network's charters do not apply to a peer of another cluster.
+        goals = () if is_external(self._peer, reader) else self.goals_of(reader)
+        beliefs = build_reader_beliefs(self._peer, {reader, *self._readers})
+        return starter.starter(beliefs, goals, topics, reader, living_members(self._peer))
 
     @property
     def votable(self) -> Collection[str]:
@@ -134,6 +138,16 @@ class HomeView:
     def agreed(self) -> Mapping[str, str]:
         """What my cluster agreed on: key → value."""
         return {key: one.value for key, one in tally.agreed(self._peer).items()}
+
+
+def _list_readers(received: Received) -> set[str]:
+    """Return the peers that a reply can reach: the sender, and any peer that it asks for."""
+    readers: set[str] = set()
+    for item in filter(None, (received.item, received.cause)):
+        readers.add(item.head.author)
+        if isinstance(item.body, Question) and item.body.asker is not None:
+            readers.add(item.body.asker)
+    return readers
 
 
 def act(peer: Context, report: Report, may_go_on: Callable[[], bool]) -> None:
@@ -197,7 +211,7 @@ def _act_one(peer: Context, new: New) -> list[str]:
     with peer.home.db.savepoint():
         item = stored_item(new.data, bool(new.understood))
         received = Received(item, new.audience, _cause(peer, item))
-        return effects.apply(peer, handler(received, HomeView(peer)), received)
+        return effects.apply(peer, handler(received, HomeView(peer, received)), received)
 
 
 def _cause(peer: Context, item: Item) -> Item | None:
@@ -228,7 +242,8 @@ def _act_carried(peer: Context, new: New) -> list[str]:
         for item in items:
             received = Received(item, new.audience)
             handler = handlers_of(peer).get(item.head.kind)
-            wanted = [] if handler is None else said_aloud(handler(received, HomeView(peer)))
+            view = HomeView(peer, received)
+            wanted = [] if handler is None else said_aloud(handler(received, view))
             said += effects.apply(peer, wanted, received)
     return said
 
@@ -242,7 +257,7 @@ def _act_encrypted(peer: Context, new: New) -> list[str]:
     with peer.home.db.savepoint():
         peer.home.attachments.put_into(new.id, item.head.thread or item.head.re)
         received = Received(item, new.audience)
-        wanted = [] if handler is None else handler(received, HomeView(peer))
+        wanted = [] if handler is None else handler(received, HomeView(peer, received))
         return effects.apply(peer, wanted, received, encrypted=True)
 
 

@@ -114,6 +114,12 @@ def queue(whose: Whose, items: Sequence[Item], to: str, at: int = 0) -> None:
         _home(whose).sent.add(items, to, at)
 
 
+def store_received(whose: Whose, item: Item, audience: str) -> None:
+    """Store an item as a processed message, without delivering it or running its handler."""
+    with _home(whose).db.part():
+        _home(whose).received.add_answer(item, audience, 1)
+
+
 def change(whose: Whose, id_: str, *, to_id: str | None = None, thread: str | None = None) -> None:
     """Give an item another id, or put it into another thread."""
     with _home(whose).db.part():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.storage import statistics
-from peer.storage.task_options import Options
+from peer.storage.task_options import USUAL, Options
 from peer.storage.tasks import Note, Task
 from protocol.tasks import Event, State
 from tests.homes._base import Readable, Whose, _home, _read
@@ -76,10 +76,10 @@ def spent(whose: Whose, on: Task | None = None) -> tuple[int, int]:
     return _home(whose).tasks.spent(0) if on is None else _home(whose).tasks.spent_on(on)
 
 
-def add_task(whose: Whose, id_: str, text: str, at: int) -> Task:
+def add_task(whose: Whose, id_: str, text: str, at: int, options: Options = USUAL) -> Task:
     """Let it have a task for an agent, whatever its charter says."""
     with _home(whose).db.part():
-        return _home(whose).tasks.add(id_, text, "agent", Options(), at)
+        return _home(whose).tasks.add(id_, text, "agent", options, at)
 
 
 def claim(whose: Whose, slot: int, at: int) -> Task | None:

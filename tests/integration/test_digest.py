@@ -10,6 +10,7 @@ import pytest
 from peer.knowledge import digest as digest_module
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.digest import Contributor, Digest, Learned, Part, digest
+from peer.knowledge.visibility import build_reader_beliefs
 from protocol.messages import Answer, Body, Dispute, Endorsement, Insight, Question, Retraction
 from tests.integration.typist import settled as typed
 from tests.network import DAY_MS, Network, settled
@@ -110,7 +111,9 @@ def test_what_is_for_others_names_nothing_private(network: Network) -> None:
     learned(network, "copper conducts")
     network.round()
     assert texts(of(network).topics[0].open) == ["a secret?"]
-    assert "secret" not in of(network, public=True).as_text()
+    for_smith = build_reader_beliefs(network.peers["core"], [network.peers["smith"].address])
+    assert "secret" not in digest(for_smith).as_text()
+    assert "copper" in digest(for_smith).as_text()
 
 
 def test_it_is_bounded_and_says_what_is_left_out(

@@ -409,7 +409,8 @@ def test_an_answer_tells_nobody_abroad_what_is_local() -> None:
     lab.round(1)
     region.send("ada", ALL, Question(text="where is the spare key?"))
     rounds([lab, region], 8)
-    assert homes.knowledge(lab.peers["ada"], "answer")
+    assert homes.knowledge(lab.peers["core"], "question")
+    assert homes.knowledge(lab.peers["ada"], "answer") == []
     assert homes.knowledge(region.peers["ada"], "answer") == []
 
 

@@ -1,0 +1,112 @@
+"""Decide which stored items another peer may see.
+
+`filter_visible` is the only visibility check. Every path that shows stored items to another peer,
+or to an agent that works for one, goes through it: forwarding over links, automatic answers,
+starter packs, expert referrals, task offers and `recall` inside a task. The owner's own commands
+do not use it.
+
+The rules, in order:
+
+1. No reader sees a direct message. Encrypted items are never stored as knowledge.
+2. No reader sees an item that awaits approval, or that its author retracted or erased.
+3. A reader in another cluster does not see an item with the topic `local`, or an answer to one.
+4. A reader in another cluster does not see an item that a charter's `carry` rule holds back.
+5. An answer repeats the text of the items that it cites, so it is hidden if one of them is.
+
+A message that a user addresses to another peer is not a stored item. `peer.governance.policy`
+decides whether it may be sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from functools import partial
+
+from peer.core.context import Context
+from peer.governance.goals import policy_for
+from peer.governance.in_force import authorization
+from peer.knowledge.beliefs import Beliefs
+from peer.storage.knowledge import Node
+from protocol.messages import Answer, Retraction
+from protocol.relay import STAYS, cluster_of
+
+
+def filter_visible(peer: Context, readers: Collection[str], nodes: Iterable[Node]) -> list[Node]:
+    """Return the items that all of the readers may see, in their original order.
+
+    Args:
+        peer: The peer that stores the items.
+        readers: The readers' full addresses. The rules for the peer's own cluster apply even if
+            there are none.
+        nodes: The candidate items.
+    """
+    knowledge = peer.home.knowledge
+    candidates = list(nodes)
+    answers = [node for node in candidates if node.kind == Answer.kind]
+    citations = {answer.id: _list_citations(answer) for answer in answers}
+    cited_ids = {item_id for cited in citations.values() for item_id in cited}
+    items = [*candidates, *knowledge.many(cited_ids).values()]
+
+    hidden = {node.id for node in items if not node.public}
+    hidden |= peer.home.messages.find_withheld({*cited_ids, *(node.id for node in candidates)})
+    hidden |= _find_retracted(peer, items)
+    if any(is_external(peer, reader) for reader in readers):
+        hidden |= _find_local(peer, items)
+        hidden |= _find_blocked_by_charter(peer, items)
+    return [
+        node for node in candidates if hidden.isdisjoint((node.id, *citations.get(node.id, ())))
+    ]
+
+
+def build_reader_beliefs(peer: Context, readers: Collection[str]) -> Beliefs:
+    """Build a view of the peer's knowledge that returns only the items that `readers` may see."""
+    visible = partial(filter_visible, peer, readers)
+    return Beliefs(peer.home, peer.address, peer.clock.wall_ms(), visible)
+
+
+def is_external(peer: Context, address: str) -> bool:
+    """Return whether a full address is outside the peer's cluster."""
+    return cluster_of(address) != peer.identity.cluster
+
+
+def _list_citations(answer: Node) -> tuple[str, ...]:
+    body = answer.item.body
+    return body.claims if isinstance(body, Answer) else ()
+
+
+def _find_retracted(peer: Context, nodes: Sequence[Node]) -> set[str]:
+    """Return the ids of the items that their own authors retracted."""
+    # A retraction cannot itself be retracted (KNOW-6).
+    authors = {node.id: node.author for node in nodes if node.kind != Retraction.kind}
+    retractions = peer.home.knowledge.said_of(authors, ("retracts",))
+    return {
+        item_id
+        for item_id, links in retractions.items()
+        if any(link.author == authors[item_id] for link in links)
+    }
+
+
+def _find_local(peer: Context, nodes: Sequence[Node]) -> set[str]:
+    """Return the ids of the items with the topic `local`, and of the answers to such items."""
+    knowledge = peer.home.knowledge
+    question_ids = {node.id: node.item.head.re or "" for node in nodes if node.kind == Answer.kind}
+    items = [*nodes, *knowledge.many(set(question_ids.values())).values()]
+    topics = knowledge.topics_of([node.n for node in items])
+    local_ids = {node.id for node in items if STAYS in topics.get(node.n, ())}
+    return {node.id for node in nodes if local_ids & {node.id, question_ids.get(node.id)}}
+
+
+def _find_blocked_by_charter(peer: Context, nodes: Sequence[Node]) -> set[str]:
+    """Return the ids of the items that this peer's charters, or the author's, keep in the cluster.
+
+    The verdict `approve` blocks an item too, because no steward is asked about stored items.
+    """
+    blocked: set[tuple[str, str]] = set()
+    for author, kind in {(node.author, node.kind) for node in nodes}:
+        policies = [authorization(peer).policy]
+        if not is_external(peer, author):
+            policies.append(policy_for(peer.home, peer.identity.network, author))
+        for policy in policies:
+            if not policy.is_known or policy.rule("carry", kind).verdict not in ("free", "notice"):
+                blocked.add((author, kind))
+    return {node.id for node in nodes if (node.author, node.kind) in blocked}

@@ -1,0 +1,24 @@
+"""Find the other peers that can read what a task's agent writes."""
+
+from __future__ import annotations
+
+from peer.core.context import Context
+from peer.storage.tasks import Task
+from peer.tasks import rights
+
+
+def list_readers(peer: Context, task: Task) -> set[str]:
+    """Return the full addresses of the other peers that a task's result can reach.
+
+    These are the submitter, earlier assignees and the author of the question that the task answers.
+    A subtask inherits the readers of its ancestors, because their agents read its result.
+
+    Raises:
+        NotFoundError: The task answers a question that is no longer stored.
+    """
+    readers: set[str] = set()
+    for ancestor in peer.home.tasks.causes(task):
+        readers |= rights.others(peer, ancestor)
+        if ancestor.options.question:
+            readers.add(peer.home.messages.get(ancestor.options.question).author)
+    return readers
