@@ -199,10 +199,14 @@ def test_recall_in_a_task_shows_local_insights_only_for_a_reader_in_the_cluster(
     peer("knowledge", "retract", "--as", "core", retracted)
     head = Head(author=reader, kind=Question.kind, salt="a" * 26, at=1)
     question = compose(head, Question(text="Where is it?"))
-    options = {"question": {"question": question.id}, "keeper": {"keeper": reader}}
+    options = {
+        "question": Options(question=question.id),
+        "keeper": Options(keeper=reader),
+        "assignee": Options(),
+    }
     with opened(peer, "core") as core:
         homes.store_received(core, question, core.address)
-        homes.add_task(core, "b" * 26, "Find it.", 1, Options(**options.get(origin, {})))
+        homes.add_task(core, "b" * 26, "Find it.", 1, options[origin])
         task = claimed(core)
         if origin == "assignee":
             homes.begin_session(core, task, reader, 1)

@@ -409,7 +409,7 @@ def test_check_from_the_dashboard_needs_work_shell(typist: Typist, kay: Visitor)
     kay.post("/do", 403, form="1", **form)
     assert typist("tasks", "--as", "kay", "--all", "--json").json == []
     typist("config", "set", "work.shell", "yes", "--as", "kay")
-    kay.post("/do", form="2", **form)
+    kay.post("/do", 303, form="2", **form)
     assert len(typist("tasks", "--as", "kay", "--all", "--json").json) == 1
 
 
