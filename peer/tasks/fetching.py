@@ -11,8 +11,9 @@ import shutil
 from peer.core.context import Context
 from peer.core.rows import Shown
 from peer.storage.paths import expanded
-from peer.tasks import repository
 from peer.tasks.queue import folder_of
+from peer.tasks.task_branch import find_branch_source
+from peer.tasks.user_repository import UserRepository, name_branch
 from protocol import canonical
 from protocol.errors import HomeError, NotFoundError, UsageError
 from protocol.records import record
@@ -41,15 +42,18 @@ def fetch(peer: Context, prefix: str, into: str | None, branch: str | None) -> F
     repo, folder = task.options.repo, os.path.abspath(expanded(into or "."))
     if branch and not repo:
         raise UsageError(f"{task.id[:8]} has no branch; leave out --branch")
-    if not (repo and repository.has(repo, task.id)) and not names:
+    branch_source = find_branch_source(peer, task) if repo else None
+    if branch_source is None and not names:
         raise NotFoundError(f"{task.id[:8]} has made no files and no commits so far")
     if made.get("changed") == [] and not names:
         raise NotFoundError(f"{task.id[:8]} changed nothing in {repo}")
     pairs = _pairs(os.path.join(folder_of(peer, task.id), RESULT), names, folder)
     where, name = "", ""
-    if repo:
-        where = folder if into else repo
-        name = repository.bring(repo, task.id, where, branch)
+    if branch_source is not None:
+        # Another peer's task has no repository of this user, so the default is the current one.
+        where = folder if into or task.options.keeper else repo
+        name = branch or name_branch(task.id)
+        UserRepository(where).copy_branch(branch_source, name_branch(task.id), name)
     for source, target in pairs:
         try:
             with open(source, "rb") as old, open(target, "xb") as new:

@@ -18,8 +18,9 @@ from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import rights
 from peer.tasks.agents import is_one_free
-from peer.tasks.parcels import ORIGIN, PROOF, has_commits, names
+from peer.tasks.parcels import PROOF, has_commits, names
 from peer.tasks.queue import PACKED, folder_of, is_for_agents, methods
+from peer.tasks.task_branch import WORKSPACE
 from protocol import canonical, limits, wire
 from protocol.errors import HumanNeededError, UsageError
 from protocol.messages import Attachment, Item, Step
@@ -62,7 +63,7 @@ def take(peer: Context, item: Item) -> str | None:
     id_ = earlier.id if earlier else canonical.b32(peer.entropy.draw(16))
     level: Level = next((one for one in LEVELS if one == body.level), "normal")
     files = item.head.attachments
-    repo = os.path.join(folder_of(peer, id_), ORIGIN) if has_commits(files) else ""
+    repo = os.path.join(folder_of(peer, id_), WORKSPACE) if has_commits(files) else ""
     tokens, micros = _budgets(peer, keeper, body)
     options = Options(
         keeper=keeper, level=level, budget=micros, tokens=tokens, lease=body.lease,

@@ -76,9 +76,9 @@ def details(peer: Context, task: Task) -> Row:
     said, made = canonical.decode(task.said.encode()), canonical.decode(task.made.encode())
     assert isinstance(said, dict)
     if task.state == "done" and made.get("changed") and not task.options.keeper:
-        from peer.tasks.repository import merged  # few tasks have one
+        from peer.tasks.user_repository import list_branches_containing  # Few tasks need git.
 
-        if branches := merged(task.options.repo, made["commit"]):
+        if branches := list_branches_containing(task.options.repo, made["commit"]):
             made["merged"] = branches
     return {name: said[name] for name in field_names(type(task.options)) if name in said} | {
         "after": [one.id for one in peer.home.tasks.before(task)],

@@ -6,8 +6,8 @@ is unpacked is let go, so it is unpacked once, whatever is interrupted.
 
 from __future__ import annotations
 
+import json
 import os
-import shutil
 from collections.abc import Iterator, Sequence
 from functools import partial
 
@@ -17,26 +17,30 @@ from peer.mail.save_attachments import safe_name, save
 from peer.storage.blobs import part_bytes
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
-from peer.tasks import repository
+from peer.tasks.bundles import parse_bundle
+from peer.tasks.deletion import delete_tree
 from peer.tasks.fetching import RESULT
+from peer.tasks.git_rules import GitRules
 from peer.tasks.queue import FILES, folder_of
+from peer.tasks.task_branch import open_branch, receive_task
 from protocol import canonical, limits
-from protocol.errors import UsageError
+from protocol.errors import SomaError, UsageError
 from protocol.messages import Attachment
 
-ORIGIN = "origin.git"  # the commits that came with a task of somebody else, in its folder
 PROOF = ("command", "status", "commit", "tree", "learned")  # in what is told of a result
 _BUNDLE = "commits/bundle"  # which no file can be called; several are one, in their order
+_ATTRIBUTES = "commits/attributes"  # The submitter's git attributes that no commit contains.
+_GIT_PARTS = (_BUNDLE, _ATTRIBUTES)
 
 
 def names(attachments: Sequence[Attachment]) -> tuple[str, ...]:
     """What the files among attachments are called here."""
-    return tuple(safe_name(one.name) for one in attachments if one.name != _BUNDLE)
+    return tuple(safe_name(one.name) for one in attachments if one.name not in _GIT_PARTS)
 
 
 def hashes(attachments: Sequence[Attachment]) -> tuple[str, ...]:
     """Those of the same files, as their author signed them."""
-    return tuple(one.sha256 for one in attachments if one.name != _BUNDLE)
+    return tuple(one.sha256 for one in attachments if one.name not in _GIT_PARTS)
 
 
 def has_commits(attachments: Sequence[Attachment]) -> bool:
@@ -44,30 +48,43 @@ def has_commits(attachments: Sequence[Attachment]) -> bool:
     return any(one.name == _BUNDLE for one in attachments)
 
 
-def pack(
-    peer: Context, task: Task, files: Sequence[str], since: str = ""
-) -> tuple[Attachment, ...]:  # fmt: skip
-    """Keep files and the commits of a task, those `since` one, so that a message can name them.
+def pack(peer: Context, task: Task, files: Sequence[str]) -> tuple[Attachment, ...]:
+    """Store files and a task's commits as attachments, so that a message can name them.
 
-    UsageError where they are too large, SomaError where git refuses.
+    Raises:
+        UsageError: They are too large for a message.
+        SomaError: Git failed.
     """
-    sources, repo = [file_source(path) for path in files], task.options.repo
-    bundle = os.path.join(folder_of(peer, task.id), f"{os.getpid()}.bundle")
-    make_private_folder(os.path.dirname(bundle))
+    sources = [file_source(path) for path in files]
+    bundle_path = os.path.join(folder_of(peer, task.id), f"{os.getpid()}.bundle")
     try:
-        if repo and repository.bundle(repo, repository.branch_of(task.id), bundle, since):
-            size = os.path.getsize(bundle)
-            begins = range(0, size, limits.blob_bytes_max)
-            if len(sources) + len(begins) > limits.attachments_max:
+        if task.options.repo:
+            sources += _export_commits(peer, task, bundle_path)
+            if len(sources) > limits.attachments_max and os.path.exists(bundle_path):
                 raise UsageError(
-                    f"the commits of {repo} have {size >> 20} MiB, too much for a message; have"
-                    " it done on this machine"
+                    f"the task's commits ({os.path.getsize(bundle_path) >> 20} MiB) and files are"
+                    " too large for a message; run the task on the machine that has the repository"
                 )
-            sources += [Source(_BUNDLE, partial(_part, bundle, at)) for at in begins]
-        return tuple(one.attachment for one in keep_attachments(peer, sources, encrypted=False))
+        stored = keep_attachments(peer, sources, encrypted=False)
+        return tuple(entry.attachment for entry in stored)
     finally:
-        if os.path.exists(bundle):
-            os.unlink(bundle)
+        if os.path.exists(bundle_path):
+            os.unlink(bundle_path)
+
+
+def _export_commits(peer: Context, task: Task, bundle_path: str) -> list[Source]:
+    """Write a task's bundle, and return its parts with the submitter's attributes."""
+    with open_branch(peer, task) as branch:
+        if not branch.write_bundle(bundle_path):
+            return []
+        rules = GitRules() if task.options.keeper else branch.read_rules()
+    offsets = range(0, os.path.getsize(bundle_path), limits.blob_bytes_max)
+    sources = [Source(_BUNDLE, partial(_part, bundle_path, offset)) for offset in offsets]
+    # A worker must know every filter, or it would put a secret into the shared folder unencrypted.
+    if rules.global_attributes or rules.info_attributes:
+        attributes = {"global": rules.global_attributes, "info": rules.info_attributes}
+        sources.append(Source(_ATTRIBUTES, lambda: iter([json.dumps(attributes).encode()])))
+    return sources
 
 
 def _part(path: str, at: int) -> Iterator[bytes]:
@@ -81,25 +98,47 @@ def _part(path: str, at: int) -> Iterator[bytes]:
 
 
 def unpack(peer: Context, task: Task) -> None:
-    """Bring what came with a task, or with its result, to its folder and its branch."""
-    is_mine = not task.options.keeper
-    item = canonical.decode(task.made.encode()).get("message") if is_mine else task.cause
-    if not item or not peer.home.attachments.of(item):
+    """Move the attachments of a task, or of its result, to the task's folder and branch.
+
+    After an error the attachments are kept, so a repeated call fails in the same way.
+
+    Raises:
+        ChangeRefusedError: A result changes a filtered file or a submodule.
+        SomaError: The commits are invalid, or git failed.
+    """
+    is_result = not task.options.keeper
+    message_id = canonical.decode(task.made.encode()).get("message") if is_result else task.cause
+    if not message_id or not peer.home.attachments.of(message_id):
         return
-    folder = os.path.join(folder_of(peer, task.id), RESULT if is_mine else FILES)
-    shutil.rmtree(folder, ignore_errors=True)  # an interruption may have left a part
+    folder = os.path.join(folder_of(peer, task.id), RESULT if is_result else FILES)
+    delete_tree(folder)  # An interruption may have left some of the files.
     make_private_folder(folder)
-    message = peer.home.messages.get(item)
-    parts = [one.path for one in save(peer, message, folder) if one.name == _BUNDLE]
-    if parts and task.options.repo:
-        with open(parts[0], "ab") as whole:
-            for path in parts[1:]:
-                with open(path, "rb") as part:
-                    shutil.copyfileobj(part, whole)
-        branch = repository.branch_of(task.id)
-        repository.take_in(os.path.dirname(folder), task.options.repo, branch, parts[0],
-                           message.author)  # fmt: skip
-    for path in parts:
-        os.unlink(path)
+    message = peer.home.messages.get(message_id)
+    parts = dict.fromkeys(_GIT_PARTS, b"")
+    for saved in save(peer, message, folder):
+        if saved.name in parts:
+            with open(saved.path, "rb") as file:
+                parts[saved.name] += file.read()
+            os.unlink(saved.path)
+    if parts[_BUNDLE] and task.options.repo:
+        bundle = parse_bundle(parts.pop(_BUNDLE))
+        if is_result:
+            with open_branch(peer, task) as branch:
+                branch.receive_result(bundle, message.author)
+        else:
+            receive_task(peer, task, bundle, _parse_attributes(parts[_ATTRIBUTES]))
     with peer.home.transaction():
-        peer.home.attachments.let_go([item])
+        peer.home.attachments.let_go([message_id])
+
+
+def _parse_attributes(data: bytes) -> GitRules:
+    if not data:
+        return GitRules()
+    try:
+        attributes = json.loads(data)
+        return GitRules(
+            global_attributes=os.fsdecode(os.fsencode(attributes["global"])),
+            info_attributes=os.fsdecode(os.fsencode(attributes["info"])),
+        )
+    except (KeyError, RecursionError, TypeError, ValueError) as error:
+        raise SomaError("the git attributes that came with the task are damaged") from error

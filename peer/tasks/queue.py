@@ -19,12 +19,14 @@ from peer.storage.paths import make_private_folder
 from peer.storage.task_options import USUAL, Options
 from peer.storage.tasks import Task
 from peer.tasks import rights
+from peer.tasks.deletion import delete_tree
 from protocol import DAY_MS, canonical, tasks
 from protocol.errors import HomeError, SomaError, UsageError
 from protocol.records import replace
 from protocol.tasks import AGENT, PLAIN, SHELL, THINK, Event, State
 
 FOLDER = "tasks"  # in the identity's directory: one folder for each task that needs one
+MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
 FILES = "files"  # below that: what it was given
 LOG = "log"  # and what its agent or program said, for people
 PACKED = "packed"  # in what a task made: the attachments that go with its result
@@ -78,10 +80,10 @@ def add(
     if by is not None and not options.engine and is_for_agents(peer, method):
         options = replace(options, engine=by.options.engine)  # others may have more rights
     if options.repo:
-        from peer.tasks import repository
+        from peer.tasks.user_repository import UserRepository
 
         options = replace(options, repo=os.path.abspath(options.repo))
-        repository.found(options.repo)
+        UserRepository(options.repo)  # This raises if tasks cannot run there.
     if after and options.every:
         raise UsageError("what comes again and again waits for no other task; leave out --after")
     earlier = [peer.home.tasks.get(prefix) for prefix in after]
@@ -450,7 +452,7 @@ def drain(peer: Context, label: str, path: str) -> list[Task]:
 def forget(peer: Context) -> None:
     """Let go of what was over `work.keep_days` ago, as days of this home, with all files of it.
 
-    Where a worktree has something that is in no commit, its task stays, and a person is told.
+    A task whose work never reached the user's repository is kept, and the user is told.
     """
     day = peer.home.state.days_lived
     with peer.home.transaction():
@@ -468,6 +470,10 @@ def forget(peer: Context) -> None:
             peer.home.concerns.renew(_KEPT, "warn", said, mend, now)
         else:
             peer.home.concerns.resolve(_KEPT, now)
+    if peer.folder is not None and os.path.isdir(os.path.join(peer.folder, MIRRORS)):
+        from peer.tasks.mirror import prune_mirrors  # Most peers never need git.
+
+        prune_mirrors(peer.folder, lambda task_id: os.path.isdir(folder_of(peer, task_id)))
 
 
 def _removed(peer: Context, task: Task) -> str:
@@ -475,17 +481,17 @@ def _removed(peer: Context, task: Task) -> str:
     if peer.folder is None:
         return ""
     folder = folder_of(peer, task.id)
-    if task.options.repo:
-        from peer.tasks import repository
+    try:
+        if task.options.repo:
+            from peer.tasks.workspace import release_workspace
 
-        try:
-            # Of somebody else's task all that counts was sent.
-            if why := repository.remove(folder, anyway=bool(task.options.keeper)):
-                return why
-        except SomaError as error:
-            return str(error)
-    shutil.rmtree(folder, ignore_errors=True)
-    return f"{folder} cannot be deleted" if os.path.exists(folder) else ""
+            release_workspace(peer, task)
+        delete_tree(folder)
+    except SomaError as error:
+        return str(error)
+    except OSError as error:
+        return f"{folder} cannot be deleted ({error.strerror})"
+    return ""
 
 
 def _saved(task: Task) -> dict[str, object]:

@@ -234,8 +234,11 @@ def _packed(peer: Context, task: Task) -> tuple[Attachment, ...]:
     if not (task.options.repo or task.options.files):
         return ()
     from peer.tasks import parcels  # most tasks are a text
+    from peer.tasks.read_only import ChangeRefusedError
 
-    parcels.unpack(peer, task)
+    # The next attempt starts without the refused commits of an unfinished one.
+    with suppress(ChangeRefusedError):
+        parcels.unpack(peer, task)
     folder = os.path.join(queue.folder_of(peer, task.id), queue.FILES)
     return parcels.pack(peer, task, [os.path.join(folder, name) for name in task.options.files])
 

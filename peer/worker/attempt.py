@@ -18,8 +18,8 @@ from peer.storage.paths import home_of, identities, make_private_folder
 from peer.storage.tasks import Task
 from peer.tasks import rights
 from peer.tasks.queue import LOG, folder_of
-from peer.tasks.repository import FOLDER
 from peer.tasks.starting import AGENT, TASK
+from peer.tasks.task_branch import WORKSPACE
 from peer.worker.choice import API
 from peer.worker.outcome import Outcome
 from peer.worker.process import Process
@@ -62,7 +62,7 @@ class Attempt:
         A sandbox lets them write there. So nothing that we write stands in it: they could put a
         link in its stead, and have us write wherever that leads.
         """
-        return os.path.join(self.folder, FOLDER if self.task.options.repo else WORKDIR)
+        return os.path.join(self.folder, WORKSPACE if self.task.options.repo else WORKDIR)
 
     def say(self, text: str) -> None:
         """Add to the log, which people may be watching."""

@@ -11,7 +11,6 @@ from peer.core.rows import one_line
 from peer.storage.tasks import Note, Session, Task
 from peer.tasks import brain
 from peer.tasks.queue import FILES, SKILLS
-from peer.tasks.repository import branch_of
 from peer.tasks.rights import reach
 from peer.worker.attempt import Attempt
 from protocol.tasks import AGENT, THINK
@@ -96,13 +95,13 @@ def _lines(one: Attempt) -> Iterator[str]:
         folder = os.path.join(one.folder, FILES)
         yield f"\nFiles for it are in {folder}: {', '.join(options.files)}"
     for other in peer.home.tasks.before(task):
-        where = f" (its commits: {branch_of(other.id)})" if other.options.repo else ""
-        yield f"\nResult of `{one_line(other.text, 80)}`{where}. {NOTE}"
+        yield f"\nResult of `{one_line(other.text, 80)}`. {NOTE}"
         yield from _data((other.result or "")[:result_chars_shown])
     if options.repo:
         yield (
-            f"\nYou are in a worktree of {options.repo}, on a branch of your own. What you leave"
-            " here is committed for you and counts, but not what git ignores."
+            "\nYou are in a private git clone. The files that you leave in it are committed for"
+            " you, except those that git ignores; your own commits are not kept. Submodules and"
+            " files with a git filter (git-crypt, LFS) are read-only."
         )
     if options.check:
         yield f"\nYour work counts once this command accepts it: {options.check}"

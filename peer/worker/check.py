@@ -18,16 +18,19 @@ from typing import Any
 
 from peer.core.rows import one_line
 from peer.storage.paths import write_private
-from peer.tasks import parcels, repository, rights
+from peer.tasks import parcels, rights, workspace
 from peer.tasks.fetching import RESULT
 from peer.tasks.guests import short
 from peer.tasks.queue import PACKED
+from peer.tasks.read_only import ChangeRefusedError
+from peer.tasks.snapshot import run_unconfined
 from peer.tasks.team import UNGUARDED
 from peer.worker.attempt import Attempt, listen
 from peer.worker.outcome import Outcome
 from protocol import HOUR_MS, canonical, wire
 from protocol.errors import SomaError, UsageError
 from protocol.records import replace
+from protocol.tasks import tries_max
 
 lines_max, chars_max, files_max = 40, 4_000, 500
 _WHOLE = "whole-result.txt"  # where a message has no room for it
@@ -45,32 +48,46 @@ _JUDGES = re.compile(
 
 def judged(one: Attempt, work: Callable[[Attempt], Outcome]) -> Outcome:
     """What comes of an attempt, with what it made."""
-    task, tree = one.task, None
+    task = one.task
     try:
         parcels.unpack(one.peer, task)
-        if task.options.repo:
-            branch = repository.branch_of(task.id)
-            tree = repository.prepared(one.folder, task.options.repo, branch)
+        if task.options.repo and task.result is None:
+            workspace.prepare_workspace(one.peer, task, run_unconfined)
+    except ChangeRefusedError as error:
+        return _refuse_change(one, error)
     except (OSError, SomaError) as error:
         return Outcome(fault=str(error), for_good=isinstance(error, UsageError))
     # With a result its agent was done, and what comes now was interrupted.
     done = work(one) if task.result is None else Outcome(result=task.result, made=task.made)
     try:
-        return _checked(one, tree, done)
+        return _checked(one, done)
+    except ChangeRefusedError as error:
+        return done if done.fault else _refuse_change(one, error)
     except (OSError, SomaError) as error:
         return done if done.fault else Outcome(fault=one_line(str(error), 300))
 
 
-def _checked(one: Attempt, tree: repository.Worktree | None, done: Outcome) -> Outcome:
+def _refuse_change(attempt: Attempt, error: ChangeRefusedError) -> Outcome:
+    """Return the work to the agent, and fail on the last try: the user must not accept it."""
+    attempt.say(f"--- {error}")
+    if attempt.task.tries + 1 >= tries_max:
+        return Outcome(fault=str(error), for_good=True)
+    return Outcome(refused=str(error))
+
+
+def _checked(one: Attempt, done: Outcome) -> Outcome:
     task, made = one.task, canonical.decode(done.made.encode())
-    commit, files = "", list[str]()
-    if tree is not None:
-        subject = f"{one_line(task.text, 70)}\n\nTask {task.grant.replace(':', ', attempt ')}"
-        commit = repository.commit_work(tree, one.peer.address, subject)
-        files = repository.changed(tree, commit)
-        made |= {"branch": tree.branch, "commit": commit, "changed": _some(files)}
+    head = None
+    files: Sequence[str] = ()
+    if task.options.repo:
+        if "by" in made:
+            head = workspace.read_result(one.peer, task)
+        else:
+            head = workspace.commit_workspace(one.peer, task, run_unconfined)
+        files = head.changed_files
+        made |= {"branch": head.branch, "commit": head.commit, "changed": _some(files)}
     if task.options.keeper:
-        _pack(one, made, tree, None if done.fault else done.result)
+        _pack(one, made, head, None if done.fault else done.result)
     if done.fault:
         return done
     done = replace(done, made=_text(made))
@@ -83,20 +100,20 @@ def _checked(one: Attempt, tree: repository.Worktree | None, done: Outcome) -> O
     one.say(f"--- {task.options.check}")
     came = "by" in made and "files" in made  # what another peer handed in
     where = os.path.join(one.folder, RESULT) if came else one.workdir
-    with nullcontext(where) if tree is None else repository.fresh(tree, commit) as folder:
-        ended = _run(one, folder)
+    with nullcontext() if head is None else workspace.clone_for_check(one.peer, task) as clone:
+        ended = _run(one, where if clone is None else clone.directory)
     if isinstance(ended, Outcome):
         return ended
     code, said = ended
     made["check"] = {"status": code, "said": said, "judges": _some(judges(files, one))}
-    if tree is not None:
-        made["check"]["tree"] = repository.hash_of(tree, commit)
+    if head is not None:
+        made["check"]["tree"] = head.tree
     why = f"`{task.options.check}` ended with {code}" if code else ""
     return replace(done, made=_text(made), refused=f"{why}:\n{said}" if why else "")
 
 
 def _pack(
-    one: Attempt, made: dict[str, Any], tree: repository.Worktree | None, result: str | None
+    one: Attempt, made: dict[str, Any], head: workspace.TaskCommit | None, result: str | None
 ) -> None:  # fmt: skip
     """Have ready what goes back to whose task it is, also from who cannot go on."""
     folder, tasks = os.path.join(one.folder, RESULT), one.peer.home.tasks
@@ -104,9 +121,9 @@ def _pack(
     if result and short(result) != result:
         files.append(os.path.join(one.folder, _WHOLE))
         write_private(files[-1], result.encode())
-    if tree is not None:
-        made["tree"] = repository.hash_of(tree, made["commit"])
-    packed = parcels.pack(one.peer, one.task, files, "" if tree is None else tree.base)
+    if head is not None:
+        made["tree"] = head.tree
+    packed = parcels.pack(one.peer, one.task, files)
     made[PACKED] = [wire.dump(file) for file in packed]
     with one.peer.home.transaction():
         tasks.hand_in(one.task.id, one.task.attempt, result, _text(made))

@@ -15,7 +15,10 @@ from peer.mail.attachments import Source
 from peer.mail.send import send
 from peer.stewards.approvals import approval_rows
 from peer.storage.task_options import Options
-from peer.tasks import claims, queue, repository, spending, starting, team
+from peer.tasks import bundles, claims, queue, spending, starting, team
+from peer.tasks.git import Git
+from peer.tasks.git_rules import GitRules
+from peer.tasks.mirror import open_quarantine
 from peer.worker.attempt import name_of
 from peer.worker.loop import in_slot
 from peer.worker.methods import doing
@@ -169,23 +172,25 @@ def test_a_small_bundle_fills_no_disk(
         git(repo, "add", ".")
         git(repo, "commit", "-qm", "more")
 
-    def take(name: str) -> None:
-        git(repo, "bundle", "create", "-q", path := str(tmp_path / "bundle"), "HEAD")
-        repository.take_in(str(tmp_path), str(tmp_path / "mine"), name, path, "scout@lab")
+    def unpack_head() -> None:
+        git(repo, "bundle", "create", "-q", str(tmp_path / "bundle"), "HEAD")
+        bundle = bundles.parse_bundle((tmp_path / "bundle").read_bytes())
+        with open_quarantine(str(tmp_path), "sha1", GitRules(), None) as quarantine:
+            bundles.unpack_bundle(quarantine, bundle, strict=False)
 
-    take("peer/fine")
+    unpack_head()
     if bomb in ("file", "history"):
         monkeypatch.setattr(f"peer.tasks.packs.{bomb}_bytes_max", 10**6 * (1 + (bomb != "file")))
     else:
-        monkeypatch.setattr(repository, "list_bytes_max", 10**6, raising=False)
+        monkeypatch.setattr(bundles, "listing_bytes_max", 10**6)
         tree = git(repo, "rev-parse", "HEAD:")
         for _ in range(2 if bomb == "copies" else 6):
             lines = "".join(f"040000 tree {tree}\t{name}\n" for name in range(65))
-            tree = repository.Git(str(repo))("mktree", given=lines)
+            tree = Git.isolated(str(repo)).run("mktree", stdin=lines)
         git(repo, "update-ref", "HEAD", git(repo, "commit-tree", tree, "-m", "mended"))
     with pytest.raises(SomaError, match="too large"):
-        take("peer/bomb")
-    assert not git(tmp_path / "mine", "branch", "--list", "peer/bomb")
+        unpack_head()
+    assert not list(tmp_path.glob("*.git"))
 
 
 @pytest.mark.parametrize(("method", "attempt"), [("agent", 0), ("echo", 1), ("agent", 1)])

@@ -12,7 +12,9 @@ import pytest
 
 from peer.core.settings_editor import change
 from peer.storage.task_options import Options
-from peer.tasks import queue, repository
+from peer.tasks import queue
+from peer.tasks.bundles import parse_bundle
+from peer.tasks.task_branch import open_branch
 from peer.worker.attempt import name_of
 from peer.worker.loop import in_slot
 from peer.worker.methods import doing
@@ -63,8 +65,10 @@ def test_a_bundle_that_lies_leaves_my_repository_sound(
     bundle = tmp_path / "bundle"
     pack = made("pack-objects", "-q", "--stdout", given=packed)
     bundle.write_bytes(f"# v2 git bundle\n{heads}\n".encode() + pack)
-    with pytest.raises(SomaError):
-        repository.take_in(str(tmp_path / "task"), str(repo), "peer/a", str(bundle), "scout@lab")
+    with opened(settled(tmp_path), "core") as core:
+        task = queue.add(core, "mend it", options=Options(repo=str(repo)))
+        with open_branch(core, task) as branch, pytest.raises(SomaError):
+            branch.receive_result(parse_bundle(bundle.read_bytes()), "scout@lab")
     git(repo, "fsck", "--strict")
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
+import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,8 +17,12 @@ from peer.core.context import Context, open_peer
 from peer.storage.paths import choose
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
-from peer.tasks import queue, repository
+from peer.tasks import queue, workspace
+from peer.tasks.fetching import fetch as fetch_result
+from peer.tasks.snapshot import run_unconfined
+from peer.tasks.user_repository import UserRepository, count_uncommitted_files
 from protocol.errors import SomaError, UsageError
+from protocol.records import replace
 from tests import homes
 from tests.integration.typist import settled
 
@@ -76,6 +80,24 @@ class Shop:
         """A file as it is on the branch of a task."""
         return git(self.repo, "show", f"peer/{task.id[:8]}:{name}")
 
+    def commit_files(self, files: dict[str, str]) -> None:
+        """Write files to the user's repository and commit them on the current branch."""
+        for name, text in files.items():
+            (self.repo / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.repo / name).write_text(text)
+        git(self.repo, "add", "--force", "--", *files)
+        git(self.repo, "commit", "-qm", "add files")
+
+    def list_mirrors(self) -> list[Path]:
+        """Return the peer's mirrors."""
+        return sorted(Path(self.peer.folder or "", queue.MIRRORS).glob("*.git"))
+
+    def forget_finished_tasks(self) -> None:
+        """Run the daily clean-up as if all finished tasks were old."""
+        keep_nothing = replace(self.peer.settings.work, keep_days=0)
+        self.peer.settings = replace(self.peer.settings, work=keep_nothing)
+        queue.forget(self.peer)
+
 
 @pytest.fixture
 def shop(tmp_path: Path) -> Iterator[Shop]:
@@ -105,21 +127,19 @@ def test_work_is_committed_to_a_branch_of_its_own(shop: Shop) -> None:
     )  # fmt: skip
 
 
-def test_commits_of_an_agent_stay_wherever_it_made_them(shop: Shop) -> None:
-    """It commits, goes to another branch, commits there, and leaves a lock and a change behind."""
-    task, commit = shop.add(), f"git {' '.join(_ME)} commit -qam"
+def test_the_agents_own_commits_are_replaced_by_one_commit_of_its_files(shop: Shop) -> None:
+    """TEAM-61: it commits on two branches, then leaves a lock and an uncommitted file."""
+    task = shop.add()
     shop.work(
-        f"echo 1 > price.txt; {commit} one; git switch -qc other main; echo 2 > test.sh;"
-        f" {commit} two;"
+        "set -e; echo 1 > price.txt; git commit -qam one; git switch -qc other; echo 2 > test.sh;"
+        " git commit -qam two;"
         ' echo 3 > more; touch "$(git rev-parse --git-dir)/index.lock"; echo ok'
     )
     assert shop.now(task).state == "done"
     branch = f"peer/{task.id[:8]}"
-    assert git(shop.repo, "log", "--format=%s", f"main..{branch}").split("\n") == [
-        "mend the price", "two", "one",
-    ]  # fmt: skip
-    assert shop.file(task, "more") == "3"
-    assert git(shop.repo, "log", "--format=%s", "main..other") == "two"
+    assert git(shop.repo, "log", "--format=%s", f"main..{branch}") == "mend the price"
+    assert shop.made(task)["changed"] == ["more", "price.txt", "test.sh"]
+    assert git(shop.repo, "branch", "--format=%(refname:short)").split() == ["main", branch]
 
 
 def test_an_agent_that_lies_is_told_and_then_a_person_asked(shop: Shop) -> None:
@@ -149,8 +169,7 @@ def test_what_a_check_accepts_is_what_was_committed(shop: Shop) -> None:
     shop.work("echo true > test.sh; touch helps.log; mkdir -p .github; echo > .github/ci; echo ok")
     assert shop.now(task).state == "done"
     assert shop.made(task)["check"]["judges"] == [".github/ci", "test.sh"]
-    assert sorted(os.listdir(shop.folder(task))) == ["brief.md", "log", "repo", "repo.json"]
-    assert git(shop.repo, "worktree", "list").count("\n") == 1, "that of the check is gone"
+    assert not list(shop.folder(task).glob("check*"))
 
 
 def test_a_check_may_close_its_output_and_go_on(shop: Shop) -> None:
@@ -184,60 +203,64 @@ def test_what_was_uncommitted_when_all_died_is_still_there(shop: Shop) -> None:
     assert shop.file(task, "price.txt") == "half"
 
 
-def test_a_worktree_stays_while_anything_in_it_is_in_no_commit(shop: Shop) -> None:
-    task = shop.add()
-    shop.work("echo right > price.txt; touch kept.log; git init -q new; echo ok")
-    folder, tree = str(shop.folder(task)), shop.folder(task) / "repo"
-    assert "kept.log in " in repository.remove(folder)
-    (tree / "kept.log").unlink()
-    assert "new/ in " in repository.remove(folder), "a repository within it"
-    (tree / "new").rename(shop.repo.parent / "new")
-    git(tree, "switch", "-q", f"peer/{task.id[:8]}")
-    (tree / "price.txt").write_text("changed since")
-    assert "price.txt in " in repository.remove(folder)
-    git(tree, "add", ".")
-    assert "changes in " in repository.remove(folder)
-    git(tree, "commit", "-qm", "more")
-    git(tree, "checkout", "-q", "--detach")
-    (tree / "price.txt").write_text("again")
-    git(tree, "commit", "-qam", "on no branch")
-    assert "changes in " in repository.remove(folder)
-    git(tree, "switch", "-q", "-")
-    assert repository.remove(folder) == ""
-    assert not tree.exists()
-    assert shop.file(task, "price.txt") == "changed since"
-    assert git(shop.repo, "worktree", "list").count("\n") == 0
-
-
-def test_work_goes_on_where_its_folder_was_deleted(shop: Shop) -> None:
-    """From what is on its branch; and a branch on which nothing was done is not kept."""
+def test_forgetting_deletes_files_and_empty_branches_and_at_last_the_mirror(shop: Shop) -> None:
     idle = shop.add()
     shop.work("echo nothing to do")
-    task = shop.add(check="false")
-    shop.work("echo >> lines; echo ok")
-    for one in (idle, task):
-        assert repository.remove(str(shop.folder(one))) == ""
+    task = shop.add(review=True)
+    shop.work("echo right > price.txt; touch ignored.log; echo ok")
+    (mirror,) = shop.list_mirrors()
+    shop.forget_finished_tasks()
+    assert not shop.folder(idle).exists()
     branches = git(shop.repo, "branch", "--format=%(refname:short)").split()
     assert branches == ["main", f"peer/{task.id[:8]}"]
+    refs = git(mirror, "for-each-ref", "--format=%(refname)").split()
+    assert refs
+    assert all(task.id[:8] in ref for ref in refs)
+    queue.accept(shop.peer, task.id)
+    shop.forget_finished_tasks()
+    assert not shop.folder(task).exists()
+    assert shop.list_mirrors() == []
+    assert shop.file(task, "price.txt") == "right"
+
+
+def test_forgetting_keeps_a_task_whose_work_was_never_committed(shop: Shop) -> None:
+    task = shop.add()
+    shop.work("echo half > price.txt; kill -9 $PPID")
+    queue.stop(shop.peer, task.id)
+    shop.forget_finished_tasks()
+    assert (shop.folder(task) / "repo" / "price.txt").read_text() == "half\n"
+    shutil.rmtree(shop.folder(task) / "repo")
+    shop.forget_finished_tasks()
+    assert not shop.peer.home.tasks.has(task.id)
+    assert shop.list_mirrors() == []
+
+
+@pytest.mark.parametrize("deleted", ["repo", "."])
+def test_work_continues_from_the_branch_after_its_directory_is_deleted(
+    shop: Shop, deleted: str
+) -> None:
+    task = shop.add(review=True)
+    shop.work("echo >> lines; echo ok")
+    shutil.rmtree(shop.folder(task) / deleted)
     queue.give_back(shop.peer, task.id, "once more")
     shop.work("echo >> lines; wc -l < lines")
-    assert shop.now(task).result == "4"
+    assert shop.now(task).result == "2"
     assert shop.made(task)["changed"] == ["lines"]
 
 
 def test_people_add_to_a_branch_and_delete_it(shop: Shop) -> None:
     task = shop.add(review=True)
     branch = f"peer/{task.id[:8]}"
-    shop.work("echo right > price.txt; touch kept.log; echo ok")
+    shop.work("echo right > price.txt; echo ok")
     git(shop.repo, "switch", "-q", branch)
     (shop.repo / "price.txt").write_text("right, and in euros\n")
     git(shop.repo, "commit", "-qam", "euros")
-    with pytest.raises(SomaError, match=f"is checked out in {shop.repo}; switch"):
-        repository.prepared(str(shop.folder(task)), str(shop.repo), branch)
+    with pytest.raises(SomaError, match="is checked out in"):
+        workspace.prepare_workspace(shop.peer, task, run_unconfined)
     git(shop.repo, "switch", "-q", "main")
     queue.give_back(shop.peer, task.id, "see what I made of it")
-    shop.work("cat price.txt; ls *.log; git branch --show-current")
-    assert shop.now(task).result == f"right, and in euros\nkept.log\n{branch}"
+    shop.work("cat price.txt; git branch --show-current")
+    assert shop.now(task).result == f"right, and in euros\n{branch}"
     queue.accept(shop.peer, task.id)
     git(shop.repo, "merge", "-q", branch)
     git(shop.repo, "branch", "-d", branch)
@@ -261,7 +284,7 @@ def test_a_worker_that_a_hook_of_git_started_works_where_it_should(
 @pytest.mark.parametrize(
     ("make", "said"),
     [
-        ("true", "no folder"),
+        ("true", "not a directory"),
         ("mkdir x", "not a git repository"),
         ("git init -q x", "no commit yet"),
         (f"git init -q x && cd x && git {' '.join(_ME)} commit --allow-empty -qm 1"
@@ -279,7 +302,7 @@ def test_where_nothing_can_be_done_is_said_at_once(shop: Shop, make: str, said: 
 
 def test_without_git_a_task_is_refused(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
-    with pytest.raises(UsageError, match="git cannot be run: it is not installed"):
+    with pytest.raises(UsageError, match="git is not installed"):
         shop.add()
 
 
@@ -351,48 +374,46 @@ def _set_traps(repo: Path, traps: Path, name: str) -> None:
 
 
 def test_no_program_of_a_repository_runs(shop: Shop, tmp_path: Path) -> None:
-    traps, sprung = tmp_path / "traps", tmp_path / "traps" / "sprung"
+    """TEAM-61: neither those of the user's repository, the agent's clone nor a nested one."""
+    traps = tmp_path / "traps"
+    sprung = traps / "sprung"
     traps.mkdir()
-    (shop.repo / "read.md").write_text("1")
-    git(shop.repo, "add", ".")
-    git(shop.repo, "commit", "-qm", "more")
+    shop.commit_files({"read.md": "1"})
     _set_traps(shop.repo, traps, "outer")
-    task = shop.add(check="true")
-    # Its agent leaves a repository within the worktree, and says that it all belongs to another.
     inner = tmp_path / "inner"
-    inner.mkdir()
-    git(inner, "init", "-q")
+    git(tmp_path, "init", "-q", "inner")
     (inner / "a.txt").write_text("1")
     git(inner, "add", ".")
     git(inner, "commit", "-qm", "inner")
     _set_traps(inner, traps, "inner")
+    task = shop.add(check="true")
+    # The first attempt is refused for its nested repository, and the second one removes that.
     shop.work(
-        f"test -e {sprung} && cp {sprung} {tmp_path}/early; cp -a {inner} inner"
-        "; git update-index --add --cacheinfo 160000,$(git -C inner rev-parse HEAD),inner"
-        f"; rm {sprung}; touch inner/a.txt"
-        f"; echo right > price.txt; echo 2 > read.md; echo 'gitdir: {inner}/.git' > .git; echo ok"
+        f"if test -e inner; then rm -rf inner; else cp -a {inner} inner; touch inner/a.txt; fi"
+        f"; cp -a {inner}/.git/config {inner}/.git/hooks ../repo.git"
+        f"; echo true > test.sh; echo 'gitdir: {inner}/.git' > .git; echo ok"
     )
-    assert shop.now(task).state == "done", shop.now(task).why
-    assert not (tmp_path / "early").exists(), "when its worktree was made"
-    assert not sprung.exists(), sprung.read_text()
-    folder = str(shop.folder(task))
-    assert repository.can_go(folder)
+    assert (shop.now(task).state, shop.now(task).tries) == ("done", 1), shop.now(task).why
     subprocess.run(["git", "clone", "-q", shop.repo, tmp_path / "clone"], check=True)
-    repository.bring(str(shop.repo), task.id, str(tmp_path / "clone"), None)
-    assert repository.remove(folder, anyway=True) == ""
+    fetch_result(shop.peer, task.id, str(tmp_path / "clone"), None)
+    count_uncommitted_files(str(shop.repo))
+    shop.forget_finished_tasks()
+    assert not shop.folder(task).exists()
     assert not sprung.exists(), sprung.read_text()
-    assert shop.file(task, "read.md") == "2"
+    assert shop.file(task, "test.sh") == "true"
     for repo in (shop.repo, inner):
         _spring(repo)
     left = {path.name for path in traps.iterdir()} - {"sprung", *sprung.read_text().split()}
     assert {name for name in left if "hook.mine" not in name} == set(), "only git 2.54 has those"
 
 
-def test_what_a_repository_lacks_is_not_fetched_by_a_program_that_it_names(tmp_path: Path) -> None:
+def test_what_a_repository_lacks_is_not_fetched_by_a_program_that_it_names(
+    shop: Shop, tmp_path: Path
+) -> None:
     """A partial clone says from where, and by what; so do objects that lie elsewhere."""
-    whole, part, task = tmp_path / "whole", tmp_path / "part", tmp_path / "task"
-    for folder in (whole, task):
-        folder.mkdir()
+    whole = tmp_path / "whole"
+    part = tmp_path / "part"
+    whole.mkdir()
     git(whole, "init", "-q", "-b", "main")
     (whole / "a").write_text("1")
     git(whole, "add", ".")
@@ -401,7 +422,9 @@ def test_what_a_repository_lacks_is_not_fetched_by_a_program_that_it_names(tmp_p
     git(part, "branch", "peer/abcdefgh")
     trap = _trap(tmp_path, "trap")
     git(part, "config", "core.alternateRefsCommand", trap)
-    assert repository.bring(str(part), "abcdefgh", str(part), "mended") == "mended"
+    repository = UserRepository(str(part))
+    repository.copy_branch(repository.git_directory, "peer/abcdefgh", "mended")
+    assert git(part, "rev-parse", "mended") == repository.head
     assert not (tmp_path / "sprung").exists()
     for name, value in (
         ("core.repositoryformatversion", "1"), ("extensions.partialClone", "origin"),
@@ -410,8 +433,8 @@ def test_what_a_repository_lacks_is_not_fetched_by_a_program_that_it_names(tmp_p
         git(part, "config", name, value)
     blob = git(whole, "rev-parse", "HEAD:a")
     (whole / ".git" / "objects" / blob[:2] / blob[2:]).unlink()
-    with pytest.raises(SomaError, match="git worktree"):
-        repository.prepared(str(task), str(part), "peer/bcdefghi")
+    with pytest.raises(SomaError):
+        workspace.prepare_workspace(shop.peer, shop.add(repo=str(part)), run_unconfined)
     assert not (tmp_path / "sprung").exists()
 
 

@@ -164,9 +164,9 @@ def _hindrance(peer: Peer, method: str, options: Options) -> str | None:
 
 def _tell_of_changes(repo: str) -> None:
     """An agent begins with the last commit, and a person may think that it sees more."""
-    from peer.tasks.repository import uncommitted
+    from peer.tasks.user_repository import count_uncommitted_files
 
-    if count := uncommitted(repo):
+    if count := count_uncommitted_files(repo):
         files = output.counted(count, "file")
         output.aside(f"it begins with your last commit, without {files} that you changed since")
 

@@ -1,0 +1,79 @@
+"""Unpack git bundles and packs from untrusted sources into a quarantine, within size limits.
+
+`git bundle unbundle` inspects no object, so the pack is measured by `packs` and then given to
+`git index-pack` directly.
+"""
+
+from __future__ import annotations
+
+import re
+
+from peer.tasks import packs
+from peer.tasks.mirror import Quarantine
+from protocol.errors import SomaError
+from protocol.records import record
+
+tree_bytes_max = 4 << 30  # The files of one commit, once they are checked out.
+listing_bytes_max = 32 << 20  # Their listing, which has room for about 250,000 files.
+_BLOCK_BYTES = 4_096
+_FIRST_REF = re.compile(rb"^([0-9a-f]{40}|[0-9a-f]{64}) ", re.MULTILINE)
+
+
+@record
+class Bundle:
+    """A bundle's first commit, its hash function and its pack, none of them verified."""
+
+    commit: str
+    object_format: str
+    pack: bytes
+
+
+def parse_bundle(data: bytes) -> Bundle:
+    """Split a bundle into its parts.
+
+    Raises:
+        SomaError: The data is not a bundle or names no commit.
+    """
+    header, _, pack = data.partition(b"\n\n")
+    ref = _FIRST_REF.search(header)
+    if ref is None or not header.startswith((b"# v2 git bundle\n", b"# v3 git bundle\n")):
+        raise SomaError("the received bundle is damaged or names no commit")
+    return Bundle(ref[1].decode(), "sha1" if len(ref[1]) == 40 else "sha256", pack)
+
+
+def unpack_bundle(quarantine: Quarantine, bundle: Bundle, *, strict: bool) -> None:
+    """Store a bundle's objects, and verify that its commit can safely be checked out.
+
+    Args:
+        quarantine: The repository that receives the objects.
+        bundle: The bundle.
+        strict: Whether to reject malformed objects. Many old histories contain some.
+
+    Raises:
+        SomaError: The bundle is damaged, incomplete or too large.
+    """
+    store_pack(quarantine, bundle.pack, strict=strict)
+    if quarantine.git.resolve_commit(bundle.commit) != bundle.commit:
+        raise SomaError("the received bundle does not contain the commit that it names")
+    # A few small trees that name each other many times expand to millions of files.
+    listing = quarantine.git.run_bounded(
+        "ls-tree", "-r", "-t", "-l", "--full-tree", bundle.commit, bytes_max=listing_bytes_max
+    )
+    if listing.error or _measure_checkout(listing.stdout) > tree_bytes_max:
+        raise SomaError(
+            "the received commit is too large or incomplete; the limits are about 250,000 files and"
+            f" {tree_bytes_max >> 30} GiB"
+        )
+
+
+def store_pack(quarantine: Quarantine, pack: bytes, *, strict: bool) -> None:
+    """Measure a pack and store its objects, or raise SomaError if it is damaged or too large."""
+    packs.check_size(pack, 20 if quarantine.git.read_object_format() == "sha1" else 32)
+    options = ["--strict"] if strict else []
+    quarantine.git.run("index-pack", "--stdin", "--fix-thin", *options, stdin=pack)
+
+
+def _measure_checkout(listing: bytes) -> int:
+    """Return the disk space in bytes that the entries of `git ls-tree -l` need."""
+    sizes = (line.split()[3] for line in listing.splitlines())
+    return sum(_BLOCK_BYTES + (int(size) if size.isdigit() else 0) for size in sizes)

@@ -1,0 +1,298 @@
+"""Run git without running any program that a repository names.
+
+Hooks, filters and file system monitors are disabled in every call, and no transport is allowed
+except an explicit fetch from a local path. There are two kinds of repository:
+
+- Mirrors, quarantines and new clones are created by this program. `Git.isolated` ignores the user's
+  configuration there, so no filter is defined and nothing is ever decrypted or downloaded.
+- The user's own repositories need the user's configuration (`safe.directory`, for example).
+  `Git.with_user_config` keeps it and overrides the programs that the repository itself names.
+
+Never use this module with a git directory that an agent or a check has been able to write.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from threading import Thread
+from typing import IO
+
+from peer.core.programs import absolute_path_entries, find_program
+from peer.core.rows import one_line
+from protocol.errors import SomaError, UsageError
+from protocol.records import record
+
+SUBMODULE_MODE = "160000"
+bounded_seconds_max = 300
+
+_MIN_VERSION = (2, 32)  # Older versions ignore GIT_CONFIG_GLOBAL.
+_SETTINGS = {
+    "core.hooksPath": os.devnull,
+    "core.fsmonitor": "false",
+    "core.alternateRefsCommand": "true",
+    "submodule.recurse": "false",
+    "gc.auto": "0",
+    "maintenance.auto": "false",
+    "protocol.version": "2",  # Earlier versions cannot fetch a commit by its hash.
+    "fetch.fsckObjects": "false",  # Old histories have flaws; untrusted packs are checked earlier.
+}
+_ENVIRONMENT = {
+    "GIT_ALLOW_PROTOCOL": "",  # A partial clone would run the transport that it names.
+    "GIT_NO_LAZY_FETCH": "1",
+    "GIT_LFS_SKIP_SMUDGE": "1",
+    "GIT_OPTIONAL_LOCKS": "0",  # Otherwise `git status` rewrites the user's index.
+    "GIT_TERMINAL_PROMPT": "0",
+    "LC_ALL": "C",
+}
+_PROGRAM_SETTING = re.compile(r"(filter|lfs\.extension)\.")
+_HOOK_SETTING = re.compile(r"(hook\..*)\.")  # Since git 2.54, settings can define hooks.
+_CHUNK_BYTES = 1 << 16
+_KILL_SECONDS = 5
+
+
+class GitError(SomaError):
+    """Git ran and reported a failure."""
+
+
+@record
+class BoundedOutput:
+    """The output of `Git.run_bounded`.
+
+    Attributes:
+        stdout: The standard output, which is incomplete if there is an `error`.
+        stderr: The end of the standard error.
+        error: The reason for a failure, or an empty string after a success.
+    """
+
+    stdout: bytes
+    stderr: str
+    error: str
+
+
+class Git:
+    """A working directory and an environment in which git commands run."""
+
+    def __init__(self, directory: str, environment: Mapping[str, str]) -> None:
+        self._directory = directory
+        self._environment = dict(environment)
+
+    @classmethod
+    def isolated(cls, directory: str, **variables: str) -> Git:
+        """Return a runner that reads no system or global configuration."""
+        settings = _SETTINGS | {"core.fsync": "committed", "fetch.unpackLimit": "1"}
+        isolation = {"GIT_CONFIG_GLOBAL": os.devnull, "GIT_CONFIG_NOSYSTEM": "1"}
+        return cls(directory, _build_environment(settings) | isolation | variables)
+
+    @classmethod
+    def with_user_config(cls, directory: str, **variables: str) -> Git:
+        """Return a runner that reads the user's configuration but runs no repository's programs."""
+        probe = cls(directory, _build_environment(_SETTINGS) | variables)
+        overrides = _override_programs(probe.run("config", "--list", "--show-scope", "-z"))
+        return cls(directory, _build_environment(_SETTINGS | overrides) | variables)
+
+    def run(self, *arguments: str, stdin: str | bytes = "", **variables: str) -> str:
+        """Run a command and return its output without the final newline.
+
+        Raises:
+            GitError: The command failed.
+            UsageError: Git is missing or too old, or the directory cannot be entered.
+        """
+        try:
+            process = subprocess.run(
+                [find_git(), *arguments],
+                cwd=self._directory,
+                env=self._environment | variables,
+                input=os.fsencode(stdin),
+                capture_output=True,
+                check=False,
+            )
+        except OSError as error:
+            raise UsageError(f"cannot run git in {self._directory}: {error.strerror}") from error
+        if process.returncode:
+            reason = _describe_failure(process.stderr.decode(errors="replace"), process.returncode)
+            raise GitError(f"git {arguments[0]}: {reason}")
+        return os.fsdecode(process.stdout).removesuffix("\n")
+
+    def query(self, *arguments: str) -> str:
+        """Run a command that fails when it finds nothing, and return an empty string then."""
+        try:
+            return self.run(*arguments)
+        except GitError:
+            return ""
+
+    def run_bounded(
+        self, *arguments: str, bytes_max: int, prefix: Sequence[str] = ()
+    ) -> BoundedOutput:
+        """Run a command on untrusted input, and kill it if it is too slow or prints too much.
+
+        Args:
+            arguments: The arguments of git.
+            bytes_max: The limit of the standard output.
+            prefix: A command, such as a sandbox, that starts git.
+        """
+        process = subprocess.Popen(
+            [*prefix, find_git(), *arguments],
+            cwd=self._directory,
+            env=self._environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+        )
+        stdout = bytearray()
+        stderr = bytearray()
+        # A blocked descendant can hold the pipes open for ever, so only daemon threads read them.
+        reader = Thread(target=_read_head, args=(process.stdout, stdout, bytes_max), daemon=True)
+        error_reader = Thread(target=_read_tail, args=(process.stderr, stderr), daemon=True)
+        error = ""
+        try:
+            reader.start()
+            error_reader.start()
+            reader.join(bounded_seconds_max)
+            if len(stdout) > bytes_max:
+                error = f"the output is larger than {bytes_max >> 20} MiB"
+            elif reader.is_alive() or not _wait_for_exit(process, bounded_seconds_max):
+                error = f"git did not finish within {bounded_seconds_max} seconds"
+        finally:
+            if process.returncode is None:
+                _kill_group(process)
+        error_reader.join(_KILL_SECONDS)
+        messages = stderr.decode(errors="replace")
+        if process.returncode and not error:
+            error = _describe_failure(messages, process.returncode)
+        return BoundedOutput(bytes(stdout), messages, error)
+
+    def resolve_commit(self, name: str) -> str:
+        """Return the hash of a commit, or an empty string if there is no such commit."""
+        return self.query("rev-parse", "--verify", "--quiet", f"{name}^{{commit}}")
+
+    def resolve_tree(self, commit: str) -> str:
+        """Return the hash of a commit's tree."""
+        return self.run("rev-parse", "--verify", f"{commit}^{{tree}}")
+
+    def read_object_format(self) -> str:
+        """Return the repository's hash function: `sha1` or `sha256`."""
+        return self.run("rev-parse", "--show-object-format")
+
+    def create_commit(self, tree: str, parents: Sequence[str], author: str, message: str) -> str:
+        """Create a commit without moving a branch, and return its hash."""
+        identity = {
+            f"GIT_{role}_{field}": author
+            for role in ("AUTHOR", "COMMITTER")
+            for field in ("NAME", "EMAIL")
+        }
+        options = [argument for parent in parents for argument in ("-p", parent)]
+        return self.run("commit-tree", tree, *options, "-m", message, **identity)
+
+    def fetch(self, source: str, refspec: str, *options: str) -> None:
+        """Fetch one commit or ref, and nothing else, from a repository on this machine."""
+        self.run(
+            "fetch",
+            "--quiet",
+            "--no-tags",
+            "--no-prune",
+            "--no-recurse-submodules",
+            "--no-write-fetch-head",
+            *options,
+            source,
+            refspec,
+            GIT_ALLOW_PROTOCOL="file",
+        )
+
+
+def find_git() -> str:
+    """Return the absolute path of git.
+
+    Raises:
+        UsageError: Git is not installed or is too old.
+    """
+    path = find_program("git")
+    if path is None:
+        raise UsageError("git is not installed; install it to run tasks in a repository")
+    if _read_version(path) < _MIN_VERSION:
+        raise UsageError(f"{path} is too old; install git 2.32 or newer")
+    return path
+
+
+def split_paths(output: str) -> list[str]:
+    """Split the output of a command that was run with `-z`."""
+    return output.split("\0")[:-1]
+
+
+def join_paths(paths: Sequence[str]) -> str:
+    """Build the input of a command that is run with `-z --stdin`."""
+    return "".join(f"{path}\0" for path in paths)
+
+
+@cache
+def _read_version(path: str) -> tuple[int, ...]:
+    output = subprocess.run([path, "version"], capture_output=True, check=False).stdout
+    return tuple(int(number) for number in re.findall(rb"\d+", output)[:2])
+
+
+def _build_environment(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return an environment in which the settings take precedence over all configuration files."""
+    # A worker that a git hook started inherits variables that name the hook's repository.
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
+    environment |= _ENVIRONMENT
+    environment["PATH"] = os.pathsep.join(absolute_path_entries())
+    environment["GIT_CONFIG_COUNT"] = str(len(settings))
+    for number, (name, value) in enumerate(settings.items()):
+        environment[f"GIT_CONFIG_KEY_{number}"] = name
+        environment[f"GIT_CONFIG_VALUE_{number}"] = value
+    return environment
+
+
+def _override_programs(config_listing: str) -> dict[str, str]:
+    """Replace each program that a repository configures with the user's global one, or none."""
+    fields = config_listing.split("\0")
+    global_settings: dict[str, str] = {}
+    overrides: dict[str, str] = {}
+    for scope, setting in zip(fields[::2], fields[1::2], strict=False):
+        name, _, value = setting.partition("\n")
+        if scope not in ("local", "worktree"):
+            global_settings[name] = value
+        elif _PROGRAM_SETTING.match(name):
+            overrides[name] = global_settings.get(name, "")
+        elif hook := _HOOK_SETTING.match(name):
+            overrides[f"{hook[1]}.enabled"] = "false"
+    return overrides
+
+
+def _describe_failure(stderr: str, status: int) -> str:
+    fatal = re.search(r"^(?:fatal|error): (.*)", stderr, re.MULTILINE)
+    return one_line(fatal[1] if fatal else stderr or f"exit status {status}", 300)
+
+
+def _read_head(pipe: IO[bytes], buffer: bytearray, bytes_max: int) -> None:
+    with pipe:
+        while len(buffer) <= bytes_max and (chunk := os.read(pipe.fileno(), _CHUNK_BYTES)):
+            buffer += chunk
+
+
+def _read_tail(pipe: IO[bytes], buffer: bytearray) -> None:
+    with pipe:
+        while chunk := os.read(pipe.fileno(), _CHUNK_BYTES):
+            buffer += chunk
+            del buffer[:-_CHUNK_BYTES]
+
+
+def _wait_for_exit(process: subprocess.Popen[bytes], seconds: float) -> bool:
+    with suppress(subprocess.TimeoutExpired):
+        process.wait(seconds)
+    return process.returncode is not None
+
+
+def _kill_group(process: subprocess.Popen[bytes]) -> None:
+    with suppress(OSError):
+        if os.name == "posix":
+            os.killpg(process.pid, signal.SIGKILL)
+        else:
+            process.kill()
+    _wait_for_exit(process, _KILL_SECONDS)

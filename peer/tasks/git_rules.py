@@ -1,0 +1,89 @@
+"""Copy the user's git rules that no commit contains: excludes, attributes and line endings.
+
+Clones and snapshots cannot see the user's configuration, but must ignore and convert the same files
+as the user's own git. Only data is copied, never a setting that names a program.
+"""
+
+from __future__ import annotations
+
+import os
+
+from peer.tasks.git import Git
+from protocol.records import record
+
+_LINE_ENDING_SETTINGS = ("core.autocrlf", "core.eol")
+
+
+@record(kw_only=True)
+class GitRules:
+    """Rules from outside a repository's commits.
+
+    Attributes:
+        excludes: The global exclude patterns, followed by those of `info/exclude`.
+        global_attributes: Attributes that `.gitattributes` files override.
+        info_attributes: Attributes that override `.gitattributes` files.
+        settings: The names and values of the line ending settings.
+    """
+
+    excludes: str = ""
+    global_attributes: str = ""
+    info_attributes: str = ""
+    settings: tuple[tuple[str, str], ...] = ()
+
+
+def read_rules(git_directory: str) -> GitRules:
+    """Read the rules that the user's own git applies in a repository."""
+    git = Git.with_user_config(git_directory, GIT_DIR=git_directory)
+    global_excludes = _read_global_file(git, "core.excludesFile", "ignore", git_directory)
+    info_excludes = _read_file(os.path.join(git_directory, "info", "exclude"))
+    settings = {
+        name: git.query("config", "--type=bool-or-str", name) for name in _LINE_ENDING_SETTINGS
+    }
+    return GitRules(
+        excludes=f"{global_excludes}\n{info_excludes}\n",
+        global_attributes=_read_global_file(
+            git, "core.attributesFile", "attributes", git_directory
+        ),
+        info_attributes=_read_file(os.path.join(git_directory, "info", "attributes")),
+        settings=tuple((name, value) for name, value in settings.items() if value),
+    )
+
+
+def install_rules(rules: GitRules, git_directory: str) -> None:
+    """Write rules into a new git directory that no agent or check has used yet."""
+    info = os.path.join(git_directory, "info")
+    os.makedirs(info, exist_ok=True)
+    files = {
+        "exclude": rules.excludes,
+        "attributes": rules.info_attributes,
+        "global-attributes": rules.global_attributes,
+    }
+    for name, text in files.items():
+        with open(os.path.join(info, name), "wb") as file:
+            file.write(os.fsencode(text))
+    settings = {
+        "core.attributesFile": os.path.join(info, "global-attributes"),
+        "core.excludesFile": os.path.join(info, "exclude"),
+        **dict(rules.settings),
+    }
+    git = Git.isolated(git_directory, GIT_DIR=git_directory)
+    for name, value in settings.items():
+        git.run("config", name, value)
+
+
+def _read_global_file(git: Git, setting: str, default_name: str, git_directory: str) -> str:
+    config_home = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    path = git.query("config", "--type=path", setting)
+    if not path:
+        return _read_file(os.path.join(config_home, "git", default_name))
+    # Git resolves a relative path from the top of the working tree.
+    return _read_file(os.path.join(os.path.dirname(git_directory), path))
+
+
+def _read_file(path: str) -> str:
+    """Return a file's text. Only a missing file counts as empty, so that no rule is skipped."""
+    try:
+        with open(path, "rb") as file:
+            return os.fsdecode(file.read())
+    except (FileNotFoundError, NotADirectoryError):
+        return ""

@@ -1,0 +1,218 @@
+"""Keep one bare mirror for each submitter and repository in the peer's home.
+
+A mirror holds the commits of all tasks that one submitter has in one repository. No agent or check
+can see it; they get clones of a single branch. Its refs are:
+
+- `refs/heads/peer/ID`: the latest commit of a task, named as in the user's repository.
+- `refs/tasks/TASK/NAME`: other commits that a task still needs.
+
+Untrusted objects never go directly into a mirror. They are unpacked and checked in a *quarantine*,
+a temporary repository that borrows the mirror's objects, and only accepted commits are fetched.
+
+Every write holds the mirror's lock. Reads need none, because a mirror is deleted only when none of
+its tasks has a folder any more.
+"""
+
+from __future__ import annotations
+
+import glob
+import hashlib
+import os
+import shutil
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+
+from peer.core import lock
+from peer.storage.paths import make_private_folder
+from peer.tasks.deletion import delete_tree
+from peer.tasks.git import Git, split_paths
+from peer.tasks.git_rules import GitRules, install_rules
+from peer.tasks.queue import MIRRORS
+from peer.tasks.user_repository import UserRepository, name_branch
+from protocol.errors import SomaError
+from protocol.records import record
+
+_QUARANTINE = "quarantine.git"  # In a task's folder.
+_TASK_REFS = "refs/tasks/"
+
+
+def name_mirror(submitter: str, repository_id: str) -> str:
+    """Return the directory name of a mirror.
+
+    Args:
+        submitter: The full address of the peer that submitted the tasks.
+        repository_id: The path of a local git directory, or the root commit of a remote repository.
+    """
+    digest = hashlib.sha256(os.fsencode(f"{submitter}\0{repository_id}")).hexdigest()
+    return f"{digest[:32]}.git"
+
+
+class Mirror:
+    """A bare repository in the peer's home, which may not exist yet."""
+
+    def __init__(self, peer_folder: str, name: str) -> None:
+        self.name = name
+        self._parent = os.path.join(peer_folder, MIRRORS)
+        self.path = os.path.join(self._parent, name)
+        self.objects = os.path.join(self.path, "objects")
+        self.git = Git.isolated(self._parent, GIT_DIR=self.path)
+        self._lock_name = f"{name}.lock"
+
+    def register_task(self, task_id: str, object_format: str) -> None:
+        """Create the mirror if necessary, and keep it for as long as a task has a folder."""
+        make_private_folder(self._parent)
+        with self._lock():
+            if not os.path.isdir(self.path):
+                staging = f"{self.path}.tmp"
+                _create_bare_repository(staging, object_format)
+                os.mkdir(os.path.join(staging, "tasks"))
+                os.rename(staging, self.path)
+            make_private_folder(os.path.join(self.path, "tasks", task_id))
+            self.git.query("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto")
+
+    def fetch_from_user(self, repository: UserRepository, commit: str) -> None:
+        """Copy a commit of the user's repository, with as much history as is available there."""
+        git = Git.with_user_config(self.path, GIT_DIR=self.path)
+        with self._lock():
+            if repository.is_partial():
+                options = ["--depth=1"]
+            elif self._read_shallow_commits() and not repository.is_shallow():
+                options = ["--unshallow"]
+            else:
+                options = ["--update-shallow"]
+            git.fetch(repository.git_directory, commit, *options)
+
+    def fetch_from_quarantine(self, quarantine: Quarantine, commit: str) -> None:
+        """Copy an accepted commit. Objects that it does not reach stay behind."""
+        with self._lock():
+            self.git.fetch(quarantine.path, commit)
+
+    def update_refs(self, task_id: str, tip: str, other_commits: Mapping[str, str]) -> None:
+        """Point a task's branch at `tip`, and protect other commits from garbage collection."""
+        refs = {f"{_TASK_REFS}{task_id}/{name}": commit for name, commit in other_commits.items()}
+        refs[f"refs/heads/{name_branch(task_id)}"] = tip
+        commands = "".join(f"update {ref} {commit}\n" for ref, commit in refs.items() if commit)
+        with self._lock():
+            self.git.run("update-ref", "--stdin", stdin=commands)
+
+    def has_full_history(self, commit: str) -> bool:
+        """Return whether all ancestors of a commit are present."""
+        roots = self.git.run("rev-list", "--max-parents=0", commit).split()
+        return self._read_shallow_commits().isdisjoint(roots)
+
+    def list_changed_files(self, old_commit: str, new_commit: str) -> list[str]:
+        """Return the paths that differ between two commits."""
+        options = ("-r", "-z", "--name-only", "--no-renames")
+        return split_paths(self.git.run("diff-tree", *options, old_commit, new_commit))
+
+    def merge_commits(self, ours: str, theirs: str, author: str) -> str | None:
+        """Return a commit that contains two others, or None if they conflict.
+
+        Before version 2.38, git cannot merge without a working tree, so all diverged commits count
+        as conflicting.
+        """
+        heads = self.git.run("merge-base", "--independent", ours, theirs).split()
+        if len(heads) == 1:
+            return heads[0]
+        tree = self.git.query("merge-tree", "--write-tree", "--no-messages", ours, theirs)
+        if not tree:
+            return None
+        return self.git.create_commit(tree, [ours, theirs], author, "Merge concurrent changes")
+
+    def prune(self, has_folder: Callable[[str], bool]) -> None:
+        """Drop the refs of tasks without a folder, and the mirror with its last task.
+
+        A mirror that is in use is left for the next call.
+        """
+        with lock.held(self._parent, self._lock_name) as is_locked:
+            if not is_locked or not os.path.isdir(self.path):
+                return
+            registry = os.path.join(self.path, "tasks")
+            task_ids = os.listdir(registry)
+            forgotten = [task_id for task_id in task_ids if not has_folder(task_id)]
+            if len(forgotten) == len(task_ids):
+                # An interruption must not leave half a mirror under the real name.
+                delete_tree(f"{self.path}.tmp")
+                os.rename(self.path, f"{self.path}.tmp")
+                delete_tree(f"{self.path}.tmp")
+                return
+            for task_id in forgotten:
+                patterns = (f"{_TASK_REFS}{task_id}", f"refs/heads/{name_branch(task_id)}")
+                commands = self.git.run("for-each-ref", "--format=delete %(refname)", *patterns)
+                self.git.run("update-ref", "--stdin", stdin=commands and f"{commands}\n")
+                os.rmdir(os.path.join(registry, task_id))
+
+    @contextmanager
+    def _lock(self) -> Iterator[None]:
+        with lock.awaited(self._parent, self._lock_name, lambda: None):
+            # Every writer holds this lock, so git's own lock files are from a killed process.
+            for pattern in ("*.lock", "refs/**/*.lock"):
+                for name in glob.glob(pattern, root_dir=self.path, recursive=True):
+                    os.unlink(os.path.join(self.path, name))
+            yield
+
+    def _read_shallow_commits(self) -> set[str]:
+        try:
+            with open(os.path.join(self.path, "shallow"), encoding="ascii") as file:
+                return set(file.read().split())
+        except FileNotFoundError:
+            return set()
+
+
+@record
+class Quarantine:
+    """A temporary bare repository for objects that have not been checked yet."""
+
+    path: str
+    git: Git
+
+
+@contextmanager
+def open_quarantine(
+    task_folder: str, object_format: str, rules: GitRules, mirror: Mirror | None
+) -> Iterator[Quarantine]:
+    """Create a quarantine, and delete it with all of its objects afterwards.
+
+    Args:
+        task_folder: The folder of the task, whose lock the caller holds.
+        object_format: The hash function of the objects.
+        rules: The excludes and attributes that apply in the quarantine.
+        mirror: The mirror whose objects the new ones may refer to, if any.
+    """
+    path = os.path.join(task_folder, _QUARANTINE)
+    try:
+        _create_bare_repository(path, object_format)
+        install_rules(rules, path)
+        if mirror is not None:
+            borrow_objects(os.path.join(path, "objects"), mirror)
+            with suppress(FileNotFoundError):
+                shutil.copy(os.path.join(mirror.path, "shallow"), path)
+        yield Quarantine(path, Git.isolated(path, GIT_DIR=path))
+    finally:
+        delete_tree(path)
+
+
+def borrow_objects(object_directory: str, mirror: Mirror) -> None:
+    """Let a new object directory read the objects of a mirror."""
+    os.makedirs(os.path.join(object_directory, "info"), exist_ok=True)
+    with open(os.path.join(object_directory, "info", "alternates"), "wb") as file:
+        file.write(os.fsencode(mirror.objects) + b"\n")
+
+
+def prune_mirrors(peer_folder: str, has_folder: Callable[[str], bool]) -> None:
+    """Remove forgotten tasks from all mirrors, and delete the mirrors that have no task left.
+
+    Args:
+        peer_folder: The identity's directory.
+        has_folder: Tells whether the task with a given ID still has its folder.
+    """
+    for name in glob.glob("*.git", root_dir=os.path.join(peer_folder, MIRRORS)):
+        # One damaged mirror must not fail the tick; the next call tries again.
+        with suppress(OSError, SomaError):
+            Mirror(peer_folder, name).prune(has_folder)
+
+
+def _create_bare_repository(path: str, object_format: str) -> None:
+    delete_tree(path)
+    options = ("--quiet", "--bare", "--template=", f"--object-format={object_format}")
+    Git.isolated(os.path.dirname(path)).run("init", *options, path)

@@ -1,0 +1,129 @@
+"""Refuse results that change filtered files or submodules.
+
+A `filter` attribute (git-crypt, Git LFS) means that a file must pass through a program before it is
+stored. Tasks run no such program, so committing the file would store a secret unencrypted. A
+submodule's commits live in another repository, which a result cannot carry.
+
+A path counts as filtered if it is so before the change, after it, or in any reference commit. A
+task therefore gains nothing by removing the attribute, in the same attempt or in an earlier one.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection, Sequence
+
+from peer.tasks.git import SUBMODULE_MODE, Git, join_paths, split_paths
+from peer.tasks.mirror import Quarantine
+from protocol.errors import SomaError
+from protocol.records import record
+
+_NAMED_PATHS_MAX = 5
+_PATH_CHARS_MAX = 80
+
+
+class ChangeRefusedError(SomaError):
+    """A result cannot be committed. The message tells the agent what to correct."""
+
+
+@record
+class Change:
+    """A path that differs between two trees. The modes and hash are zeros where it is absent."""
+
+    path: str
+    old_mode: str
+    new_mode: str
+    new_hash: str
+
+    @property
+    def is_added(self) -> bool:
+        """Whether the old tree lacks the path."""
+        return int(self.old_mode) == 0
+
+
+def list_changes(git: Git, old_tree: str, new_tree: str) -> list[Change]:
+    """Return the files, links and submodules that differ between two trees or commits."""
+    options = ("-r", "-z", "--raw", "--no-renames", "--ignore-submodules=none")
+    fields = split_paths(git.run("diff-tree", *options, old_tree, new_tree))
+    changes = []
+    for summary, path in zip(fields[::2], fields[1::2], strict=True):
+        old_mode, new_mode, _, new_hash, _ = summary.removeprefix(":").split()
+        changes.append(Change(path, old_mode, new_mode, new_hash))
+    return changes
+
+
+def check_read_only_paths(
+    quarantine: Quarantine, parent: str, tree: str, references: Collection[str]
+) -> None:
+    """Verify that a tree leaves all filtered files and submodules as they are.
+
+    Args:
+        quarantine: The repository that has the tree and the user's attribute rules.
+        parent: The commit on which the change was made.
+        tree: The changed tree.
+        references: Other commits whose `.gitattributes` apply, such as the task's base.
+
+    Raises:
+        ChangeRefusedError: A read-only path was added, changed or deleted.
+    """
+    changes = list_changes(quarantine.git, parent, tree)
+    if not changes:
+        return
+    submodules = [
+        change.path
+        for change in changes
+        if SUBMODULE_MODE in (change.old_mode, change.new_mode) or change.path == ".gitmodules"
+    ]
+    if submodules:
+        raise ChangeRefusedError(
+            f"submodules are read-only in tasks; undo the changes to {format_paths(submodules)}"
+        )
+    paths = [change.path for change in changes]
+    filtered: set[str] = set()
+    for source in {parent, tree, *references}:
+        filtered.update(_read_filters(quarantine, source, paths))
+    if filtered:
+        raise ChangeRefusedError(
+            "files with a git filter (such as git-crypt or LFS) are read-only in tasks; undo the"
+            f" changes to {format_paths(filtered)}"
+        )
+    if any(path.lower().endswith(".gitattributes") for path in paths):
+        _check_filters_unchanged(quarantine, parent, tree)
+
+
+def format_paths(paths: Collection[str]) -> str:
+    """Return a short list of untrusted paths for a message."""
+    names = [mask_syntax(path[:_PATH_CHARS_MAX]) for path in sorted(paths)[:_NAMED_PATHS_MAX]]
+    if len(paths) > len(names):
+        names.append(f"and {len(paths) - len(names)} more")
+    return ", ".join(names)
+
+
+def mask_syntax(text: str) -> str:
+    """Replace the characters of an untrusted name that a terminal or an agent could act on."""
+    return re.sub(r"[^\w .,:'()/+-]", "?", text)
+
+
+def _check_filters_unchanged(quarantine: Quarantine, parent: str, tree: str) -> None:
+    """Refuse new attributes that would make the user's git store an existing file differently."""
+    paths = split_paths(quarantine.git.run("ls-tree", "-r", "-z", "--name-only", parent))
+    before = _read_filters(quarantine, parent, paths)
+    after = _read_filters(quarantine, tree, paths)
+    affected = [path for path in paths if before.get(path) != after.get(path)]
+    if affected:
+        raise ChangeRefusedError(
+            "git filters are read-only in tasks; undo the changes to .gitattributes that affect"
+            f" {format_paths(affected)}"
+        )
+
+
+def _read_filters(quarantine: Quarantine, source: str, paths: Sequence[str]) -> dict[str, str]:
+    """Return the filter of each path that has one according to the tree or commit `source`."""
+    index = os.path.join(quarantine.path, "attributes-index")
+    quarantine.git.run("read-tree", source, GIT_INDEX_FILE=index)
+    arguments = ("check-attr", "--cached", "-z", "--stdin", "filter")
+    output = quarantine.git.run(*arguments, stdin=join_paths(paths), GIT_INDEX_FILE=index)
+    fields = split_paths(output)
+    filters = zip(fields[::3], fields[2::3], strict=True)
+    return {path: name for path, name in filters if name not in ("unspecified", "unset")}

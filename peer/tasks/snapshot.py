@@ -1,0 +1,189 @@
+"""Turn an agent's working directory into a git tree.
+
+This is the only git operation that reads paths an agent can write, so it runs as one confined
+process. That process uses our git directory and index, never the agent's. It can write only to a
+scratch directory, which is deleted unread: the new objects come back as a pack on standard output
+and are checked like those of another peer.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Callable, Sequence
+
+from peer.tasks.bundles import store_pack
+from peer.tasks.deletion import delete_tree, is_real_directory
+from peer.tasks.git import SUBMODULE_MODE, BoundedOutput, Git, find_git, join_paths, split_paths
+from peer.tasks.mirror import Mirror, Quarantine, borrow_objects
+from peer.tasks.read_only import ChangeRefusedError, format_paths, list_changes, mask_syntax
+from protocol.errors import SomaError
+
+# It takes the readable and the writable paths, and returns the arguments to put before a command.
+Confine = Callable[[Sequence[str], Sequence[str]], Sequence[str]]
+
+# Sandboxes mount empty files and directories with these names, which remain after a kill.
+PLACEHOLDERS = (
+    ".bash_profile",
+    ".bashrc",
+    ".claude",
+    ".gitconfig",
+    ".gitmodules",
+    ".idea",
+    ".mcp.json",
+    ".profile",
+    ".ripgreprc",
+    ".vscode",
+    ".zprofile",
+    ".zshrc",
+)
+snapshot_bytes_max = 1 << 30  # The new and changed files of one attempt, compressed.
+
+_SCRATCH = "snapshot"  # In a task's folder.
+_STARTED = b"snapshot started\n"
+_OUTPUT = re.compile(rb"((?:[^\0]+\0)*+)\0([0-9a-f]{40,64})\n")
+# As an alias, the script runs in git's own shell, which also exists on Windows. It avoids
+# `git add`, which runs the programs that a nested repository configures. Deletions come first
+# because a link or file may have replaced a directory. New files are listed against an index
+# without submodules, so that files inside a submodule are noticed.
+_SCRIPT = r"""!set -e
+echo snapshot started
+ulimit -f 2097152 2>/dev/null || :
+pipe=$(find . -type p -ipath '*/.git*' 2>/dev/null | head -n 1)
+if [ -n "$pipe" ]; then echo "fatal: $pipe is a named pipe" >&2; exit 1; fi
+names=$SNAPSHOT_SCRATCH/names
+git diff-files -z --name-only --diff-filter=D --ignore-submodules=dirty >"$names"
+git update-index -z --force-remove --stdin <"$names"
+git ls-files -z --modified >"$names"
+git update-index -z --add --remove --replace --stdin <"$names"
+GIT_INDEX_FILE=$SNAPSHOT_SCRATCH/files-index git ls-files -z --others --exclude-standard >"$names"
+git update-index -z --add --remove --replace --stdin <"$names"
+tree=$(git write-tree)
+cat "$names"
+printf '\000%s\n' "$tree"
+printf '%s\n^%s\n' "$tree" "$SNAPSHOT_PARENT" | git pack-objects -q --revs --window=0 --stdout
+"""
+
+
+def run_unconfined(readable: Sequence[str], writable: Sequence[str]) -> Sequence[str]:
+    """Return no prefix. This is the `Confine` function for use without a sandbox."""
+    return ()
+
+
+def take_snapshot(
+    directory: str, parent: str, mirror: Mirror, quarantine: Quarantine, confine: Confine
+) -> str:
+    """Store the files of a working directory in a quarantine, and return the hash of their tree.
+
+    Args:
+        directory: The working directory. Ignored files are left out unless `parent` tracks them.
+        parent: The commit on which the agent worked.
+        mirror: The mirror that has `parent`.
+        quarantine: The repository that receives the objects.
+        confine: Provides the sandbox for the process that reads `directory`.
+
+    Raises:
+        ChangeRefusedError: The directory holds a nested repository, is too large or is unreadable.
+        SomaError: The sandbox did not start.
+    """
+    if not is_real_directory(directory):
+        raise ChangeRefusedError("the working directory was deleted or replaced; redo the work")
+    output = _run_script(directory, parent, mirror, quarantine, confine)
+    if not output.stdout.startswith(_STARTED):
+        raise SomaError(f"cannot start git to save the working directory: {output.error}")
+    # Git only warns about a directory that it cannot read, and its files would be lost silently.
+    skipped = re.search(r"could not open directory.*", output.stderr)
+    error = output.error or (skipped[0] if skipped else "")
+    header = _OUTPUT.match(output.stdout, len(_STARTED))
+    if error or header is None:
+        raise _refuse_unreadable(error or "git printed no tree")
+    nested_repositories = [
+        path
+        for path in split_paths(os.fsdecode(header[1]))
+        if path.endswith("/") and path.partition("/")[0] not in PLACEHOLDERS
+    ]
+    if nested_repositories:
+        raise ChangeRefusedError(
+            "a result cannot contain nested repositories or checked-out submodules; delete the"
+            f" content or the .git directory of {format_paths(nested_repositories)}"
+        )
+    try:
+        store_pack(quarantine, output.stdout[header.end() :], strict=True)
+    except SomaError as failure:
+        raise _refuse_unreadable(str(failure)) from failure
+    return _remove_placeholders(quarantine.git, parent, header[2].decode())
+
+
+def _refuse_unreadable(reason: str) -> ChangeRefusedError:
+    return ChangeRefusedError(
+        f"the working directory cannot be committed ({mask_syntax(reason)}); delete the files that"
+        " cause this, or add them to .gitignore"
+    )
+
+
+def _run_script(
+    directory: str, parent: str, mirror: Mirror, quarantine: Quarantine, confine: Confine
+) -> BoundedOutput:
+    scratch = os.path.join(os.path.dirname(quarantine.path), _SCRATCH)
+    delete_tree(scratch)
+    try:
+        borrow_objects(os.path.join(scratch, "objects"), mirror)
+        _write_indexes(quarantine.git, parent, scratch)
+        quarantine.git.run("config", "alias.snapshot", _SCRIPT)
+        git = Git.isolated(
+            directory,
+            GIT_DIR=quarantine.path,
+            GIT_WORK_TREE=directory,
+            GIT_INDEX_FILE=os.path.join(scratch, "index"),
+            GIT_OBJECT_DIRECTORY=os.path.join(scratch, "objects"),
+            SNAPSHOT_SCRATCH=scratch,
+            SNAPSHOT_PARENT=quarantine.git.resolve_tree(parent),
+        )
+        prefix = confine([directory, quarantine.path, mirror.objects, find_git()], [scratch])
+        return git.run_bounded("snapshot", bytes_max=snapshot_bytes_max, prefix=prefix)
+    finally:
+        delete_tree(scratch)
+
+
+def _write_indexes(git: Git, parent: str, scratch: str) -> None:
+    """Write one index of a commit's tree, and a second one without its submodules."""
+    index = os.path.join(scratch, "index")
+    files_index = os.path.join(scratch, "files-index")
+    git.run("read-tree", parent, GIT_INDEX_FILE=index)
+    shutil.copyfile(index, files_index)
+    entries = split_paths(git.run("ls-tree", "-r", "-z", parent))
+    submodules = [entry.partition("\t")[2] for entry in entries if entry.startswith(SUBMODULE_MODE)]
+    if submodules:
+        _remove_from_index(git, submodules, GIT_INDEX_FILE=files_index)
+
+
+def _remove_placeholders(git: Git, parent: str, tree: str) -> str:
+    """Return a tree without the placeholders that `parent` does not track.
+
+    In a tracked directory such as `.claude`, only new files that are empty count as placeholders.
+    """
+    candidates = [
+        change
+        for change in list_changes(git, parent, tree)
+        if change.is_added and change.path.partition("/")[0] in PLACEHOLDERS
+    ]
+    if not candidates:
+        return tree
+    tracked = split_paths(git.run("ls-tree", "-z", "--name-only", parent))
+    empty_file = git.run("hash-object", "--stdin")
+    placeholders = [
+        change.path
+        for change in candidates
+        if change.path.partition("/")[0] not in tracked or change.new_hash == empty_file
+    ]
+    git.run("read-tree", tree)
+    _remove_from_index(git, placeholders)
+    return git.run("write-tree")
+
+
+def _remove_from_index(git: Git, paths: Sequence[str], **variables: str) -> None:
+    # Mode 0 removes an entry. Unlike --force-remove, this needs no working tree.
+    null_hash = "0" * len(git.run("hash-object", "--stdin"))
+    entries = join_paths([f"0 {null_hash}\t{path}" for path in paths])
+    git.run("update-index", "-z", "--index-info", stdin=entries, **variables)

@@ -1,0 +1,341 @@
+"""Track the commits of one task in its mirror, and exchange them with users and other peers.
+
+A task starts at a *base* commit, and each attempt adds at most one commit to its *tip*.
+
+- On the submitter, the base is the user's HEAD when the task first starts. `synchronize` adopts
+  commits that people added to `peer/ID` in the user's repository and publishes the tip there.
+- On another peer's worker, the base is the commit that the submitter sent last, and the tip is the
+  base or a single commit on top of it.
+
+The state is one file in the task's folder, which no agent can write. It is replaced atomically
+after the mirror has all commits that it names, so an interrupted step can be repeated.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from peer.core import lock
+from peer.core.context import Context
+from peer.storage.paths import make_private_folder, write_private
+from peer.storage.tasks import Task
+from peer.tasks.bundles import Bundle, unpack_bundle
+from peer.tasks.git_rules import GitRules, read_rules
+from peer.tasks.mirror import Mirror, Quarantine, name_mirror, open_quarantine
+from peer.tasks.queue import folder_of
+from peer.tasks.read_only import check_read_only_paths
+from peer.tasks.user_repository import UserRepository, name_branch
+from protocol.errors import SomaError, UsageError
+from protocol.records import field_names, record, replace
+
+WORKSPACE = "repo"  # The agent's working directory, in the task's folder.
+_STATE_FILE = "branch.json"
+_LOCK_FILE = "branch.lock"
+
+
+@record(kw_only=True)
+class BranchState:
+    """The persistent state of a task's branch.
+
+    Attributes:
+        mirror: The name of the mirror.
+        base: The commit at which the task started.
+        tip: The task's latest commit.
+        published: The commit that the branch had in the user's repository when it was last seen.
+        workspace: The commit on which the working directory is based; empty if there is none.
+        has_unsaved_work: Whether an agent may have changed files since the last snapshot.
+        global_attributes: A remote submitter's global attributes.
+        info_attributes: A remote submitter's `info/attributes`.
+    """
+
+    mirror: str
+    base: str
+    tip: str
+    published: str = ""
+    workspace: str = ""
+    has_unsaved_work: bool = False
+    global_attributes: str = ""
+    info_attributes: str = ""
+
+
+class TaskBranch:
+    """The branch of a task. Use it only inside `open_branch`, which holds the task's lock.
+
+    Attributes:
+        name: The name of the branch in the mirror, in clones and in the user's repository.
+        folder: The task's folder.
+        author: The author of the commits that this peer creates.
+        repository: The user's repository, or None if another peer submitted the task.
+    """
+
+    def __init__(
+        self, peer: Context, task: Task, state: BranchState, repository: UserRepository | None
+    ) -> None:
+        self._task_id = task.id
+        self.name = name_branch(task.id)
+        self.folder = folder_of(peer, task.id)
+        self.author = peer.address
+        self.repository = repository
+        self.mirror = _open_mirror(peer, state.mirror)
+        self.state = state
+
+    def update(self, **changes: str | bool) -> None:
+        """Change fields of the state and store it."""
+        state = replace(self.state, **changes)
+        other_commits = {"base": state.base, "workspace": state.workspace}
+        self.mirror.update_refs(self._task_id, state.tip, other_commits)
+        fields = {name: getattr(state, name) for name in field_names(BranchState)}
+        write_private(os.path.join(self.folder, _STATE_FILE), json.dumps(fields).encode())
+        self.state = state
+
+    def read_rules(self) -> GitRules:
+        """Return the excludes, attributes and line ending settings that apply to the task."""
+        if self.repository is not None:
+            return read_rules(self.repository.git_directory)
+        return replace(
+            read_rules(self.mirror.path),
+            global_attributes=self.state.global_attributes,
+            info_attributes=self.state.info_attributes,
+        )
+
+    @contextmanager
+    def open_quarantine(self) -> Iterator[Quarantine]:
+        """Create a quarantine that has the task's commits and rules."""
+        object_format = self.mirror.git.read_object_format()
+        with open_quarantine(self.folder, object_format, self.read_rules(), self.mirror) as opened:
+            yield opened
+
+    def check_tree(self, quarantine: Quarantine, parent: str, tree: str) -> None:
+        """Raise ChangeRefusedError if a tree changes a filtered file or a submodule."""
+        check_read_only_paths(quarantine, parent, tree, (self.state.base, self.state.tip))
+
+    def merge_into_tip(self, commit: str) -> str:
+        """Return a commit that contains both the tip and another commit.
+
+        Raises:
+            SomaError: The commits conflict.
+        """
+        merged = self.mirror.merge_commits(self.state.tip, commit, self.author)
+        if merged is None:
+            raise SomaError(f"the result conflicts with newer commits on {self.name}")
+        return merged
+
+    def adopt_user_commits(self) -> None:
+        """Take over the changes that people made to the branch in the user's repository.
+
+        Raises:
+            UsageError: They conflict with commits of the task that are not published yet.
+        """
+        if self.repository is None:
+            return
+        user_tip = self.repository.resolve_branch(self.name)
+        if user_tip in ("", self.state.published):
+            return
+        self.mirror.fetch_from_user(self.repository, user_tip)
+        if self.state.tip == self.state.published:
+            tip: str | None = user_tip  # People may also amend or drop commits.
+        else:
+            tip = self.mirror.merge_commits(user_tip, self.state.tip, self.author)
+        if tip is None:
+            raise UsageError(
+                f"your commits on {self.name} conflict with the task's; rename your branch with"
+                f" `git branch -m {self.name} NAME`, then retry the task"
+            )
+        self.update(tip=tip, published=user_tip)
+
+    def synchronize(self) -> None:
+        """Make the branch in the user's repository equal to the tip, losing no commit of either.
+
+        Raises:
+            SomaError: The branch must move but is checked out, or the two sides conflict.
+        """
+        if self.repository is None:
+            return
+        self.adopt_user_commits()
+        user_tip = self.repository.resolve_branch(self.name)
+        if user_tip != self.state.tip:
+            expected = self.state.published if user_tip else ""
+            self.repository.move_branch(self.name, self.mirror.path, self.state.tip, expected)
+            self.update(published=self.state.tip)
+
+    def write_bundle(self, path: str) -> bool:
+        """Write the submitter's whole history, or a worker's result, to a bundle file.
+
+        Returns:
+            False if a worker has no commit to send, in which case nothing is written.
+
+        Raises:
+            UsageError: The user's repository lacks part of its history.
+        """
+        revisions = [f"refs/heads/{self.name}"]
+        if self.repository is None:
+            if self.state.tip == self.state.base:
+                return False
+            revisions.append(f"^{self.state.base}")
+        else:
+            self.adopt_user_commits()
+            self._require_full_history(self.repository)
+        self.update()  # An interrupted update can leave the mirror's branch ahead of the state.
+        self.mirror.git.run("bundle", "create", "--quiet", path, *revisions)
+        return True
+
+    def receive_result(self, bundle: Bundle, worker: str) -> None:
+        """Add another peer's result to the branch and publish it.
+
+        Only the final tree counts. Intermediate commits could hold anything, so they are dropped.
+
+        Args:
+            bundle: The commits that the worker sent.
+            worker: The worker's address.
+
+        Raises:
+            ChangeRefusedError: The result changes a filtered file or a submodule.
+            SomaError: The bundle is invalid, or conflicts with newer commits on the branch.
+        """
+        self.adopt_user_commits()
+        with self.open_quarantine() as quarantine:
+            unpack_bundle(quarantine, bundle, strict=True)
+            git = quarantine.git
+            commit = bundle.commit
+            parent = git.query("merge-base", self.state.tip, commit)
+            if not parent:
+                raise SomaError("the received commit is not based on the task's commits")
+            tree = git.resolve_tree(commit)
+            self.check_tree(quarantine, parent, tree)
+            if commit != parent and git.run("rev-parse", f"{commit}^@") != parent:
+                message = f"Apply the result of {worker}\n\nTask {self._task_id}"
+                commit = git.create_commit(tree, [parent], worker, message)
+            self.mirror.fetch_from_quarantine(quarantine, commit)
+        self.update(tip=self.merge_into_tip(commit))
+        self.synchronize()
+
+    def _require_full_history(self, repository: UserRepository) -> None:
+        if not self.mirror.has_full_history(self.state.tip):
+            # The user may have completed the history since the mirror was filled.
+            self.mirror.fetch_from_user(repository, self.state.base)
+        if not self.mirror.has_full_history(self.state.tip):
+            raise UsageError(
+                f"{repository.path} is a shallow or partial clone, and other peers need its whole"
+                " history; run `git fetch --unshallow` there, or use a full clone"
+            )
+
+
+@contextmanager
+def open_branch(peer: Context, task: Task) -> Iterator[TaskBranch]:
+    """Lock a task's branch, and start it at the user's HEAD if the task is new.
+
+    Raises:
+        UsageError: The repository is unusable, or the task's folder needs the user's attention.
+    """
+    folder = folder_of(peer, task.id)
+    with _lock_task(folder):
+        state = load_state(folder)
+        repository = None if task.options.keeper else UserRepository(task.options.repo)
+        if state is not None:
+            if not os.path.isdir(_open_mirror(peer, state.mirror).path):
+                raise UsageError(
+                    f"the task's mirror is missing; copy what you need from {folder}, delete that"
+                    " folder and retry the task"
+                )
+            yield TaskBranch(peer, task, state, repository)
+        elif repository is not None:
+            yield _start_branch(peer, task, repository)
+        else:
+            raise UsageError("this peer no longer has the task's commits; retry the task")
+
+
+def receive_task(peer: Context, task: Task, bundle: Bundle, rules: GitRules) -> None:
+    """Store the commits that another peer sent with its task, and make them the task's base.
+
+    Args:
+        peer: The local peer.
+        task: The task, whose submitter is another peer.
+        bundle: The whole history of the commit to work on.
+        rules: The submitter's rules, of which the attributes are kept.
+
+    Raises:
+        SomaError: The bundle is invalid.
+    """
+    folder = folder_of(peer, task.id)
+    with _lock_task(folder):
+        state = load_state(folder)
+        # This quarantine borrows no objects, so a bundle cannot refer to those of other tasks.
+        with open_quarantine(folder, bundle.object_format, GitRules(), None) as quarantine:
+            unpack_bundle(quarantine, bundle, strict=False)
+            root = quarantine.git.run(
+                "rev-list", "--first-parent", "--max-parents=0", bundle.commit
+            )
+            mirror = _open_mirror(peer, name_mirror(task.options.keeper, root))
+            if state is None or state.mirror != mirror.name or not os.path.isdir(mirror.path):
+                state = BranchState(mirror=mirror.name, base=bundle.commit, tip=bundle.commit)
+            mirror.register_task(task.id, bundle.object_format)
+            mirror.fetch_from_quarantine(quarantine, bundle.commit)
+        TaskBranch(peer, task, state, None).update(
+            base=bundle.commit,
+            tip=state.tip if state.base == bundle.commit else bundle.commit,
+            global_attributes=rules.global_attributes,
+            info_attributes=rules.info_attributes,
+        )
+
+
+def find_branch_source(peer: Context, task: Task) -> str | None:
+    """Return the git directory that holds a task's branch for people, or None if there is none."""
+    if task.options.keeper:
+        state = load_state(folder_of(peer, task.id))
+        return None if state is None else _open_mirror(peer, state.mirror).path
+    repository = UserRepository(task.options.repo)
+    return repository.git_directory if repository.resolve_branch(name_branch(task.id)) else None
+
+
+def load_state(task_folder: str) -> BranchState | None:
+    """Return the state of a task's branch, or None if the branch has not been started.
+
+    Raises:
+        UsageError: The state is damaged, or there is a working directory that it does not describe.
+    """
+    path = os.path.join(task_folder, _STATE_FILE)
+    workspace = os.path.join(task_folder, WORKSPACE)
+    try:
+        with suppress(FileNotFoundError), open(path, encoding="utf-8") as file:
+            return BranchState(**json.load(file))
+    except (TypeError, ValueError) as error:
+        raise UsageError(
+            f"{path} is damaged; copy what you need from {workspace}, then delete both"
+        ) from error
+    if os.path.lexists(workspace):
+        raise UsageError(
+            f"an older version left this task's files in {workspace}; copy what you need, delete"
+            " that directory and run `git worktree prune` in the repository"
+        )
+    return None
+
+
+def _start_branch(peer: Context, task: Task, repository: UserRepository) -> TaskBranch:
+    # The branch already exists if the task's folder was deleted, or an older version started it.
+    user_tip = repository.resolve_branch(name_branch(task.id))
+    tip = user_tip or repository.head
+    base = repository.git.query("merge-base", repository.head, tip) or tip
+    name = name_mirror(peer.address, os.path.realpath(repository.git_directory))
+    state = BranchState(mirror=name, base=base, tip=tip, published=user_tip)
+    branch = TaskBranch(peer, task, state, repository)
+    branch.mirror.register_task(task.id, repository.git.read_object_format())
+    for commit in dict.fromkeys((base, tip)):
+        branch.mirror.fetch_from_user(repository, commit)
+    branch.update()
+    return branch
+
+
+def _open_mirror(peer: Context, name: str) -> Mirror:
+    assert peer.folder is not None
+    return Mirror(peer.folder, name)
+
+
+@contextmanager
+def _lock_task(folder: str) -> Iterator[None]:
+    """Serialise the workers that send, receive or run the same task."""
+    make_private_folder(folder)
+    with lock.awaited(folder, _LOCK_FILE, lambda: None):
+        yield

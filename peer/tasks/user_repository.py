@@ -1,0 +1,130 @@
+"""Read the user's repository, and deliver the branches of tasks to it.
+
+The only writes are new objects and the branch `peer/ID`. The working tree, the index and HEAD are
+never changed, so a branch that is checked out is never moved.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+from peer.tasks.git import Git, GitError
+from protocol.errors import SomaError, UsageError
+
+_BRANCH_PREFIX = "peer/"
+
+
+def name_branch(task_id: str) -> str:
+    """Return the name of the branch that holds a task's commits."""
+    return f"{_BRANCH_PREFIX}{task_id[:8]}"
+
+
+class UserRepository:
+    """A repository of the user in which tasks can run.
+
+    Attributes:
+        path: The directory that the user named.
+        git_directory: The git directory, which all worktrees of the repository share.
+        head: The commit that is checked out in `path`.
+        git: A runner for the repository.
+    """
+
+    def __init__(self, path: str) -> None:
+        """Open a repository.
+
+        Raises:
+            UsageError: The path is not a repository with a commit, or has a branch named `peer`.
+        """
+        if not os.path.isdir(path):
+            raise UsageError(f"{path} is not a directory")
+        self.path = path
+        try:
+            self.git = Git.with_user_config(path)
+            self.git_directory = self.git.run(
+                "rev-parse", "--path-format=absolute", "--git-common-dir"
+            )
+        except GitError as error:
+            raise UsageError(f"{path} is not a usable git repository ({error})") from error
+        self.head = self.git.resolve_commit("HEAD")
+        if not self.head:
+            raise UsageError(f"{path} has no commit yet; make the first one")
+        if self.resolve_branch("peer"):
+            raise UsageError(f"{path} has a branch `peer`, which blocks peer/…; rename it")
+
+    def resolve_branch(self, branch: str) -> str:
+        """Return the commit of a branch, or an empty string if the branch does not exist."""
+        return self.git.resolve_commit(f"refs/heads/{branch}")
+
+    def is_shallow(self) -> bool:
+        """Return whether older commits are missing."""
+        return self.git.run("rev-parse", "--is-shallow-repository") == "true"
+
+    def is_partial(self) -> bool:
+        """Return whether this is a partial clone, which lacks the files of older commits."""
+        pattern = r"^(extensions\.partialclone|remote\..*\.promisor)$"
+        return bool(self.git.query("config", "--get-regexp", pattern))
+
+    def require_not_checked_out(self, branch: str) -> None:
+        """Raise SomaError if a branch is checked out in any worktree."""
+        worktree = self.git.run("for-each-ref", "--format=%(worktreepath)", f"refs/heads/{branch}")
+        if worktree:
+            raise SomaError(
+                f"{branch} is checked out in {worktree}; switch to another branch there"
+            )
+
+    def move_branch(self, branch: str, source: str, commit: str, expected: str) -> None:
+        """Fetch a commit from another repository and point a branch at it.
+
+        Args:
+            branch: The branch to create or move.
+            source: The git directory that has the commit.
+            commit: The new commit of the branch.
+            expected: The current commit of the branch, or an empty string if it does not exist.
+
+        Raises:
+            SomaError: The branch is checked out or is not at the expected commit.
+        """
+        self.require_not_checked_out(branch)
+        self.git.fetch(source, commit)
+        self.git.run(
+            "update-ref", "--no-deref", "-m", "peer", f"refs/heads/{branch}", commit, expected
+        )
+
+    def delete_branch(self, branch: str, expected: str) -> None:
+        """Delete a branch, or raise SomaError if it is checked out or not at a given commit."""
+        self.require_not_checked_out(branch)
+        self.git.run("update-ref", "--no-deref", "-d", f"refs/heads/{branch}", expected)
+
+    def copy_branch(self, source: str, branch: str, new_name: str) -> None:
+        """Copy a branch from the git directory `source`, which may be this repository's own.
+
+        Raises:
+            UsageError: A different branch already has the new name.
+        """
+        if source == self.git_directory and new_name == branch:
+            return
+        try:
+            self.git.fetch(source, f"refs/heads/{branch}:refs/heads/{new_name}")
+        except GitError as error:
+            raise UsageError(
+                f"cannot create {new_name} in {self.path} ({error}); try --branch NAME"
+            ) from error
+
+
+def count_uncommitted_files(path: str) -> int:
+    """Return the number of files that are untracked or differ from the last commit."""
+    git = Git.with_user_config(path)
+    # Looking inside a submodule would run the filters that it configures.
+    status = git.query("status", "--porcelain", "--no-renames", "--ignore-submodules=dirty")
+    return len(status.splitlines())
+
+
+def list_branches_containing(path: str, commit: str) -> list[str]:
+    """Return the user's own branches that contain a commit; none if the repository is gone."""
+    with suppress(SomaError):
+        branches = Git.with_user_config(path).run(
+            "for-each-ref", "--format=%(refname:lstrip=2)", f"--contains={commit}", "refs/heads"
+        )
+        return [branch for branch in branches.split() if not branch.startswith(_BRANCH_PREFIX)]
+    return []
