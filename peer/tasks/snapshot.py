@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 from collections.abc import Callable, Sequence
 
 from peer.tasks.bundles import store_pack
@@ -57,7 +56,12 @@ git diff-files -z --name-only --diff-filter=D --ignore-submodules=dirty >"$names
 git update-index -z --force-remove --stdin <"$names"
 git ls-files -z --modified >"$names"
 git update-index -z --add --remove --replace --stdin <"$names"
-GIT_INDEX_FILE=$SNAPSHOT_SCRATCH/files-index git ls-files -z --others --exclude-standard >"$names"
+(
+  cp "$GIT_INDEX_FILE" "$GIT_INDEX_FILE.files"
+  GIT_INDEX_FILE=$GIT_INDEX_FILE.files
+  git update-index -z --force-remove --stdin <"$SNAPSHOT_SCRATCH/submodules"
+  git ls-files -z --others --exclude-standard >"$names"
+)
 git update-index -z --add --remove --replace --stdin <"$names"
 tree=$(git write-tree)
 cat "$names"
@@ -129,7 +133,9 @@ def _run_script(
     delete_tree(scratch)
     try:
         borrow_objects(os.path.join(scratch, "objects"), mirror)
-        _write_indexes(quarantine.git, parent, scratch)
+        quarantine.git.run("read-tree", parent, GIT_INDEX_FILE=os.path.join(scratch, "index"))
+        with open(os.path.join(scratch, "submodules"), "wb") as file:
+            file.write(os.fsencode(join_paths(_list_submodules(quarantine.git, parent))))
         quarantine.git.run("config", "alias.snapshot", _SCRIPT)
         git = Git.isolated(
             directory,
@@ -146,16 +152,9 @@ def _run_script(
         delete_tree(scratch)
 
 
-def _write_indexes(git: Git, parent: str, scratch: str) -> None:
-    """Write one index of a commit's tree, and a second one without its submodules."""
-    index = os.path.join(scratch, "index")
-    files_index = os.path.join(scratch, "files-index")
-    git.run("read-tree", parent, GIT_INDEX_FILE=index)
-    shutil.copyfile(index, files_index)
-    entries = split_paths(git.run("ls-tree", "-r", "-z", parent))
-    submodules = [entry.partition("\t")[2] for entry in entries if entry.startswith(SUBMODULE_MODE)]
-    if submodules:
-        _remove_from_index(git, submodules, GIT_INDEX_FILE=files_index)
+def _list_submodules(git: Git, commit: str) -> list[str]:
+    entries = split_paths(git.run("ls-tree", "-r", "-z", commit))
+    return [entry.partition("\t")[2] for entry in entries if entry.startswith(SUBMODULE_MODE)]
 
 
 def _remove_placeholders(git: Git, parent: str, tree: str) -> str:
@@ -177,13 +176,8 @@ def _remove_placeholders(git: Git, parent: str, tree: str) -> str:
         for change in candidates
         if change.path.partition("/")[0] not in tracked or change.new_hash == empty_file
     ]
-    git.run("read-tree", tree)
-    _remove_from_index(git, placeholders)
-    return git.run("write-tree")
-
-
-def _remove_from_index(git: Git, paths: Sequence[str], **variables: str) -> None:
     # Mode 0 removes an entry. Unlike --force-remove, this needs no working tree.
-    null_hash = "0" * len(git.run("hash-object", "--stdin"))
-    entries = join_paths([f"0 {null_hash}\t{path}" for path in paths])
-    git.run("update-index", "-z", "--index-info", stdin=entries, **variables)
+    removals = join_paths([f"0 {'0' * len(tree)}\t{path}" for path in placeholders])
+    git.run("read-tree", tree)
+    git.run("update-index", "-z", "--index-info", stdin=removals)
+    return git.run("write-tree")
