@@ -67,8 +67,7 @@ def rights(name: str, folder: str, shown: Sequence[str] = ()) -> Findings:
     if not POSIX:
         yield ok(check, "not checked here: a home has the rights of the folder that it lies in")
         return
-    files = os.path.join(folder, "tasks", "")  # agents write there as they like; nobody else can
-    mine = [path for path in _below(folder) if not path.startswith(files)]
+    mine = list(_below(folder))
     if foreign := [path for path in mine if os.lstat(path).st_uid != os.geteuid()]:
         yield bad(check, f"{foreign[0]} belongs to somebody else", _give_back(folder))
         return
@@ -213,7 +212,11 @@ def _inboxes(identity: Identity) -> Iterator[str]:
 
 
 def _below(folder: str) -> Iterator[str]:
-    """A folder and everything below it, no link followed, at most `paths_max`."""
+    """Yield a folder and at most `paths_max` paths below it, without following links.
+
+    The content of `tasks` and `mirrors` is left out. Agents and git choose the names and modes in
+    there, and only the owner can enter those two directories.
+    """
     if not os.path.isdir(folder):
         return
     yield folder
@@ -224,6 +227,8 @@ def _below(folder: str) -> Iterator[str]:
             if left and not os.path.islink(path):
                 left -= 1
                 yield path
+        if where == folder:
+            folders[:] = [name for name in folders if name not in ("tasks", "mirrors")]
 
 
 def _mode(path: str) -> int:

@@ -18,6 +18,7 @@ from peer.tasks.git import SUBMODULE_MODE, BoundedOutput, Git, find_git, join_pa
 from peer.tasks.mirror import Mirror, Quarantine, borrow_objects
 from peer.tasks.read_only import ChangeRefusedError, format_paths, list_changes, mask_syntax
 from protocol.errors import SomaError
+from protocol.records import record
 
 # It takes the readable and the writable paths, and returns the arguments to put before a command.
 Confine = Callable[[Sequence[str], Sequence[str]], Sequence[str]]
@@ -41,7 +42,9 @@ snapshot_bytes_max = 1 << 30  # The new and changed files of one attempt, compre
 
 _SCRATCH = "snapshot"  # In a task's folder.
 _STARTED = b"snapshot started\n"
-_OUTPUT = re.compile(rb"((?:[^\0]+\0)*+)\0([0-9a-f]{40,64})\n")
+_OUTPUT = re.compile(
+    rb"(?P<new>(?:[^\0]+\0)*+)\0(?P<ignored>(?:[^\0]+\0)*+)\0(?P<tree>[0-9a-f]+)\n"
+)
 # As an alias, the script runs in git's own shell, which also exists on Windows. It avoids
 # `git add`, which runs the programs that a nested repository configures. Deletions come first
 # because a link or file may have replaced a directory. New files are listed against an index
@@ -65,9 +68,19 @@ git update-index -z --add --remove --replace --stdin <"$names"
 git update-index -z --add --remove --replace --stdin <"$names"
 tree=$(git write-tree)
 cat "$names"
+printf '\000'
+git ls-files -z --others --ignored --exclude-standard --directory --no-empty-directory
 printf '\000%s\n' "$tree"
 printf '%s\n^%s\n' "$tree" "$SNAPSHOT_PARENT" | git pack-objects -q --revs --window=0 --stdout
 """
+
+
+@record
+class Snapshot:
+    """The tree of a working directory, and the files and directories that it leaves out."""
+
+    tree: str
+    omitted_paths: tuple[str, ...]
 
 
 def run_unconfined(readable: Sequence[str], writable: Sequence[str]) -> Sequence[str]:
@@ -77,8 +90,8 @@ def run_unconfined(readable: Sequence[str], writable: Sequence[str]) -> Sequence
 
 def take_snapshot(
     directory: str, parent: str, mirror: Mirror, quarantine: Quarantine, confine: Confine
-) -> str:
-    """Store the files of a working directory in a quarantine, and return the hash of their tree.
+) -> Snapshot:
+    """Store the files of a working directory in a quarantine.
 
     Args:
         directory: The working directory. Ignored files are left out unless `parent` tracks them.
@@ -104,7 +117,7 @@ def take_snapshot(
         raise _refuse_unreadable(error or "git printed no tree")
     nested_repositories = [
         path
-        for path in split_paths(os.fsdecode(header[1]))
+        for path in split_paths(os.fsdecode(header["new"]))
         if path.endswith("/") and path.partition("/")[0] not in PLACEHOLDERS
     ]
     if nested_repositories:
@@ -116,7 +129,8 @@ def take_snapshot(
         store_pack(quarantine, output.stdout[header.end() :], strict=True)
     except SomaError as failure:
         raise _refuse_unreadable(str(failure)) from failure
-    return _remove_placeholders(quarantine.git, parent, header[2].decode())
+    snapshot = Snapshot(header["tree"].decode(), tuple(split_paths(os.fsdecode(header["ignored"]))))
+    return _remove_placeholders(quarantine.git, parent, snapshot)
 
 
 def _refuse_unreadable(reason: str) -> ChangeRefusedError:
@@ -157,27 +171,28 @@ def _list_submodules(git: Git, commit: str) -> list[str]:
     return [entry.partition("\t")[2] for entry in entries if entry.startswith(SUBMODULE_MODE)]
 
 
-def _remove_placeholders(git: Git, parent: str, tree: str) -> str:
-    """Return a tree without the placeholders that `parent` does not track.
+def _remove_placeholders(git: Git, parent: str, snapshot: Snapshot) -> Snapshot:
+    """Return a snapshot without the placeholders that `parent` does not track.
 
     In a tracked directory such as `.claude`, only new files that are empty count as placeholders.
     """
     candidates = [
         change
-        for change in list_changes(git, parent, tree)
+        for change in list_changes(git, parent, snapshot.tree)
         if change.is_added and change.path.partition("/")[0] in PLACEHOLDERS
     ]
     if not candidates:
-        return tree
+        return snapshot
     tracked = split_paths(git.run("ls-tree", "-z", "--name-only", parent))
-    empty_file = git.run("hash-object", "--stdin")
-    placeholders = [
+    empty_hash = git.run("hash-object", "--stdin")
+    empty_files = [change.path for change in candidates if change.new_hash == empty_hash]
+    omitted_files = [
         change.path
         for change in candidates
-        if change.path.partition("/")[0] not in tracked or change.new_hash == empty_file
+        if change.new_hash != empty_hash and change.path.partition("/")[0] not in tracked
     ]
     # Mode 0 removes an entry. Unlike --force-remove, this needs no working tree.
-    removals = join_paths([f"0 {'0' * len(tree)}\t{path}" for path in placeholders])
-    git.run("read-tree", tree)
-    git.run("update-index", "-z", "--index-info", stdin=removals)
-    return git.run("write-tree")
+    removals = [f"0 {empty_hash}\t{path}" for path in empty_files + omitted_files]
+    git.run("read-tree", snapshot.tree)
+    git.run("update-index", "-z", "--index-info", stdin=join_paths(removals))
+    return Snapshot(git.run("write-tree"), (*snapshot.omitted_paths, *omitted_files))

@@ -47,6 +47,7 @@ class BranchState:
         published: The commit that the branch had in the user's repository when it was last seen.
         workspace: The commit on which the working directory is based; empty if there is none.
         has_unsaved_work: Whether an agent may have changed files since the last snapshot.
+        omitted_paths: A short list of the files that the last snapshot left out, for messages.
         global_attributes: A remote submitter's global attributes.
         info_attributes: A remote submitter's `info/attributes`.
     """
@@ -57,6 +58,7 @@ class BranchState:
     published: str = ""
     workspace: str = ""
     has_unsaved_work: bool = False
+    omitted_paths: str = ""
     global_attributes: str = ""
     info_attributes: str = ""
 

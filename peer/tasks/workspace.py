@@ -25,7 +25,7 @@ from peer.tasks.deletion import delete_tree, is_real_directory, make_accessible
 from peer.tasks.git import Git
 from peer.tasks.git_rules import install_rules
 from peer.tasks.queue import folder_of
-from peer.tasks.read_only import ChangeRefusedError
+from peer.tasks.read_only import ChangeRefusedError, format_paths
 from peer.tasks.snapshot import PLACEHOLDERS, Confine, take_snapshot
 from peer.tasks.task_branch import WORKSPACE, TaskBranch, load_state, open_branch
 from peer.tasks.user_repository import UserRepository, name_branch
@@ -80,7 +80,7 @@ def prepare_workspace(peer: Context, task: Task, confine: Confine) -> Clone:
         if _keep_workspace(branch, clone, confine):
             _repair_clone(clone)
         else:
-            branch.update(workspace="", has_unsaved_work=False)
+            branch.update(workspace="", has_unsaved_work=False, omitted_paths="")
             _create_clone(branch, clone)
             branch.update(workspace=branch.state.tip)
         branch.update(has_unsaved_work=True)
@@ -147,8 +147,11 @@ def release_workspace(peer: Context, task: Task) -> None:
         return
     directory = locate_workspace(folder).directory
     is_published = state.tip in (state.base, state.published)
-    if os.path.lexists(directory) and (state.has_unsaved_work or not is_published):
-        raise SomaError(f"{directory} may hold work that was never committed to your repository")
+    if os.path.lexists(directory):
+        if state.has_unsaved_work or not is_published:
+            raise SomaError(f"{directory} may hold work that never reached your repository")
+        if state.omitted_paths:
+            raise SomaError(f"{directory} has files that are in no commit: {state.omitted_paths}")
     if state.tip == state.base:
         with suppress(SomaError):
             UserRepository(task.options.repo).delete_branch(name_branch(task.id), state.base)
@@ -185,7 +188,9 @@ def _commit_snapshot(branch: TaskBranch, message: str, confine: Confine) -> str:
     directory = locate_workspace(branch.folder).directory
     previous = branch.state.workspace
     with branch.open_quarantine() as quarantine:
-        tree = take_snapshot(directory, previous, branch.mirror, quarantine, confine)
+        snapshot = take_snapshot(directory, previous, branch.mirror, quarantine, confine)
+        branch.update(omitted_paths=format_paths(snapshot.omitted_paths))
+        tree = snapshot.tree
         if tree == quarantine.git.resolve_tree(previous):
             return previous
         branch.check_tree(quarantine, previous, tree)

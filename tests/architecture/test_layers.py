@@ -157,6 +157,7 @@ REMEMBERED = {
     "peer/knowledge/embedding/__init__.py": {"embedder"},
     "peer/knowledge/embedding/model.py": {"_table"},
     "peer/storage/database.py": {"_blank", "_tables"},
+    "peer/tasks/git.py": {"_read_version"},
     "peer/tasks/starting.py": {"_started"},
     "peer/web/pages.py": {"_templates"},
     "protocol/cache.py": {"_memories"},

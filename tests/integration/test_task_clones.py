@@ -322,6 +322,13 @@ def test_a_repository_with_sha256_objects_works(shop: Shop, tmp_path: Path) -> N
     assert run_attempt(shop, task, "touch new .bashrc").changed_files == ("new",)
 
 
+def test_the_doctor_leaves_mirrors_and_clones_alone(shop: Shop) -> None:
+    directory = run_script(shop, shop.add(), "touch -t 200001010000 draft.1.new")
+    report = shop.typed.run(["doctor", "--fix", "--as", "core"])
+    assert shop.list_mirrors()[0].name not in report.out
+    assert (directory / "draft.1.new").exists()
+
+
 def test_a_worktree_of_an_older_version_is_reported_and_kept(shop: Shop) -> None:
     task = shop.add()
     worktree = shop.folder(task) / "repo"

@@ -207,7 +207,7 @@ def test_forgetting_deletes_files_and_empty_branches_and_at_last_the_mirror(shop
     idle = shop.add()
     shop.work("echo nothing to do")
     task = shop.add(review=True)
-    shop.work("echo right > price.txt; touch ignored.log; echo ok")
+    shop.work("echo right > price.txt; touch .bashrc; echo ok")
     (mirror,) = shop.list_mirrors()
     shop.forget_finished_tasks()
     assert not shop.folder(idle).exists()
@@ -231,7 +231,7 @@ def test_forgetting_keeps_a_task_whose_work_was_never_committed(shop: Shop) -> N
     assert (shop.folder(task) / "repo" / "price.txt").read_text() == "half\n"
     shutil.rmtree(shop.folder(task) / "repo")
     shop.forget_finished_tasks()
-    assert not shop.peer.home.tasks.has(task.id)
+    assert homes.task_counts(shop.peer) == {}
     assert shop.list_mirrors() == []
 
 
