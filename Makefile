@@ -17,6 +17,7 @@ RUNTIME := $(VENV)/.runtime
 DEV     := $(VENV)/.dev
 BENCH   := $(VENV)/.bench
 MODEL   := $(BIN)/python -m peer.knowledge.embedding || echo 'finding by meaning is not tested'
+SRT      = $$($(BIN)/python -c 'from peer.sandbox.launch import SRT_PACKAGE; print(SRT_PACKAGE)')
 ASKED   := $(MADE) pyproject.toml constraints.txt
 
 LATEST      := build/latest
@@ -31,7 +32,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .NOTPARALLEL:
 .PHONY: help demo test test-all test-latest coverage lint format format-check types layers sample \
         sample-is-current schemas reference bench sim years floods bugs fuzz soak drives crash \
-        networks agents check constraints clean
+        networks sandbox agents check constraints clean
 
 help:  ## what can be made
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -124,10 +125,13 @@ drives: $(DEV)  ## the promises on real drives, all that this machine can mount;
 crash: $(DEV)  ## 10,000 kills, failing calls and power cuts; hours, and as root for all of it
 	$(BIN)/python -m tests.crash $(if $(KILLS),--kills $(KILLS)) $(if $(SEED),--seed $(SEED))
 
+sandbox: $(RUNTIME)  ## install the pinned srt under build/, so that tests/sandbox runs; needs npm
+	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/sandbox $(SRT)
+
 agents: $(DEV)  ## real Claude Code and Codex, fetched by npm, at a model on this machine; A2A's own client
 	npm install --silent --no-audit --no-fund --prefix build/agents \
-	  @anthropic-ai/claude-code@latest @openai/codex@latest
-	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m pytest tests/agents
+	  @anthropic-ai/claude-code@latest @openai/codex@latest $(SRT)
+	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m tests.agents
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
 	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integration/test_a2a.py -k official
 

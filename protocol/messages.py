@@ -277,10 +277,11 @@ class Task:
 
     `task` is its id with its author, `check` a command that judges what comes of it there. Each
     `attempt` is given to one peer, for as long as its heartbeats name it; `lease`: ms without one
-    that does, after which another peer is given the next. `before`: what came of earlier tasks.
+    that does, after which another peer is given the next. `before`: notes for its agent.
     `budget` in millionths of a dollar, 0 for as much as it needs. `epoch`: that of its reader, as
     its author last heard; in another one the reader may have forgotten that it did this.
-    `tokens`: how many this attempt may use up.
+    `tokens`: how many this attempt may use up. `by_agent`: an agent, not a person, created the
+    task. `context`: texts that the agent gets as files, by name.
     """
 
     kind: ClassVar[str] = "task"
@@ -295,6 +296,8 @@ class Task:
     budget: Count = 0
     tokens: Count | None = None
     epoch: Epoch | None = None
+    by_agent: bool = False
+    context: dict[str, Text] = field(default_factory=dict)
 
 
 @record(kw_only=True)

@@ -79,7 +79,8 @@ class Source(NamedTuple):
 def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Nothing of the person's own homes, variables, schedules or colours reaches a test."""
     home, tools = tmp_path_factory.mktemp("person"), tmp_path_factory.mktemp("no-schedulers")
-    for name in ("crontab", "systemctl", "launchctl"):  # see `integration/scheduling.py` for better
+    # `integration/scheduling.py` has working schedulers.
+    for name in ("crontab", "systemctl", "launchctl", "srt"):
         (tools / name).write_text("#!/bin/sh\necho not in tests >&2\nexit 1\n")
         (tools / name).chmod(0o755)
     # A run in the background ignores Ctrl-C, and so would every program that it starts.
@@ -94,6 +95,9 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         patch.setenv("COLUMNS", "100")
         # How full the disk of this machine is changes nothing, but in the tests of that.
         patch.setenv("PEER_CHECKS_DISK_WARN_PERCENT", "0")
+        # Most tests use scripts outside the task's directory as agents, and must give the same
+        # result whether or not a sandbox is installed. `tests/sandbox` tests the real one.
+        patch.setenv("PEER_WORK_SANDBOX", "off")
         yield
 
 

@@ -313,7 +313,7 @@ def add_task(peer: Peer, text: str, on: str = "", squad: str = "") -> Iterator[s
 
     `on`: another peer does it; `squad`: whoever of that squad is free.
     """
-    task = peer.do(text, options=Options(on=on, squad=squad))
+    task = peer.do(text, options=Options(on=on, squad=squad, by_agent=True))
     short = task.id[: output.ID_CHARS]
     yield f"{short}  {task.state}; the command `peer task show {short}` tells its result"
 

@@ -156,13 +156,22 @@ def _theirs(key: str) -> str:
 
 
 _HOW = ("on", "squad", "engine", "model", "level", "repo", "check", "review", "every")
+_SANDBOX_MODES = {
+    "off": "off: commands ran unconfined",
+    "unavailable": "unavailable: commands ran unconfined",
+    "no-shell": "unavailable: the agent had no shell",
+}
 
 
 def _made(name: str, value: Any) -> str:
     """Something that a task made, or what its check said of it."""
+    if name == "sandbox":
+        return _SANDBOX_MODES.get(value, str(value))
     if name != "check":
         return ", ".join(value) or "nothing" if isinstance(value, list) else str(value)
     said = f"ended with {value['status']}: {value['said']}" if value["status"] else "accepted it"
+    if value.get("sandbox", "on") != "on":
+        said += " (ran unconfined)"
     judges = f"; it changed what has a say in that: {', '.join(value['judges'])}"
     return said + judges if value["judges"] else said
 

@@ -14,19 +14,20 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from peer.api.peer import Peer
-from peer.api.restart import NOTE
 from peer.cli import mcp_server
 from peer.cli.items import recalled_lines, text_lines
 from peer.cli.output import ID_CHARS
 from peer.cli.where import Where
+from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.core.validation import checked_text
 from peer.mail.send import insight, send
 from peer.storage.task_options import Options
 from peer.tasks import queue
-from peer.tasks.fetching import RESULT
+from peer.tasks.context_files import collect_context_files
 from peer.tasks.readers import list_readers
+from peer.tasks.result_files import collect_result_files
 from peer.tasks.rights import reach
-from peer.tasks.starting import AGENT, start_worker
+from peer.tasks.starting import AGENT
 from protocol import canonical
 from protocol.errors import SomaError, UsageError
 from protocol.tasks import THINK
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
 
     from peer.storage.tasks import Task
 
-INSTRUCTIONS = f"Tools for the task that you are doing; hand in its result with `finish`. {NOTE}"
+INSTRUCTIONS = f"Tools for your current task. Submit its result with `finish`. {UNTRUSTED_NOTICE}"
 result_chars_shown, hits_max = 4_000, 20
 
 
@@ -86,15 +87,13 @@ class _Attempt:
     def finish(self, peer: Peer, text: str, files: str = "", learned: str = "") -> Iterator[str]:
         """Hand in the result of your task, then end your turn.
 
-        `files`: paths below your folder, a line each. `learned`: what others should know who do
-        something like it, in a sentence or two.
+        `files`: regular files in your working directory, one path per line. `learned`: advice for
+        similar tasks, in a sentence or two.
         """
         task, text = self.task, checked_text(text)
         made: dict[str, object] = {}
-        if files.strip():
-            made["files"] = queue.copied(
-                peer.running, task.id, RESULT, self._mine(peer, files.splitlines())
-            )
+        if paths := [line.strip() for line in files.splitlines() if line.strip()]:
+            made["files"] = collect_result_files(peer.running, task, paths)
         if learned.strip():
             made["learned"] = learned = checked_text(learned)
             if self._speaker is not None and reach(peer.running, task) == "own":
@@ -107,31 +106,26 @@ class _Attempt:
             self.check()
         yield "Handed in; end your turn"
 
-    def _mine(self, peer: Peer, files: list[str]) -> list[str]:
-        """Whole paths of files; UsageError for one that is not below the task's folder."""
-        folder = os.path.realpath(queue.folder_of(peer.running, self._id))
-        found = [os.path.realpath(path.strip()) for path in files if path.strip()]
-        for path in found:
-            if os.path.commonpath((folder, path)) != folder:
-                raise UsageError(f"{path} is not below {folder}; copy it there first")
-        return found
-
     def read_notes(self, peer: Peer) -> Iterator[str]:
-        """What you were told about your task, and what became of the tasks that you added."""
-        from peer.worker.brief import note_text
+        """Show your task's notes, earlier results, check output and the tasks that you added."""
+        from peer.worker.brief import format_note
 
         tasks, task = peer.home.tasks, self.task
         notes, added = tasks.notes(task), tasks.added_by(task)
         with peer.home.transaction():
             tasks.told(notes)
         for note in notes:
-            yield f"{note.sender or 'Your owner'}: {note_text(peer.running, task, note)}"
-        if added:
-            yield NOTE
+            yield f"{note.sender or 'Your owner'}: {format_note(peer.running, task, note)}"
+        context_files = collect_context_files(peer.running, task)
+        if added or context_files:
+            yield UNTRUSTED_NOTICE
+        for name, text in context_files.items():
+            yield f"{name}.txt"
+            yield from text_lines(text[:result_chars_shown])
         for other in added:
             yield f"{other.id[:ID_CHARS]}  {other.state}  {other.why}".rstrip()
             yield from text_lines((other.result or "")[:result_chars_shown])
-        if not notes and not added:
+        if not (notes or added or context_files):
             yield "No notes"
 
     def recall(self, peer: Peer, query: str) -> Iterator[str]:
@@ -142,7 +136,7 @@ class _Attempt:
         visible = partial(filter_visible, peer.running, list_readers(peer.running, self.task))
         search = KnowledgeSearch(peer.home, peer.address, peer.running.clock.wall_ms(), visible)
         hits = search.answer(Query(text=query, limit=hits_max), silently, lambda answer: 0).hits
-        yield NOTE if hits else "Nothing known about that"
+        yield UNTRUSTED_NOTICE if hits else "Nothing known about that"
         for hit in hits:
             yield from recalled_lines(hit)
 
@@ -162,7 +156,6 @@ class _Attempt:
             peer.running, text, method=method, after=after.split(), by=by,
             key=f"{by.id}:{same}", options=Options(on=on, squad=squad),
         )  # fmt: skip
-        start_worker(peer.running)
         yield f"{task.id[:ID_CHARS]}  {task.state}; `read_notes` tells its result"
 
     def tell_task(self, peer: Peer, id: str, text: str) -> Iterator[str]:

@@ -16,6 +16,7 @@ from dataclasses import field
 from keyword import iskeyword
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
+from peer.core.validation import check_absolute_paths, check_host_names, checked_topics
 from protocol import HOUR_MS
 from protocol.errors import UsageError
 from protocol.records import declared, field_names, record
@@ -116,8 +117,6 @@ def engines(value: str) -> None:
 
 def some_labels(value: str) -> None:
     """Labels with blanks between them, or none: heartbeats say them."""
-    from peer.core.validation import checked_topics
-
     checked_topics(value.split())
 
 
@@ -298,12 +297,23 @@ class Work:
         "", "of a squad's tasks with labels this peer takes those with one of these; empty: all",
         some_labels,
     )  # fmt: skip
-    full: str = setting("", "squads whose tasks may do here what your own may")
-    secrets: str = setting("", "variables with keys that restricted agents need for their login")
+    full: str = setting(
+        "", "squads whose tasks may also send messages and add tasks, as your own tasks may"
+    )
+    sandbox: str = setting(
+        "on",
+        "off: agents, checks and shell tasks run unconfined, also those of other peers",
+        one_of("on", "off"),
+    )
+    read: str = setting("", "further paths that a sandbox may read", check_absolute_paths)
+    hosts: str = setting("", "further hosts that a sandbox may connect to", check_host_names)
+    env: str = setting("", "further environment variables that a task's commands may see")
+    secrets: str = setting("", "further environment variables that an agent needs for its login")
     wrap: str = setting(
-        "", "program behind which agents and commands run, such as bwrap with its options",
+        "",
+        "command to put before every agent and command, such as a sandbox of your own",
         a_command,
-    )  # fmt: skip
+    )
     keep_days: int = setting(
         90, "days after which tasks that are over are deleted with their files", between(1, 3650)
     )

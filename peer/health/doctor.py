@@ -20,10 +20,11 @@ from peer.delivery.own_key import mend_of
 from peer.governance.verify import open_marker
 from peer.health import drives, fixes, streams, textfile
 from peer.health.findings import Finding, Findings, bad, fault, ok, warn
+from peer.health.sandbox import check_sandbox
 from peer.health.share_permissions import check_share_permissions
 from peer.storage import Home, home_in
 from peer.storage.filesystem import check_home, kind_of, network_kind
-from peer.storage.paths import Identity, home_of, identities, is_stream, refusal
+from peer.storage.paths import Identity, identities, is_stream, refusal
 from protocol.errors import (
     HomeError,
     ShareDeniedError,
@@ -55,6 +56,8 @@ def examine(
     found = [*_python(), *_packages(), *_home(home), *_steward_keys(home, clock)]
     shown = textfile.places(home)
     found += [fault("identity", error) for error in faults]
+    mine = list(mine)
+    found += check_sandbox(mine)
     for folder, identity in mine:
         found += _key(folder, identity)
         found += _settings(folder, identity)
@@ -199,7 +202,6 @@ def _database(folder: str, identity: Identity, clock: Clock) -> Findings:
             home.db.check()
             yield ok(check, "intact")
             yield from _paused(identity, home)
-            yield from _agents(identity, home, folder)
             yield from _clock(identity, home, clock)
         finally:
             home.close()
@@ -214,19 +216,6 @@ def _paused(identity: Identity, home: Home) -> Findings:
     why = home.state.text("paused")
     if why is not None:
         yield bad(f"{identity.name}: paused", why, mend_of(home))
-
-
-def _agents(identity: Identity, home: Home, folder: str) -> Findings:
-    """Agents that this peer runs can do what their account can: also sign with a key beside it."""
-    if not home.tasks.is_agents_work() or not identities(home_of(folder), "stewards", faults=[]):
-        return
-    with suppress(UsageError):  # which is told elsewhere
-        if not settings.load(folder, os.environ).work.wrap:
-            yield warn(
-                f"{identity.name}: agents",
-                "agents do tasks in the account that holds a steward's key",
-                '`peer config set work.wrap "sudo -u agent"` starts them in another one',
-            )
 
 
 def _clock(identity: Identity, home: Home, clock: Clock) -> Findings:

@@ -218,9 +218,11 @@ def _of_others(peer: Context, holds: Authorization) -> Iterator[Family]:
 
 
 def home_bytes(folder: str | None) -> int:
-    """The size of all files of a directory; what vanishes meanwhile does not count."""
+    """Return the size of an identity's files, without the directories that agents write."""
     size = 0
-    for part, _, names in os.walk(folder) if folder is not None else ():
+    for part, directories, names in os.walk(folder) if folder is not None else ():
+        if os.path.dirname(part) == os.path.join(folder or "", "tasks"):
+            directories.clear()
         for name in names:
             with suppress(OSError):
                 size += os.stat(os.path.join(part, name), follow_symlinks=False).st_size

@@ -108,7 +108,7 @@ def _work(world: World, who: Instance) -> None:
 
 
 def _begin(world: World, who: Instance, peer: Context, task: Task) -> None:
-    if task.method == AGENT and isinstance(nobody := choose(peer, task), Outcome):
+    if task.method == AGENT and isinstance(nobody := choose(peer, task, "on"), Outcome):
         _settle(peer, task, nobody)
         return
     chance, now = world.chance("agent", who.name, task.id, task.attempt), world.now_ms

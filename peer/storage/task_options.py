@@ -20,6 +20,10 @@ class Options:
     schedule as cron has it; `question`: the id of the message that its result answers, which also
     means that it may do little. `on`, `squad`: who else may do it; `keeper`: who gave it to me
     (full address) and waits for its result, at most `lease` ms without hearing of it.
+
+    `no_sandbox`: the user wants this local task to run unconfined. `by_agent`: an agent created
+    the task, so it always runs in the sandbox. `submitter_checks`: the peer that submitted the task
+    will run a check on its result.
     """
 
     engine: str = ""
@@ -39,6 +43,9 @@ class Options:
     keeper: str = ""
     lease: int = 0
     tokens: int = 0  # that its keeper lets it use up
+    no_sandbox: bool = False
+    by_agent: bool = False
+    submitter_checks: bool = False
 
     @property
     def for_others(self) -> bool:

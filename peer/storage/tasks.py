@@ -561,10 +561,6 @@ class Tasks:
         )
         return rows[0][0], rows[0][1]
 
-    def is_agents_work(self) -> bool:
-        """Whether an agent was ever at a task."""
-        return self._db.one("SELECT 1 FROM session LIMIT 1") is not None
-
     def note_over(self, day: int) -> None:
         """What is over by this day of the home's life, which no wrong clock changes."""
         self._db.write(f"UPDATE task SET day = ? WHERE {_OVER} AND day IS NULL", day)

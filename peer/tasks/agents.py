@@ -11,10 +11,8 @@ from peer.core.context import Context
 from peer.core.programs import find_program
 from peer.tasks.starting import path_of
 from protocol import DAY_MS
-from protocol.tasks import Reach
 
 REST: Final = "rest:"  # before the name of an engine, in the home's state and its concerns
-_CONTAINED: Final = ("claude", "codex", "api")  # who stay in a folder where they are told so
 
 
 def resting(peer: Context, engine: str) -> tuple[int, str] | None:
@@ -40,21 +38,14 @@ def end_old_rests(peer: Context) -> None:
             end_rest(peer, engine)
 
 
-def can_reach(peer: Context, engine: str, reach: Reach) -> bool:
-    """Whether an engine may do a task of this reach; who stays in no folder needs `work.wrap`."""
-    is_own = engine in peer.settings.engines or engine not in _CONTAINED
-    return reach != "folder" or not is_own or bool(peer.settings.work.wrap)
-
-
-def is_one_free(peer: Context, reach: Reach) -> bool:
-    """Whether an agent is here that may do a task of this reach, and does not rest."""
+def is_one_free(peer: Context) -> bool:
+    """Return whether any engine is installed and not waiting for a limit or a login."""
     work, own, path = peer.settings.work, peer.settings.engines, path_of(peer)
     named = {one.partition(":")[0] for one in f"{work.light} {work.normal} {work.hard}".split()}
     if peer.settings.api.paid == "yes":
         own = {"api": quote(sys.executable), **own}  # our own loop
     return any(
-        can_reach(peer, name, reach)
-        and resting(peer, name) is None
+        resting(peer, name) is None
         and find_program(os.path.expanduser(split(own.get(name, name))[0]), path)
         for name in named
     )

@@ -132,6 +132,8 @@ def receive(peer: Context, item: Item) -> bool:
     task = tasks.get(id_)
     if body.before:
         tasks.tell(task, keeper, body.before, peer.clock.wall_ms())
+    for text in body.context.values():  # A person reads these among the notes.
+        tasks.tell(task, keeper, text, peer.clock.wall_ms())
     if is_claimed:
         _begin(peer, task)
     return True

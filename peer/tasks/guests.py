@@ -26,7 +26,7 @@ from protocol.errors import HumanNeededError, UsageError
 from protocol.messages import Attachment, Item, Step
 from protocol.messages import Task as Wanted
 from protocol.self_signed import Work
-from protocol.tasks import AT_HOME, LEVELS, PLAIN, SHELL, Level, Reach
+from protocol.tasks import AT_HOME, LEVELS, PLAIN, SHELL, Level
 
 _TEXT_BYTES = 24_000  # as JSON; with the rest of a step that goes over a link, too
 WORK = "work"  # the key of what my heartbeats say of this
@@ -67,7 +67,7 @@ def take(peer: Context, item: Item) -> str | None:
     tokens, micros = _budgets(peer, keeper, body)
     options = Options(
         keeper=keeper, level=level, budget=micros, tokens=tokens, lease=body.lease,
-        repo=repo, files=names(files),
+        repo=repo, files=names(files), by_agent=body.by_agent, submitter_checks=bool(body.check),
     )  # fmt: skip
     try:
         if body.method not in methods(peer) or body.method in AT_HOME:
@@ -201,16 +201,15 @@ def note_work(peer: Context, *, may_act: bool) -> None:
         with peer.home.transaction():
             report(peer, one, "refused", one.why)
             tasks.note_told(one)
-    reach: Reach = "own" if peer.settings.work.full else "folder"
-    said = canonical.encode(wire.dump(my_work(peer, reach) if may_act else Work(free=0)))
+    said = canonical.encode(wire.dump(my_work(peer) if may_act else Work(free=0)))
     if peer.home.state.data(WORK) != said:
         with peer.home.transaction(durable=False):
             peer.home.state.put(WORK, said)
 
 
-def my_work(peer: Context, reach: Reach) -> Work:
+def my_work(peer: Context) -> Work:
     """What I hold of others, and what more could begin here."""
-    tasks, work, has_agent = peer.home.tasks, peer.settings.work, is_one_free(peer, reach)
+    tasks, work, has_agent = peer.home.tasks, peer.settings.work, is_one_free(peer)
     can = [
         one for one in methods(peer)
         if one not in PLAIN and (one != SHELL or work.shell == "yes")

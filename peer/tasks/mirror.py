@@ -23,8 +23,8 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from peer.core import lock
+from peer.core.deletion import delete_tree
 from peer.storage.paths import make_private_folder
-from peer.tasks.deletion import delete_tree
 from peer.tasks.git import Git, split_paths
 from peer.tasks.git_rules import GitRules, install_rules
 from peer.tasks.queue import MIRRORS

@@ -12,13 +12,13 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from peer.core.context import Context
+from peer.core.deletion import delete_tree
 from peer.mail.attachments import Source, file_source, keep_attachments
 from peer.mail.save_attachments import safe_name, save
 from peer.storage.blobs import part_bytes
 from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
 from peer.tasks.bundles import parse_bundle
-from peer.tasks.deletion import delete_tree
 from peer.tasks.fetching import RESULT
 from peer.tasks.git_rules import GitRules
 from peer.tasks.queue import FILES, folder_of
@@ -27,7 +27,7 @@ from protocol import canonical, limits
 from protocol.errors import SomaError, UsageError
 from protocol.messages import Attachment
 
-PROOF = ("command", "status", "commit", "tree", "learned")  # in what is told of a result
+PROOF = ("command", "status", "commit", "tree", "learned", "sandbox")  # sent with a result
 _BUNDLE = "commits/bundle"  # which no file can be called; several are one, in their order
 _ATTRIBUTES = "commits/attributes"  # The submitter's git attributes that no commit contains.
 _GIT_PARTS = (_BUNDLE, _ATTRIBUTES)

@@ -12,14 +12,15 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from peer.core.context import Context
+from peer.core.deletion import delete_tree
 from peer.core.rows import one_line
+from peer.core.untrusted import quote_untrusted
 from peer.core.validation import check_utf8, checked_text, checked_topics
 from peer.delivery.own_key import check_moved
 from peer.storage.paths import make_private_folder
 from peer.storage.task_options import USUAL, Options
 from peer.storage.tasks import Task
 from peer.tasks import rights
-from peer.tasks.deletion import delete_tree
 from protocol import DAY_MS, canonical, tasks
 from protocol.errors import HomeError, SomaError, UsageError
 from protocol.records import replace
@@ -70,6 +71,8 @@ def add(
     UsageError for what cannot be meant, HumanNeededError where policy forbids it.
     """
     options, by = options or USUAL, by or rights.caller(peer)
+    if by is not None or rights.is_called_by_agent():
+        options = replace(options, by_agent=True)
     with peer.home.db.glance():
         check_moved(peer)
     if key is not None:
@@ -288,7 +291,7 @@ def refuse(peer: Context, task: Task, result: str, made: str, why: str) -> bool:
         if tries >= tasks.tries_max:
             return home.tasks.move(task, "handed in", now, result=result, **more)
         if moved := home.tasks.move(task, "refused", now, result=None, **more):
-            home.tasks.tell(task, "", f"Your result was not accepted: {why}", now)
+            home.tasks.tell(task, "", f"Your result was not accepted:\n{quote_untrusted(why)}", now)
         return moved
 
 
@@ -378,7 +381,7 @@ def _decide(peer: Context, prefix: str, event: Event, note: str = "", **more: ob
         if not peer.home.tasks.move(task, event, now, **more):
             raise unfit(task, event)
         if note:
-            peer.home.tasks.tell(task, "", note, now)
+            peer.home.tasks.tell(task, _name_caller(peer), note, now)
         if event == "cancelled":
             _report(peer, task, "declined", f"{peer.name} stopped it")
             if task.worker:
@@ -387,6 +390,13 @@ def _decide(peer: Context, prefix: str, event: Event, note: str = "", **more: ob
                 tell_worker(peer, task, "cancelled", "")
     send(peer, task)
     return peer.home.tasks.of(task.n)
+
+
+def _name_caller(peer: Context) -> str:
+    """Return the sender of a note: a task's ID, a connected agent's address, or "" for the user."""
+    if parent := rights.caller(peer):
+        return parent.id[:8]
+    return peer.address if rights.is_called_by_agent() else ""
 
 
 def send(peer: Context, task: Task) -> None:
@@ -416,8 +426,7 @@ def add_note(peer: Context, prefix: str, text: str) -> Task:
         if task.state == "done":
             mend = f"`peer do --after {short} TEXT` goes on from its result"
         raise UsageError(f"{short} {_IS[task.state]}, and nobody hears you; {mend}")
-    by = rights.caller(peer)
-    sender = by.id[:8] if by else ""
+    sender = _name_caller(peer)
     with peer.home.transaction():
         peer.home.tasks.tell(task, sender, checked_text(text), peer.clock.wall_ms())
         if task.worker == peer.address and task.state == "running":

@@ -10,8 +10,7 @@ What another peer wants done needs that yes, too, unless a plain method does it,
 squad and an agent does. That agent sees nothing but its folder and what everybody may know, where
 the owner does not say otherwise (`work.full`). So it is with my own task once another peer had it.
 
-A program with a shell under this account can do whatever the account can: this guards against
-mistakes and injected orders, `work.wrap` against the rest.
+How a task's commands are confined is decided in `confinement`.
 """
 
 from __future__ import annotations
@@ -25,6 +24,7 @@ from peer.governance.in_force import authorization
 from peer.governance.policy import Permit, judge_run
 from peer.storage.task_options import USUAL, Options
 from peer.storage.tasks import Task
+from peer.tasks.starting import AGENT as AGENT_VARIABLE
 from peer.tasks.starting import TASK
 from protocol import limits
 from protocol.errors import HumanNeededError, SomaError, UsageError
@@ -49,6 +49,11 @@ def caller(peer: Context) -> Task | None:
     return peer.home.tasks.get(rest.partition(":")[0])
 
 
+def is_called_by_agent() -> bool:
+    """Return whether a connected agent or a task started this process."""
+    return bool(os.environ.get(AGENT_VARIABLE) or os.environ.get(TASK))
+
+
 def judge(
     peer: Context, method: str, text: str, by: Task | None, options: Options = USUAL
 ) -> Permit:
@@ -56,6 +61,10 @@ def judge(
 
     HumanNeededError where it may not; the verdict `approve`: once a steward says yes.
     """
+    if options.no_sandbox and options.by_agent:
+        raise HumanNeededError("an agent's tasks always run in the sandbox; remove --no-sandbox")
+    if options.no_sandbox and options.for_others:
+        raise UsageError("--no-sandbox applies only to local tasks; remove it, or --on and --squad")
     if by is not None:
         if reach(peer, by) != "own":
             raise HumanNeededError("a task that somebody else caused adds no others")
@@ -170,7 +179,7 @@ def reach(peer: Context, task: Task) -> Reach:
     """How far the agent of a task may reach, by who caused it and who had it before."""
     if task.options.question:
         return "answer"
-    full = {*peer.settings.work.full.split()}
+    full = set() if task.options.by_agent else {*peer.settings.work.full.split()}
     return "own" if all(squads_with(peer, one) & full for one in others(peer, task)) else "folder"
 
 
@@ -235,6 +244,10 @@ def check_steers(peer: Context, task: Task, *, tells: bool = False) -> None:
     """
     by, causes = caller(peer), peer.home.tasks.causes
     if by is None:
+        if task.options.no_sandbox and is_called_by_agent():
+            raise HumanNeededError(
+                f"task {task.id[:8]} runs without a sandbox, so only its user may steer it"
+            )
         return
     above = [one.n for one in causes(task)[1:]]
     if by.n not in above and not (tells and task.n in [one.n for one in causes(by)[1:]]):

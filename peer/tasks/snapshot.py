@@ -12,8 +12,8 @@ import os
 import re
 from collections.abc import Callable, Sequence
 
+from peer.core.deletion import delete_tree, is_real_directory
 from peer.tasks.bundles import store_pack
-from peer.tasks.deletion import delete_tree, is_real_directory
 from peer.tasks.git import SUBMODULE_MODE, BoundedOutput, Git, find_git, join_paths, split_paths
 from peer.tasks.mirror import Mirror, Quarantine, borrow_objects
 from peer.tasks.read_only import ChangeRefusedError, format_paths, list_changes, mask_syntax

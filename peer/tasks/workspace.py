@@ -19,9 +19,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from peer.core.context import Context
+from peer.core.deletion import delete_tree, is_real_directory, make_accessible
 from peer.core.rows import one_line
 from peer.storage.tasks import Task
-from peer.tasks.deletion import delete_tree, is_real_directory, make_accessible
 from peer.tasks.git import Git
 from peer.tasks.git_rules import install_rules
 from peer.tasks.queue import folder_of

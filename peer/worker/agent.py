@@ -15,18 +15,22 @@ from uuid import UUID
 from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.core.version import PEER_COMMAND
+from peer.sandbox.environment import select_variables
+from peer.sandbox.policy import Sandbox
 from peer.storage.tasks import Task
 from peer.tasks import brain, spending
 from peer.tasks.agents import end_rest
-from peer.tasks.queue import FILES
 from peer.tasks.rights import reach
+from peer.tasks.starting import start_worker
 from peer.worker.attempt import Attempt, listen, speaker
-from peer.worker.brief import brief, note_text, notes_text
+from peer.worker.billing import describe_api_keys, list_withheld_keys
+from peer.worker.brief import build_prompt, format_note, join_sections
 from peer.worker.choice import API, Choice, choose
 from peer.worker.engines.engine import Heard, Turn
 from peer.worker.outcome import Outcome
 from peer.worker.resting import rest, rest_ms
 from protocol import HOUR_MS
+from protocol.errors import UsageError
 from protocol.tasks import THINK, Lifecycle
 
 _COMPACTED = "Your context was shortened. This is your task again; go on where you were."
@@ -38,10 +42,14 @@ def do(one: Attempt) -> Outcome:
     """An attempt by an agent."""
     if (spent := _spent(one.peer, one.task)) is not None:
         return spent
-    choice = choose(one.peer, one.task)
+    choice = choose(one.peer, one.task, one.sandbox_mode)
     if isinstance(choice, Outcome):
         return choice
-    return _Conversation(one, choice).run()
+    try:
+        with one.open_sandbox(choice.engine.arguments) as sandbox:
+            return _Conversation(one, choice, sandbox).run()
+    except OSError as error:
+        return Outcome(fault=f"the agent's files cannot be prepared ({error})")
 
 
 def _spent(peer: Context, task: Task) -> Outcome | None:
@@ -57,7 +65,9 @@ def _spent(peer: Context, task: Task) -> Outcome | None:
 class _Conversation:
     """One session of an engine, over as many turns as it takes."""
 
-    def __init__(self, one: Attempt, choice: Choice) -> None:
+    def __init__(self, one: Attempt, choice: Choice, sandbox: Sandbox | None) -> None:
+        self._sandbox = sandbox
+        self._subtask_count = 0
         self._one, self._choice, self._peer = one, choice, one.peer
         self._tokens = self._micros = self._calls = 0
         self._heard_ms = one.peer.clock.monotonic_ms()
@@ -77,14 +87,16 @@ class _Conversation:
 
     def run(self) -> Outcome:
         """Turns until there is a result that nobody has more to say about."""
-        prompt = brief(self._one, self._choice.before)
+        prompt = build_prompt(self._one, self._choice.before)
         self._one.say(f"--- {self._choice.name} {self._choice.model}".rstrip())
+        if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
+            self._one.say(f"--- {notice}")
         while True:
             outcome = self._turn(prompt)
             notes = [] if outcome.fault else self._notes()
             if not notes:
                 break
-            prompt, self._resumed = notes_text(notes), True
+            prompt, self._resumed = join_sections(notes), True
         with self._peer.home.transaction():
             ended = self._now() if outcome.rest_ms is None else None  # else it can go on later
             self._peer.home.tasks.end(self._row, outcome.fault, ended)
@@ -106,8 +118,9 @@ class _Conversation:
         one, engine = self._one, self._choice.engine
         turn = self._as_turn(prompt)
         try:
-            mine = {**turn.environment, **engine.environment(turn)}
-            process = one.start(engine.command(turn), turn.folder, self._choice.name, **mine)
+            process = one.start(engine.launch(turn))
+        except UsageError as error:
+            return Outcome(fault=str(error), for_good=True)
         except OSError as error:
             why = f"{engine.program} cannot be run ({error.strerror})"
             return Outcome(fault=why, for_good=True)
@@ -120,7 +133,7 @@ class _Conversation:
             said = heard.answer or said
             self._note(heard)
             if heard.compacted and engine.steers:
-                process.write(engine.said(f"{_COMPACTED}\n\n{brief(one, None)}"))
+                process.write(engine.said(f"{_COMPACTED}\n\n{build_prompt(one, None)}"))
             if heard.ended and (heard.fault or not engine.steers or not self._tell(process.write)):
                 self._last = heard
                 process.write("", last=True)
@@ -132,6 +145,7 @@ class _Conversation:
                 self._become("stuck")
                 if engine.steers:
                     process.write(engine.said(_STUCK))
+            self._start_subtasks()
             return one.over() or self._too_much()
 
         process.write(engine.said(prompt), last=not engine.steers)
@@ -142,20 +156,57 @@ class _Conversation:
         last = self._last if self._last.ended else engine.last(code)
         return self._outcome(last.answer or said, last.fault)
 
+    def _start_subtasks(self) -> None:
+        """Start a worker when the agent has added a task.
+
+        The agent's MCP server cannot do this, because a worker would inherit its environment.
+        """
+        count = len(self._peer.home.tasks.added_by(self._one.task))
+        if count > self._subtask_count:
+            self._subtask_count = count
+            start_worker(self._peer)
+
     def _as_turn(self, prompt: str) -> Turn:
-        peer, task = self._peer, self._one.task
-        thinks, files = task.method == THINK, os.path.join(self._one.folder, FILES)
-        how = "answer" if thinks else reach(peer, task)
-        who = speaker(peer, self._choice.name) if how == "own" else ""
+        peer = self._peer
+        attempt = self._one
+        task = attempt.task
+        is_planning = task.method == THINK
+        task_reach = "answer" if is_planning else reach(peer, task)
+        address = speaker(peer, self._choice.name) if task_reach == "own" else ""
+        environment, login = self._select_variables()
         return Turn(
-            prompt=prompt, folder=self._one.workdir, session=self._session, resumed=self._resumed,
-            model=self._choice.model, tools=peer.settings.work.tools.split(),
+            prompt=prompt,
+            folder=attempt.workdir,
+            session=self._session,
+            resumed=self._resumed,
+            model=self._choice.model,
+            tools=peer.settings.work.tools.split(),
             server=[*PEER_COMMAND, "mcp"],
-            environment=self._one.who(who),
-            reach=how, files=files if task.options.files else "",
-            schema=brain.schema_in(self._one.folder) if thinks else "",
+            server_environment=attempt.who(address),
+            environment=environment,
+            login=login,
+            reach=task_reach,
+            inputs=attempt.inputs_directory,
+            is_trusted=attempt.is_trusted,
+            sandbox_mode=attempt.sandbox_mode,
+            sandbox=self._sandbox,
+            schema=brain.schema_in(attempt.folder) if is_planning else "",
             micros=spending.micros_left(peer, task),
-        )  # fmt: skip
+        )
+
+    def _select_variables(self) -> tuple[dict[str, str], dict[str, str]]:
+        """Return the variables for the agent's commands, and those for its login."""
+        engine = self._choice.engine
+        if self._sandbox is None:
+            environment = self._one.unconfined_environment()
+        else:
+            environment = dict(self._sandbox.environment)
+        login = engine.login_environment()
+        login |= select_variables(os.environ, self._peer.settings.work.secrets.split())
+        for name in list_withheld_keys(self._peer, engine):
+            environment.pop(name, None)
+            login.pop(name, None)
+        return environment, login
 
     def _notes(self) -> list[str]:
         """What was said to the task and its agent does not have yet; it has it now."""
@@ -164,13 +215,13 @@ class _Conversation:
         if notes:
             with self._peer.home.transaction():
                 tasks.told(notes)
-        return [note_text(self._peer, self._one.task, note) for note in notes]
+        return [format_note(self._peer, self._one.task, note) for note in notes]
 
     def _tell(self, write: Callable[[str], bool]) -> bool:
         notes = self._notes()
         for text in notes:
             self._one.say(f"< {text}")
-        return bool(notes) and write(self._choice.engine.said(notes_text(notes)))
+        return bool(notes) and write(self._choice.engine.said(join_sections(notes)))
 
     def _note(self, heard: Heard) -> None:
         """Keep what a line says: for whoever watches, and for the bill."""

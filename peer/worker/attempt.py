@@ -3,38 +3,43 @@
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+import shutil
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cached_property
 from shlex import split
 from typing import IO
 
 from peer.core import lock
 from peer.core.context import Context
+from peer.core.deletion import delete_tree
+from peer.core.programs import require_program, restrict_search_path
 from peer.core.settings import unguarded
 from peer.governance.in_force import authorization
 from peer.governance.refresh import read_signed_here
+from peer.sandbox.environment import allowed_environment
+from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
+from peer.sandbox.policy import Sandbox, open_sandbox
 from peer.storage.paths import home_of, identities, make_private_folder
 from peer.storage.tasks import Task
-from peer.tasks import rights
-from peer.tasks.queue import LOG, folder_of
+from peer.tasks import confinement, rights
+from peer.tasks.context_files import collect_context_files
+from peer.tasks.queue import FILES, LOG, SKILLS, folder_of, skills
+from peer.tasks.result_files import locate_working_directory
+from peer.tasks.snapshot import Confine, run_unconfined
 from peer.tasks.starting import AGENT, TASK
-from peer.tasks.task_branch import WORKSPACE
-from peer.worker.choice import API
+from peer.tasks.workspace import locate_workspace
 from peer.worker.outcome import Outcome
 from peer.worker.process import Process
 from peer.worker.wrap import check_wrap
 from protocol import HOUR_MS, canonical
-from protocol.tasks import SHELL
 
-WORKDIR = "work"  # in the folder of a task without a repository
+SKILL_INPUT = "skill"  # In the inputs directory.
 IDLE_S = 0.5
 _HALT_MS = 5_000
 log_bytes_max = 256 * 1024 * 1024  # of a task; what comes later is not written down
 # A hook of git that types `peer do` names its own repository.
 _DROPPED = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
-_SECRET = re.compile(r"(?i)KEY|TOKEN|SECRET|PASS|CREDENTIAL|AUTH|^PEER_").search
-_LOGINS = {"claude": ("ANTHROPIC_", "CLAUDE_"), "codex": ("OPENAI_", "CODEX_")}
 
 
 class Attempt:
@@ -44,6 +49,7 @@ class Attempt:
         self.peer, self.task, self.held, self._log = peer, task, held, log
         self._asked_ms = peer.clock.monotonic_ms()
         self._beat = self._silent_ms = 0
+        self.is_trusted = confinement.is_trusted(peer, task)
 
     @property
     def folder(self) -> str:
@@ -57,12 +63,37 @@ class Attempt:
 
     @property
     def workdir(self) -> str:
-        """The folder in which its programs begin: where it has one, its worktree.
+        """The working directory. It is untrusted: read it only with `peer.sandbox.files`."""
+        return locate_working_directory(self.peer, self.task)
 
-        A sandbox lets them write there. So nothing that we write stands in it: they could put a
-        link in its stead, and have us write wherever that leads.
+    @property
+    def inputs_directory(self) -> str:
+        """The directory with copies of the task's inputs. It is never read back."""
+        return os.path.join(self.folder, "inputs")
+
+    @cached_property
+    def sandbox_mode(self) -> confinement.SandboxMode:
+        """The confinement of this attempt's commands, which does not change while it runs."""
+        options = self.task.options
+        return confinement.select_sandbox_mode(self.peer, options, trusted=self.is_trusted)
+
+    def prepare_inputs(self) -> None:
+        """Fill the inputs directory with the task's attachments, context files and skill.
+
+        Raises:
+            OSError: A file cannot be copied.
         """
-        return os.path.join(self.folder, WORKSPACE if self.task.options.repo else WORKDIR)
+        directory = self.inputs_directory
+        delete_tree(directory)
+        make_private_folder(directory)
+        if self.task.options.files:
+            shutil.copytree(os.path.join(self.folder, FILES), os.path.join(directory, FILES))
+        for name, text in collect_context_files(self.peer, self.task).items():
+            with open(os.path.join(directory, f"{name}.txt"), "w", encoding="utf-8") as file:
+                file.write(text)
+        if self.task.method in skills(self.peer) and rights.reach(self.peer, self.task) == "own":
+            source = os.path.join(self.peer.folder or "", SKILLS, self.task.method)
+            shutil.copytree(source, os.path.join(directory, SKILL_INPUT), symlinks=True)
 
     def say(self, text: str) -> None:
         """Add to the log, which people may be watching."""
@@ -105,38 +136,98 @@ class Attempt:
             AGENT: speaker, TASK: self.name,
         }  # fmt: skip
 
-    def _environment(self, engine: str) -> dict[str, str]:
-        """What its programs inherit; where others have a say, no secret but an engine's login."""
-        mine, settings = unguarded(os.environ), self.peer.settings
-        hidden = {*_DROPPED, *(name for name in mine if "PASSPHRASE" in name.upper())}
-        if self._runs_for_others(engine):
-            secret = {settings.api.key, settings.telegram.token, *filter(_SECRET, mine)}
-            login = {name for name in secret if name.startswith(_LOGINS.get(engine, ()))}
-            if engine:
-                login |= {*settings.work.secrets.split(), *[settings.api.key] * (engine == API)}
-            hidden |= secret - login
-        return {name: value for name, value in mine.items() if name not in hidden}
+    def unconfined_environment(self) -> dict[str, str]:
+        """Return the environment for a program that runs outside the sandbox.
 
-    def _runs_for_others(self, engine: str) -> bool:
-        """Whether another peer has a say in what runs: a restricted agent, a check, or a shell."""
-        task = self.task
-        if engine:
-            return rights.reach(self.peer, task) != "own"
-        if task.options.check:
-            made = canonical.decode(task.made.encode())
-            return "by" in made or bool(rights.others(self.peer, task))
-        return task.method == SHELL and bool(task.options.keeper)
+        A trusted task inherits nearly all variables. Any other task gets only the allowlist.
+        """
+        if not self.is_trusted:
+            return allowed_environment(os.environ, self.peer.settings.work.env.split())
+        return {
+            name: value
+            for name, value in unguarded(os.environ).items()
+            if name not in _DROPPED and "PASSPHRASE" not in name.upper()
+        }
 
-    def start(
-        self, command: Sequence[str], folder: str, engine: str = "", /, **more: str
+    @contextmanager
+    def open_sandbox(
+        self,
+        command: Sequence[str] = (),
+        directory: str | None = None,
+        git_directory: str | None = None,
+    ) -> Iterator[Sandbox | None]:
+        """Build the sandbox policy for one run. Yield None if this attempt runs unconfined.
+
+        Args:
+            command: A command of the owner's. Its program and script are made readable.
+            directory: The working directory. The default is the agent's, with its git directory.
+            git_directory: The git directory that belongs to `directory`.
+        """
+        if self.sandbox_mode in ("off", "unavailable"):
+            yield None
+            return
+        if directory is None and self.task.options.repo:
+            git_directory = locate_workspace(self.folder).git_directory
+        with open_sandbox(
+            self.peer,
+            self.task.id[:8],
+            directory or self.workdir,
+            git_directory=git_directory,
+            inputs=[self.inputs_directory],
+            programs=[word for word in command[:2] if os.path.isabs(word) and os.path.isfile(word)],
+        ) as sandbox:
+            yield sandbox
+
+    @contextmanager
+    def confine_snapshot(self) -> Iterator[Confine]:
+        """Yield the function that confines git while it reads the agent's working directory."""
+        with ExitStack() as stack:
+
+            def confine(readable: Sequence[str], writable: Sequence[str]) -> Sequence[str]:
+                sandbox = stack.enter_context(self.open_sandbox())
+                assert sandbox is not None
+                return offline_prefix(sandbox, readable, writable)
+
+            yield confine if self.sandbox_mode == "on" else run_unconfined
+
+    def start_command(
+        self, command: Sequence[str], directory: str, sandbox: Sandbox | None
     ) -> Process:
-        """Run a program, behind `work.wrap` where that is set; OSError where it cannot be run."""
-        wrap = split(self.peer.settings.work.wrap)
-        mine = self._environment(engine) | self.who(speaker(self.peer)) | more
+        """Start a check, a shell task or one of the owner's programs.
+
+        Args:
+            command: The program and its arguments.
+            directory: The working directory.
+            sandbox: The policy from `open_sandbox`, or None to run the command unconfined.
+
+        Raises:
+            OSError: The command cannot be started.
+        """
+        if sandbox is not None:
+            return self.start(launch_in_sandbox(sandbox, command, {}))
+        environment = self.unconfined_environment() | self.who(speaker(self.peer))
+        return self.start(Launch(command, directory, environment))
+
+    def start(self, launch: Launch) -> Process:
+        """Start a process behind `work.wrap`, with this attempt's name in its environment.
+
+        Raises:
+            OSError: The program or the `work.wrap` command cannot be started.
+        """
+        environment = restrict_search_path({**launch.environment, TASK: self.name})
+        wrap = _resolve_program(split(self.peer.settings.work.wrap), environment)
         if wrap and self.held is not None:
-            check_wrap(wrap, folder, mine, self.held)
-        words = [word.replace("\0", "") for word in command]  # which no program can be given
-        return Process([*wrap, *words], folder, mine, self.held, wrap)
+            check_wrap(wrap, launch.directory, environment, self.held)
+        # No argument can contain a NUL character.
+        command = [word.replace("\0", "") for word in _resolve_program(launch.command, environment)]
+        return Process([*wrap, *command], launch.directory, environment, self.held, wrap)
+
+
+def _resolve_program(command: Sequence[str], environment: Mapping[str, str]) -> list[str]:
+    """Replace a command's program by its absolute path; the working directory is not searched."""
+    if not command:
+        return []
+    return [require_program(command[0], environment.get("PATH")), *command[1:]]
 
 
 def obstacle(peer: Context) -> str:
@@ -172,7 +263,7 @@ def speaker(peer: Context, engine: str = "") -> str:
 def attempt(peer: Context, slot: int, task: Task) -> Iterator[Attempt]:
     """An attempt with its folder, log and lock."""
     folder = folder_of(peer, task.id)
-    make_private_folder(folder if task.options.repo else os.path.join(folder, WORKDIR))
+    make_private_folder(folder if task.options.repo else locate_working_directory(peer, task))
     assert peer.folder is not None
     with (
         open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace") as log,

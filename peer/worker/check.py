@@ -3,7 +3,7 @@
 Rules: in a repository everything is committed at the end of each attempt, also of one that failed.
 The check runs in a fresh folder of that commit, so what its author left lying about cannot help.
 What it runs, the agent may have written: that is why the tests and build files which changed stand
-beside its exit status, and why it runs behind `work.wrap`. A result is in the home before its check
+beside its exit status, and why it runs in the sandbox. A result is in the home before its check
 begins: whoever goes on after an interruption asks no agent again.
 """
 
@@ -11,20 +11,20 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 from collections import deque
-from collections.abc import Callable, Sequence
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
+from peer.core.deletion import delete_tree
 from peer.core.rows import one_line
 from peer.storage.paths import write_private
-from peer.tasks import parcels, rights, workspace
+from peer.tasks import parcels, workspace
 from peer.tasks.fetching import RESULT
 from peer.tasks.guests import short
-from peer.tasks.queue import PACKED
+from peer.tasks.queue import PACKED, is_for_agents
 from peer.tasks.read_only import ChangeRefusedError
-from peer.tasks.snapshot import run_unconfined
-from peer.tasks.team import UNGUARDED
 from peer.worker.attempt import Attempt, listen
 from peer.worker.outcome import Outcome
 from protocol import HOUR_MS, canonical, wire
@@ -52,7 +52,9 @@ def judged(one: Attempt, work: Callable[[Attempt], Outcome]) -> Outcome:
     try:
         parcels.unpack(one.peer, task)
         if task.options.repo and task.result is None:
-            workspace.prepare_workspace(one.peer, task, run_unconfined)
+            with one.confine_snapshot() as confine:
+                workspace.prepare_workspace(one.peer, task, confine)
+        one.prepare_inputs()
     except ChangeRefusedError as error:
         return _refuse_change(one, error)
     except (OSError, SomaError) as error:
@@ -77,13 +79,16 @@ def _refuse_change(attempt: Attempt, error: ChangeRefusedError) -> Outcome:
 
 def _checked(one: Attempt, done: Outcome) -> Outcome:
     task, made = one.task, canonical.decode(done.made.encode())
+    if is_for_agents(one.peer, task.method):
+        made.setdefault("sandbox", "unknown" if "by" in made else one.sandbox_mode)
     head = None
     files: Sequence[str] = ()
     if task.options.repo:
         if "by" in made:
             head = workspace.read_result(one.peer, task)
         else:
-            head = workspace.commit_workspace(one.peer, task, run_unconfined)
+            with one.confine_snapshot() as confine:
+                head = workspace.commit_workspace(one.peer, task, confine)
         files = head.changed_files
         made |= {"branch": head.branch, "commit": head.commit, "changed": _some(files)}
     if task.options.keeper:
@@ -95,21 +100,34 @@ def _checked(one: Attempt, done: Outcome) -> Outcome:
         return done
     with one.peer.home.transaction():
         one.peer.home.tasks.hand_in(task.id, task.attempt, done.result, done.made)
-    if ("by" in made or rights.others(one.peer, task)) and not one.peer.settings.work.wrap:
-        return Outcome(fault=UNGUARDED, for_good=True)
     one.say(f"--- {task.options.check}")
-    came = "by" in made and "files" in made  # what another peer handed in
-    where = os.path.join(one.folder, RESULT) if came else one.workdir
-    with nullcontext() if head is None else workspace.clone_for_check(one.peer, task) as clone:
-        ended = _run(one, where if clone is None else clone.directory)
+    with _open_check_directory(one, made) as (directory, git_directory):
+        ended = _run(one, directory, git_directory)
     if isinstance(ended, Outcome):
         return ended
     code, said = ended
     made["check"] = {"status": code, "said": said, "judges": _some(judges(files, one))}
+    made["check"]["sandbox"] = one.sandbox_mode
     if head is not None:
         made["check"]["tree"] = head.tree
     why = f"`{task.options.check}` ended with {code}" if code else ""
-    return replace(done, made=_text(made), refused=f"{why}:\n{said}" if why else "")
+    return replace(done, made=_text(made), refused=why)
+
+
+@contextmanager
+def _open_check_directory(
+    attempt: Attempt, made: Mapping[str, Any]
+) -> Iterator[tuple[str, str | None]]:
+    """Yield the directory in which the check runs, and its git directory if it has one."""
+    if attempt.task.options.repo:
+        with workspace.clone_for_check(attempt.peer, attempt.task) as clone:
+            yield clone.directory, clone.git_directory
+        return
+    if "by" in made and "files" in made:
+        # The check gets copies. In the result directory it could replace the files with links.
+        delete_tree(attempt.workdir)
+        shutil.copytree(os.path.join(attempt.folder, RESULT), attempt.workdir)
+    yield attempt.workdir, None
 
 
 def _pack(
@@ -129,7 +147,7 @@ def _pack(
         tasks.hand_in(one.task.id, one.task.attempt, result, _text(made))
 
 
-def _run(one: Attempt, folder: str) -> tuple[int, str] | Outcome:
+def _run(one: Attempt, directory: str, git_directory: str | None) -> tuple[int, str] | Outcome:
     """Exit status and last lines of the check; an outcome where it had to be ended."""
     last, clock = deque[str](maxlen=lines_max), one.peer.clock
     end = clock.monotonic_ms() + check_ms_max
@@ -143,9 +161,10 @@ def _run(one: Attempt, folder: str) -> tuple[int, str] | Outcome:
             return Outcome(fault=f"its check did not end within {check_ms_max // HOUR_MS} hours")
         return one.over()
 
-    process = one.start(["sh", "-c", one.task.options.check], folder)
-    process.write("", last=True)
-    return listen(process, hear, over) or (process.end(), "\n".join(last)[-chars_max:])
+    with one.open_sandbox((), directory, git_directory) as sandbox:
+        process = one.start_command(["sh", "-c", one.task.options.check], directory, sandbox)
+        process.write("", last=True)
+        return listen(process, hear, over) or (process.end(), "\n".join(last)[-chars_max:])
 
 
 def judges(files: Sequence[str], one: Attempt) -> list[str]:

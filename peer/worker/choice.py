@@ -10,8 +10,8 @@ from peer.core.context import Context
 from peer.core.programs import find_program
 from peer.storage.task_options import Options
 from peer.storage.tasks import Session, Task
-from peer.tasks.agents import can_reach, resting
-from peer.tasks.rights import reach
+from peer.tasks.agents import resting
+from peer.tasks.confinement import SandboxMode, describe_missing_sandbox
 from peer.worker.engines import ENGINES, Engine, Program
 from peer.worker.engines.api import Api
 from peer.worker.outcome import Outcome
@@ -33,14 +33,18 @@ class Choice:
     before: Session | None = None
 
 
-def choose(peer: Context, task: Task) -> Choice | Outcome:
-    """Who does a task now; an outcome where nobody can."""
+def choose(peer: Context, task: Task, mode: SandboxMode) -> Choice | Outcome:
+    """Select the engine for an attempt, or return an outcome that says why there is none."""
+
+    def is_permitted(name: str) -> bool:
+        return mode != "no-shell" or name not in peer.settings.engines
+
     before = next(reversed(peer.home.tasks.sessions(task)), None)
-    goes_on = before is not None and (before.ended is None or not before.why)
-    if before is not None and goes_on and before.handle and can(peer, before.engine):
+    goes_on = before is not None and before.handle and (before.ended is None or not before.why)
+    if before is not None and goes_on and is_permitted(before.engine) and can(peer, before.engine):
         return Choice(before.engine, engine(peer, before.engine), before.model, before)
-    how = reach(peer, task)
-    named = [one for one in wanted(peer, task.options, task.tries) if can_reach(peer, one[0], how)]
+    candidates = wanted(peer, task.options, task.tries)
+    named = [(name, model) for name, model in candidates if is_permitted(name)]
     for name, model in named:
         if can(peer, name):
             return Choice(name, engine(peer, name), model)
@@ -48,10 +52,24 @@ def choose(peer: Context, task: Task) -> Choice | Outcome:
     if rests:
         until, why = min(rests)
         return Outcome(fault=f"every agent rests: {why}", rest_ms=until)
+    for name, _ in candidates:
+        if not is_permitted(name):
+            return reject_task(peer, task, describe_missing_sandbox(peer, f"the engine {name}"))
     if task.options.keeper:  # somebody else may have one
-        return Outcome(fault="no agent for it is here", rest_ms=peer.clock.wall_ms() + HOUR_MS)
+        return reject_task(peer, task, "no agent for it is here")
     names = ", ".join(dict.fromkeys(name for name, _ in named))
     return Outcome(fault=f"no agent is here ({names}); `peer engines` says how to", for_good=True)
+
+
+def reject_task(peer: Context, task: Task, reason: str) -> Outcome:
+    """Return the outcome for a task that cannot run on this machine.
+
+    Another peer's task is declined, so that it can be assigned elsewhere. A result that only awaits
+    its check is kept for another try. Any other task fails.
+    """
+    if task.options.keeper or task.result is not None:
+        return Outcome(fault=reason, rest_ms=peer.clock.wall_ms() + HOUR_MS)
+    return Outcome(fault=reason, for_good=True)
 
 
 def wanted(peer: Context, options: Options, tries: int = 0) -> list[tuple[str, str]]:

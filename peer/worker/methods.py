@@ -9,7 +9,7 @@ import os
 import re
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from shlex import split
 
 from peer.core.clock import pause
@@ -17,10 +17,13 @@ from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.core.settings import load
 from peer.storage.tasks import Task
+from peer.tasks.confinement import describe_missing_sandbox
 from peer.tasks.queue import FILES, is_for_agents
 from peer.worker.attempt import Attempt, attempt, listen
 from peer.worker.check import judged
+from peer.worker.choice import reject_task
 from peer.worker.outcome import Outcome
+from peer.worker.process import Process
 from protocol import canonical
 from protocol.errors import UsageError
 from protocol.tasks import SHELL, THINK, seconds_of
@@ -42,9 +45,28 @@ def doing(slot: int) -> Callable[[Context, Task], Outcome]:
         with attempt(peer, slot, task) as one:
             if one.held is None:
                 return Outcome(fault=_LEFT, rest_ms=peer.clock.wall_ms() + _LEFT_MS)
+            if need := _find_unmet_need(one):
+                return reject_task(peer, task, describe_missing_sandbox(peer, need))
             return judged(one, _agent if is_for_agents(peer, task.method) else _program)
 
     return do
+
+
+def _find_unmet_need(attempt: Attempt) -> str | None:
+    """Return the part of a task that must not run because this machine has no sandbox."""
+    task = attempt.task
+    if task.options.check or task.options.submitter_checks:
+        need = "a task with a check"
+    elif not is_for_agents(attempt.peer, task.method) and _is_command_confined(task):
+        need = "a shell task" if task.method == SHELL else f"an agent's call of {task.method}"
+    else:
+        return None
+    return need if attempt.sandbox_mode == "no-shell" else None
+
+
+def _is_command_confined(task: Task) -> bool:
+    """Return whether a command belongs in the sandbox. The owner's methods normally do not."""
+    return task.method == SHELL or task.options.by_agent
 
 
 def _read_settings(peer: Context) -> None:
@@ -102,20 +124,31 @@ _PLAIN = {
 }  # fmt: skip
 
 
-def _program(one: Attempt) -> Outcome:
-    """A program of the owner's, or a command for a shell: what it prints is the result."""
+def _program(attempt: Attempt) -> Outcome:
+    """Run a shell task or one of the owner's programs. Its output is the result."""
+    task = attempt.task
+    command = ["sh", "-c", task.text] if task.method == SHELL else _own(attempt)
+    try:
+        with (
+            attempt.open_sandbox(command)
+            if _is_command_confined(task)
+            else nullcontext() as sandbox
+        ):
+            return _collect_output(
+                attempt, attempt.start_command(command, attempt.workdir, sandbox)
+            )
+    except OSError as error:
+        return Outcome(fault=f"{command[0]} cannot be run ({error.strerror})", for_good=True)
+
+
+def _collect_output(one: Attempt, process: Process) -> Outcome:
     task, lines = one.task, deque[str](maxlen=result_chars_max)
-    command = ["sh", "-c", task.text] if task.method == SHELL else _own(one)
 
     def hear(line: str) -> None:
         lines.append(line)
         one.say(line)
 
-    try:
-        process = one.start(command, one.workdir)
-    except OSError as error:
-        return Outcome(fault=f"{command[0]} cannot be run ({error.strerror})", for_good=True)
-    files = [os.path.join(one.folder, FILES, name) for name in task.options.files]
+    files = [os.path.join(one.inputs_directory, FILES, name) for name in task.options.files]
     asked = {"id": task.id, "attempt": task.attempt, "text": task.text, "files": files}
     process.write(canonical.encode(asked).decode() if task.method != SHELL else "", last=True)
     over = listen(process, hear, one.over)
@@ -127,7 +160,10 @@ def _program(one: Attempt) -> Outcome:
         return Outcome(fault=f"it ended with {code}: {why}")
     # The words of an owner's program may hold a secret: others know it by its method.
     ran = {"command": task.text if task.method == SHELL else task.method, "status": code}
-    return Outcome(result=said, made=canonical.encode(ran if task.options.keeper else {}).decode())
+    made = ran if task.options.keeper else {}
+    if _is_command_confined(task):
+        made["sandbox"] = one.sandbox_mode
+    return Outcome(result=said, made=canonical.encode(made).decode())
 
 
 def _own(one: Attempt) -> list[str]:

@@ -1,21 +1,24 @@
 """A fresh account with a network, in which real agents take their turns.
 
 Nothing of whoever runs the tests is used: home, settings and scheduler are its own, and no request
-gets further than this machine.
+leaves this machine, except for package downloads.
 """
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from peer.core.programs import require_program
 from tests.agents.model import Mind, Model, thinking
 from tests.integration.scheduling import Tools
 from tests.integration.typist import Typist, settled
 
+PACKAGE_HOSTS = "pypi.org,files.pythonhosted.org"
 # What a person tells each program to run one prompt; `{model}` is its address.
 COMMANDS = {
     "claude": ("claude", "-p"),
@@ -47,6 +50,7 @@ class Account(Typist):
         settled(base)
         its = Tools(base / "tools").environment
         path = [its["PATH"], str(Path(sys.executable).parent), str(programs)]
+        path.append(os.path.dirname(require_program("node")))
         (base / "work").mkdir()
         Path(its["HOME"]).mkdir()
         profile = f"PATH={':'.join(path)}:$PATH\n"  # as installers leave it
@@ -54,9 +58,9 @@ class Account(Typist):
         nowhere = "http://127.0.0.1:1"
         return cls(base, its | {
             "PATH": ":".join([*path, "/usr/local/bin", "/usr/bin", "/bin"]),
-            "HTTPS_PROXY": nowhere, "HTTP_PROXY": nowhere, "NO_PROXY": "127.0.0.1",
+            "HTTPS_PROXY": nowhere, "HTTP_PROXY": nowhere, "NO_PROXY": f"127.0.0.1,{PACKAGE_HOSTS}",
             "DISABLE_AUTOUPDATER": "1", "ANTHROPIC_API_KEY": "any",
-            "MCP_CONNECT_TIMEOUT_MS": "60000",
+            "MCP_CONNECT_TIMEOUT_MS": "60000", "PEER_WORK_SANDBOX": "",
         })  # fmt: skip
 
     @contextmanager

@@ -74,6 +74,7 @@ class Reader:
             "HOME": str(self.folder), "TMPDIR": str(self.folder), "PATH": ":".join(tools),
             "TZ": "UTC", "LOGNAME": "kay", "COLUMNS": "100",
             "PEER_CHECKS_DISK_WARN_PERCENT": "0",  # how full this machine's disk is
+            "PEER_WORK_SANDBOX": "off",  # The pages must read the same without a sandbox.
         }  # fmt: skip
         self.shell = subprocess.Popen(
             ["bash", "--noprofile", "--norc"], cwd=self.folder, env=environment, text=True,

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from peer.core.deletion import delete_tree
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import queue
 from peer.tasks.bundles import Bundle, parse_bundle
-from peer.tasks.deletion import delete_tree
 from peer.tasks.git_rules import GitRules
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.snapshot import run_unconfined

@@ -12,7 +12,7 @@ from peer.cli.typed import seconds, text_options
 from peer.cli.where import Where
 from peer.storage.paths import expanded
 from protocol.errors import HumanNeededError, SomaError, UsageError
-from protocol.tasks import OVER, WITHOUT_TEXT, method_of
+from protocol.tasks import OVER, SHELL, WITHOUT_TEXT, method_of
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
@@ -25,12 +25,12 @@ budget_dollars_max = 1_000_000
 
 @click.command(
     epilog=output.examples(
-        'peer do "audit all plans for stale version numbers"',
-        'peer do --wait "what does protocol/page.py refuse?"',
+        'peer do --repo . "audit all plans for stale version numbers"',
+        'peer do --wait --attach page.py "which inputs does this module reject?"',
         'peer do "sleep 5 seconds"',
         'peer do --repo ./shop --check "make test" "mend the failing tests"',
         'peer do --after k3vab2c7,q7rmz2ab --method aggregate "one report of both"',
-        'peer do --every "0 7 * * mon-fri" "summarise what came overnight"',
+        'peer do --every "0 7 * * mon" --repo . "update the dependencies"',
     )
 )
 @text_options
@@ -64,6 +64,7 @@ budget_dollars_max = 1_000_000
     help="Work on a branch of this git repository",
 )  # fmt: skip
 @click.option("--check", default="", metavar="COMMAND", help="What has to accept the result")
+@click.option("--no-sandbox", is_flag=True, help="Run this local task with all of your rights")
 @click.option("--review", is_flag=True, help="You accept or return the result")
 @click.option("--label", "labels", multiple=True, metavar="L", help="To find and count it by")
 @click.option(
@@ -75,12 +76,15 @@ def command(
     where: Where, *, text: str | None, wait: bool, timeout: float, method: str, engine: str,
     model: str, level: Level, priority: int, after: str, every: str, key: str | None,
     paths: tuple[str, ...], repo: str, check: str, review: bool, labels: tuple[str, ...],
-    budget: float, on: str, squad: str,
+    budget: float, on: str, squad: str, no_sandbox: bool,
 ) -> None:  # fmt: skip
     """Have TEXT done in the background: by an agent, or by a plain method that it names.
 
     It returns at once and prints the ID of the task, which survives a crash and a restart of the
     machine. `sleep 5 seconds`, `echo TEXT` and `noop` need no agent.
+
+    Agents, checks and shell tasks run in a sandbox that hides your files. Give a task what it needs
+    with --repo or --attach.
     """
     from peer.cli.progress import Progress
     from peer.governance.refresh import read_signed_here
@@ -94,16 +98,19 @@ def command(
     options = Options(
         engine=engine, model=model, level=level, repo=repo, check=check,
         review=review, labels=labels, budget=round(budget * 1_000_000), every=every,
-        on=on, squad=squad,
+        on=on, squad=squad, no_sandbox=no_sandbox,
     )  # fmt: skip
     peer = where.peer()
     read_signed_here(peer.running)  # a squad or a halt of a moment ago
     who = _who(peer, text or "", method, options, key)
     hindrance = _hindrance(peer, method or method_of(text or ""), options)
+    warnings = _collect_warnings(peer, method or method_of(text or ""), options, who)
     task = peer.do(
         text or "", method=method, options=options, key=key, priority=priority,
         after=[one.strip().lower() for one in after.split(",") if one.strip()], attach=paths,
     )  # fmt: skip
+    for warning in warnings:
+        output.aside(warning)
     if repo and not where.json:
         _tell_of_changes(repo)
     if hindrance and task.state not in OVER:
@@ -160,6 +167,24 @@ def _hindrance(peer: Peer, method: str, options: Options) -> str | None:
         f"{options.on or options.squad} will ask a steward first: `peer approvals` shows it then\n"
         f"within a squad nobody has to ask: `peer squad add {squad}`"
     )
+
+
+def _collect_warnings(peer: Peer, method: str, options: Options, engine: str | None) -> list[str]:
+    """Return warnings about a local task: that it will not be confined, or who will be billed."""
+    from peer.tasks.queue import is_for_agents
+
+    runs_agent = engine is not None and is_for_agents(peer.running, method)
+    if options.for_others or not (runs_agent or method == SHELL or options.check):
+        return []
+    # Deferred: plain tasks start faster without these.
+    from peer.tasks.confinement import describe_missing_confinement
+    from peer.worker import billing, choice
+
+    warnings = [describe_missing_confinement(peer.running, options)]
+    if engine is not None and runs_agent:
+        program = choice.engine(peer.running, engine)
+        warnings.append(billing.describe_api_keys(peer.running, engine, program))
+    return [warning for warning in warnings if warning]
 
 
 def _tell_of_changes(repo: str) -> None:

@@ -46,7 +46,7 @@ def _retry(peer: Context) -> None:
 def _engines(peer: Context) -> list[Json]:
     from peer.core.rows import moment
     from peer.tasks.agents import resting
-    from peer.worker import choice
+    from peer.worker import billing, choice
 
     found = list[Json]()
     for name in choice.names(peer):
@@ -54,6 +54,7 @@ def _engines(peer: Context) -> list[Json]:
         found.append({
             "name": name, "program": one.program, "here": choice.is_here(peer, name),
             "install": one.install, "login": one.login,
+            "api_key_notice": billing.describe_api_keys(peer, name, one),
             "rests_until": moment(rests[0]) if rests else None, "why": rests[1] if rests else "",
         })  # fmt: skip
     return found
@@ -90,6 +91,8 @@ def _lines(value: Json) -> Iterator[str]:
         yield f"{output.bold(name)}  {state}"
         if one["here"] and one["login"]:
             yield output.dim(f"          if it is not logged in: {one['login']}")
+        if one["here"] and one["api_key_notice"]:
+            yield f"          {one['api_key_notice']}"
     yield ""
     for level, who in value["levels"].items():
         yield f"{level:<8}  {output.line(who) if who else output.bad('nobody')}"

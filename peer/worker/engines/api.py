@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import os
 import sys
+from collections.abc import Sequence
 
 from peer.core import settings
+from peer.sandbox.launch import Launch
 from peer.worker.engines.engine import Heard, Turn
 from protocol.records import field_names
 
@@ -18,23 +20,30 @@ class Api:
     install = "`peer config set api.paid yes` lets tasks cost money by the token"
     login = "peer config set api.key FILE"
     steers = False
+    arguments: Sequence[str] = ()
+    paid_keys: Sequence[str] = ()
 
     def __init__(self, api: settings.Api) -> None:
         self._api = api
 
-    def command(self, turn: Turn) -> list[str]:
-        """See `Engine.command`."""
+    def launch(self, turn: Turn) -> Launch:
+        """See `Engine.launch`. This agent runs no commands, so it needs no sandbox."""
         job = {
             "log": os.path.join(os.path.dirname(turn.folder), f"{turn.session}.jsonl"),
             "model": turn.model, "server": [*turn.server], "micros": turn.micros,
             "tools": not turn.schema, "session": turn.session,
             "api": {name: getattr(self._api, name) for name in field_names(self._api)},
         }  # fmt: skip
-        return [self.program, "-P", "-m", "peer.worker.api_agent", json.dumps(job)]
+        command = [self.program, "-P", "-m", "peer.worker.api_agent", json.dumps(job)]
+        return Launch(command, os.path.dirname(turn.folder), turn.program_environment())
 
-    def environment(self, turn: Turn) -> dict[str, str]:
-        """See `Engine.environment`."""
-        return dict(turn.environment)
+    def login_environment(self) -> dict[str, str]:
+        """See `Engine.login_environment`."""
+        return {name: value for name, value in os.environ.items() if name == self._api.key}
+
+    def uses_custom_endpoint(self) -> bool:
+        """See `Engine.uses_custom_endpoint`."""
+        return True
 
     def said(self, text: str) -> str:
         """See `Engine.said`."""

@@ -1,14 +1,22 @@
-"""Claude Code, as `claude --print` with JSON lines in both directions (seen with 2.1.353)."""
+"""Claude Code, as `claude --print` with JSON lines in both directions (tested with 2.1.358).
+
+Claude Code runs outside the sandbox, so that its login stays out of reach. `--restricted` confines
+its file tools and ignores the user's and the repository's settings. Its own sandbox, configured for
+each run, confines its commands.
+"""
 
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from peer.sandbox.environment import select_variables
+from peer.sandbox.launch import Launch, export_statements, srt_settings, srt_variables
+from peer.tasks.starting import TASK
 from peer.worker.engines.engine import Heard, Turn
-from protocol.tasks import Reach
 
 Json = dict[str, Any]
 _SHOWN = 200
@@ -16,10 +24,30 @@ _COUNTED = (
     "inputTokens", "outputTokens", "cacheCreationInputTokens",
     "input_tokens", "output_tokens", "cache_creation_input_tokens",
 )  # fmt: skip
-# It has tools, too, that write to other sessions of this account.
-_TOOLS: dict[Reach, Sequence[str]] = {
-    "answer": (), "folder": ("Read", "Glob", "Grep", "Edit", "Write"),
-}  # fmt: skip
+_READ_TOOLS = ("Read", "Glob", "Grep")
+_LOGIN_VARIABLES = (
+    "ANTHROPIC_*",
+    "CLAUDE_CONFIG_DIR",
+    "CLAUDE_CODE_OAUTH_TOKEN",
+    "CLAUDE_CODE_USE_*",
+    "CLAUDE_CODE_SKIP_*_AUTH",
+    "CLAUDE_CODE_CLIENT_*",
+    "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC",
+    "DISABLE_AUTOUPDATER",
+    "DISABLE_ERROR_REPORTING",
+    "DISABLE_TELEMETRY",
+)
+# A cloud provider's credentials are passed only if that provider is selected.
+_PROVIDER_VARIABLES = {
+    "CLAUDE_CODE_USE_BEDROCK": ("AWS_*",),
+    "CLAUDE_CODE_USE_VERTEX": ("GOOGLE_*", "GCLOUD_*", "CLOUD_ML_*", "VERTEX_*"),
+    "CLAUDE_CODE_USE_FOUNDRY": ("AZURE_*",),
+}
+_RUN_VARIABLES = {
+    "ENABLE_TOOL_SEARCH": "false",  # Tool search would hide the task's tools from the model.
+    "CLAUDE_CODE_MAX_RETRIES": "2",  # Otherwise a rejected key hangs for over a minute.
+    "MCP_CONNECT_TIMEOUT_MS": "60000",  # Otherwise a busy machine's agent starts without tools.
+}
 
 
 class Claude:
@@ -29,38 +57,62 @@ class Claude:
     install = "npm install -g @anthropic-ai/claude-code"
     login = "claude auth login"
     steers = True
+    arguments: Sequence[str] = ()
+    paid_keys: Sequence[str] = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN")
 
-    def command(self, turn: Turn) -> list[str]:
-        """See `Engine.command`."""
+    def launch(self, turn: Turn) -> Launch:
+        """See `Engine.launch`."""
         server = {
-            "command": turn.server[0], "args": list(turn.server[1:]), "env": dict(turn.environment),
+            "command": turn.server[0],
+            "args": list(turn.server[1:]),
+            "env": dict(turn.server_environment),
             "alwaysLoad": True,
-        }  # fmt: skip
-        only = _TOOLS.get(turn.reach)
-        tools = ["mcp__peer", *(turn.tools if only is None else only)]
-        return [
-            self.program, "--print", "--verbose",
-            "--input-format", "stream-json", "--output-format", "stream-json",
-            "--resume" if turn.resumed else "--session-id", turn.session,
-            "--mcp-config", json.dumps({"mcpServers": {"peer": server}}), "--strict-mcp-config",
-            "--permission-prompts", "none", "--allowedTools", ",".join(tools),
-            # The person's settings may name another peer for the shell.
-            "--settings", json.dumps({"env": dict(turn.environment)}),
-            # A repository brings settings along that run commands.
-            *(["--setting-sources", "user"] if only is None else _restricted(only)),
-            *(["--add-dir", turn.files] if turn.files and only else []),
-            *(["--json-schema", Path(turn.schema).read_text()] if turn.schema else []),
-            *(["--model", turn.model] if turn.model else []),
-            *(["--max-budget-usd", f"{turn.micros / 1e6:.4f}"] if turn.micros else []),
-        ]  # fmt: skip
-
-    def environment(self, turn: Turn) -> dict[str, str]:
-        """See `Engine.environment`."""
-        return {
-            "ENABLE_TOOL_SEARCH": "false",  # which hides tools of MCP servers from the model
-            "CLAUDE_CODE_MAX_RETRIES": "2",  # else a refused key hangs for over a minute
-            "MCP_CONNECT_TIMEOUT_MS": "60000",  # else a busy machine's agent has no tools
         }
+        command = [self.program, "--print", "--verbose"]
+        command += ["--input-format", "stream-json", "--output-format", "stream-json"]
+        command += ["--resume" if turn.resumed else "--session-id", turn.session]
+        command += ["--mcp-config", json.dumps({"mcpServers": {"peer": server}})]
+        command += ["--strict-mcp-config", "--permission-prompts", "none"]
+        environment = turn.program_environment() | _RUN_VARIABLES
+        if turn.uses_owner_settings:
+            tools = list(turn.tools)
+            # The owner's settings may name another peer. A repository's settings can run commands.
+            settings = {"env": dict(turn.server_environment)}
+            command += ["--setting-sources", "user"]
+        else:
+            tools = _select_restricted_tools(turn)
+            environment |= _restricted_variables(turn)
+            settings = _restricted_settings(turn, environment)
+            tool_names = dict.fromkeys(map(_tool_name, tools))
+            command += ["--restricted", "--disable-slash-commands", "--tools", ",".join(tool_names)]
+        command += ["--allowedTools", ",".join(["mcp__peer", *tools])]
+        command += ["--settings", json.dumps(settings)]
+        if turn.reach != "answer":
+            command += ["--add-dir", turn.inputs]
+        if turn.schema:
+            command += ["--json-schema", Path(turn.schema).read_text()]
+        if turn.model:
+            command += ["--model", turn.model]
+        if turn.micros:
+            command += ["--max-budget-usd", f"{turn.micros / 1e6:.4f}"]
+        return Launch(command, turn.folder, environment)
+
+    def login_environment(self) -> dict[str, str]:
+        """See `Engine.login_environment`. `--restricted` ignores those in the user's settings."""
+        configured = _read_user_settings().get("env")
+        variables = dict(os.environ)
+        if isinstance(configured, dict):
+            variables |= {name: str(value) for name, value in configured.items()}
+        patterns = list(_LOGIN_VARIABLES)
+        for switch, provider_patterns in _PROVIDER_VARIABLES.items():
+            if variables.get(switch):
+                patterns += provider_patterns
+        return select_variables(variables, patterns)
+
+    def uses_custom_endpoint(self) -> bool:
+        """See `Engine.uses_custom_endpoint`."""
+        url = self.login_environment().get("ANTHROPIC_BASE_URL", "")
+        return url.rstrip("/") not in ("", "https://api.anthropic.com")
 
     def said(self, text: str) -> str:
         """See `Engine.said`."""
@@ -92,8 +144,62 @@ class Claude:
         return Heard(fault=f"it ended with {code}, without a result")
 
 
-def _restricted(tools: Sequence[str]) -> list[str]:
-    return ["--restricted", "--tools", ",".join(tools)]
+def _select_restricted_tools(turn: Turn) -> list[str]:
+    """Return the owner's tool rules that a restricted agent may use.
+
+    WebFetch is never among them: it runs outside the sandbox and could reach local services.
+    """
+    if turn.reach == "answer":
+        return []
+    permitted = {"Edit", "Write"}
+    if turn.has_shell:
+        permitted.add("Bash")
+    if turn.reach == "own":
+        permitted.add("WebSearch")
+    return [*_READ_TOOLS, *(rule for rule in turn.tools if _tool_name(rule) in permitted)]
+
+
+def _tool_name(rule: str) -> str:
+    """Return the tool of a permission rule such as `Bash(make:*)`."""
+    return rule.partition("(")[0]
+
+
+def _restricted_variables(turn: Turn) -> dict[str, str]:
+    variables = {"CLAUDE_CODE_DISABLE_AUTO_MEMORY": "1"}
+    if turn.sandbox is not None:
+        # Claude Code runs this file inside the sandbox before each command.
+        path = os.path.join(turn.sandbox.control, "environment.sh")
+        Path(path).write_bytes(os.fsencode(export_statements(turn.sandbox)))
+        variables |= {"CLAUDE_ENV_FILE": path, **srt_variables(turn.sandbox)}
+    return variables
+
+
+def _restricted_settings(turn: Turn, environment: dict[str, str]) -> Json:
+    """Return the settings that replace the user's, given the environment of the process."""
+    user_settings = _read_user_settings()
+    settings: Json = {
+        name: user_settings[name] for name in ("apiKeyHelper",) if name in user_settings
+    }
+    if turn.sandbox is not None and turn.has_shell:
+        private = [name for name in environment if name not in (*turn.environment, TASK)]
+        settings["sandbox"] = {
+            "enabled": True,
+            "failIfUnavailable": True,
+            "allowUnsandboxedCommands": False,
+            "credentials": {"envVars": [{"name": name, "mode": "deny"} for name in private]},
+            **srt_settings(turn.sandbox),
+        }
+    return settings
+
+
+def _read_user_settings() -> Json:
+    """Return the user's settings. Like Claude Code, ignore a file that cannot be parsed."""
+    directory = os.environ.get("CLAUDE_CONFIG_DIR") or os.path.expanduser("~/.claude")
+    try:
+        settings = json.loads(Path(directory, "settings.json").read_bytes())
+    except (OSError, ValueError):
+        return {}
+    return settings if isinstance(settings, dict) else {}
 
 
 def _content(event: Json) -> list[Json]:

@@ -1,20 +1,51 @@
-"""Codex, as `codex exec --json` (seen with 0.177.3). It hears what it is told when a turn ends."""
+"""Codex, as `codex exec --json` (tested with 0.177.3). It reads notes only between turns.
+
+Codex runs outside the sandbox, so that its login stays out of reach. A permission profile, passed
+for each run, confines its commands. The user's configuration and rules are ignored, because an
+"always allow" rule runs its command outside the sandbox, and a trusted repository can widen the
+profile. Only the choice of model and provider is copied from that configuration.
+"""
 
 from __future__ import annotations
 
 import json
 import os
-import tomllib
-from collections.abc import Iterable, Sequence
+import sys
+from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
-from peer.core.programs import find_program
+import tomlkit
+from tomlkit.exceptions import TOMLKitError
+
+from peer.core.programs import require_program
+from peer.sandbox.environment import PROXY_VARIABLES, select_variables
+from peer.sandbox.launch import Launch
+from peer.sandbox.policy import Sandbox
+from peer.tasks.starting import TASK
 from peer.worker.engines.engine import Heard, Turn
-from protocol.tasks import Reach
+from protocol.errors import UsageError
 
 Json = dict[str, Any]
 _SHOWN = 200
+_LOGIN_VARIABLES = ("OPENAI_*", "CODEX_HOME", "CODEX_API_KEY", "CODEX_CA_CERTIFICATE")
+# Codex needs the desktop session in order to read a login from the system's keyring.
+_KEYRING_VARIABLES = ("DBUS_SESSION_BUS_ADDRESS", "XDG_RUNTIME_DIR")
+_COPIED_SETTINGS = (
+    "model",
+    "model_provider",
+    "model_reasoning_effort",
+    "model_context_window",
+    "openai_base_url",
+    "chatgpt_base_url",
+    "cli_auth_credentials_store",
+    "forced_login_method",
+    "analytics",
+)
+# These features act outside the sandbox.
+_UNCONFINED_FEATURES = ("view_image", "multi_agent", "apps", "plugins", "hooks", "shell_snapshot")
+_SHELL_FEATURES = ("shell_tool", "unified_exec")
 
 
 class Codex:
@@ -24,41 +55,67 @@ class Codex:
     install = "npm install -g @openai/codex"
     login = "codex login"
     steers = False
+    arguments: Sequence[str] = ()
+    paid_keys: Sequence[str] = ("CODEX_API_KEY", "OPENAI_API_KEY")
     _error = ""
 
-    def command(self, turn: Turn) -> list[str]:
-        """See `Engine.command`."""
-        server = {
-            "command": turn.server[0], "args": list(turn.server[1:]), "required": True,
-            "default_tools_approval_mode": "approve",
-            "startup_timeout_sec": 120,  # else a busy machine's agent does not begin
-        }  # fmt: skip
+    def launch(self, turn: Turn) -> Launch:
+        """See `Engine.launch`."""
         self._error = ""
-        settings: Json = {f"mcp_servers.peer.{name}": value for name, value in server.items()}
-        settings["approval_policy"] = "never"  # nobody is there to be asked
-        if turn.reach == "folder":
-            settings |= _folder(turn)
-        else:
-            settings["sandbox_mode"] = "read-only" if turn.reach == "answer" else "workspace-write"
-            # `peer connect` opens a home and the shared folder to it, for commands of sessions.
-            settings["sandbox_workspace_write.writable_roots"] = []
-        for name in _others() if turn.reach != "own" else ():
-            settings[f"mcp_servers.{name}.enabled"] = False
-        for place in ("mcp_servers.peer.env", "shell_environment_policy.set"):
-            settings |= {f"{place}.{name}": value for name, value in turn.environment.items()}
-        return [
-            self.program, "exec", *(["resume"] if turn.resumed else []),
-            "--json", "--skip-git-repo-check",
-            *(["--output-schema", turn.schema] if turn.schema else []),
-            *(["--model", turn.model] if turn.model else []),
-            *(word for name in settings for word in ("-c", f"{name}={_toml(settings[name])}")),
-            *(word for name in _TOO_MUCH[turn.reach] for word in ("--disable", name)),
-            *([turn.session] if turn.resumed else []), "-",
-        ]  # fmt: skip
+        environment = turn.program_environment()
+        settings: Json = {
+            "approval_policy": "never",
+            # The prompt has AGENTS.md already, read without following links.
+            "project_doc_max_bytes": 0,
+            "mcp_servers.peer.command": turn.server[0],
+            "mcp_servers.peer.args": list(turn.server[1:]),
+            "mcp_servers.peer.required": True,
+            "mcp_servers.peer.default_tools_approval_mode": "approve",
+            "mcp_servers.peer.startup_timeout_sec": 120,  # A busy machine needs this long.
+        }
+        for name, value in turn.server_environment.items():
+            settings[f"mcp_servers.peer.env.{name}"] = value
+        settings |= _confinement_settings(turn)
+        options = ["--json", "--skip-git-repo-check"]
+        if not turn.uses_owner_settings:
+            model_settings, secrets = _copy_model_settings()
+            settings |= model_settings | {"skills.include_instructions": False}
+            environment |= secrets
+            options += ["--ignore-user-config", "--ignore-rules"]
+            for feature in (*_UNCONFINED_FEATURES, *(() if turn.has_shell else _SHELL_FEATURES)):
+                options += ["--disable", feature]
+        if turn.reach != "own":
+            settings["web_search"] = "disabled"
+        if turn.schema:
+            options += ["--output-schema", turn.schema]
+        if turn.model:
+            options += ["--model", turn.model]
+        for name, value in settings.items():
+            options += ["-c", f"{name}={_toml(value)}"]
+        arguments = ["resume", *options, turn.session] if turn.resumed else options
+        command = [self.program, "exec", "--cd", turn.folder, *arguments, "-"]
+        # npm's `codex` starts with `node`, and a version manager that provides `node` would obey
+        # the configuration files in the agent's directory.
+        directory = turn.folder if turn.sandbox is None else turn.sandbox.control
+        return Launch(command, directory, environment)
 
-    def environment(self, turn: Turn) -> dict[str, str]:
-        """See `Engine.environment`."""
-        return {}
+    def login_environment(self) -> dict[str, str]:
+        """See `Engine.login_environment`."""
+        patterns = [*_LOGIN_VARIABLES, *_KEYRING_VARIABLES]
+        with suppress(UsageError):  # `launch` reports it.
+            provider = _select_provider(_read_user_config())
+            patterns += [
+                provider.get("env_key", ""),
+                *provider.get("env_http_headers", {}).values(),
+            ]
+        return select_variables(os.environ, patterns)
+
+    def uses_custom_endpoint(self) -> bool:
+        """See `Engine.uses_custom_endpoint`."""
+        with suppress(UsageError):
+            config = _read_user_config()
+            return bool(_select_provider(config) or config.get("openai_base_url"))
+        return False
 
     def said(self, text: str) -> str:
         """See `Engine.said`."""
@@ -93,37 +150,110 @@ class Codex:
         return Heard(fault=f"it ended with {code}: {self._error or 'it gave no result'}")
 
 
-def _others() -> Iterable[str]:
-    """The MCP servers in the person's own settings, which know what is the person's."""
-    folder = os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex")
-    with suppress(OSError, ValueError), open(os.path.join(folder, "config.toml"), "rb") as file:
-        return [name for name in tomllib.load(file).get("mcp_servers", ()) if name != "peer"]
-    return ()
+def _confinement_settings(turn: Turn) -> Json:
+    if turn.sandbox is not None:
+        return _profile_settings(turn, turn.sandbox)
+    settings: Json = {
+        f"shell_environment_policy.set.{name}": value
+        for name, value in turn.server_environment.items()
+    }
+    if turn.reach == "answer":
+        settings["sandbox_mode"] = "read-only"
+    elif turn.sandbox_mode == "off":
+        settings["sandbox_mode"] = "danger-full-access"
+    else:
+        # Our sandbox is missing, but Codex brings a weaker one of its own.
+        settings["sandbox_mode"] = "workspace-write"
+        settings["sandbox_workspace_write.writable_roots"] = []
+    return settings
 
 
-def _folder(turn: Turn) -> Json:
-    """A sandbox whose commands find nothing of this machine but programs and their task's files."""
-    found = os.path.realpath(find_program(Codex.program) or "/usr/bin/env")
-    package = os.path.dirname(os.path.dirname(os.path.dirname(found)))
-    # It starts itself once more inside, and npm puts it where that would not find it.
-    read = [
-        package if os.path.basename(package) == "@openai" else found,
-        os.path.dirname(turn.folder),  # what was given to the task, and the clone of its worktree
-    ]
-    files: Json = {":minimal": "read", ":workspace_roots": {".": "write"}}
+def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
+    """Return a policy as a permission profile."""
+    filesystem: Json = {":minimal": "read", _locate_package(): "read"}
+    filesystem |= dict.fromkeys(sandbox.readable, "read")
+    filesystem |= dict.fromkeys(sandbox.hidden, "deny")
+    # Codex keeps `.git` read-only in every writable directory.
+    filesystem |= dict.fromkeys(sandbox.writable, "read" if turn.reach == "answer" else "write")
+    variables = {
+        name: value for name, value in turn.environment.items() if name not in PROXY_VARIABLES
+    }
+    variables[TASK] = turn.server_environment[TASK]
     return {
-        "default_permissions": "peer-guest",
-        "permissions.peer-guest.filesystem": files | dict.fromkeys(read, "read"),
-        "shell_environment_policy.inherit": "core",  # no keys
-        "web_search": "disabled",
+        "default_permissions": "peer",
+        "permissions.peer.filesystem": filesystem,
+        # Without the proxy, an enabled network would include the host's ports.
+        "features.network_proxy": True,
+        "permissions.peer.network": {
+            "enabled": turn.has_shell,
+            "domains": dict.fromkeys(sandbox.hosts, "allow"),
+            # This lets an allowed host have a private address, as a company's index does. On macOS
+            # it would also open every port of this machine.
+            "allow_local_binding": sys.platform == "linux",
+            "dangerously_allow_all_unix_sockets": sys.platform == "linux",
+        },
+        "allow_login_shell": False,
+        "shell_environment_policy.include_only": list(variables),
+        "shell_environment_policy.ignore_default_excludes": True,
+        "shell_environment_policy.set": {"HOME": sandbox.scratch, "TMPDIR": sandbox.scratch},
     }
 
 
-# Who works for strangers sees no pictures of this disk; who only answers runs no commands.
-_TOO_MUCH: dict[Reach, Sequence[str]] = {
-    "answer": ("shell_tool", "unified_exec", "view_image", "multi_agent"),
-    "folder": ("view_image", "multi_agent"), "own": (),
-}  # fmt: skip
+def _locate_package() -> str:
+    """Return the path of Codex's own files, because it starts itself again inside its sandbox."""
+    program = Path(require_program(Codex.program)).resolve()
+    return str(next((path for path in program.parents if path.name == "@openai"), program))
+
+
+def _read_user_config() -> Json:
+    """Return the user's `config.toml`, with its default profile applied.
+
+    Raises:
+        UsageError: The file cannot be read, so the user's choice of provider is unknown.
+    """
+    directory = os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex")
+    path = Path(directory, "config.toml")
+    try:
+        config = tomlkit.parse(path.read_text(encoding="utf-8-sig")).unwrap()
+    except FileNotFoundError:
+        return {}
+    except (OSError, UnicodeDecodeError, TOMLKitError) as error:
+        # The parser's message could quote a secret, and this one may go to another peer.
+        raise UsageError("Codex's config.toml cannot be parsed; repair it and retry") from error
+    return config | _table(_table(config, "profiles"), str(config.get("profile")))
+
+
+def _table(config: Json, name: str) -> Json:
+    table = config.get(name)
+    return table if isinstance(table, dict) else {}
+
+
+def _select_provider(config: Json) -> Json:
+    """Return the definition of the user's custom model provider, or an empty table."""
+    return _table(_table(config, "model_providers"), str(config.get("model_provider")))
+
+
+def _copy_model_settings() -> tuple[Json, dict[str, str]]:
+    """Return the user's settings for model and provider, and the variables that they refer to.
+
+    Secrets move into variables, because every user of the machine can read a command line.
+    """
+    config = _read_user_config()
+    settings = {name: config[name] for name in _COPIED_SETTINGS if name in config}
+    provider = _select_provider(config)
+    secrets = {}
+    if token := provider.pop("experimental_bearer_token", None):
+        provider["env_key"] = "CODEX_PROVIDER_TOKEN"
+        secrets[provider["env_key"]] = str(token)
+    for number, (header, value) in enumerate(provider.pop("http_headers", {}).items()):
+        variable = f"CODEX_PROVIDER_HEADER_{number}"
+        provider.setdefault("env_http_headers", {})[header] = variable
+        secrets[variable] = str(value)
+    if provider:
+        settings["model_providers"] = {config["model_provider"]: provider}
+    return settings, secrets
+
+
 _TOOLS = ("command_execution", "mcp_tool_call", "file_change", "web_search")
 _COUNTED = ("input", "output", "cached_input")
 

@@ -2,23 +2,39 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
+from peer.sandbox.launch import Launch
+from peer.sandbox.policy import Sandbox
+from peer.tasks.confinement import SandboxMode
 from protocol.records import record
 from protocol.tasks import Reach
 
 
 @record(kw_only=True)
 class Turn:
-    """What an agent is to do, and within which bounds.
+    """One prompt for an agent, and the limits within which it runs.
 
-    `session`: its name for the engine, which is one to go on with where it is `resumed`. `model` is
-    empty for the engine's own choice. `server`: the command of the MCP server with the tools of a
-    task, `environment` what that needs to know. `reach`: how far it may; below `own` it has no
-    network, and sees no files but those of its task; `files` are what it was given, empty for
-    nothing. `micros`: what it may cost, 0 for as much as it needs. `schema`: a file with the JSON
-    Schema that its answer has to keep.
+    Attributes:
+        prompt: The text for the agent.
+        folder: The working directory.
+        session: The engine's name for the session.
+        resumed: Whether that session already exists.
+        model: The model, or empty for the engine's default.
+        server: The command of the MCP server with the task's tools.
+        server_environment: The variables that tell that server which task it serves.
+        environment: The variables that the agent's commands may see.
+        login: Further variables for the agent's program, which its commands should not see.
+        tools: The tools that the owner allows Claude Code to use (the setting `work.tools`).
+        reach: `answer` if the agent gets neither a shell nor files.
+        inputs: A directory that the agent may read.
+        is_trusted: Whether the user wrote the task and no other peer has influenced it.
+        sandbox_mode: How the agent's commands are confined.
+        sandbox: The policy to enforce, or None if the agent runs unconfined.
+        micros: The budget in millionths of a dollar, or 0 for no limit.
+        schema: The path of a JSON Schema for the answer, or empty.
     """
 
     prompt: str
@@ -27,12 +43,38 @@ class Turn:
     resumed: bool
     model: str
     server: Sequence[str]
+    server_environment: Mapping[str, str]
     environment: Mapping[str, str]
+    login: Mapping[str, str]
     tools: Sequence[str]
     reach: Reach
-    files: str
+    inputs: str
+    is_trusted: bool
+    sandbox_mode: SandboxMode
+    sandbox: Sandbox | None
     micros: int
     schema: str = ""
+
+    @property
+    def has_shell(self) -> bool:
+        """Whether the agent may run commands."""
+        return self.reach != "answer" and self.sandbox_mode != "no-shell"
+
+    @property
+    def uses_owner_settings(self) -> bool:
+        """Whether the owner's own settings, rules and hooks for the agent's program apply."""
+        return self.is_trusted and self.sandbox is None and self.reach != "answer"
+
+    def program_environment(self) -> dict[str, str]:
+        """Return the environment of an agent program that runs outside the sandbox."""
+        environment = {**self.environment, **self.login, **self.server_environment}
+        if self.sandbox is not None:
+            # The program needs the real home for its login. It also runs git in the working
+            # directory, which would start any filter that the agent has configured there.
+            environment["HOME"] = os.path.expanduser("~")
+            environment["GIT_DIR"] = os.devnull
+            environment["TMPDIR"] = self.sandbox.control
+        return environment
 
 
 @record(kw_only=True)
@@ -58,19 +100,29 @@ class Heard:
 class Engine(Protocol):
     """The program of an agent, and the commands that install it and log in.
 
-    `steers`: it takes in what is said to it in the middle of a turn.
+    `steers`: it takes in what is said to it in the middle of a turn. `arguments`: the command that
+    the owner configured, if any. `paid_keys`: API key variables that override its login.
     """
 
     program: str
     install: str
     login: str
     steers: bool
+    arguments: Sequence[str]
+    paid_keys: Sequence[str]
 
-    def command(self, turn: Turn) -> list[str]:
-        """The program with its arguments."""
+    def launch(self, turn: Turn) -> Launch:
+        """Return the process to start, which must enforce `turn.sandbox` if that is set.
 
-    def environment(self, turn: Turn) -> dict[str, str]:
-        """What it finds in its environment beside the usual."""
+        Raises:
+            UsageError: The program's configuration cannot be read.
+        """
+
+    def login_environment(self) -> dict[str, str]:
+        """Return the variables that the program needs in order to reach its model."""
+
+    def uses_custom_endpoint(self) -> bool:
+        """Return whether the owner has pointed the program at another provider or a gateway."""
 
     def said(self, text: str) -> str:
         """What is written to its stdin to tell it something."""

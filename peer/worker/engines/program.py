@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Sequence
 from shlex import split
 
+from peer.sandbox.launch import Launch, launch_in_sandbox
 from peer.worker.engines.engine import Heard, Turn
 
 _ANSWERS = ("result", "response", "answer", "text", "output")
@@ -19,25 +21,34 @@ class Program:
     """See `Engine`. It has no sessions, so it begins anew where another program would go on."""
 
     steers = False
+    paid_keys: Sequence[str] = ()
 
     def __init__(self, command: str) -> None:
-        self._words = [os.path.expanduser(word) for word in split(command)]
-        self.program = self._words[0]
+        self.arguments: Sequence[str] = [os.path.expanduser(word) for word in split(command)]
+        self.program = self.arguments[0]
         self.install = f"no program {self.program} is found"
         self.login = ""
         self._prompt = ""
         self._said: list[str] = []
 
-    def command(self, turn: Turn) -> list[str]:
-        """See `Engine.command`."""
+    def launch(self, turn: Turn) -> Launch:
+        """See `Engine.launch`. The whole program runs in the sandbox, including its login."""
         self._prompt = f"{self._prompt}\n\n{turn.prompt}" if turn.resumed else turn.prompt
         self._said.clear()
-        words = [word.replace("{prompt}", self._prompt) for word in self._words]
-        return words if words != self._words else [*words, self._prompt]
+        words = [word.replace("{prompt}", self._prompt) for word in self.arguments]
+        if words == self.arguments:
+            words.append(self._prompt)
+        if turn.sandbox is None:
+            return Launch(words, turn.folder, turn.program_environment())
+        return launch_in_sandbox(turn.sandbox, words, turn.login)
 
-    def environment(self, turn: Turn) -> dict[str, str]:
-        """See `Engine.environment`."""
+    def login_environment(self) -> dict[str, str]:
+        """See `Engine.login_environment`. The owner names these variables in `work.secrets`."""
         return {}
+
+    def uses_custom_endpoint(self) -> bool:
+        """See `Engine.uses_custom_endpoint`."""
+        return True
 
     def said(self, text: str) -> str:
         """See `Engine.said`."""

@@ -1,0 +1,50 @@
+"""The doctor's test of the sandbox."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing
+
+from peer.core.context import Context, open_peer
+from peer.health.findings import Findings, ok, warn
+from peer.sandbox.probe import find_missing_programs, install_srt, run_probe
+from peer.storage.paths import Identity
+from protocol.errors import SomaError
+
+_CHECK = "sandbox"
+_CONSEQUENCE = "your tasks run unconfined, and other peers' agents get no shell"
+
+
+def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Test the sandbox once for the machine, and report each peer that has turned it off.
+
+    Args:
+        identities: The local peers, each with its directory.
+    """
+    is_tested = False
+    for folder, identity in identities:
+        try:
+            peer = open_peer(folder, identity)
+        except SomaError:
+            continue  # Other checks report a peer that cannot be opened.
+        with closing(peer.home):
+            if peer.settings.work.sandbox == "off":
+                yield warn(
+                    f"{identity.name}: {_CHECK}",
+                    "turned off: tasks, including other peers', can use your files and keys",
+                    f"run `peer config set work.sandbox on --as {identity.name}`",
+                )
+            elif not is_tested:
+                is_tested = True
+                yield from _test_sandbox(peer)
+
+
+def _test_sandbox(peer: Context) -> Findings:
+    problems = find_missing_programs()
+    if not problems and (problem := run_probe(peer)):
+        problems.append(problem)
+    for problem in problems:
+        fix = install_srt if problem.is_installable else None
+        yield warn(_CHECK, f"{problem.description}; {_CONSEQUENCE}", problem.remedy, fix)
+    if not problems:
+        yield ok(_CHECK, "a test command could write its directory and could not see the home")

@@ -1,0 +1,13 @@
+"""The operating-system sandbox in which agents, checks and shell tasks run.
+
+There is one policy, `policy.Sandbox`. It hides the whole machine and lists the exceptions. Claude
+Code and Codex enforce it with their own sandboxes, so that their logins stay outside. Every other
+command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
+
+- `policy` builds the policy for one run from `toolchains`, `indexes` and `environment`.
+- `probe` tests whether the sandbox works on this machine, and installs `srt`.
+- `files` reads files that a sandboxed process may have tampered with.
+
+`peer.tasks.rights.sandbox_mode` decides which tasks run in the sandbox. `docs/security.md` has the
+threat model.
+"""

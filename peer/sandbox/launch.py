@@ -1,0 +1,173 @@
+"""Start commands inside a sandbox.
+
+Commands run under sandbox-runtime (`srt`), which uses bubblewrap on Linux and Seatbelt on macOS.
+`srt` itself runs outside the sandbox, so it is never started in an agent's directory: it would
+search that directory, and a version manager's `node` would obey the configuration files there.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from peer.core.programs import find_program, require_program
+from peer.sandbox.environment import PROXY_VARIABLES
+from peer.sandbox.policy import Sandbox
+from peer.sandbox.toolchains import program_paths, system_directories
+from peer.storage.paths import default_home
+from protocol.errors import UsageError
+from protocol.records import record, replace
+
+SRT_PACKAGE = "@anthropic-ai/sandbox-runtime@0.0.78"
+# srt and Claude Code make this directory writable by default, and all their runs share it.
+_SHARED_TEMPORARY_DIRECTORY = "/tmp/claude"
+_HAS_BUBBLEWRAP = sys.platform == "linux"
+
+
+@record
+class Launch:
+    """The arguments for starting a process: its command, working directory and environment."""
+
+    command: Sequence[str]
+    directory: str
+    environment: Mapping[str, str]
+
+
+def tools_directory() -> str:
+    """Return the directory into which `peer doctor --fix` installs `srt`.
+
+    Raises:
+        UsageError: The user has no home directory.
+    """
+    return f"{default_home()}-tools"
+
+
+def find_srt() -> str | None:
+    """Return the path of `srt`, preferring the pinned version to one on PATH."""
+    with suppress(UsageError):
+        if pinned := find_program(os.path.join(tools_directory(), "node_modules", ".bin", "srt")):
+            return pinned
+    return find_program("srt")
+
+
+def srt_settings(sandbox: Sandbox, extra_readable: Sequence[str] = ()) -> dict[str, Any]:
+    """Return a policy in the settings format that `srt` and Claude Code share."""
+    return {
+        "filesystem": {
+            "denyRead": ["/", *sandbox.hidden],
+            "allowRead": [*sandbox.readable, *extra_readable, *sandbox.writable],
+            "allowWrite": list(sandbox.writable),
+            "denyWrite": [*sandbox.write_protected, _SHARED_TEMPORARY_DIRECTORY],
+        },
+        "network": {
+            "allowedDomains": list(sandbox.hosts),
+            "deniedDomains": [],
+            "strictAllowlist": True,
+            # On Linux the host's sockets are out of reach anyway, and tests need their own. On
+            # macOS this option would open ssh-agent and Docker.
+            "allowAllUnixSockets": sys.platform == "linux",
+        },
+    }
+
+
+def srt_variables(sandbox: Sandbox) -> dict[str, str]:
+    """Return the variables that tell `srt` and Claude Code where to put temporary files."""
+    return {"TMPDIR": sandbox.control, "CLAUDE_CODE_TMPDIR": sandbox.scratch}
+
+
+def launch_in_sandbox(
+    sandbox: Sandbox, command: Sequence[str], variables: Mapping[str, str]
+) -> Launch:
+    """Prepare to run a command in a sandbox.
+
+    Args:
+        sandbox: The policy.
+        command: The program and its arguments.
+        variables: Environment variables in addition to those of the policy.
+
+    Raises:
+        OSError: `srt` is not installed, or its files cannot be written.
+    """
+    srt = find_srt() or require_program("srt")
+    # srt loads a Java agent from its own package into every JVM in the sandbox.
+    srt_vendor = os.path.join(os.path.dirname(os.path.dirname(os.path.realpath(srt))), "vendor")
+    extra_readable = [path for path in (srt_vendor,) if os.path.isdir(path)]
+    settings_path = os.path.join(sandbox.control, "settings.json")
+    with open(settings_path, "w", encoding="utf-8") as file:
+        json.dump(srt_settings(sandbox, extra_readable), file)
+
+    # srt quotes its command several times into one argument, which a long prompt would overflow.
+    script_path = os.path.join(sandbox.control, "command.sh")
+    with open(script_path, "wb") as file:
+        file.write(os.fsencode(_build_script(sandbox, command)).replace(b"\0", b""))
+
+    # srt itself needs the user's HOME, because a version manager may provide `node`.
+    environment = {**sandbox.environment, **variables, **srt_variables(sandbox)}
+    environment["HOME"] = os.path.expanduser("~")
+    srt_command = [srt, "--settings", settings_path, "--", "/bin/sh", script_path]
+    return Launch(srt_command, sandbox.control, environment)
+
+
+def export_statements(sandbox: Sandbox) -> str:
+    """Return shell statements that set the policy's variables, except the proxy's own."""
+    return "".join(
+        f"export {name}={shlex.quote(value)}\n"
+        for name, value in sandbox.environment.items()
+        if name not in PROXY_VARIABLES and name.isidentifier()
+    )
+
+
+def _build_script(sandbox: Sandbox, command: Sequence[str]) -> str:
+    # Without the final `exit`, the shell would be replaced by the command, and srt reports exit
+    # status 0 for a command that SIGTERM or SIGINT has ended.
+    return (
+        f"{export_statements(sandbox)}"
+        f"cd {shlex.quote(sandbox.directory)} || exit 126\n"
+        f'{shlex.join(command)} "$@"\n'
+        "exit $?\n"
+    )
+
+
+def offline_prefix(sandbox: Sandbox, readable: Sequence[str], writable: Sequence[str]) -> list[str]:
+    """Return a prefix for a git command that may use only the given paths, and no network.
+
+    Args:
+        sandbox: The task's policy. The command runs in its working directory.
+        readable: Paths that the command can read, in addition to the system's programs.
+        writable: Paths that it can write.
+
+    Raises:
+        OSError: A program of the sandbox is not installed.
+    """
+    readable = [*system_directories(), *program_paths(require_program("git")), *readable]
+    readable = [path for path in dict.fromkeys(readable) if os.path.exists(path)]
+    if _HAS_BUBBLEWRAP:
+        # Without a network no proxy is needed, and bubblewrap alone starts much faster than srt.
+        return _bubblewrap_prefix(sandbox.directory, readable, writable)
+    narrowed = replace(
+        sandbox,
+        readable=(*readable, sandbox.control),
+        writable=(*writable, sandbox.scratch),
+        hosts=(),
+    )
+    launch = launch_in_sandbox(narrowed, [], {})
+    variables = [f"{name}={value}" for name, value in srt_variables(sandbox).items()]
+    change_directory = ["/bin/sh", "-c", 'cd "$0" && exec "$@"', launch.directory]
+    return [*change_directory, "/usr/bin/env", *variables, *launch.command]
+
+
+def _bubblewrap_prefix(
+    directory: str, readable: Sequence[str], writable: Sequence[str]
+) -> list[str]:
+    prefix = [require_program("bwrap"), "--unshare-all", "--die-with-parent", "--new-session"]
+    prefix += ["--cap-drop", "ALL", "--dev", "/dev", "--proc", "/proc", "--tmpfs", "/tmp"]
+    for path in dict.fromkeys([*readable, directory]):
+        prefix += ["--ro-bind", path, path]
+    for path in writable:
+        prefix += ["--bind", path, path]
+    return [*prefix, "--chdir", directory, "--"]

@@ -1,0 +1,217 @@
+"""The sandbox policy: everything is hidden unless it is listed here.
+
+A sandbox can write its working directory, the git directory of its private clone and a scratch
+directory. It can read the system's programs, the user's toolchains and its task's inputs. It can
+connect only to the allowed hosts, through a proxy.
+
+Private directories stay hidden even if they are on PATH or lie inside a readable directory, such as
+a shared folder under `/opt`. The peer's home and the shared folder stay hidden whatever the
+settings say.
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+import shlex
+import tempfile
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import PurePath
+
+from peer.core.context import Context
+from peer.core.deletion import delete_tree
+from peer.sandbox import indexes, toolchains
+from peer.sandbox.environment import allowed_environment
+from peer.storage.paths import default_home, home_of, identities
+from protocol.errors import UsageError
+from protocol.records import record
+
+# The path must be short. Socket paths are limited to about 100 bytes, and with a long path Claude
+# Code falls back to a directory that all of the user's sessions share.
+_TEMPORARY_ROOT = "/tmp" if os.name == "posix" else None
+# Relative to the user's home.
+_CREDENTIAL_PATHS = (".ssh", ".gnupg", ".aws", ".claude", ".codex", ".gemini")
+_CREDENTIAL_VARIABLES = ("CLAUDE_CONFIG_DIR", "CODEX_HOME")
+# These are readable only if the worker runs as root or belongs to a privileged group.
+_SYSTEM_SECRETS = ("/etc/shadow*", "/etc/gshadow*", "/etc/ssh/*_key", "/etc/ssl/private")
+
+
+@record(kw_only=True)
+class Sandbox:
+    """The policy for one run of an agent or a command. All paths are absolute.
+
+    Attributes:
+        directory: The working directory.
+        scratch: A writable directory that serves as HOME and TMPDIR, and is deleted afterwards.
+        control: A read-only directory for the sandbox's settings and its proxy's sockets.
+        writable: All writable paths, including `directory` and `scratch`.
+        write_protected: Paths that must not change, even if they are inside `writable`.
+        readable: Further paths that can be read.
+        hidden: Paths inside `readable` that cannot be read.
+        hosts: The host names that can be reached. `*.example.org` matches subdomains.
+        environment: The environment variables of commands in the sandbox.
+    """
+
+    directory: str
+    scratch: str
+    control: str
+    writable: tuple[str, ...]
+    write_protected: tuple[str, ...]
+    readable: tuple[str, ...]
+    hidden: tuple[str, ...]
+    hosts: tuple[str, ...]
+    environment: Mapping[str, str]
+
+
+@contextmanager
+def open_sandbox(
+    peer: Context,
+    name: str,
+    directory: str,
+    *,
+    git_directory: str | None = None,
+    inputs: Sequence[str] = (),
+    programs: Sequence[str] = (),
+) -> Iterator[Sandbox]:
+    """Build the policy for a run and create its temporary directories.
+
+    Args:
+        peer: The local peer, whose settings can add readable paths, hosts and variables.
+        name: A short name that no concurrent run has. Temporary directories that a killed run
+            of the same name left behind are deleted.
+        directory: The working directory.
+        git_directory: The git directory that belongs to `directory`, if it is a private clone.
+        inputs: Read-only paths of this task. Unlike other paths, they may be in the peer's home.
+        programs: Absolute paths of programs and scripts that may lie outside the toolchains.
+
+    Raises:
+        OSError: The temporary directories cannot be created.
+    """
+    work = peer.settings.work
+    package_indexes = indexes.configured_indexes(os.environ)
+    hosts = [*indexes.PUBLIC_INDEX_HOSTS, *indexes.index_hosts(package_indexes)]
+    environment = package_indexes | allowed_environment(os.environ, work.env.split())
+    if rustup_home := toolchains.find_rustup_home(environment):
+        environment["RUSTUP_HOME"] = rustup_home
+    readable, hidden = _select_readable_paths(peer, environment, programs)
+    inputs = [os.path.realpath(path) for path in inputs if os.path.exists(path)]
+    directory = _resolve_parent(directory)
+    git_directories = [_resolve_parent(git_directory)] if git_directory else []
+    git_files = [os.path.join(directory, ".git")] if git_directory else []
+
+    with _temporary_directory(f"peer-{name}-") as temporary:
+        scratch = os.path.join(temporary, "t")
+        control = os.path.join(temporary, "s")
+        os.mkdir(scratch)
+        os.mkdir(control)
+        yield Sandbox(
+            directory=directory,
+            scratch=scratch,
+            control=control,
+            writable=(directory, *git_directories, scratch),
+            write_protected=(*git_files, *inputs),
+            readable=(*readable, *inputs, control),
+            hidden=tuple(hidden),
+            hosts=tuple(dict.fromkeys([*hosts, *work.hosts.split()])),
+            environment=environment | {"HOME": scratch, "TMPDIR": scratch},
+        )
+
+
+def _select_readable_paths(
+    peer: Context, environment: Mapping[str, str], programs: Sequence[str]
+) -> tuple[list[str], list[str]]:
+    """Return the readable paths, and the private paths inside them that must be hidden again."""
+    peer_paths = _peer_paths(peer)
+    credential_paths = _credential_paths(peer)
+    user_home = os.path.realpath(os.path.expanduser("~"))
+    system = toolchains.system_directories()
+    configured = [os.path.expanduser(path) for path in shlex.split(peer.settings.work.read)]
+    configured = [
+        path for path in configured if os.path.exists(path) and not _is_below(path, peer_paths)
+    ]
+    derived = [
+        path
+        for path in toolchains.toolchain_paths(environment, programs)
+        if not _is_below(path, [*peer_paths, *credential_paths])
+        and not _is_below(user_home, [path])
+    ]
+    # A user's home can lie inside a system directory, as service accounts under /opt do.
+    private = [*peer_paths, *credential_paths, user_home]
+    hidden = [
+        path
+        for path in dict.fromkeys(private)
+        if _is_below(path, [*system, *derived, *configured])
+        and path not in map(os.path.realpath, configured)
+    ]
+    readable = list(system)
+    for path in sorted(map(os.path.realpath, [*derived, *configured])):
+        if _innermost(path, [*readable, *hidden]) not in readable:
+            readable.append(path)
+    # A link on the way to a path is hidden unless the sandbox is given that spelling too.
+    readable += [path for path in (*derived, *configured) if not _has_prefix(path, readable)]
+    return readable, hidden
+
+
+def _peer_paths(peer: Context) -> list[str]:
+    """Return the peer's home, the default home and the shared folders of all their identities."""
+    homes = [home_of(peer.folder)] if peer.folder else []
+    with suppress(UsageError):
+        homes.append(default_home())
+    shares = [peer.identity.share]
+    for home in homes:
+        for part in ("peers", "stewards"):
+            shares += [identity.share for _, identity in identities(home, part, faults=[])]
+    return _resolve_existing([*homes, *shares])
+
+
+def _credential_paths(peer: Context) -> list[str]:
+    paths = [os.path.expanduser(f"~/{name}") for name in _CREDENTIAL_PATHS]
+    paths += [os.environ.get(name, "") for name in _CREDENTIAL_VARIABLES]
+    # Each of these settings holds either the name of a variable or the path of a file.
+    paths += map(os.path.expanduser, (peer.settings.api.key, peer.settings.telegram.token))
+    for pattern in _SYSTEM_SECRETS:
+        paths += [path for path in glob.glob(pattern) if os.access(path, os.R_OK)]
+    return _resolve_existing(paths)
+
+
+def _resolve_existing(paths: Iterable[str]) -> list[str]:
+    return [
+        os.path.realpath(path) for path in paths if os.path.isabs(path) and os.path.exists(path)
+    ]
+
+
+def _resolve_parent(path: str) -> str:
+    """Resolve the links in a path, except in its last component, which an agent has written."""
+    parent, name = os.path.split(os.path.abspath(path))
+    return os.path.join(os.path.realpath(parent), name)
+
+
+def _is_below(path: str, directories: Iterable[str]) -> bool:
+    """Return whether a path is one of the directories or inside one, after resolving links."""
+    return _has_prefix(os.path.realpath(path), map(os.path.realpath, directories))
+
+
+def _has_prefix(path: str, directories: Iterable[str]) -> bool:
+    return _innermost(path, directories) is not None
+
+
+def _innermost(path: str, directories: Iterable[str]) -> str | None:
+    """Return the longest of the directories that is the path itself or one of its parents."""
+    ancestors = {path, *map(str, PurePath(path).parents)}
+    return max(ancestors.intersection(directories), key=len, default=None)
+
+
+@contextmanager
+def _temporary_directory(prefix: str) -> Iterator[str]:
+    root = os.path.realpath(_TEMPORARY_ROOT or tempfile.gettempdir())
+    for stale in glob.glob(os.path.join(glob.escape(root), f"{prefix}*")):
+        with suppress(OSError):
+            if os.name != "posix" or os.lstat(stale).st_uid == os.geteuid():
+                delete_tree(stale)
+    path = tempfile.mkdtemp(prefix=prefix, dir=root)
+    try:
+        yield path
+    finally:
+        with suppress(OSError):
+            delete_tree(path)

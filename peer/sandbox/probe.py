@@ -1,0 +1,169 @@
+"""Test whether the sandbox works on this machine, and install what is missing.
+
+The probe runs a command under the real policy. The command must be able to write its working
+directory and must not be able to read a marker file in the peer's home.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shlex
+import subprocess
+import sys
+import tempfile
+
+from peer.core.context import Context
+from peer.core.programs import find_program
+from peer.core.rows import one_line
+from peer.sandbox.launch import SRT_PACKAGE, find_srt, launch_in_sandbox, tools_directory
+from peer.sandbox.policy import open_sandbox
+from protocol import HOUR_MS
+from protocol.errors import SomaError
+from protocol.records import record
+
+_PROBE_TIMEOUT_S = 120
+_INSTALL_TIMEOUT_S = 600
+_LAST_SUCCESS_KEY = "sandbox-probe"
+_SUCCESS_VALID_MS = HOUR_MS
+# Programs and the packages that provide them.
+_LINUX_PACKAGES = {"bwrap": "bubblewrap", "socat": "socat", "rg": "ripgrep"}
+_MACOS_PACKAGES = {"rg": "ripgrep"}
+_INSTALL_COMMANDS = {
+    "apt-get": "sudo apt-get install",
+    "dnf": "sudo dnf install",
+    "pacman": "sudo pacman -S",
+    "zypper": "sudo zypper install",
+    "apk": "sudo apk add",
+    "brew": "brew install",
+}
+_APPARMOR_SWITCH = "/proc/sys/kernel/apparmor_restrict_unprivileged_userns"
+
+
+@record
+class SandboxProblem:
+    """A reason why the sandbox does not work.
+
+    Attributes:
+        description: What is wrong.
+        remedy: What the user can do about it.
+        is_installable: Whether `install_srt` solves it.
+    """
+
+    description: str
+    remedy: str
+    is_installable: bool = False
+
+
+def find_sandbox_problem(peer: Context) -> SandboxProblem | None:
+    """Return the first reason why the sandbox does not work, or None if it works.
+
+    A successful probe is remembered for an hour, unless the programs or the settings change. That
+    is safe, because a sandbox that breaks in the meantime refuses to run commands.
+    """
+    if missing := find_missing_programs():
+        return missing[0]
+    now_ms = peer.clock.wall_ms()
+    success = f"{now_ms // _SUCCESS_VALID_MS}:{_fingerprint(peer)}"
+    if peer.home.state.text(_LAST_SUCCESS_KEY) == success:
+        return None
+    problem = run_probe(peer)
+    if problem is None:
+        with peer.home.db.part():
+            peer.home.state.put(_LAST_SUCCESS_KEY, success)
+    return problem
+
+
+def find_missing_programs() -> list[SandboxProblem]:
+    """Return a problem for each group of programs that the sandbox needs and cannot find."""
+    if sys.platform not in ("linux", "darwin"):
+        return [SandboxProblem("this operating system has no sandbox", "run the peer in WSL 2")]
+    problems = []
+    packages = _LINUX_PACKAGES if sys.platform == "linux" else _MACOS_PACKAGES
+    if missing := [package for program, package in packages.items() if not find_program(program)]:
+        installer = next(filter(find_program, _INSTALL_COMMANDS), "apt-get")
+        remedy = f"run `{_INSTALL_COMMANDS[installer]} {' '.join(missing)}`"
+        problems.append(SandboxProblem(f"not installed: {', '.join(missing)}", remedy))
+    if not find_srt():
+        can_install = find_program("npm") is not None
+        remedy = "run `peer doctor --fix`"
+        if not can_install:
+            remedy = f"install Node.js 20.11 or newer with npm, then {remedy}"
+        problems.append(SandboxProblem("not installed: sandbox-runtime (srt)", remedy, can_install))
+    return problems
+
+
+def run_probe(peer: Context) -> SandboxProblem | None:
+    """Run a command under the real policy. Return None if the policy was enforced."""
+    try:
+        with tempfile.TemporaryDirectory(prefix="probe-", dir=peer.folder) as root:
+            failure = _probe_in(peer, root)
+    except (OSError, subprocess.TimeoutExpired) as error:
+        failure = str(error)
+    if failure is None:
+        return None
+    description = f"the sandbox failed its test: {one_line(failure, 200)}"
+    if "bwrap" in failure and os.path.exists(_APPARMOR_SWITCH):
+        return SandboxProblem(description, "add the AppArmor profile in docs/security.md")
+    if "bwrap" in failure:
+        return SandboxProblem(description, "allow unprivileged user namespaces (docs/security.md)")
+    is_pinned = (find_srt() or "").startswith(tools_directory())
+    if not is_pinned and find_program("npm"):
+        return SandboxProblem(description, "run `peer doctor --fix` to get the tested srt", True)
+    return SandboxProblem(description, "see the requirements in docs/security.md")
+
+
+def _probe_in(peer: Context, root: str) -> str | None:
+    """Return why the probe failed, or None. `root` is an empty directory in the peer's home."""
+    marker = os.path.join(root, "marker")
+    directory = os.path.join(root, "work")
+    os.mkdir(directory)
+    with open(marker, "x"):
+        pass
+    script = '[ -e "$1" ] && { echo "the home is visible"; exit 1; }; : > written'
+    with open_sandbox(peer, os.path.basename(root), directory) as sandbox:
+        launch = launch_in_sandbox(sandbox, ["/bin/sh", "-c", script, "sh", marker], {})
+        finished = subprocess.run(
+            launch.command,
+            cwd=launch.directory,
+            env=launch.environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=_PROBE_TIMEOUT_S,
+            check=False,
+        )
+    if finished.returncode == 0 and os.path.lexists(os.path.join(directory, "written")):
+        return None
+    output = (finished.stderr + finished.stdout).decode(errors="replace").strip()
+    return output or "the working directory is not writable"
+
+
+def _fingerprint(peer: Context) -> str:
+    """Return a hash of the programs and settings on which the probe's result depends."""
+    programs = [find_srt(), *map(find_program, ("node", *_LINUX_PACKAGES))]
+    versions = [(path, os.stat(path).st_mtime_ns) for path in programs if path]
+    work = peer.settings.work
+    return hashlib.sha256(repr((versions, work.read, work.hosts, work.env)).encode()).hexdigest()
+
+
+def install_srt() -> None:
+    """Install the pinned version of `srt` for the current user.
+
+    Raises:
+        SomaError: npm is missing or fails.
+    """
+    directory = tools_directory()
+    os.makedirs(directory, exist_ok=True)
+    options = ["--prefix", directory, "--ignore-scripts", "--no-audit", "--no-fund"]
+    command = [find_program("npm") or "npm", "install", *options, "--save-exact", SRT_PACKAGE]
+    try:
+        subprocess.run(
+            command,
+            cwd=directory,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=_INSTALL_TIMEOUT_S,
+            check=True,
+        )
+    except (OSError, subprocess.SubprocessError) as error:
+        raise SomaError(f"npm failed; run `{shlex.join(command)}` to see why") from error

@@ -1,0 +1,72 @@
+"""Decide how a task is confined, according to its origin.
+
+A task never has more rights than its origin. Only a task that the user wrote, and that no other
+peer has worked on, is *trusted*:
+
+| origin             | sandbox works | no sandbox available | `work.sandbox off` | `--no-sandbox` |
+|--------------------|---------------|----------------------|--------------------|----------------|
+| the user           | `on`          | `unavailable`        | `off`              | `off`          |
+| another peer       | `on`          | `no-shell`           | `off`              | refused        |
+| an agent or a task | `on`          | `no-shell`           | ignored            | refused        |
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from peer.core.context import Context
+from peer.sandbox.probe import find_sandbox_problem
+from peer.storage.task_options import Options
+from peer.storage.tasks import Task
+from peer.tasks import rights
+from protocol import canonical
+from protocol.records import replace
+
+# `on`: commands run in the sandbox. `off`: the user has turned it off. `unavailable`: there is no
+# sandbox, and commands run without one. `no-shell`: there is no sandbox, so no commands run.
+SandboxMode = Literal["on", "off", "unavailable", "no-shell"]
+
+
+def is_trusted(peer: Context, task: Task) -> bool:
+    """Return whether the user wrote a task and no other peer has had any influence on it."""
+    has_remote_result = "by" in canonical.decode(task.made.encode())
+    is_foreign = task.options.question or has_remote_result or rights.others(peer, task)
+    return not (task.options.by_agent or is_foreign)
+
+
+def select_sandbox_mode(peer: Context, options: Options, *, trusted: bool) -> SandboxMode:
+    """Return how a task's commands run on this machine. This may run the sandbox's probe.
+
+    Args:
+        peer: The local peer.
+        options: The task's options.
+        trusted: The result of `is_trusted`.
+    """
+    is_turned_off = peer.settings.work.sandbox == "off" or (options.no_sandbox and trusted)
+    if is_turned_off and not options.by_agent:
+        return "off"
+    if find_sandbox_problem(peer) is None:
+        return "on"
+    return "unavailable" if trusted else "no-shell"
+
+
+def describe_missing_sandbox(peer: Context, need: str) -> str:
+    """Return an error message for something that cannot run without a sandbox.
+
+    The message may go to another peer, so it has no details about this machine.
+
+    Args:
+        peer: The local peer.
+        need: The subject of the sentence, such as `a check`.
+    """
+    return f"{need} needs a sandbox, and {peer.name} has none; run `peer doctor --fix` there"
+
+
+def describe_missing_confinement(peer: Context, options: Options) -> str | None:
+    """Return a warning for a new local task if there is no sandbox that the user could expect."""
+    by_agent = options.by_agent or rights.is_called_by_agent()
+    mode = select_sandbox_mode(peer, replace(options, by_agent=by_agent), trusted=not by_agent)
+    if mode in ("on", "off"):
+        return None
+    effect = "runs with all of your rights" if mode == "unavailable" else "cannot run commands"
+    return f"warning: no sandbox is available, so this task {effect}; run `peer doctor --fix`"

@@ -1,0 +1,44 @@
+"""Texts that an agent receives as files, never in its prompt.
+
+These are the results of a task's predecessors and the output of its last failed check. Both can be
+long, and both may have been written by another peer.
+"""
+
+from __future__ import annotations
+
+from peer.core.context import Context
+from peer.storage.tasks import Task
+from protocol import canonical
+from protocol.errors import NotFoundError, UsageError
+from protocol.messages import Task as TaskOffer
+from protocol.messages import stored_item
+from protocol.tasks import is_name
+
+CHECK_OUTPUT = "check-output"
+
+
+def collect_context_files(peer: Context, task: Task) -> dict[str, str]:
+    """Return a task's context files as a mapping from safe names, without a suffix, to texts."""
+    if task.options.keeper:
+        return _read_from_offer(peer, task)
+    files = {
+        f"result-{predecessor.id[:8]}": f"Task: {predecessor.text}\n\n{predecessor.result or ''}"
+        for predecessor in peer.home.tasks.before(task)
+    }
+    check = canonical.decode(task.made.encode()).get("check", {})
+    if check.get("status"):
+        files[CHECK_OUTPUT] = check["said"]
+    return files
+
+
+def _read_from_offer(peer: Context, task: Task) -> dict[str, str]:
+    try:
+        message = peer.home.messages.get(task.cause or "")
+    except (NotFoundError, UsageError):
+        return {}
+    if not message.has_content:
+        return {}
+    offer = stored_item(message.data, understood=bool(message.understood)).body
+    if not isinstance(offer, TaskOffer):
+        return {}
+    return {name: text for name, text in offer.context.items() if is_name(name)}

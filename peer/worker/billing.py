@@ -1,0 +1,34 @@
+"""Keep agent programs from billing an API key when the user expects a subscription to pay.
+
+Claude Code and Codex prefer an API key in their environment to the user's login. Unless `api.paid`
+is `yes`, such a key is withheld. A custom endpoint still gets it, because it has no other login.
+"""
+
+from __future__ import annotations
+
+import os
+
+from peer.core.context import Context
+from peer.worker.engines import Engine
+
+
+def list_withheld_keys(peer: Context, engine: Engine) -> list[str]:
+    """Return the names of the environment variables that an engine must not receive."""
+    keys = _list_unapproved_keys(peer, engine)
+    return [] if keys and engine.uses_custom_endpoint() else keys
+
+
+def describe_api_keys(peer: Context, name: str, engine: Engine) -> str | None:
+    """Return a notice if an API key is exported although `api.paid` is `no`."""
+    keys = " and ".join(_list_unapproved_keys(peer, engine))
+    if not keys:
+        return None
+    if engine.uses_custom_endpoint():
+        return f"{name} gets {keys} because it uses a custom endpoint, which may bill that key"
+    return f"{name} uses its login, not {keys}; to bill the key, run `peer config set api.paid yes`"
+
+
+def _list_unapproved_keys(peer: Context, engine: Engine) -> list[str]:
+    if peer.settings.api.paid == "yes":
+        return []
+    return [name for name in engine.paid_keys if os.environ.get(name)]
