@@ -2,13 +2,32 @@
 
 from __future__ import annotations
 
+import os
+import site
 import sys
 from importlib.util import find_spec
 from shlex import quote
 
 VERSION = "0.2.0"
 NAME = f"soma-network {VERSION}"
-PEER_COMMAND = (sys.executable, "-P", "-m", "peer")  # -P: no imports from the current folder
+PACKAGE_ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+# -E ignores PYTHONPATH and -P the current directory, so a project's `protocol.py` or
+# `sitecustomize.py` is never imported. -I would also hide packages from `pip install --user`.
+ISOLATED_PYTHON = (sys.executable, "-E", "-P")
+
+
+def python_command(module: str) -> tuple[str, ...]:
+    """Return the command that runs a module of this installation, whatever the environment is.
+
+    Use this for every Python process that this software starts or configures.
+    """
+    # `-m` is preferred because it survives an upgrade of Python, which renames site-packages.
+    if PACKAGE_ROOT in site.getsitepackages():
+        return (*ISOLATED_PYTHON, "-m", module)
+    return (*ISOLATED_PYTHON, os.path.join(PACKAGE_ROOT, "peer", "core", "launcher.py"), module)
+
+
+PEER_COMMAND = python_command("peer")
 
 
 def how_to_install(extra: str) -> str:

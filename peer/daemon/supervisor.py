@@ -19,6 +19,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
 from peer.core.clock import Clock
+from peer.core.version import python_command
 from peer.daemon.upgrade import is_replaced
 
 RENEW = 75  # a resident's exit code: begin me anew, at once
@@ -64,7 +65,7 @@ class _Resident:
 
 
 Event = tuple[_Resident | None, int, bytes | None]
-COMMAND = (sys.executable, "-m", "peer.daemon")
+COMMAND = python_command("peer.daemon")
 
 
 class Supervisor:

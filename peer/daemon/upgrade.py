@@ -16,6 +16,10 @@ from peer.core.clock import pause
 from protocol.errors import SomaError
 
 TRIES, PAUSE_MS = 60, 1_000
+_IMPORT_PROBE = (
+    "import sys; sys.path.insert(0, sys.argv[1]);"
+    " import peer.cli.commands.run, peer.daemon.__main__"
+)
 
 
 def _stamp() -> tuple[int, int] | None:
@@ -36,7 +40,7 @@ def is_replaced() -> bool:
 
 def start_again(stopped: Callable[[], bool]) -> None:
     """Become the same command of the new installation, once that is whole; returns when stopped."""
-    probe = [sys.executable, "-P", "-c", "import peer.cli.commands.run, peer.daemon.__main__"]
+    probe = [*version.ISOLATED_PYTHON, "-c", _IMPORT_PROBE, version.PACKAGE_ROOT]
     for _ in range(TRIES):
         whole = os.path.exists(sys.executable) and not subprocess.call(
             probe, stderr=subprocess.DEVNULL

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from pathlib import Path
 
 from peer.core.settings import Schedule
 from peer.core.version import PEER_COMMAND
@@ -94,7 +93,6 @@ def plan_of(
     schedule: Schedule,
     *,
     home: str,
-    environment: Mapping[str, str],
     resident: bool = False,
 ) -> Plan:
     """What to install for an identity; its shared folder is named, as its name may come twice."""
@@ -106,7 +104,6 @@ def plan_of(
         network=identity.network,
         command=(*PEER_COMMAND, *words, *who),
         trial=(*PEER_COMMAND, "tick", *who),
-        environment=tuple(sorted(environment.items())),
         cron=schedule.cron,
         zone=schedule.zone,
         active_hours=schedule.active_hours,
@@ -119,16 +116,3 @@ def plan_of(
 def with_cron(schedule: Schedule, cron: str | None) -> Schedule:
     """The same settings with another cron expression, where one was typed."""
     return schedule if cron is None else replace(schedule, cron=cron)
-
-
-def way_here(machine: Machine) -> dict[str, str]:
-    """What a process of a scheduler needs so that `python -m peer` is this very program.
-
-    Nothing where the package is installed; its place where it runs from a checkout.
-    """
-    mine = str(Path(__file__).resolve().parents[2])
-    where = "import pathlib, peer; print(pathlib.Path(peer.__file__).resolve().parents[1])"
-    found = Machine({**machine.environment, "PYTHONPATH": ""}).ask(
-        [sys.executable, "-P", "-c", where]
-    )
-    return {} if found.out.strip() == mine else {"PYTHONPATH": mine}

@@ -137,10 +137,7 @@ def _marks(label: str) -> tuple[str, str]:
 
 
 def _command(plan: Plan) -> str:
-    words = list(plan.command)
-    if plan.environment:
-        words = ["/usr/bin/env", *(f"{k}={v}" for k, v in plan.environment), *words]
-    line = f"{shlex.join(words)} >>{shlex.quote(plan.log)} 2>&1"
+    line = f"{shlex.join(plan.command)} >>{shlex.quote(plan.log)} 2>&1"
     if any(ord(c) < 32 or ord(c) == 127 for c in line):
         raise UsageError(f"{line!r} has a control character, which no crontab can hold; rename it")
     line = line.replace("%", "\\%")

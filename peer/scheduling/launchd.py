@@ -113,8 +113,6 @@ def agent(plan: Plan) -> dict[str, Any]:
         "ProcessType": "Background",
         "AbandonProcessGroup": True,  # the workers that it starts go on
     }
-    if plan.environment:
-        found["EnvironmentVariables"] = dict(plan.environment)
     if plan.resident:
         return found | {"RunAtLoad": True, "KeepAlive": {"SuccessfulExit": False}}
     times = [entry for slots in plan.slots() for entry in entries(slots)]

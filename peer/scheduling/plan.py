@@ -34,7 +34,6 @@ class Plan:
     network: str
     command: tuple[str, ...]
     trial: tuple[str, ...]
-    environment: tuple[tuple[str, str], ...]
     cron: str
     zone: str
     active_hours: str
@@ -54,9 +53,8 @@ class Plan:
 
     @property
     def typed(self) -> str:
-        """The trial as a line for a shell, with the environment that the unit has."""
-        said = [f"{name}={value}" for name, value in self.environment]
-        return shlex.join([*(["env", *said] if said else []), *self.trial])
+        """Return the trial command as a shell line."""
+        return shlex.join(self.trial)
 
     def slots(self) -> tuple[Slots, ...]:
         """The minutes of its cron that lie in its active hours."""

@@ -137,7 +137,6 @@ def service_text(plan: Plan) -> str:
     else:
         lines += ["Type=oneshot"]
     lines += ["KillMode=process"]  # the workers that it starts go on
-    lines += [f"Environment={_quoted(f'{k}={v}')}" for k, v in plan.environment]
     lines += [f"ExecStart={_command(plan.command)}"]
     if plan.resident:
         lines += ["", "[Install]", "WantedBy=default.target"]

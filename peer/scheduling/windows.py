@@ -27,7 +27,6 @@ from peer.scheduling.plan import (
     refuse_times,
     refuse_zone,
 )  # fmt: skip
-from protocol.errors import UsageError
 
 triggers_max = 48
 NAMESPACE = "http://schemas.microsoft.com/windows/2004/02/mit/task"
@@ -70,11 +69,6 @@ class TaskScheduler:
 
     def units(self, plan: Plan) -> dict[str, str]:
         """See `Scheduler.units`."""
-        if plan.environment:
-            raise UsageError(
-                "Task Scheduler gives a task no environment, and this one needs"
-                f" {plan.environment[0][0]}; install the package with pip first"
-            )
         if not plan.resident:
             refuse_zone(plan, "Task Scheduler")
             refuse_times(plan, self, f"a task has at most {triggers_max} triggers")

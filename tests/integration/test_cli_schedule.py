@@ -33,7 +33,7 @@ def test_install_show_remove(typed: Typist, tools: Tools) -> None:
     said = typed("schedule", "install")
     assert "core  is installed with systemd, and runs at 0 */6 * * *" in said.out
     (now,) = (line for line in said.out.splitlines() if line.startswith("  try now  "))
-    assert "-m peer tick" in now
+    assert " peer tick" in now
     assert "--spread" not in now
     assert "journalctl --user -u soma-peer-core.lab." in said.out
     assert "enable-linger" in said.out

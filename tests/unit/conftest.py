@@ -28,7 +28,7 @@ def plan(tmp_path: Path) -> Plan:
     folder.mkdir(parents=True)
     return Plan(
         name="core", address="core@lab", network="46e1a798" * 8,
-        command=(sys.executable, "-P", "-m", "peer", "tick", "--spread"), environment=(),
+        command=(sys.executable, "-P", "-m", "peer", "tick", "--spread"),
         trial=(sys.executable, "-P", "-m", "peer", "tick"),
         cron="0 */6 * * *", zone="", active_hours="", resident=False, folder=str(folder),
         log=str(folder / "schedule.log"),

@@ -28,16 +28,12 @@ UNIT = "soma-peer-core.lab.46e1a798"
 
 def test_words_survive_systemd(plan: Plan) -> None:
     program = "/opt/my $py 100%/python"
-    text = systemd.service_text(
-        replace(plan, command=(program, *STRANGE), environment=(("A", 'b "c" %d $e\\'),))
-    )
+    text = systemd.service_text(replace(plan, command=(program, *STRANGE)))
     line = next(line for line in text.splitlines() if line.startswith("ExecStart="))
     path, seen, *rest = _systemd_words(line.removeprefix("ExecStart=").removeprefix("@"))
     assert path == program
     assert not any("$" in word.replace("$$", "") for word in (seen, *rest))
     assert [word.replace("$$", "$") for word in (seen, *rest)] == [program, *STRANGE]
-    line = next(line for line in text.splitlines() if line.startswith("Environment="))
-    assert _systemd_words(line.removeprefix("Environment=")) == ['A=b "c" %d $e\\']
 
 
 def _systemd_words(line: str) -> list[str]:
@@ -49,32 +45,25 @@ def _systemd_words(line: str) -> list[str]:
 def test_words_survive_cron_and_its_shell(plan: Plan, tmp_path: Path) -> None:
     program = tmp_path / "a b%" / "it's"
     program.parent.mkdir()
-    program.write_text(
-        f"#!{sys.executable} -IS\nimport os, sys\nprint([os.environ['A'], *sys.argv])"
-    )
+    program.write_text(f"#!{sys.executable} -IS\nimport sys\nprint(sys.argv)")
     program.chmod(0o755)
     log = str(tmp_path / "lo g%.txt")
-    made = replace(
-        plan, command=(str(program), *STRANGE), environment=(("A", "b 'c' %d $e\\"),), log=log
-    )
+    made = replace(plan, command=(str(program), *STRANGE), log=log)
     line = crontab.block(made).splitlines()[1].split(None, 5)[5]
     assert not re.search(r"(?<!\\)%", line)
     subprocess.run(["/bin/sh", "-c", line.replace("\\%", "%")], check=True, cwd=tmp_path)
-    assert ast.literal_eval(Path(log).read_text()) == ["b 'c' %d $e\\", str(program), *STRANGE]
+    assert ast.literal_eval(Path(log).read_text()) == [str(program), *STRANGE]
 
 
 def test_words_survive_launchd_and_every_field_is_known(plan: Plan, machine: Machine) -> None:
-    made = replace(
-        plan, command=("/o p/py", *STRANGE), environment=(("A", "<&>"),), cron="5 6 * * 1,3"
-    )
+    made = replace(plan, command=("/o p/<&>", *STRANGE), cron="5 6 * * 1,3")
     one = choice.scheduler("launchd", machine, plan.folder)
     ((path, text),) = one.units(made).items()
     assert path.endswith(f"/Library/LaunchAgents/{UNIT}.plist")
     assert plistlib.loads(text.encode()) == {
         "Label": UNIT,
         "AbandonProcessGroup": True,
-        "ProgramArguments": ["/o p/py", *STRANGE],
-        "EnvironmentVariables": {"A": "<&>"},
+        "ProgramArguments": ["/o p/<&>", *STRANGE],
         "StandardOutPath": plan.log,
         "StandardErrorPath": plan.log,
         "ProcessType": "Background",
@@ -215,7 +204,7 @@ def test_systemd_verifies_the_units(cron: str, resident: bool, plan: Plan, tmp_p
     program.parent.mkdir()
     program.symlink_to(sys.executable)
     made = replace(
-        plan, command=(str(program), *STRANGE), environment=(("A", "b c"),), cron=cron,
+        plan, command=(str(program), *STRANGE), cron=cron,
         resident=resident, zone="Europe/Berlin", active_hours="08:30-20:00",
     )  # fmt: skip
     one = systemd.Systemd(Machine({"HOME": str(tmp_path), "PATH": os.environ["PATH"]}))

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import shlex
-import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -12,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from peer.core.settings import Schedule
+from peer.core.version import PEER_COMMAND
 from peer.scheduling import choice, crontab, systemd
 from peer.scheduling.machine import Machine
 from peer.scheduling.plan import Plan, Scheduler, SchedulerError
@@ -239,7 +238,6 @@ def test_what_the_others_cannot_do_is_refused(machine: Machine, plan: Plan) -> N
     refused("launchd", replace(plan, cron="0 6 * 6 1"), r'that can: --cron "0 6 \* \* 1"')
     refused("launchd", replace(plan, cron="0 6 1 6 1"), r'that can: --cron "0 6 1 6 \*"')
     refused("windows", replace(plan, cron="1,2,4,9,11,30 * * * *"), r'that can: --cron "\*/10 ')
-    refused("windows", replace(plan, environment=(("PYTHONPATH", "/x"),)), "no environment")
     refused("systemd", replace(plan, command=("/bin/a\nb",)), "control character")
     zoned = systemd.timer_text(replace(plan, zone="Europe/Berlin"))
     assert "OnCalendar=*-*-* 0..18/6:0:00 Europe/Berlin\n" in zoned
@@ -250,47 +248,18 @@ def identity(name: str) -> Identity:
 
 
 def test_a_plan_is_a_line_that_can_be_typed(tmp_path: Path) -> None:
-    words = {"home": "/h ome", "environment": {}}
-    made = choice.plan_of(str(tmp_path), identity("core"), Schedule(), **words)  # type: ignore[arg-type]  # a dict of keywords
-    assert shlex.join(made.command) == (
-        f"{shlex.quote(sys.executable)} -P -m peer tick --spread --home '/h ome' --as core"
-        " --network '/s h'"
-    )
+    made = choice.plan_of(str(tmp_path), identity("core"), Schedule(), home="/h ome")
+    options = ("--home", "/h ome", "--as", "core", "--network", "/s h")
+    assert made.command == (*PEER_COMMAND, "tick", "--spread", *options)
     assert made.label == UNIT
     other = choice.plan_of(
-        str(tmp_path),
-        identity("core"),
-        Schedule(),
-        resident=True,
-        **words,  # type: ignore[arg-type]  # as above
+        str(tmp_path), identity("core"), Schedule(), home="/h ome", resident=True
     )
-    assert other.command[4:] == ("run", "--home", "/h ome", "--as", "core", "--network", "/s h")
+    assert other.command == (*PEER_COMMAND, "run", *options)
+    for plan in (made, other):
+        assert shlex.split(plan.typed) == [*PEER_COMMAND, "tick", *options]
     assert choice.with_cron(Schedule(), "1 2 * * *").cron == "1 2 * * *"
     assert choice.with_cron(Schedule(), None) == Schedule()
-
-
-def test_the_trial_has_the_environment_of_the_unit(tmp_path: Path) -> None:
-    """Of a resident, too, it is one tick, and it does not wait."""
-    for resident in (False, True):
-        made = choice.plan_of(
-            str(tmp_path), identity("core"), Schedule(), home="/h ome", resident=resident,
-            environment={"PYTHONPATH": "/my code"},
-        )  # fmt: skip
-        assert made.typed == (
-            f"env 'PYTHONPATH=/my code' {shlex.quote(sys.executable)} -P -m peer tick"
-            " --home '/h ome' --as core --network '/s h'"
-        )
-
-
-def test_the_command_finds_this_very_program(root: Path) -> None:
-    for path in ("", str(root)):
-        way = choice.way_here(Machine({**os.environ, "PYTHONPATH": path}))
-        done = subprocess.run(
-            [sys.executable, "-P", "-c", "import peer; print(peer.__file__)"],
-            capture_output=True, text=True, check=True, cwd="/",
-            env={k: v for k, v in os.environ.items() if k != "PYTHONPATH"} | way,
-        )  # fmt: skip
-        assert Path(done.stdout.strip()) == root / "peer" / "__init__.py"
 
 
 def test_a_tool_that_hangs_or_cannot_run_is_a_failure(

@@ -330,10 +330,7 @@ def _plan(
 
     machine = Machine(os.environ)
     schedule = choice.with_cron(settings.load(folder, os.environ).schedule, cron)
-    plan = choice.plan_of(
-        folder, identity, schedule, home=where.home, resident=resident,
-        environment=choice.way_here(machine),
-    )  # fmt: skip
+    plan = choice.plan_of(folder, identity, schedule, home=where.home, resident=resident)
     return plan, choice.usual(machine, folder), machine
 
 

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Sequence
 
 from peer.core import settings
+from peer.core.version import python_command
 from peer.sandbox.launch import Launch
 from peer.worker.engines.engine import Heard, Turn
 from protocol.records import field_names
@@ -34,7 +35,7 @@ class Api:
             "tools": not turn.schema, "session": turn.session,
             "api": {name: getattr(self._api, name) for name in field_names(self._api)},
         }  # fmt: skip
-        command = [self.program, "-P", "-m", "peer.worker.api_agent", json.dumps(job)]
+        command = [*python_command("peer.worker.api_agent"), json.dumps(job)]
         return Launch(command, os.path.dirname(turn.folder), turn.program_environment())
 
     def login_environment(self) -> dict[str, str]:

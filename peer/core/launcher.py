@@ -1,0 +1,16 @@
+"""Run a module of an installation that Python does not find by itself, such as a checkout.
+
+`python launcher.py MODULE ARGUMENTS` behaves like `python -m MODULE ARGUMENTS`, but it imports the
+packages that this file belongs to. `peer.core.version.python_command` uses it instead of
+PYTHONPATH, which is under the control of whichever project the user is working in.
+"""
+
+import os
+import runpy
+import sys
+
+if __name__ == "__main__":
+    package_root = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+    if package_root not in sys.path:
+        sys.path.insert(0, package_root)
+    runpy.run_module(sys.argv.pop(1), run_name="__main__", alter_sys=True)
