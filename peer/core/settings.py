@@ -557,7 +557,7 @@ def _line(text: str, section: str, key: str) -> str:
     """` line 3` where a key stands on a line of its own, and nothing where it does not."""
     from peer.core import settings_editor
 
-    number = settings_editor.number(text, section, key)
+    number = settings_editor.find_line_number(text, section, key)
     return "" if number is None else f" line {number}"
 
 

@@ -71,14 +71,13 @@ def test_breaks_that_only_unicode_knows_are_part_of_a_remark(folder: str) -> Non
     assert text(folder) == "[run] # a\u2028b\x85c\npoll_s = 4 # d\u2029e\n"
 
 
-def test_what_no_line_can_be_changed_in_is_left_alone(folder: str) -> None:
-    path = Path(folder) / settings.FILE
-    for strange in ('schedule.cron = "0 1 * * *"\n', 'schedule = {cron = "0 1 * * *"}\n'):
-        path.write_text(strange)
-        for change in (settings_editor.save, lambda at, name, _: settings_editor.unset(at, name)):
-            with pytest.raises(UsageError, match="change it there by hand"):
-                change(folder, "schedule.cron", "0 2 * * *")
-            assert text(folder) == strange
+@pytest.mark.parametrize("layout", ["schedule.cron = {}\n", "schedule = {{cron = {}}}\n"])
+def test_dotted_keys_and_inline_tables_are_edited_in_place(folder: str, layout: str) -> None:
+    (Path(folder) / settings.FILE).write_text(layout.format('"0 1 * * *"'))
+    settings_editor.save(folder, "schedule.cron", "0 2 * * *")
+    assert text(folder) == layout.format('"0 2 * * *"')
+    settings_editor.unset(folder, "schedule.cron")
+    assert text(folder) == ""
 
 
 def test_nothing_written_is_nothing_to_take_out(tmp_path: Path) -> None:
