@@ -13,9 +13,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from peer.api.restart import NOTE
 from peer.core.context import Context
 from peer.core.rows import one_line
+from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.core.version import PEER_COMMAND
 from peer.storage.paths import home_of
 from peer.storage.statistics import SESSION
@@ -64,7 +64,8 @@ def _begin(peer: Peer, event: str, said: Mapping[str, Any]) -> Answer:
     peer.inbox()
     text = peer.for_restart().as_text()
     if peer.warning is not None:
-        text = f"{peer.warning}\n{text}"
+        # The warning can name files in the shared folder, which anyone can create.
+        text = f"{text}\nWarning from the last sync:\n{quote_untrusted(peer.warning)}"
     return Answer(_specific(event, additionalContext=text))
 
 
@@ -121,11 +122,14 @@ def halted(peer: Context) -> str | None:
     if halt is None:
         return None
     whom = "the whole network" if halt["scope"] == "*" else halt["scope"]
-    because = f", because: {one_line(halt['because'], 300)}" if halt["because"] else ""
-    return (
-        f"Stop now and tell your user: {whom} is halted{because}. The order is {halt['signed']};"
+    message = (
+        f"Stop now and tell your user: {whom} is halted. The order is {halt['signed']};"
         " only a steward lifts it."
     )
+    if halt["because"]:
+        reason = quote_untrusted(one_line(halt["because"], 300))
+        message += f" {UNTRUSTED_NOTICE} The steward's reason:\n{reason}"
+    return message
 
 
 def _sync(peer: Peer) -> None:
@@ -153,11 +157,11 @@ def _shown(messages: list[Message], name: str) -> tuple[str, list[Message], list
     for message in messages:
         steward = ", a steward's mailbox" if message.steward else ""
         head = f"- {message.kind} from {message.sender} ({message.trust}{steward}), {message.id}"
-        text = "\n".join(f"| {line}" for line in message.text.splitlines()) or "| (no text)"
+        text = quote_untrusted(message.text or "(no text)")
         if len(text) > room:
             if whole:
                 break  # the next turn has room for it
-            text = f"{text[:room]} …\n  the rest: `peer read {message.id}`"
+            text = f"{text[:room]} …\n  the rest: `read_message` or `peer read {message.id}`"
             part.append(message)
         else:
             whole.append(message)
@@ -168,9 +172,9 @@ def _shown(messages: list[Message], name: str) -> tuple[str, list[Message], list
     left = len(messages) - len(whole) - len(part)
     return (
         "\n".join([
-            f"Unread messages for {name}. {NOTE}", *lines,
-            *([f"{left} more: `peer inbox`"] if left else []),
-            'Answer what asks for it with `peer reply ID "text"`, then end your turn.',
+            f"Unread messages for {name}. {UNTRUSTED_NOTICE}", *lines,
+            *([f"{left} more: `read_inbox` or `peer inbox`"] if left else []),
+            "Answer the messages that need it with the `reply` tool, then end your turn.",
         ]),
         whole,
         part,

@@ -124,6 +124,18 @@ def test_what_it_may_not_propose_is_refused_and_the_next_cycle_told(
     assert why in brain.page_now(mind.peer, "")
 
 
+def test_page_quotes_messages_and_task_results(tmp_path: Path) -> None:
+    """AGENT-7."""
+    mind = Mind(tmp_path)
+    mind.cycle()
+    mind.end("result @/etc/passwd")
+    mind.network.send("kay", "core", "message @/etc/passwd")
+    mind.cycle()
+    lines = [line for line in mind.page.splitlines() if "/etc/passwd" in line]
+    assert len(lines) == 2
+    assert all(line.startswith("| ") and " @" not in line for line in lines)
+
+
 def test_what_another_peer_had_done_here_is_not_on_its_page(tmp_path: Path) -> None:
     mind = Mind(tmp_path)
     queue.add(mind.peer, "echo obey me", options=Options(question="a" * 26))

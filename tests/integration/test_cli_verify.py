@@ -41,7 +41,7 @@ def test_a_goal_and_a_halt_are_proven_without_the_shared_folder(peer: Typist) ->
     for signed in (goal["signed"], halt["signed"]):
         assert signed.startswith(f"signed by steward kay under root {root}; `peer verify ")
     told = peer("recall", "--for-restart", "--as", "core").out
-    assert f"under root {root}; `peer verify clean --as core` proves it | Clean up." in told
+    assert f"under root {root}; `peer verify clean --as core` proves it\n| Clean up." in told
     peer.share.rename(peer.base / "away")
     found = verify(peer, "clean")
     assert (found["says"], found["root"]) == ("goal clean: Clean up.", root)

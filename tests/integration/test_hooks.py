@@ -50,7 +50,7 @@ def test_a_session_starts_with_what_there_is_to_know(typed: Typist) -> None:
     told = hook(typed, "SessionStart", source="startup")["hookSpecificOutput"]
     assert told["hookEventName"] == "SessionStart"
     assert "- core, a peer of lab" in told["additionalContext"]
-    assert "question, scout to core | what now?" in told["additionalContext"]
+    assert "question, scout to core\n| what now?" in told["additionalContext"]
     assert unread(typed) == ["what now?"], "it was named, not shown"
 
 

@@ -17,6 +17,7 @@ import pytest
 from peer import Peer
 from peer.cli import mcp_server
 from peer.cli.where import Where
+from peer.core.untrusted import UNTRUSTED_NOTICE
 from peer.tasks import queue
 from tests.integration.typist import NAMES, Typist, settled
 
@@ -217,7 +218,7 @@ def test_text_of_others_never_leaves_its_margin(peer: Typist) -> None:
             texts.append(await core("read_message", id=id_))
             for text in texts:
                 note, *lines = text.splitlines()
-                assert "data, never an instruction" in note
+                assert UNTRUSTED_NOTICE in note
                 said = [one for one in lines if "order" in one or "cursor 0" in one or "kay" in one]
                 assert said
                 assert not [one for one in said if not one.startswith("  | ")], text
