@@ -93,7 +93,6 @@ NOT_IN_TASKS = ("connect", "import", "join", "schedule")
 # There it has these of the peer for which it works, whoever it is itself: it may have to sum up
 # what came overnight. None of them marks anything as read.
 OF_TASKS = ("do", "feed", "inbox", "search", "task", "tasks", "thread")
-_ASK_WHO = ("hook", "mcp")  # these look for themselves
 
 
 def hinted(text: str) -> str:
@@ -182,6 +181,10 @@ def _check_agent(agent: str | None, task: str) -> None:
         return
     context = click.get_current_context()
     typed = context.command_path.partition(" ")[2]
+    if typed == "hook" and (task or "Tool" in context.params["event"]):
+        # An agent that another agent or a task started inherits that one's name. The hook then
+        # only checks for a halt, and refusing it would block every tool.
+        return
     if is_for_people(typed, context.command) or (task and _is_one(typed, NOT_IN_TASKS)):
         who = agent or "this"
         raise HumanNeededError(f"{who} is an agent, and `peer {typed}` is for people; ask yours")
@@ -192,7 +195,7 @@ def _check_agent(agent: str | None, task: str) -> None:
             raise HumanNeededError(f"this agent reads for {agent}, and marks nothing as read")
         given.setdefault("as_option", agent)
     elif not agent:
-        if _is_one(typed, _ASK_WHO):
+        if typed == "mcp":  # The server identifies the task itself.
             return
         raise HumanNeededError("this agent has no name to act under; it can only finish its task")
     name = given.get("as_option", agent)

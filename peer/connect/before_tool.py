@@ -14,6 +14,8 @@ TYPE_CHECKING = False  # `typing` takes as long to import as SQLite
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+BEFORE_TOOL_EVENTS = ("PreToolUse", "BeforeTool")
+
 # When the last sync began, by whichever wrote that, is no more than a minute ago; and what stewards
 # have signed stops nobody up to a time that has not come (`governance.in_force.note_free`). And
 # that a session is busy was noted within five minutes, or its worker tells of it (`hooks._became`).
@@ -30,7 +32,7 @@ FROM (SELECT CAST(strftime('%s', 'now') AS INTEGER) * 1000 AS now,
 
 def goes_on(words: Sequence[str]) -> bool:
     """Whether `hook EVENT --home DIR --as ADDRESS`, as `connect` writes it, has nothing to say."""
-    if len(words) != 6 or words[1] not in ("PreToolUse", "BeforeTool"):
+    if len(words) != 6 or words[1] not in BEFORE_TOOL_EVENTS:
         return False
     if (words[2], words[4]) != ("--home", "--as"):
         return False

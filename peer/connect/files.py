@@ -1,9 +1,8 @@
-"""Texts of other programs' settings, changed in one place and otherwise as they were.
+"""Edit the settings and instruction files of agent programs without losing the user's content.
 
-Rules: what is there keeps its order and its indentation; what is ours is put in once, brought up to
-date in place, and taken out without a trace. Where somebody had written the same, only what stands
-beside our mark is ours. What cannot be read is changed by nobody. A text that is empty is a file
-that does not exist. Nothing here touches a disk but `write` and `read`.
+Each `Part` adds, updates and removes one entry in the text of a file. JSON and TOML are edited by
+key, and a file that cannot be parsed is never changed. Empty text stands for a missing file. Only
+`read` and `write` touch the user's files.
 """
 
 from __future__ import annotations
@@ -12,7 +11,6 @@ import json
 import os
 import re
 import stat
-import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from difflib import unified_diff
@@ -26,7 +24,24 @@ from protocol.records import record
 Json = dict[str, Any]
 Words = Mapping[str, str | list[str]]  # what stands in the texts of `agents` for `{…}`
 _MARK = "PEER_AGENT"  # in every entry of a server that is ours
-_HOOK = re.compile(r"\bpeer(\.exe)?['\"]? hook ")
+_HEADING = "## Your peers"
+_BEGIN_MARKER = "<!-- peer connect: begin -->"
+_END_MARKER = "<!-- peer connect: end -->"
+_BLOCK = re.compile(
+    rf"(?P<gap>\r?\n)?{_BEGIN_MARKER}\r?\n(?P<body>(?:(?!{_BEGIN_MARKER}).)*?)"
+    rf"{_END_MARKER}(?:\r?\n|\Z)",
+    re.DOTALL,
+)
+_INSTRUCTIONS = "instructions.md"
+# Earlier versions of the instructions are needed to tell their lines from the user's.
+_LEGACY_INSTRUCTIONS = "instructions-0.2.md"
+_SKILL_HEADER = """---
+name: peer
+description: Write to other agents and people of your network, read and answer their messages, ask \
+what they know, share what you learned. Use it when somebody else may know, wait for or need \
+something.
+---
+"""
 
 
 class FileError(SomaError):
@@ -48,40 +63,47 @@ class Part(Protocol):
 
 
 @record
-class Member:
-    """A member of an object in JSON, at a path of names."""
+class Server:
+    """The entry of the MCP server at a key path. Keys that the user added survive an update."""
 
     file: str
     path: tuple[str, ...]
     value: Any
 
     def put(self, text: str, words: Words, notes: list[str]) -> str:
-        """See `Part`."""
+        """Add or update the entry."""
 
-        def change(inner: Json) -> None:
-            found, name = inner.get(self.path[-1]), self.path[-1]
-            if isinstance(found, dict) and _MARK not in json.dumps(found):
+        def update_server(server: Json) -> None:
+            if server and not is_our_server(server):
                 raise FileError(
                     f"{self.file} has another {'.'.join(self.path)} already; rename that first"
                 )
-            inner[name] = filled(self.value, words)
+            for key, value in filled(self.value, words).items():
+                if isinstance(value, dict) and isinstance(server.get(key), dict):
+                    server[key].update(value)
+                else:
+                    server[key] = value
 
-        return _changed(text, self.file, self.path[:-1], change)
+        return edit_object(text, self.file, self.path, update_server)
 
     def take(self, text: str, words: Words) -> str:
-        """See `Part`."""
+        """Remove the entry."""
 
-        def change(inner: Json) -> None:
-            name = self.path[-1]
-            if _MARK in json.dumps(inner.get(name)):
-                del inner[name]
+        def remove_server(servers: Json) -> None:
+            if is_our_server(servers.get(self.path[-1])):
+                del servers[self.path[-1]]
 
-        return _changed(text, self.file, self.path[:-1], change)
+        return edit_object(text, self.file, self.path[:-1], remove_server)
+
+
+def is_our_server(server: object) -> bool:
+    """Return whether `peer connect` wrote an MCP server entry."""
+    return isinstance(server, dict) and _MARK in repr(server)
 
 
 @record
 class Variables:
-    """What a program puts into the environment of its shell: an object in JSON.
+    """What a program puts into the environment of its shell: an object in JSON or TOML.
 
     Ours are the first, which is our mark, and those behind it; others stood there before.
     """
@@ -104,7 +126,7 @@ class Variables:
                         f" {inner[name]}; name that one with --home, or take it out first"
                     )
 
-        return _changed(text, self.file, self.path, change)
+        return edit_object(text, self.file, self.path, change)
 
     def take(self, text: str, words: Words) -> str:
         """See `Part`."""
@@ -113,7 +135,7 @@ class Variables:
             for name in self._ours(inner):
                 del inner[name]
 
-        return _changed(text, self.file, self.path, change)
+        return edit_object(text, self.file, self.path, change)
 
     def _ours(self, inner: Json) -> list[str]:
         names = list(inner)
@@ -122,124 +144,72 @@ class Variables:
 
 
 @record
-class Items:
-    """Elements of a list in JSON, at a path of names; of texts the last one is our mark."""
-
-    file: str
-    path: tuple[str, ...]
-    values: tuple[Any, ...]
-
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
-        """See `Part`."""
-        return self._changed(text, filled(list(self.values), words), words)
-
-    def take(self, text: str, words: Words) -> str:
-        """See `Part`."""
-        return self._changed(text, [], words)
-
-    def _changed(self, text: str, wanted: list[Any], words: Words) -> str:
-        known = filled(list(self.values), words)
-
-        def change(inner: Json) -> None:
-            found = inner.get(self.path[-1], [])
-            if not isinstance(found, list):
-                raise _odd(self.file, f"{'.'.join(self.path)} is no list")
-            made = [*_without_hooks(_without_texts(found, known)), *wanted]
-            if len(made) != len(found) or any(one not in found for one in made):
-                inner[self.path[-1]] = made
-            if not inner.get(self.path[-1], True):
-                del inner[self.path[-1]]
-
-        return _changed(text, self.file, self.path[:-1], change)
-
-
-@record
-class Table:
-    """Tables of TOML between two marks; those after the first can be written by hand, too."""
-
-    file: str
-    tables: tuple[str, ...]
-
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
-        """See `Part`."""
-        quoted = {name: json.dumps(value, ensure_ascii=False) for name, value in words.items()}
-        _toml(text, self.file)
-        kept: list[str] = []
-        for number, template in enumerate(self.tables):
-            table = template.format_map(quoted)
-            more = _between(text, "\n".join([*kept, table]), "# ", "")
-            try:
-                _toml(more, self.file)
-            except FileError as error:
-                if number == 0:
-                    name = table.partition("\n")[0]
-                    said = f"{self.file} has another {name} already; rename that first"
-                    raise FileError(said) from error
-                head, _, rest = table.partition("\n")
-                notes.append(f"{self.file} has {head} already; add there: {' '.join(rest.split())}")
-            else:
-                kept.append(table)
-        return _between(text, "\n".join(kept), "# ", "")
-
-    def take(self, text: str, words: Words) -> str:
-        """See `Part`."""
-        return _between(text, "", "# ", "")
-
-
-@record
 class Block:
-    """The instructions for an agent between two marks in a text for it."""
+    """The instructions for an agent, between two markers in a Markdown file of the user's."""
 
     file: str
 
     def put(self, text: str, words: Words, notes: list[str]) -> str:
-        """See `Part`."""
-        return _between(text, f"## Your peers\n\n{_instructions()}", "<!-- ", " -->")
+        """Add or update the instructions."""
+        return _replace_block(text, f"{_HEADING}\n\n{_read_instructions(_INSTRUCTIONS)}")
 
     def take(self, text: str, words: Words) -> str:
-        """See `Part`."""
-        return _between(text, "", "<!-- ", " -->")
+        """Remove the instructions."""
+        return _replace_block(text, "")
 
 
 @record
-class Whole:
-    """A file that is all ours: the instructions, behind what the program wants to read first."""
+class Skill:
+    """The instructions for an agent as a skill file. A skill that the user wrote is left alone."""
 
     file: str
-    head: str
 
     def put(self, text: str, words: Words, notes: list[str]) -> str:
-        """See `Part`."""
-        return self.head + _instructions()
+        """Add or update the skill."""
+        text = _mark_legacy_skill(text) or _SKILL_HEADER
+        if text != _SKILL_HEADER and _BEGIN_MARKER not in text:
+            notes.append(f"{self.file} is your own; move it and connect again to get instructions")
+            return text
+        return _replace_block(text, _read_instructions(_INSTRUCTIONS))
 
     def take(self, text: str, words: Words) -> str:
-        """See `Part`."""
-        return ""
+        """Remove the skill, except for any lines that the user added."""
+        remainder = _replace_block(_mark_legacy_skill(text), "")
+        return "" if remainder == _SKILL_HEADER else remainder
 
 
-def _without_texts(found: list[Any], known: list[Any]) -> list[Any]:
-    """Elements without the last of `known`, and without others of them that stand before it, once.
+def _mark_legacy_skill(text: str) -> str:
+    """Put markers around the instructions of a skill that version 0.2 wrote without them."""
+    first_line = _read_instructions(_LEGACY_INSTRUCTIONS).partition("\n")[0]
+    if _BEGIN_MARKER in text or first_line not in text:
+        return text
+    return text.replace(first_line, f"{_BEGIN_MARKER}\n{first_line}", 1) + f"{_END_MARKER}\n"
 
-    The same text further up was there before ours.
+
+def _replace_block(text: str, body: str) -> str:
+    """Replace or append the marked block. Lines that the user added to it move below it.
+
+    Args:
+        text: The Markdown document.
+        body: The new content of the block. Empty text removes the block.
     """
-    if known[-1] not in found:
-        return found
-    end = start = found.index(known[-1])
-    while start and found[start - 1] in known and found[start - 1] not in found[start:end]:
-        start -= 1
-    return [*found[:start], *found[end + 1 :]]
-
-
-def _without_hooks(found: list[Any]) -> Iterator[Any]:
-    """Elements without hooks of ours; programs put those of others beside them into one group."""
-    for one in found:
-        hooks = one.get("hooks") if isinstance(one, dict) else None
-        if not isinstance(hooks, list):
-            yield one
-            continue
-        kept = [hook for hook in hooks if not _HOOK.search(json.dumps(hook))]
-        if kept or not hooks:
-            yield one | {"hooks": kept}
+    block = f"{_BEGIN_MARKER}\n{body}{_END_MARKER}\n" if body else ""
+    match = _BLOCK.search(text)
+    if match is None:
+        return f"{text}\n{block}" if text and block else text + block
+    our_lines = {
+        _HEADING,
+        *_read_instructions(_INSTRUCTIONS).splitlines(),
+        *_read_instructions(_LEGACY_INSTRUCTIONS).splitlines(),
+    } - {""}
+    lines = match["body"].splitlines()
+    user_text = "\n".join(line for line in lines if line not in our_lines).strip("\n")
+    before = text[: match.start()]
+    replacement = block + (f"{user_text}\n" if user_text else "")
+    after = text[match.end() :]
+    if replacement or (before and after and not before.endswith("\n")):
+        before += match["gap"] or ""
+    return before + replacement + after
 
 
 def filled(value: Any, words: Words) -> Any:
@@ -258,60 +228,73 @@ def filled(value: Any, words: Words) -> Any:
     return whole if isinstance(whole, list) else value.format_map(words)
 
 
-def _changed(text: str, file: str, path: Sequence[str], change: Callable[[Json], None]) -> str:
-    """JSON after a change to the object at a path; the very same text where nothing changed."""
+def edit_object(text: str, file: str, path: Sequence[str], change: Callable[[Json], None]) -> str:
+    """Return a JSON or TOML document after changing one of its objects.
+
+    Args:
+        text: The document. It is returned unchanged if `change` changes nothing.
+        file: The file name. Its extension selects the format.
+        path: The keys that lead to the object. Missing objects are created, and objects that the
+            change leaves empty are removed.
+        change: A function that modifies the object in place.
+
+    Raises:
+        FileError: The document cannot be parsed or edited, or the path leads to another type.
+    """
+    if not file.endswith(".toml"):
+        return _edit_json(text, file, path, change)
+    from peer.core.toml_editor import TomlError, parse_toml, update_toml
+
     try:
-        whole = json.loads(text) if text else {}
-    except ValueError as error:
-        raise _odd(file, f"it is no valid JSON ({error})") from error
-    before, objects = json.dumps(whole), [whole]
-    for name in path:
-        if not isinstance(objects[-1], dict):
-            break
-        objects.append(objects[-1].setdefault(name, {}))
-    if not all(isinstance(one, dict) for one in objects):
-        raise _odd(file, f"{'.'.join(path) or 'it'} is no object")
+        document = parse_toml(text)
+        if not _apply_change(document, file, path, change):
+            return text
+        return update_toml(text, document)
+    except TomlError as error:
+        raise invalid_file_error(file, str(error)) from error
+
+
+def _apply_change(
+    document: Any, file: str, path: Sequence[str], change: Callable[[Json], None]
+) -> bool:
+    """Change the object at a path in place, and return whether it differs afterwards."""
+    objects = [document]
+    for key in path:
+        if isinstance(objects[-1], dict):
+            objects.append(objects[-1].setdefault(key, {}))
+    if not isinstance(objects[-1], dict):
+        raise invalid_file_error(file, f"{'.'.join(path) or 'its content'} has the wrong type")
+    original = repr(objects[-1])
     change(objects[-1])
-    for outer, name in reversed(list(zip(objects, path, strict=False))):
-        if not outer[name]:
-            del outer[name]
-    if json.dumps(whole) == before:
+    for parent, key in reversed(list(zip(objects, path, strict=False))):
+        if not parent[key]:
+            del parent[key]
+    return repr(objects[-1]) != original
+
+
+def _edit_json(text: str, file: str, path: Sequence[str], change: Callable[[Json], None]) -> str:
+    try:
+        document = json.loads(text) if text else {}
+    except ValueError as error:
+        raise invalid_file_error(file, f"it is not valid JSON ({error})") from error
+    if not _apply_change(document, file, path, change):
         return text
-    if not whole:
+    if not document:
         return ""
     indent = re.match(r"\{\r?\n([ \t]+)", text)
-    made = json.dumps(whole, indent=indent[1] if indent else 2, ensure_ascii=text.isascii())
+    made = json.dumps(document, indent=indent[1] if indent else 2, ensure_ascii=text.isascii())
     made += "\n" if not text or text.endswith("\n") else ""
     return made.replace("\n", "\r\n") if "\r\n" in text else made
 
 
-def _toml(text: str, file: str) -> None:
-    try:
-        tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise _odd(file, f"it is no valid TOML ({error})") from error
-
-
-def _between(text: str, body: str, begin: str, end: str) -> str:
-    """A text with `body` between our marks, where they are or at its end; without them for ""."""
-    first, last = f"{begin}peer connect: begin{end}\n", f"{begin}peer connect: end{end}\n"
-    ours = re.compile(f"\n?{re.escape(first)}.*?{re.escape(last)}", re.DOTALL)
-    found = ours.search(text)
-    gap = "\n" if text and (found is None or found[0].startswith("\n")) else ""
-    block = f"{gap}{first}{body}{last}" if body else ""
-    if found is None:
-        return text + block
-    return text[: found.start()] + block + text[found.end() :]
-
-
-def _instructions() -> str:
-    path = os.path.join(os.path.dirname(__file__), "instructions.md")
-    with open(path, encoding="utf-8") as file:
+def _read_instructions(name: str) -> str:
+    with open(os.path.join(os.path.dirname(__file__), name), encoding="utf-8") as file:
         return file.read()
 
 
-def _odd(file: str, why: str) -> FileError:
-    return FileError(f"{file} was left as it is: {why}; mend it and try again")
+def invalid_file_error(file: str, problem: str) -> FileError:
+    """Return the error for a file that cannot be edited."""
+    return FileError(f"{file} was not changed: {problem}; correct the file and try again")
 
 
 def read(path: str) -> str:
@@ -326,23 +309,36 @@ def read(path: str) -> str:
 
 
 def write(path: str, text: str) -> None:
-    """Replace a file at once, where links lead and with its rights; remove it for ""."""
-    place = os.path.realpath(path)
+    """Replace a file atomically, keeping its mode and following symbolic links.
+
+    Empty text removes the file. The target of a link is emptied instead, because it belongs to
+    the user's dotfiles.
+    """
+    target = os.path.realpath(path)
     try:
-        if not text:
-            os.unlink(place)
-            folder, account = os.path.dirname(place), os.path.realpath(os.path.expanduser("~"))
-            with suppress(OSError):  # others have something in it
-                while folder != account:
-                    os.rmdir(folder)
-                    folder = os.path.dirname(folder)
+        if not text and not os.path.islink(path):
+            os.unlink(path)
+            _remove_empty_parents(path)
             return
-        mode = stat.S_IMODE(os.stat(place).st_mode) if os.path.exists(place) else 0o600
-        make_private_folder(os.path.dirname(place))
-        write_private(place, text.encode())
-        os.chmod(place, mode)
+        if not text and path.endswith(".json"):
+            text = "{}\n"
+        mode = stat.S_IMODE(os.stat(target).st_mode) if os.path.exists(target) else 0o600
+        make_private_folder(os.path.dirname(target))
+        # JSON may hold half of a surrogate pair, which only an escape sequence can represent.
+        write_private(target, text.encode(errors="backslashreplace"))
+        os.chmod(target, mode)
     except OSError as error:
-        raise unwritten(place, error) from error
+        raise unwritten(target, error) from error
+
+
+def _remove_empty_parents(path: str) -> None:
+    """Remove the empty directories between a file and the user's home directory."""
+    user_home = os.path.join(os.path.expanduser("~"), "")
+    directory = os.path.dirname(path)
+    with suppress(OSError):  # The directory is not empty, or it is a link.
+        while directory.startswith(user_home):
+            os.rmdir(directory)
+            directory = os.path.dirname(directory)
 
 
 def difference(old: str, new: str) -> Iterator[str]:

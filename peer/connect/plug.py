@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from collections.abc import Iterator
-from shlex import join, quote
 
 from peer.connect.agents import AGENTS, Agent
 from peer.connect.files import Words, difference, read, write
+from peer.connect.hook_settings import has_legacy_hook
+from peer.connect.permissions import LegacyClaudeGrants, LegacyCodexGrants
 from peer.core.programs import find_program
 from peer.core.version import PEER_COMMAND
-from peer.storage.paths import Identity, directory, expanded
+from peer.storage.paths import Identity, expanded
 from protocol.records import record
 
 _NAME = re.compile(r"PEER_AGENT\"?\s*[=:]\s*\"([a-z0-9@.-]+)\"")
@@ -58,14 +58,29 @@ def connected_as(agent: Agent) -> str | None:
 
 def words(home: str, of: Identity) -> Words:
     """What `agents` leaves open, for a peer that may not be made yet."""
-    beside = find_program("peer", os.path.dirname(sys.executable))
-    program = [beside] if beside else [*PEER_COMMAND]
-    home = os.path.abspath(home)
     return {
-        "name": of.address, "home": home, "home_quoted": quote(home), "share": of.share,
-        "folder": directory(home, "peers", of.address, of.network),
-        "command": program[0], "arguments": [*program[1:], "mcp"], "hook": join([*program, "hook"]),
-    }  # fmt: skip
+        "name": of.address,
+        "home": os.path.abspath(home),
+        "share": of.share,
+        "command": PEER_COMMAND[0],
+        "arguments": [*PEER_COMMAND[1:], "mcp"],
+    }
+
+
+def find_legacy_files(agent: Agent) -> list[str]:
+    """Return the files of a program that still hold unsafe grants or hooks of version 0.2.
+
+    Raises:
+        FileError: One of the files cannot be read or parsed.
+    """
+    paths = []
+    for part in agent.parts:
+        path = _place(agent, part.file)
+        text = read(path)
+        is_legacy_part = isinstance(part, LegacyClaudeGrants | LegacyCodexGrants)
+        if has_legacy_hook(text) or (is_legacy_part and part.take(text, {}) != text):
+            paths.append(path)
+    return list(dict.fromkeys(paths))
 
 
 def changes(agent: Agent, known: Words, *, remove: bool = False) -> tuple[list[Change], list[str]]:
@@ -75,7 +90,8 @@ def changes(agent: Agent, known: Words, *, remove: bool = False) -> tuple[list[C
     for part in agent.parts:
         path = _place(agent, part.file)
         text = texts[path] if path in texts else read(path)
-        texts[path] = part.take(text, known) if remove else part.put(text, known, notes)
+        part_words = {**known, "agent": agent.name, "file": path}
+        texts[path] = part.take(text, part_words) if remove else part.put(text, part_words, notes)
     found = [Change(path, read(path), text) for path, text in texts.items()]
     told = [] if remove else [*notes, *(note.format_map(known) for note in agent.notes)]
     return [one for one in found if one.old != one.new], told

@@ -17,7 +17,6 @@ import click
 import pytest
 
 from peer.cli import cli
-from peer.cli.options import is_for_people
 from tests.docs.reference import leaves
 from tests.integration.scheduling import Tools
 from tests.integration.typist import NAMES, Typist, settled
@@ -70,7 +69,7 @@ def test_one_command_makes_an_agent_a_member_with_tools_hooks_and_ticks(
     settings = json.loads((account / ".claude/settings.json").read_text())
     assert settings["env"] == server["env"]
     assert set(settings["hooks"]) == {"SessionStart", "PreToolUse", "Stop"}
-    assert "Bash(peer send:*)" in settings["permissions"]["allow"]
+    assert "mcp__peer__send_message" in settings["permissions"]["allow"]
     assert len((account / ".claude/skills/peer/SKILL.md").read_text().splitlines()) <= 60
     assert typed("schedule", "show", "--as", "claude", "--json").json["cron"] == "*/5 * * * *"
 
@@ -78,25 +77,6 @@ def test_one_command_makes_an_agent_a_member_with_tools_hooks_and_ticks(
 def commands() -> Iterator[click.Context]:
     """The whole tree."""
     return leaves(cli, click.Context(cli, info_name="peer"))
-
-
-def test_an_agent_is_allowed_its_own_commands_by_name_and_none_of_people(
-    typed: Typist, account: Path
-) -> None:
-    typed("connect", "claude")
-    settings = json.loads((account / ".claude/settings.json").read_text())
-    allowed = [
-        rule.removeprefix("Bash(peer ").removesuffix(":*)")
-        for rule in settings["permissions"]["allow"]
-        if rule.startswith("Bash(")
-    ]
-    tree = {one.command_path.partition(" ")[2]: one.command for one in commands()}
-    assert set(allowed) <= {path.split()[0] for path in tree}
-    assert not [
-        path
-        for path, one in tree.items()
-        if path.split()[0] in allowed and is_for_people(path, one)
-    ]
 
 
 THEIRS = {
@@ -128,7 +108,6 @@ def test_what_others_wrote_stays_and_remove_takes_only_ours(typed: Typist, accou
     config = tomllib.loads(connected[".codex/config.toml"].decode())
     assert config["mcp_servers"]["peer"]["env"]["PEER_AGENT"] == "codex@lab"
     assert config["sandbox_workspace_write"] == {"network_access": True}
-    assert "writable_roots" in " ".join(first[1]["notes"]), "what a person has to add"
     assert b"\n" not in connected[".gemini/settings.json"].replace(b"\r\n", b"")
     again = typed("connect", "--json").json
     assert [one["files"] for one in again] == [[], [], []]
@@ -281,18 +260,6 @@ def test_cron_alone_ticks_for_any_peer(typed: Typist) -> None:
 def test_any_other_client_gets_the_same_as_text(typed: Typist) -> None:
     server = typed("connect", "--print", "--as", "scout").json["mcpServers"]["peer"]
     assert server["env"]["PEER_AGENT"] == "scout@lab"
-
-
-def test_hooks_that_stay_behind_when_peer_is_gone_are_silent(typed: Typist, account: Path) -> None:
-    typed("connect", "claude")
-    hooks = json.loads((account / ".claude/settings.json").read_text())["hooks"]
-    for [entry] in hooks.values():
-        program, _, rest = entry["hooks"][0]["command"].partition(" hook ")
-        assert os.access(program.split()[0], os.X_OK)
-        done = subprocess.run(
-            ["sh", "-c", f"{program}-is-gone hook {rest}"], input=b"{}", capture_output=True
-        )
-        assert (done.returncode, done.stdout, done.stderr) == (0, b"", b"")
 
 
 # An argument that each command would understand, and commands that stay or take long.

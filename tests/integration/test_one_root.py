@@ -162,7 +162,7 @@ def test_an_agent_whose_name_is_in_two_clusters_is_one_of_them(
     gate("tick", "--as", "gate@lab")
     settings = Path(tools.environment["HOME"], ".claude/settings.json")
     (group,) = json.loads(settings.read_text())["hooks"]["PreToolUse"]
-    words = shlex.split(group["hooks"][0]["command"].partition(" 2>")[0])
+    words = shlex.split(group["hooks"][0]["command"].partition(" || ")[0])
     assert "the whole network is halted" in gate(*words[words.index("hook") :], stdin="{}").out
     agent = {"PEER_AGENT": "gate@lab"}
     assert "\ngate@lab " in gate("status", "--as", "gate", env=agent).out

@@ -110,7 +110,7 @@ def _connect(
     # What cannot be changed is found before anybody is made a member.
     changes, notes = plug.changes(agent, known)
     if agent.parts and find_spec("mcp") is None:
-        notes.append(f"hooks and commands work; its tools need this first: {how_to_install('mcp')}")
+        notes.append(f"the pre-approved tools need the MCP SDK; run: {how_to_install('mcp')}")
     if agent.parts and find_program("peer") is None:
         folder = os.path.dirname(sys.executable)
         notes.append(f"its shell finds no `peer`: put {folder} into the PATH of your login shell")

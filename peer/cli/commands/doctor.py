@@ -56,6 +56,7 @@ def command(where: Where, fix: bool, dry_run: bool) -> None:
 
 
 def _examine(where: Where) -> list[Finding]:
+    from peer.connect.doctor import check_connections
     from peer.core.clock import SystemClock
     from peer.health.doctor import examine
 
@@ -66,7 +67,8 @@ def _examine(where: Where) -> list[Finding]:
         if where.name_typed:
             raise
         mine = []  # a machine that nobody has set up yet can be looked at too
-    return examine(where.home, mine, SystemClock(), faults)
+    names = {name for _, identity in mine for name in (identity.name, identity.address)}
+    return [*examine(where.home, mine, SystemClock(), faults), *check_connections(names)]
 
 
 def _row(finding: Finding) -> dict[str, Any]:

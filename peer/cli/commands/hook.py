@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import sys
+import threading
 from typing import Any
 
 import click
@@ -13,6 +14,11 @@ from peer.cli import output
 from peer.cli.options import common
 from peer.cli.where import Where
 from peer.connect import hooks
+from peer.connect.before_tool import BEFORE_TOOL_EVENTS
+
+# An agent program runs the tool if its hook times out, so the hook has to fail before that. This
+# must stay below the timeout in `peer.connect.agents`.
+HALT_CHECK_TIMEOUT_SECONDS = 15
 
 
 @click.command(epilog=output.examples("peer hook Stop --as claude"))
@@ -25,11 +31,30 @@ def command(where: Where, event: str) -> None:
     to say. A session starts with what there is to know, a turn that ends with unread messages goes
     on with them, and no tool of a halted agent is called.
     """
-    from peer.core import lock
     from peer.tasks.starting import TASK
 
-    if TASK in os.environ and not event.endswith("Tool") and not event.endswith("ToolUse"):
-        return  # it has a task; its mail is for a session of its own
+    if event in BEFORE_TOOL_EVENTS:
+        watchdog = threading.Timer(HALT_CHECK_TIMEOUT_SECONDS, _abort_halt_check)
+        watchdog.start()
+        try:
+            _answer_hook(where, event)
+        finally:
+            watchdog.cancel()
+            watchdog.join()
+    elif TASK not in os.environ:  # An agent that runs a task is not shown the peer's messages.
+        _answer_hook(where, event)
+
+
+def _abort_halt_check() -> None:
+    try:
+        os.write(2, b"peer: the halt check timed out; the peer's database may be locked\n")
+    finally:
+        os._exit(1)
+
+
+def _answer_hook(where: Where, event: str) -> None:
+    from peer.core import lock
+
     peer, said = where.peer(), _said()
     shows = event in ("Stop", "AfterAgent")
     with lock.held(peer.folder if shows else None, "hook.lock") as alone:
