@@ -37,7 +37,6 @@ looked_at_max = 5_000  # items of what is new, the newest of each author
 _MINE_MAX = 500
 _RECENT = 5
 BYTES_A_TOKEN = 3  # of UTF-8; fewer than tokens of any language really have
-NOTE = UNTRUSTED_NOTICE
 _BETWEEN = 2  # bytes between two entries, at most: a comma and a space
 _NODE, _PEERS = "restart_node", "restart_peers"
 _UNDONE = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
