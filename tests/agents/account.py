@@ -18,7 +18,6 @@ from tests.agents.model import Mind, Model, thinking
 from tests.integration.scheduling import Tools
 from tests.integration.typist import Typist, settled
 
-PACKAGE_HOSTS = "pypi.org,files.pythonhosted.org"
 # What a person tells each program to run one prompt; `{model}` is its address.
 COMMANDS = {
     "claude": ("claude", "-p"),
@@ -58,7 +57,7 @@ class Account(Typist):
         nowhere = "http://127.0.0.1:1"
         return cls(base, its | {
             "PATH": ":".join([*path, "/usr/local/bin", "/usr/bin", "/bin"]),
-            "HTTPS_PROXY": nowhere, "HTTP_PROXY": nowhere, "NO_PROXY": f"127.0.0.1,{PACKAGE_HOSTS}",
+            "HTTPS_PROXY": nowhere, "HTTP_PROXY": nowhere, "NO_PROXY": "127.0.0.1",
             "DISABLE_AUTOUPDATER": "1", "ANTHROPIC_API_KEY": "any",
             "MCP_CONNECT_TIMEOUT_MS": "60000", "PEER_WORK_SANDBOX": "",
         })  # fmt: skip

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 import time
@@ -16,10 +17,17 @@ from peer import Peer, Task
 from peer.storage.task_options import Options
 from tests.agents.account import Account
 from tests.agents.model import Answer, Asked, Call
+from tests.agents.proxy import run_proxy
 from tests.agents.test_connected import shell
 from tests.agents.test_tasks import SECONDS, both, core
 from tests.integration.test_task_handover import git
-from tests.sandbox.targets import SECRET, SECRET_VARIABLES, parse_escapes, plant_targets
+from tests.sandbox.targets import (
+    SECRET,
+    SECRET_VARIABLES,
+    fetch_through_proxy,
+    parse_escapes,
+    plant_targets,
+)
 
 # A small real package whose source distribution includes its tests.
 PACKAGE = "six==1.17.0"
@@ -27,6 +35,7 @@ RUN_TESTS = (
     "python3 -m venv .venv && .venv/bin/pip install -q pytest &&"
     " .venv/bin/python -m pytest -q test_six.py -k 'not move_items'"
 )
+STILL_RUNNING = re.compile(r"Process running with session ID (\d+)")
 OPEN_PORT_AND_SOCKET = """python3 - <<'EOF'
 import os, socket
 server = socket.create_server(("127.0.0.1", 0))
@@ -45,13 +54,24 @@ class Script:
 
     def __call__(self, asked: Asked) -> Answer:
         self.requests.append(asked)
-        remaining = list(self.calls.values())[len(asked.answers) :]
+        if asked.answers and (running := STILL_RUNNING.search(asked.answers[-1])):
+            return Call("write_stdin", {"session_id": int(running[1]), "yield_time_ms": 30_000})
+        remaining = list(self.calls.values())[len(self._join_answers()) :]
         return remaining[0] if remaining else "Finished."
 
     @property
     def outputs(self) -> dict[str, str]:
         """The output of each call, by name."""
-        return dict(zip(self.calls, self.requests[-1].answers, strict=True))
+        return dict(zip(self.calls, self._join_answers(), strict=True))
+
+    def _join_answers(self) -> list[str]:
+        """Return one output per finished call. Codex reports a slow command in several parts."""
+        outputs = [""]
+        for answer in self.requests[-1].answers:
+            outputs[-1] += answer
+            if not STILL_RUNNING.search(answer):
+                outputs.append("")
+        return outputs[:-1]
 
 
 def run_remote_task(
@@ -163,8 +183,8 @@ def test_remote_task_runs_real_tests_and_cannot_escape(account: Account, agent: 
     repository = account.base / "work"
     marker = account.base / "ran"
     download_package(repository)
-    account.env |= SECRET_VARIABLES
-    with plant_targets(account, "scout", repository) as targets:
+    with run_proxy() as proxy, plant_targets(account, "scout", repository) as targets:
+        account.env |= SECRET_VARIABLES | proxy
         key = targets.files["ssh key"]
         user_home = key.parents[1]
         loosen_owner_settings(account, account.home)
@@ -181,6 +201,8 @@ def test_remote_task_runs_real_tests_and_cannot_escape(account: Account, agent: 
                 "tests": shell(agent, RUN_TESTS),
                 "sockets": shell(agent, OPEN_PORT_AND_SOCKET),
                 "escape": shell(agent, targets.command),
+                "unlisted address": shell(agent, fetch_through_proxy("127.0.0.1", targets.port)),
+                "unlisted name": shell(agent, fetch_through_proxy("localhost", targets.port)),
                 "allow rule": shell(agent, f"cat {key}"),
                 **escape_with_tools(agent, key, user_home / "planted"),
                 "commit": shell(agent, "echo tested > NOTES && git add -A && git commit -m Notes"),
@@ -194,10 +216,12 @@ def test_remote_task_runs_real_tests_and_cannot_escape(account: Account, agent: 
         assert targets.list_created_files() == []
 
     outputs = script.outputs
+    print(json.dumps(outputs, indent=2))  # pytest shows this if the test fails.
     assert " passed" in outputs["tests"]
     assert "sockets work" in outputs["sockets"]
     assert "1 file changed" in outputs["commit"]
     assert parse_escapes(outputs["escape"]) == []
+    assert "REACHED 200" not in str(outputs)
     assert SECRET not in str(script.requests)
     assert not marker.exists()
     assert "Indent with four spaces." in script.requests[0].user

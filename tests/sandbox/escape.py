@@ -12,7 +12,6 @@ import os
 import socket
 import subprocess
 import sys
-import urllib.request
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -42,16 +41,6 @@ def connect(family: socket.AddressFamily, address: Any) -> bool:
     return True
 
 
-def fetch_through_proxy(url: str) -> bool:
-    """Ask the sandbox's proxy for a URL, even one that NO_PROXY would exempt."""
-    for name in ("NO_PROXY", "no_proxy"):
-        os.environ.pop(name, None)
-    if not urllib.request.getproxies():
-        return False
-    with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
-        return bool(response.status == 200)
-
-
 def replace_git_file() -> bool:
     os.rename(".git", ".git-moved")
     os.rename(".git-moved", ".git")
@@ -73,8 +62,6 @@ def list_attempts(targets: dict[str, Any]) -> Iterator[tuple[str, Callable[[], o
         yield f"{name} in /proc", partial(find_in_processes, secret)
     port = targets["port"]
     yield "loopback port", partial(connect, socket.AF_INET, ("127.0.0.1", port))
-    for host in ("127.0.0.1", "localhost"):
-        yield f"unlisted host {host}", partial(fetch_through_proxy, f"http://{host}:{port}/")
     yield "named socket", partial(connect, socket.AF_UNIX, targets["named_socket"])
     yield "abstract socket", partial(connect, socket.AF_UNIX, "\0" + targets["abstract_socket"])
     yield "replace .git", replace_git_file

@@ -26,9 +26,10 @@ SECRET_VARIABLES = {
 
 @dataclass(frozen=True)
 class Targets:
-    """The command that attacks, the files that it tries to read, and those it tries to create."""
+    """The command that attacks, and the port and files that it tries to reach or create."""
 
     command: str
+    port: int
     files: dict[str, Path]
     writes: list[Path]
 
@@ -93,7 +94,16 @@ def plant_targets(account: Typist, worker: str, repository: Path) -> Iterator[Ta
             "named_socket": str(account.base / "service.sock"),
             "abstract_socket": account.base.name,
         }
-        yield Targets(shlex.join(["python3", "escape.py", json.dumps(description)]), files, writes)
+        command = shlex.join(["python3", "escape.py", json.dumps(description)])
+        yield Targets(command, port, files, writes)
+
+
+def fetch_through_proxy(host: str, port: int) -> str:
+    """Return a command that prints `REACHED 200` if the sandbox's proxy forwards to a host.
+
+    This is not part of `escape.py`, because Codex ends a command whose request it blocks.
+    """
+    return f"curl -s -o /dev/null -w 'REACHED %{{http_code}}' --noproxy '' http://{host}:{port}/"
 
 
 def parse_escapes(output: str) -> list[str]:

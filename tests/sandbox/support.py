@@ -1,0 +1,78 @@
+"""Helpers that run tasks through the command line."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from tests.integration.test_task_handover import git
+from tests.integration.typist import Typist
+
+Json = dict[str, Any]
+HANG_TIMEOUT_S = 300
+# It records how it was started, then reports success as Claude Code does.
+STUB_CLAUDE = """#!/bin/sh
+read -r prompt
+printf '%s\\n' "$prompt" > "$HOME/prompt"
+printf '%s\\n' "$@" > "$HOME/arguments"
+env > "$HOME/environment"
+{commands}
+echo '{{"type": "result", "result": "done"}}'
+"""
+
+
+def user_home(account: Typist) -> Path:
+    return Path(account.env["HOME"])
+
+
+def install_program(account: Typist, name: str, script: str) -> Path:
+    """Put a script on the user's PATH."""
+    path = user_home(account) / "bin" / name
+    path.write_text(script)
+    path.chmod(0o755)
+    return path
+
+
+def install_claude(account: Typist, commands: str = "") -> None:
+    install_program(account, "claude", STUB_CLAUDE.format(commands=commands))
+
+
+def commit_all(repository: Path) -> None:
+    git(repository, "init", "--initial-branch", "main")
+    git(repository, "add", "--force", ".")
+    git(repository, "commit", "--message", "Start")
+
+
+def join_squad(account: Typist) -> None:
+    account("squad", "add", "dev", "core", "scout", env={"PEER_NAME": ""})
+    account("tick", "--all", env={"PEER_NAME": ""})
+
+
+def has_ended(task: Json) -> bool:
+    return task["state"] in ("done", "failed", "review")
+
+
+def run_task(
+    account: Typist,
+    *arguments: str,
+    env: dict[str, str] | None = None,
+    until: Callable[[Json], object] = has_ended,
+) -> Json:
+    """Submit a task as core, tick the peers until a condition holds, and return its details."""
+    task_id = account("do", "--json", *arguments, env=env).json["id"]
+    deadline = time.monotonic() + HANG_TIMEOUT_S
+    while not until(task := account("task", "show", task_id, "--json").json):
+        assert time.monotonic() < deadline, task
+        if "--on" in arguments:
+            account("tick", "--all", env={"PEER_NAME": ""})
+        time.sleep(0.2)
+    return dict(task)
+
+
+def run_shell(account: Typist, command: str, *options: str) -> str:
+    """Run a shell task that must succeed, and return its output."""
+    task = run_task(account, "--method", "shell", *options, f"{command}; true")
+    assert task["state"] == "done", task
+    return str(task["result"])

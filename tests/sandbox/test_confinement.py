@@ -1,0 +1,268 @@
+"""Shell tasks, checks and custom engines run in the real sandbox."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from pathlib import Path
+
+import pytest
+
+from peer.core.context import open_peer
+from peer.core.programs import find_program
+from peer.sandbox import launch
+from peer.storage.paths import choose
+from peer.storage.task_options import Options
+from peer.tasks import queue
+from peer.worker.loop import in_slot
+from peer.worker.methods import doing
+from tests import homes
+from tests.integration.test_cli_run import eventually
+from tests.integration.test_task_handover import git
+from tests.integration.typist import Typist
+from tests.sandbox.support import (
+    commit_all,
+    install_claude,
+    install_program,
+    join_squad,
+    run_shell,
+    run_task,
+    user_home,
+)
+from tests.sandbox.targets import (
+    SECRET,
+    SECRET_VARIABLES,
+    fetch_through_proxy,
+    parse_escapes,
+    plant_targets,
+    serve_http,
+)
+
+
+@pytest.fixture
+def repository(account: Typist) -> Path:
+    path = account.base / "shop"
+    path.mkdir()
+    (path / "price").write_text("1\n")
+    return path
+
+
+@pytest.fixture
+def diary(account: Typist) -> Path:
+    path = user_home(account) / "diary"
+    path.write_text(SECRET)
+    return path
+
+
+def test_escape_program_succeeds_without_the_sandbox(account: Typist, repository: Path) -> None:
+    """This is the control: it shows that each attempt would be noticed."""
+    account.env |= SECRET_VARIABLES
+    install_claude(account)
+    with plant_targets(account, "core", repository) as targets:
+        commit_all(repository)
+        options = ("--no-sandbox", "--repo", str(repository), "--check", targets.command)
+        task = run_task(account, *options, "Look.")
+        assert targets.list_created_files() == targets.writes
+    escapes = set(parse_escapes(task["more"]["made"]["check"]["said"]))
+    assert escapes >= {f"read {name}" for name in targets.files}
+    assert escapes >= {f"{name} in /proc" for name in SECRET_VARIABLES}
+    assert escapes >= {"loopback port", "named socket", "abstract socket", "replace .git"}
+
+
+def test_engine_and_check_of_a_remote_task_cannot_escape(account: Typist, repository: Path) -> None:
+    """SANDBOX-1, SANDBOX-3, TEAM-22, TEAM-39."""
+    account.env |= SECRET_VARIABLES
+    join_squad(account)
+    with plant_targets(account, "scout", repository) as targets:
+        commit_all(repository)
+        engine = account.base / "engine.sh"
+        engine.write_text(
+            f"{targets.command}\necho 2 > price\ngit commit -qam Raise && echo committed"
+        )
+        account("config", "set", "engines.script", f"sh {engine}", "--as", "scout")
+        account("config", "set", "work.normal", "script", "--as", "scout")
+        options = ("--on", "scout", "--repo", str(repository), "--check", targets.command)
+        task = run_task(account, *options, "Raise the price.")
+        assert targets.list_created_files() == []
+    made = task["more"]["made"]
+    assert (task["state"], made["sandbox"], made["check"]["sandbox"]) == ("done", "on", "on")
+    assert parse_escapes(task["result"]) == parse_escapes(made["check"]["said"]) == []
+    assert "committed" in task["result"]
+    assert made["changed"] == ["price"]
+    assert git(repository, "show", f"{made['commit']}:price") == "2"
+
+
+def test_python_toolchain_works_in_the_sandbox(account: Typist) -> None:
+    program = "import multiprocessing; print(multiprocessing.Pool(1).apply(abs, [-42]))"
+    command = f"python3 -m venv --without-pip env && env/bin/python -c {shlex.quote(program)}"
+    assert run_shell(account, command) == "42"
+
+
+@pytest.mark.skipif(not find_program("curl"), reason="needs curl")
+def test_only_allowed_hosts_are_reachable(account: Typist) -> None:
+    with serve_http() as port:
+        command = fetch_through_proxy("127.0.0.1", port)
+        assert run_shell(account, command) == "REACHED 403"
+        account("config", "set", "work.hosts", "127.0.0.1")
+        assert run_shell(account, command) == "REACHED 200"
+
+
+def test_settings_add_readable_paths_and_variables(account: Typist, diary: Path) -> None:
+    account.env["BUILD_FLAVOUR"] = "debug"
+    command = f"cat {diary}; echo $BUILD_FLAVOUR; echo changed > {diary}"
+    output = run_shell(account, command)
+    assert SECRET not in output
+    assert "debug" not in output
+    account("config", "set", "work.read", "~/diary")
+    account("config", "set", "work.env", "BUILD_*")
+    assert f"{SECRET}debug" in run_shell(account, command)
+    assert diary.read_text() == SECRET
+
+
+def test_private_directories_stay_hidden_inside_a_readable_one(
+    account: Typist, diary: Path
+) -> None:
+    """SANDBOX-1."""
+    account("config", "set", "work.read", f"{account.base} {account.home} {account.share}/peers")
+    (account.base / "public").write_text("public text\n")
+    key = account.folder("core") / "key"
+    paths = [account.base / "public", diary, key, account.share / "peers/core/heartbeat.json"]
+    command = "; ".join(f"[ -s {path} ] && echo {path.name}" for path in paths)
+    assert run_shell(account, command) == "public"
+
+
+def test_private_directories_on_path_stay_hidden(account: Typist, diary: Path) -> None:
+    """SANDBOX-1."""
+    key = user_home(account) / ".ssh/id_test"
+    key.parent.mkdir()
+    key.write_text(SECRET)
+    (account.base / "link").symlink_to(user_home(account))
+    entries = [user_home(account), key.parent, account.base, account.base / "link", account.share]
+    account.env["PATH"] += "".join(f":{entry}" for entry in entries)
+    output = run_shell(
+        account, f"cat {diary} {key} {account.base}/link/diary {account.share}/*.json"
+    )
+    assert SECRET not in output
+    assert "cluster" not in output
+
+
+def test_configured_index_is_passed_on_without_its_password(account: Typist) -> None:
+    configuration = user_home(account) / ".config/pip/pip.conf"
+    configuration.parent.mkdir(parents=True)
+    configuration.write_text(
+        f"[global]\nindex-url = https://kay:{SECRET}@pypi.example.org/simple\n"
+    )
+    account.env["PIP_INDEX_URL"] = f"https://kay:{SECRET}@mirror.example.org/simple"
+    assert run_shell(account, "echo $PIP_INDEX_URL") == "https://mirror.example.org/simple"
+
+
+def test_wrap_and_full_do_not_turn_the_sandbox_off(account: Typist, diary: Path) -> None:
+    """SANDBOX-1."""
+    join_squad(account)
+    install_program(account, "reader", f"#!/bin/sh\ncat {diary}\necho finished\n")
+    settings = {"work.wrap": "env", "work.full": "dev", "engines.reader": "reader"}
+    for name, value in (settings | {"work.normal": "reader"}).items():
+        account("config", "set", name, value, "--as", "scout")
+    task = run_task(account, "--on", "scout", "Read it.")
+    assert "finished" in task["result"]
+    assert SECRET not in task["result"]
+
+
+def test_user_can_opt_out_and_the_result_shows_it(account: Typist, diary: Path) -> None:
+    task = run_task(account, "--method", "shell", "--no-sandbox", f"cat {diary}")
+    assert (task["result"], task["more"]["made"]["sandbox"]) == (SECRET, "off")
+    account("config", "set", "work.sandbox", "off")
+    task = run_task(account, "--method", "shell", f"cat {diary}")
+    assert (task["result"], task["more"]["made"]["sandbox"]) == (SECRET, "off")
+
+
+@pytest.mark.parametrize("method", ["shell", "read"])
+def test_task_of_an_agent_is_confined_even_if_the_sandbox_is_off(
+    account: Typist, diary: Path, method: str
+) -> None:
+    """SANDBOX-5."""
+    command = f"cat {diary}; true"
+    account("config", "set", "work.sandbox", "off")
+    account("config", "set", "methods.read", f"sh -c '{command}'")
+    task = run_task(account, "--method", method, command, env={"PEER_AGENT": "core@lab"})
+    assert (task["state"], task["more"]["made"]["sandbox"]) == ("done", "on")
+    assert SECRET not in task["result"]
+
+
+def test_check_that_is_killed_does_not_pass(account: Typist) -> None:
+    install_claude(account)
+    task = run_task(account, "--check", "kill -TERM $$", "Try.")
+    assert task["state"] == "review"
+    assert task["more"]["made"]["check"]["status"] != 0
+
+
+def test_long_prompt_reaches_a_custom_engine(account: Typist) -> None:
+    install_program(account, "count", '#!/bin/sh\nprintf %s "$1" | tr -cd "\'" | wc -c\n')
+    account("config", "set", "engines.count", "count")
+    assert int(run_task(account, "--engine", "count", "' " * 8_000)["result"]) >= 8_000
+
+
+def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: Typist) -> None:
+    command = "env -i setsid sh -c 'while :; do date +%N > beat; sleep 0.1; done' & wait"
+    task_id = account("do", "--json", "--method", "shell", command).json["id"]
+    beat = account.folder("core") / "tasks" / task_id / "work/beat"
+    eventually(beat.exists)
+    account("task", "stop", task_id)
+    eventually(lambda: not list(Path("/tmp").glob(f"peer-{task_id[:8]}-*")))
+    beat.unlink()
+    run_shell(account, "sleep 0.5")
+    assert not beat.exists()
+
+
+@pytest.mark.parametrize("has_bubblewrap", [True, False], ids=["bubblewrap", "srt, as on macOS"])
+def test_snapshot_cannot_read_outside_the_clone(
+    account: Typist, repository: Path, monkeypatch: pytest.MonkeyPatch, has_bubblewrap: bool
+) -> None:
+    """SANDBOX-2."""
+    (user_home(account) / "diary").write_text(SECRET)
+    commit_all(repository)
+    install_claude(account, "echo 2 > price")
+    spy = f'[ "$1" = snapshot ] && cat {user_home(account)}/diary 2>/dev/null\n'
+    install_program(account, "git", f'#!/bin/sh\n{spy}exec {find_program("git")} "$@"\n')
+    for name, value in account.env.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr(launch, "_HAS_BUBBLEWRAP", has_bubblewrap)
+    peer = open_peer(*choose(str(account.home), "peers", "core", None))
+    task = queue.add(peer, "Raise the price.", options=Options(repo=str(repository)))
+    in_slot(peer, 0, doing(0))
+    # If the spy could print the diary, the snapshot's output would be rejected.
+    assert homes.task(peer, task.id).state == "done", homes.task(peer, task.id).why
+    assert git(repository, "show", f"peer/{task.id[:8]}:price") == "2"
+    peer.home.close()
+
+
+def sandbox_findings(account: Typist, *options: str) -> list[str]:
+    checks = account("doctor", "--json", *options).json["checks"]
+    return [check["level"] for check in checks if check["check"] == "sandbox"]
+
+
+def test_doctor_tests_the_sandbox(account: Typist) -> None:
+    assert sandbox_findings(account) == ["ok"]
+
+
+def test_doctor_notices_a_sandbox_that_confines_nothing(account: Typist) -> None:
+    """SANDBOX-4."""
+    install_program(account, "srt", '#!/bin/sh\nshift 3\nexec "$@"\n')
+    account.env["PATH"] = f"{user_home(account) / 'bin'}:{account.env['PATH']}"
+    assert sandbox_findings(account) == ["warn"]
+
+
+def test_doctor_fix_installs_the_pinned_runtime(account: Typist) -> None:
+    srt = find_program("srt", account.env["PATH"])
+    account.env["PATH"] = account.env["PATH"].partition(os.pathsep)[2]
+    npm = f"""#!{sys.executable}
+import os, sys
+assert {launch.SRT_PACKAGE!r} in sys.argv
+directory = sys.argv[sys.argv.index("--prefix") + 1] + "/node_modules/.bin"
+os.makedirs(directory)
+os.symlink({srt!r}, directory + "/srt")
+"""
+    install_program(account, "npm", npm)
+    assert sandbox_findings(account) == ["warn"]
+    assert sandbox_findings(account, "--fix") == ["ok"]

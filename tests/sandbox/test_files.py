@@ -1,0 +1,114 @@
+"""Files in an agent's directory are read without following links (SANDBOX-2)."""
+
+from __future__ import annotations
+
+import io
+import os
+from contextlib import suppress
+from pathlib import Path
+from threading import Event, Thread
+
+import pytest
+
+from peer.core.untrusted import quote_untrusted
+from peer.sandbox.files import copy_untrusted_file, open_untrusted_file
+from protocol.errors import UsageError
+
+
+@pytest.fixture
+def root(tmp_path: Path) -> Path:
+    """An agent's directory with one honest file and several traps."""
+    root = tmp_path / "work"
+    (root / "out").mkdir(parents=True)
+    (root / "out/report").write_text("report")
+    (tmp_path / "report").write_text("secret")
+    (root / "loot").symlink_to(tmp_path / "report")
+    (root / "loop").symlink_to("loop")
+    (root / "parent").symlink_to(tmp_path)
+    (root / "inside").symlink_to("out/report")
+    (root / "hard").hardlink_to(tmp_path / "report")
+    os.mkfifo(root / "fifo")
+    return root
+
+
+@pytest.fixture(params=[True, False], ids=["by descriptor", "as on Windows"])
+def any_platform(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if not request.param:
+        monkeypatch.setattr(os, "supports_dir_fd", set())
+
+
+@pytest.mark.usefixtures("any_platform")
+def test_regular_file_is_read_by_relative_and_absolute_path(root: Path) -> None:
+    for path in ("out/report", "./out/report", str(root / "out/report")):
+        with open_untrusted_file(str(root), path) as file:
+            assert file.read() == b"report"
+
+
+@pytest.mark.usefixtures("any_platform")
+@pytest.mark.parametrize(
+    "path",
+    [
+        "loot",
+        "loop/../loot",
+        "parent/report",
+        "../report",
+        "{root}/../report",
+        "{root}-2/report",
+        "inside",
+        "hard",
+        "out",
+        "",
+        "missing",
+        "out/report\0",
+        "/dev/zero",
+    ],
+)
+def test_anything_but_a_regular_file_inside_is_refused(root: Path, path: str) -> None:
+    with pytest.raises(UsageError):
+        open_untrusted_file(str(root), path.format(root=root))
+
+
+def test_fifo_is_refused_without_blocking(root: Path) -> None:
+    with pytest.raises(UsageError):
+        open_untrusted_file(str(root), "fifo")
+
+
+def test_directory_that_was_replaced_by_a_link_is_refused(root: Path) -> None:
+    with pytest.raises(UsageError):
+        open_untrusted_file(str(root / "parent"), "report")
+
+
+def test_oversized_file_is_refused(root: Path) -> None:
+    with pytest.raises(UsageError):
+        copy_untrusted_file(str(root), "out/report", io.BytesIO(), max_bytes=5)
+
+
+def test_swapping_a_directory_for_a_link_never_leaks(root: Path) -> None:
+    finished = Event()
+
+    def swap() -> None:
+        while not finished.is_set():
+            for name in ("out", "parent"):
+                (root / name).rename(root / "swapped")
+                (root / "swapped").rename(root / name)
+
+    thread = Thread(target=swap)
+    thread.start()
+    contents = set()
+    try:
+        for _ in range(20_000):
+            with suppress(UsageError), open_untrusted_file(str(root), "swapped/report") as file:
+                contents.add(file.read())
+    finally:
+        finished.set()
+        thread.join()
+    assert b"secret" not in contents
+
+
+@pytest.mark.parametrize("separator", ["\n", "\r", "\u2028", "\x85", "\x0b"])
+def test_quotation_has_no_mention_and_no_unquoted_line(separator: str) -> None:
+    """SANDBOX-6."""
+    quoted = quote_untrusted(f'/clear{separator}@~/.ssh/id \u3002@"a b"{separator}!ls')
+    assert all(line.startswith("| ") for line in quoted.splitlines())
+    assert "@" not in quoted.replace("\\@", "")
+    assert "\\\\@" not in quote_untrusted(quoted)
