@@ -21,6 +21,7 @@ PROGRAMS = (
     "mcp",
     "web",
     "tasks",
+    "sandbox",
     "authority",
     "history",
     "neighbours",

@@ -156,7 +156,7 @@ def _theirs(key: str) -> str:
 
 
 _HOW = ("on", "squad", "engine", "model", "level", "repo", "check", "review", "every")
-_SANDBOX_MODES = {
+SANDBOX_MODES = {
     "off": "off: commands ran unconfined",
     "unavailable": "unavailable: commands ran unconfined",
     "no-shell": "unavailable: the agent had no shell",
@@ -166,7 +166,7 @@ _SANDBOX_MODES = {
 def _made(name: str, value: Any) -> str:
     """Something that a task made, or what its check said of it."""
     if name == "sandbox":
-        return _SANDBOX_MODES.get(value, str(value))
+        return SANDBOX_MODES.get(value, str(value))
     if name != "check":
         return ", ".join(value) or "nothing" if isinstance(value, list) else str(value)
     said = f"ended with {value['status']}: {value['said']}" if value["status"] else "accepted it"

@@ -64,7 +64,7 @@ def test_escape_program_succeeds_without_the_sandbox(account: Typist, repository
         options = ("--no-sandbox", "--repo", str(repository), "--check", targets.command)
         task = run_task(account, *options, "Look.")
         assert targets.list_created_files() == targets.writes
-    escapes = set(parse_escapes(task["more"]["made"]["check"]["said"]))
+    escapes = set(parse_escapes(task["made"]["check"]["said"]))
     assert escapes >= {f"read {name}" for name in targets.files}
     assert escapes >= {f"{name} in /proc" for name in SECRET_VARIABLES}
     assert escapes >= {"loopback port", "named socket", "abstract socket", "replace .git"}
@@ -85,7 +85,7 @@ def test_engine_and_check_of_a_remote_task_cannot_escape(account: Typist, reposi
         options = ("--on", "scout", "--repo", str(repository), "--check", targets.command)
         task = run_task(account, *options, "Raise the price.")
         assert targets.list_created_files() == []
-    made = task["more"]["made"]
+    made = task["made"]
     assert (task["state"], made["sandbox"], made["check"]["sandbox"]) == ("done", "on", "on")
     assert parse_escapes(task["result"]) == parse_escapes(made["check"]["said"]) == []
     assert "committed" in task["result"]
@@ -171,10 +171,10 @@ def test_wrap_and_full_do_not_turn_the_sandbox_off(account: Typist, diary: Path)
 
 def test_user_can_opt_out_and_the_result_shows_it(account: Typist, diary: Path) -> None:
     task = run_task(account, "--method", "shell", "--no-sandbox", f"cat {diary}")
-    assert (task["result"], task["more"]["made"]["sandbox"]) == (SECRET, "off")
+    assert (task["result"], task["made"]["sandbox"]) == (SECRET, "off")
     account("config", "set", "work.sandbox", "off")
     task = run_task(account, "--method", "shell", f"cat {diary}")
-    assert (task["result"], task["more"]["made"]["sandbox"]) == (SECRET, "off")
+    assert (task["result"], task["made"]["sandbox"]) == (SECRET, "off")
 
 
 @pytest.mark.parametrize("method", ["shell", "read"])
@@ -186,7 +186,7 @@ def test_task_of_an_agent_is_confined_even_if_the_sandbox_is_off(
     account("config", "set", "work.sandbox", "off")
     account("config", "set", "methods.read", f"sh -c '{command}'")
     task = run_task(account, "--method", method, command, env={"PEER_AGENT": "core@lab"})
-    assert (task["state"], task["more"]["made"]["sandbox"]) == ("done", "on")
+    assert (task["state"], task["made"]["sandbox"]) == ("done", "on")
     assert SECRET not in task["result"]
 
 
@@ -194,7 +194,7 @@ def test_check_that_is_killed_does_not_pass(account: Typist) -> None:
     install_claude(account)
     task = run_task(account, "--check", "kill -TERM $$", "Try.")
     assert task["state"] == "review"
-    assert task["more"]["made"]["check"]["status"] != 0
+    assert task["made"]["check"]["status"] != 0
 
 
 def test_long_prompt_reaches_a_custom_engine(account: Typist) -> None:

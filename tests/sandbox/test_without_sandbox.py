@@ -62,7 +62,7 @@ def test_own_task_runs_with_a_warning(user: Typist) -> None:
     assert output.json["result"] == "hello"
     assert "peer doctor --fix" in output.err
     task = user("task", "show", output.json["id"], "--json").json
-    assert task["more"]["made"]["sandbox"] == "unavailable"
+    assert task["made"]["sandbox"] == "unavailable"
 
 
 @pytest.mark.parametrize("settings", [{}, {"work.wrap": "env", "work.full": "dev"}])
@@ -74,7 +74,7 @@ def test_remote_agent_gets_no_shell_and_the_submitter_is_told(
     for name, value in settings.items():
         user("config", "set", name, value, "--as", "scout")
     task = run_task(user, "--on", "scout", "Look around.")
-    assert (task["state"], task["more"]["made"]["sandbox"]) == ("done", "no-shell")
+    assert (task["state"], task["made"]["sandbox"]) == ("done", "no-shell")
     assert not {"Bash", "WebFetch"} & set(claude_tools(user))
 
 
@@ -150,7 +150,7 @@ def test_remote_task_inherits_only_allowed_variables(user: Typist) -> None:
     settings = {"work.sandbox": "off", "work.full": "dev", "work.env": "BUILD_FLAVOUR"}
     for name, value in (settings | {"methods.env": "env"}).items():
         user("config", "set", name, value, "--as", "scout")
-    assert run_task(user, "--on", "scout", "Look.")["more"]["made"]["sandbox"] == "off"
+    assert run_task(user, "--on", "scout", "Look.")["made"]["sandbox"] == "off"
     method_output = run_task(user, "--on", "scout", "--method", "env", "Look.")["result"]
     for environment in (recorded(user, "environment"), method_output):
         assert "BUILD_FLAVOUR=debug" in environment

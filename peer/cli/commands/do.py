@@ -123,6 +123,8 @@ def command(
             except KeyboardInterrupt:
                 short = task.id[: output.ID_CHARS]
                 raise KeyboardInterrupt(f"{short} goes on; `peer task watch {short}`") from None
+        if options.for_others:
+            _report_remote_sandbox(peer, task)
         _print(where, task)
         return
     output.done(where, task, lambda: [task.id])
@@ -185,6 +187,15 @@ def _collect_warnings(peer: Peer, method: str, options: Options, engine: str | N
         program = choice.engine(peer.running, engine)
         warnings.append(billing.describe_api_keys(peer.running, engine, program))
     return [warning for warning in warnings if warning]
+
+
+def _report_remote_sandbox(peer: Peer, task: Task) -> None:
+    """Tell the submitter if another peer ran the task without a sandbox."""
+    from peer.cli.task_lines import SANDBOX_MODES
+
+    mode = peer.task(task.id).more["made"].get("sandbox")
+    if mode in SANDBOX_MODES:
+        output.aside(f"the sandbox on {output.line(task.who)} is {SANDBOX_MODES[mode]}")
 
 
 def _tell_of_changes(repo: str) -> None:

@@ -1,0 +1,119 @@
+"""CPU time that the sandbox adds to a task, compared with the same task without it.
+
+Each task changes a repository and has a check, so it uses the sandbox three times: for the agent,
+for the snapshot and for the check. The time is that of the worker and of all its child processes.
+Claude Code and Codex are measured too if AGENTS names the directory with their programs, as in
+`make agents`; their model is a script that runs one command.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from pathlib import Path
+from unittest.mock import patch
+
+from benchmarks.measure import contest, verdict
+from benchmarks.network import Network
+from peer.core.context import Context
+from peer.core.programs import require_program
+from peer.core.settings_editor import change
+from peer.sandbox.probe import find_sandbox_problem, run_probe
+from peer.storage.task_options import Options
+from peer.tasks import queue
+from peer.worker.loop import in_slot
+from peer.worker.methods import doing
+from tests.agents.account import CODEX
+from tests.agents.model import Answer, Asked, Call, thinking
+
+ROUNDS = 7
+TARGETS = ("the sandbox adds at most 1 CPU second to a task",)
+MAX_ADDED_CPU_S = 1.0
+_ROOT = Path(__file__).resolve().parents[1]
+_EDIT = "echo 2 > price"
+
+
+def run(rounds: int) -> None:
+    """Measure each engine with and without the sandbox."""
+    with (
+        tempfile.TemporaryDirectory(prefix="bench-", dir="/var/tmp") as directory,
+        _prepare_account(Path(directory)) as engines,
+        closing(Network(directory, ["core"])) as network,
+    ):
+        peer = network.peers["core"]
+        change(peer.folder or "", {"engines.script": f"sh -c '{_EDIT}; echo done'"})
+        if problem := find_sandbox_problem(peer):
+            print(f"\nThe sandbox is not measured: {problem.description}; {problem.remedy}")
+            return
+        repository = _create_repository(Path(directory, "shop"))
+        for engine in engines:
+            turns = {
+                name: partial(_measure_task, peer, repository, engine, no_sandbox=no_sandbox)
+                for name, no_sandbox in (("unconfined", True), ("sandbox", False))
+            }
+            medians = contest(f"CPU time of a task for {engine}", "unconfined", turns, (), rounds)
+            added_s = medians["sandbox"] - medians["unconfined"]
+            bound = f"at most {MAX_ADDED_CPU_S:g} s"
+            verdict("added CPU time", bound, f"{added_s:.2f} s", added_s <= MAX_ADDED_CPU_S)
+        started_s = _cpu_seconds()
+        run_probe(peer)
+        print(f"\n  The probe, at most once an hour: {_cpu_seconds() - started_s:.2f} s")
+
+
+@contextmanager
+def _prepare_account(directory: Path) -> Iterator[list[str]]:
+    """Give the agents a home of their own and a scripted model. Yield the engines to measure."""
+    agents = os.environ.get("AGENTS")
+    programs = [os.path.abspath(agents)] if agents else []
+    programs.append(str(_ROOT / "build/sandbox/node_modules/.bin"))
+    configuration = directory / "user/.codex/config.toml"
+    configuration.parent.mkdir(parents=True)
+    with thinking(_edit_once) as model:
+        configuration.write_text(CODEX.format(url=model.url))
+        variables = {
+            "HOME": str(directory / "user"),
+            "PATH": os.pathsep.join([*programs, os.environ["PATH"]]),
+            "ANTHROPIC_BASE_URL": model.url,
+            "ANTHROPIC_API_KEY": "any",
+            "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
+            "HTTPS_PROXY": "http://127.0.0.1:1",  # Nothing leaves this machine.
+        }
+        with patch.dict(os.environ, variables):
+            yield ["script", "claude", "codex"] if agents else ["script"]
+
+
+def _edit_once(asked: Asked) -> Answer:
+    if asked.answers:
+        return "Done."
+    if "Bash" in asked.tools:
+        return Call("Bash", {"command": _EDIT})
+    return Call("exec_command", {"cmd": _EDIT, "login": False})
+
+
+def _create_repository(path: Path) -> str:
+    path.mkdir()
+    (path / "price").write_text("1\n")
+    git = [require_program("git"), "-c", "user.name=Kay", "-c", "user.email=kay@example.org"]
+    for arguments in (["init"], ["add", "."], ["commit", "--message", "Start"]):
+        subprocess.run([*git, *arguments], cwd=path, capture_output=True, check=True)
+    return str(path)
+
+
+def _measure_task(peer: Context, repository: str, engine: str, *, no_sandbox: bool) -> float:
+    options = Options(engine=engine, repo=repository, check="grep 2 price", no_sandbox=no_sandbox)
+    task = queue.add(peer, "Raise the price.", options=options)
+    started_s = _cpu_seconds()
+    in_slot(peer, 0, doing(0))
+    used_s = _cpu_seconds() - started_s
+    task = peer.home.tasks.get(task.id)
+    assert task.state == "done", task.why
+    return used_s
+
+
+def _cpu_seconds() -> float:
+    """Return the user and system time of this process and of its finished children."""
+    return sum(os.times()[:4])
