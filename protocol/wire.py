@@ -207,6 +207,10 @@ def _taker(hint: Any) -> Build:
     if origin is tuple:
         inner, many = [_taker(one) for one in members if one is not ...], ... in members
         return lambda value: _tuple(value, inner, many)
+    if origin is dict and members[1] is not Any:
+        take_key = _taker(members[0])
+        take_value = _taker(members[1])
+        return lambda value: _take_dict(value, take_key, take_value)
     if origin in (Union, UnionType) and len(members) == 2 and members[1] is NoneType:
         other = _taker(members[0])
         return lambda value: None if value is None else other(value)
@@ -228,6 +232,12 @@ def _tuple(value: Any, takers: list[Build], many: bool) -> tuple[Any, ...]:
         raise _UnsureError
     each = takers * len(value) if many else takers
     return tuple(take(member) for take, member in zip(each, value, strict=True))
+
+
+def _take_dict(value: Any, take_key: Build, take_value: Build) -> dict[Any, Any]:
+    if type(value) is not dict:
+        raise _UnsureError
+    return {take_key(key): take_value(member) for key, member in value.items()}
 
 
 def _only(value: Any, right: bool) -> Any:

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from protocol import limits, wire
 from protocol.canonical import decode, encode
+from protocol.messages import Task
 from protocol.records import record
 from protocol.wire import AtMost, Between, Form, Length, dump, trusted, validate
 from tests.samples import (
@@ -137,6 +138,17 @@ def test_what_is_taken_without_pydantic_is_what_it_says(said: Any, data: st.Data
     plain = wire._plainly(form, body)
     judged, _ = attempt(lambda: wire._judged(form, body, "T-1"))
     assert plain == judged
+
+
+@pytest.mark.parametrize(
+    "text",
+    [1, None, ["a"], "a" * (limits.text_chars_max + 1)],
+    ids=["number", "null", "list", "too long"],
+)
+def test_context_file_that_is_not_a_valid_text_is_refused_without_pydantic(text: object) -> None:
+    offer = dump(Task(task="c" * 26, method="agent", text="Fix it."))
+    assert wire._plainly(Task, encode(offer | {"context": {"result": "a"}})) is not None
+    assert wire._plainly(Task, encode(offer | {"context": {"result": text}})) is None
 
 
 @given(st.binary() | canonical_values.map(encode))
