@@ -21,10 +21,12 @@ def main() -> int:
         if goes_on(sys.argv[1:]):
             return 0
     from peer.cli import main
-    from peer.core.programs import restrict_search_path
 
     # Libraries such as webbrowser and matplotlib look up programs by name themselves.
-    os.environ.update(restrict_search_path(os.environ))
+    if not all(map(os.path.isabs, os.get_exec_path())):
+        from peer.core.programs import restrict_search_path  # Deferred: most PATHs are safe.
+
+        os.environ.update(restrict_search_path(os.environ))
     try:
         return main()
     finally:

@@ -16,7 +16,6 @@ from dataclasses import field
 from keyword import iskeyword
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
-from peer.core.validation import check_absolute_paths, check_host_names, checked_topics
 from protocol import HOUR_MS
 from protocol.errors import UsageError
 from protocol.records import declared, field_names, record
@@ -117,7 +116,22 @@ def engines(value: str) -> None:
 
 def some_labels(value: str) -> None:
     """Labels with blanks between them, or none: heartbeats say them."""
+    from peer.core.validation import checked_topics
+
     checked_topics(value.split())
+
+
+def _check_absolute_paths(value: str) -> None:
+    import shlex
+
+    for path in shlex.split(value):
+        if not os.path.isabs(os.path.expanduser(path)) or re.search(r"[*?\[\]]", path):
+            raise ValueError("use absolute paths without wildcards, such as ~/sdk /srv/data")
+
+
+def _check_host_names(value: str) -> None:
+    if not re.fullmatch(r"\s*((localhost|(\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)+)(\s+|$))*", value):
+        raise ValueError("use host names without ports, such as github.com *.example.org")
 
 
 def a_program(value: str) -> None:
@@ -305,14 +319,12 @@ class Work:
         "off: agents, checks and shell tasks run unconfined, also those of other peers",
         one_of("on", "off"),
     )
-    read: str = setting("", "further paths that a sandbox may read", check_absolute_paths)
-    hosts: str = setting("", "further hosts that a sandbox may connect to", check_host_names)
+    read: str = setting("", "further paths that a sandbox may read", _check_absolute_paths)
+    hosts: str = setting("", "further hosts that a sandbox may connect to", _check_host_names)
     env: str = setting("", "further environment variables that a task's commands may see")
     secrets: str = setting("", "further environment variables that an agent needs for its login")
     wrap: str = setting(
-        "",
-        "command to put before every agent and command, such as a sandbox of your own",
-        a_command,
+        "", "command to put before every agent and command, such as your own sandbox", a_command
     )
     keep_days: int = setting(
         90, "days after which tasks that are over are deleted with their files", between(1, 3650)

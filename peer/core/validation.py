@@ -1,12 +1,10 @@
 """What a caller gave, made sure of before anything is opened: texts, topics, probabilities, times.
 
-Checks of arguments raise UsageError (exit 2). Checks of settings raise ValueError, which
-`peer.core.settings` turns into a UsageError that names the setting.
+Everything here raises UsageError (exit 2) with what would have been right.
 """
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterable
 
@@ -121,27 +119,3 @@ def check_utf8(text: str, what: str) -> None:
         text.encode()
     except UnicodeEncodeError as error:
         raise UsageError(f"{what} is not valid UTF-8; convert it first, e.g. with iconv") from error
-
-
-def check_absolute_paths(value: str) -> None:
-    """Check a setting that lists absolute paths, separated and quoted as in a shell.
-
-    Raises:
-        ValueError: A path is relative or has a wildcard, or a quotation is not closed.
-    """
-    import shlex  # Deferred: most commands never read such a setting.
-
-    for path in shlex.split(value):
-        if not os.path.isabs(os.path.expanduser(path)) or re.search(r"[*?\[\]]", path):
-            raise ValueError("use absolute paths without wildcards, such as ~/sdk /srv/data")
-
-
-def check_host_names(value: str) -> None:
-    """Check a setting that lists host names. `*.example.org` stands for its subdomains.
-
-    Raises:
-        ValueError: An entry is not a host name.
-    """
-    for host in value.split():
-        if not re.fullmatch(r"localhost|(\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)+", host):
-            raise ValueError("use host names without ports, such as github.com *.example.org")

@@ -14,6 +14,7 @@ import click
 import pytest
 
 from peer.cli import cli
+from peer.core.programs import restrict_search_path
 from tests.integration.typist import Typist, settled
 
 COMMON = {"--home", "--network", "--as", "--json"}
@@ -53,8 +54,9 @@ def test_every_command_shows_an_example() -> None:
 def modules(peer: Typist, *words: str) -> set[str]:
     """What a command imports, and not what measuring coverage does."""
     # Neither what the tests set: variables of settings are looked at for typing mistakes.
-    foreign = ("COVERAGE", "PEER_CHECKS_")
+    foreign = ("COVERAGE", "PEER_CHECKS_", "PEER_WORK_SANDBOX")
     env = {k: v for k, v in peer.environment.items() if not k.startswith(foreign)}
+    env = restrict_search_path(env)  # A relative PATH entry would cost one more import.
     done = subprocess.run(
         [sys.executable, "-X", "importtime", "-m", "peer", *words],
         capture_output=True, text=True, env=env, cwd=peer.base,
