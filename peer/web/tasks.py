@@ -122,7 +122,7 @@ def do(peer: Peer, form: Form) -> Done:
     if form.get("check") and running.settings.work.shell != "yes":
         raise HumanNeededError(
             "a check is a shell command, and shell commands from the dashboard are disabled; use"
-            " `peer do --check`, or enable them with `peer config set work.shell yes`"
+            " `peer do --check COMMAND`, or enable them with `peer config set work.shell yes`"
         )
     options = Options(
         level=cast("Level", form.get("level", "normal")), repo=repo and expanded(repo),
