@@ -38,7 +38,8 @@ if TYPE_CHECKING:
 
 ENGINE = "scripted"  # it is found on every machine, and never run
 _SETTINGS = settings.made(
-    {f"engines.{ENGINE}": quote(sys.executable), "work.wrap": "env"}
+    # Simulated agents run no commands, and a run must not depend on this machine's sandbox.
+    {f"engines.{ENGINE}": quote(sys.executable), "work.sandbox": "off"}
     | {f"work.{level}": ENGINE for level in LEVELS}
 )
 Action = Callable[[str, str, str, bytes], None]

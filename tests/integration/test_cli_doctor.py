@@ -23,6 +23,9 @@ from registry import peer_folder
 from tests import homes
 from tests.integration.typist import NAMES, ROOT, Typist, settled
 
+# The test network's steward key is not encrypted, and `tests/conftest.py` turns the sandbox off.
+USUAL_WARNINGS = ["steward key", *(f"{name}: sandbox" for name in sorted(NAMES))]
+
 
 @pytest.fixture
 def peer(tmp_path: Path) -> Typist:
@@ -38,7 +41,7 @@ def test_all_is_well_where_it_is(peer: Typist) -> None:
     said = peer("doctor", "--json")
     assert said.json["ok"] is True
     assert checks(said, "bad") == []
-    assert checks(said, "warn") == ["steward key"], "it lies beside agents and is not encrypted"
+    assert checks(said, "warn") == USUAL_WARNINGS
     for name in NAMES:
         assert {f"{name}: {what}" for what in ("key", "database", "clock", "folder")} <= set(
             checks(said, "ok")
@@ -136,12 +139,12 @@ def test_what_is_safe_is_mended_and_nothing_else(peer: Typist) -> None:
     assert {p.stat().st_mode & 0o777 for p in core.iterdir()} == {0o600}
     assert core.stat().st_mode & 0o777 == 0o700
     left = [c for c in said.json["checks"] if c["level"] != "ok"]
-    assert [c["check"] for c in left] == ["steward key", "core: heartbeat"]
-    assert "peer tick" in left[1]["mend"]
+    assert [c["check"] for c in left] == [*USUAL_WARNINGS, "core: heartbeat"]
+    assert "peer tick" in left[-1]["mend"]
     peer("tick", "--all")
     again = peer("doctor", "--fix")
     assert ": mended" not in again.out
-    assert checks(peer("doctor", "--json"), "warn") == ["steward key"]
+    assert checks(peer("doctor", "--json"), "warn") == USUAL_WARNINGS
 
 
 def _picture(base: Path) -> dict[str, tuple[int, bytes]]:
@@ -175,7 +178,8 @@ def test_a_card_that_is_not_mine_is_written_again(peer: Typist, spoil: str) -> N
     else:
         home = peer.base / "thief"
         peer("join", str(peer.share), "--name", "core", "--rekey", "--home", str(home))
-    assert checks(peer("doctor", "--as", "core", "--json"), "warn") == ["steward key", "core: card"]
+    warnings = checks(peer("doctor", "--as", "core", "--json"), "warn")
+    assert warnings == ["steward key", "core: sandbox", "core: card"]
     peer("doctor", "--as", "core", "--fix")
     assert json.loads(card.read_bytes())["signed"]["key"] == json.loads(before)["signed"]["key"]
 

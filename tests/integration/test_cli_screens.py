@@ -284,7 +284,7 @@ def test_a_trace_of_an_expired_message_does_not_wait_for_anything(peer: Typist) 
 def test_a_trace_tells_what_was_taken_back_from_what_never_was(peer: Typist) -> None:
     peer.share.rename(peer.base / "away")
     item = peer("send", "--as", "core", "librarian", "hello").out.strip()
-    assert "is taken back" in peer("outbox", "cancel", item, "--as", "core").out
+    assert peer("outbox", "cancel", item, "--as", "core", "--json").json["id"] == item
     (peer.base / "away").rename(peer.share)
     found = peer("trace", "--as", "core", item, "--json").json
     assert (found["state"], whats(found["events"])) == ("cancelled", ["queued", "cancelled"])

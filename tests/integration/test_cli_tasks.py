@@ -168,17 +168,10 @@ def test_a_repair_carries_tasks_over(peer: Typist) -> None:
     assert peer("tasks", "--count", "--json").json == {"scheduled": 1}
 
 
-def test_the_doctor_warns_where_agents_worked_beside_a_stewards_key(peer: Typist) -> None:
-    def warned() -> bool:
-        return "core: agents" in peer("doctor").out
-
-    agent(peer, "clerk", "echo done")
-    peer("do", "--wait", "echo plain")
-    assert not warned()
-    peer("do", "--wait", "work")
-    assert warned()
+def test_doctor_warns_of_a_disabled_sandbox_despite_a_wrap(peer: Typist) -> None:
     peer("config", "set", "work.wrap", "env")
-    assert not warned()
+    findings = peer("doctor", "--json").json["checks"]
+    assert {finding["check"]: finding["level"] for finding in findings}["core: sandbox"] == "warn"
 
 
 def test_what_fails_says_so_and_the_morning_status_names_the_way_on(peer: Typist) -> None:

@@ -111,6 +111,7 @@ def test_an_agent_inherits_no_passphrase_and_a_restricted_one_only_its_login(
     (tmp_path / "claude").chmod(0o700)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     monkeypatch.setenv("PEER_WORK_SECRETS", "PROXY_KEY")
+    monkeypatch.setenv("PEER_API_PAID", "yes")  # Otherwise the API key is withheld.
     for name in (*usual, "GITHUB_TOKEN", "OPENAI_API_KEY", "KAY_PASSPHRASE", "PEER_REPORT_URL"):
         monkeypatch.setenv(name, "https://copper")
     with opened(kay, "core") as core:

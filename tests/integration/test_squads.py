@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,7 @@ from peer.stewards.approvals import approval_rows
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import overview, queue, spending, team
+from peer.tasks.context_files import collect_context_files
 from peer.worker import brief, resting
 from peer.worker.choice import choose
 from peer.worker.loop import in_slot, rescue
@@ -37,7 +39,7 @@ def team_of(*squad: str, budgets: tuple[Budget, ...] = (), **chosen: str) -> Net
     network = governed(budgets=budgets, more="librarian" * ("librarian" in squad))
     own = {name.replace("_", "."): value for name, value in chosen.items()}
     for peer in network.peers.values():
-        peer.settings = settings.made(HERE | {"work.wrap": "env"} | own)
+        peer.settings = settings.made(HERE | {"work.sandbox": "off"} | own)
     network.roles = dict.fromkeys(squad, ("squad/dev",))
     network.roster(network.members())
     network.round(2)
@@ -111,11 +113,10 @@ def test_others_need_a_yes_for_exactly_that(
 def test_what_its_agent_is_told_is_marked_as_somebody_elses(tmp_path: Path) -> None:
     """TEAM-22: and a skill of its owner stands in it, as it cannot be looked up."""
     kay = settled(tmp_path)
-    skill = kay.folder("scout") / "brain/skills/tidy"
     for name in ("core", "scout"):
         (kay.folder(name) / "brain/skills/tidy").mkdir(parents=True)
         (kay.folder(name) / "brain/skills/tidy/SKILL.md").write_text("Sweep first.")
-    chosen = {"engines.mine": "echo", "work.normal": "mine", "work.wrap": "env"}
+    chosen = {"engines.mine": "echo", "work.normal": "mine"}
     for key, value in chosen.items():
         kay("config", "set", key, value, "--as", "scout")
     kay("squad", "add", "dev", "core", "scout")
@@ -129,9 +130,9 @@ def test_what_its_agent_is_told_is_marked_as_somebody_elses(tmp_path: Path) -> N
             scout.wait_for(scout.tasks(everything=True)[0], 60)
         kay("tick", "--as", "core")
         told = core.task(task.id).result or ""
-    assert told.startswith("core@lab wants this done.")
+    assert told.startswith("core@lab ")
     assert "\n| Tidy up.\n" in told
-    assert f"{skill}/SKILL.md\nSweep first." in told
+    assert "\nSweep first." in told
 
 
 def test_a_stewards_no_ends_it_where_it_was_asked_for() -> None:
@@ -182,17 +183,14 @@ def test_what_others_spend_counts_where_it_was_asked_for() -> None:
     assert now(network, more)[0] == "running"
 
 
-def test_no_program_of_the_owners_runs_for_others_without_a_wrap() -> None:
-    """TEAM-22: nothing keeps it in a folder, unless the owner trusts that squad (`work.full`)."""
-    network = team_of("core", "scout")
+def test_custom_engine_is_declined_without_a_sandbox_despite_wrap_and_full() -> None:
+    """TEAM-22."""
+    network = team_of("core", "scout", work_wrap="env", work_full="art dev")
     give(network, "mend it", on="scout")
     scout = network.peers["scout"]
     [task] = homes.tasks_of_others(scout)
-    assert not isinstance(choose(scout, task), Outcome)
-    scout.settings = settings.made(HERE)
-    assert isinstance(choose(scout, task), Outcome)
-    scout.settings = settings.made(HERE | {"work.full": "art dev"})
-    assert not isinstance(choose(scout, task), Outcome)
+    assert not isinstance(choose(scout, task, "on"), Outcome)
+    assert isinstance(choose(scout, task, "no-shell"), Outcome)
 
 
 def test_a_task_crosses_a_link_where_both_sides_let_it() -> None:
@@ -295,7 +293,7 @@ def test_who_is_named_and_rests_is_waited_for() -> None:
     core, scout = network.peers["core"], network.peers["scout"]
     resting.rest(scout, "mine", "usage limit", scout.clock.wall_ms() + 3 * DAY_MS, "")
     task = give(network, "mend it", on="scout")
-    in_slot(scout, 0, choose)  # type: ignore[arg-type]
+    in_slot(scout, 0, partial(choose, mode="on"))  # type: ignore[arg-type]
     network.round(2)
     assert team.hand_out(core) == []
     assert now(network, task) == ("open", "scout declined: every agent rests: usage limit")
@@ -343,10 +341,13 @@ def test_results_knowledge_and_notes_go_along_however_long() -> None:
     queue.add_note(core, task.id, "ü" * 32_700)
     network.round()
     [mine] = homes.tasks_of_others(scout)
-    said = brief.note_text(scout, mine, homes.task_notes(scout, mine)[0])
-    for part in ("| Result of `echo look`", "| the valves stick in frost", "| mind the seal"):
+    said = brief.format_note(scout, mine, homes.task_notes(scout, mine)[0])
+    for part in ("| the valves stick in frost", "| mind the seal"):
         assert part in said
     assert "secret" not in said
+    assert collect_context_files(scout, mine) == {
+        f"result-{first.id[:8]}": "Task: echo look\n\ndone"
+    }
 
 
 def test_who_asked_hears_of_the_wait_for_a_steward_and_alone_of_a_no() -> None:

@@ -73,7 +73,6 @@ def test_another_machine_finishes_what_a_dead_one_had(
     """TEAM-10, TEAM-11, TEAM-12: and where the check refuses it, the same agent hears why."""
     settled(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
     core, begun, prompts = Machine(tmp_path, "core"), tmp_path / "begun", tmp_path / "prompts"
-    core.typed("config", "set", "work.wrap", "env")
     others = {
         name: Machine(
             tmp_path, name, f"echo $PPID $$ > {begun}.new; mv {begun}.new {begun}; exec sleep 600"
@@ -148,7 +147,7 @@ def test_who_reaches_its_limit_passes_on_notes_and_branch(tmp_path: Path, repo: 
     core.until(is_done)
     assert git(repo, "show", f"peer/{task[:8]}:price.txt") == "half\nwhole"
     assert "in euros" in core.tasks()[0]["result"]
-    assert "librarian@lab began this" in core.tasks()[0]["result"]
+    assert r"librarian\@lab began this" in core.tasks()[0]["result"]
 
 
 @pytest.mark.slow
@@ -156,7 +155,6 @@ def test_who_waits_gets_a_long_result_whole_checked_and_with_its_proof(tmp_path:
     """TEAM-11, TEAM-14: though nobody else ticks for it."""
     settled(tmp_path)
     core, scout = Machine(tmp_path, "core"), Machine(tmp_path, "scout")
-    core.typed("config", "set", "work.wrap", "env")
     scout.typed("config", "set", "methods.count", "seq 9000")
     check = ("--check", "grep 9000 *")
     words = ("do", "--on", "scout", "--method", "count", *check, "--key", "k", "x")

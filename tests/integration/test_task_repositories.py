@@ -148,19 +148,24 @@ def test_an_agent_that_lies_is_told_and_then_a_person_asked(shop: Shop) -> None:
     now, made = shop.now(task), shop.made(task)
     assert (now.state, now.tries, now.attempt) == ("review", 3, 3)
     assert now.result == "all tests pass"
-    assert "ended with 3: the price is wrong" in now.why
+    assert "ended with 3" in now.why
+    assert "the price is wrong" in shop.typed("task", "show", task.id, "--as", "core").out
     assert (made["check"]["status"], made["check"]["said"]) == (3, "the price is wrong")
     first, second, _ = shop.told()
     assert "not accepted" not in first
     assert "not accepted" in second
-    assert "the price is wrong" in second
+    assert "the price is wrong" not in second
+    check_output = shop.folder(task) / "inputs/check-output.txt"
+    assert str(check_output) in second
+    assert check_output.read_text() == "the price is wrong"
     assert shop.file(task, "notes") == "note\nnote\nnote", "it went on in the same folder"
     queue.give_back(shop.peer, task.id, "write right into price.txt")
     shop.work("echo right > price.txt; echo done")
     assert shop.now(task).state == "done"
     assert "write right into price.txt" in shop.told()[3]
     tree = git(shop.repo, "rev-parse", f"peer/{task.id[:8]}^{{tree}}")
-    assert shop.made(task)["check"] == {"status": 0, "said": "", "judges": [], "tree": tree}
+    check = {"status": 0, "said": "", "judges": [], "tree": tree, "sandbox": "off"}
+    assert shop.made(task)["check"] == check
 
 
 def test_what_a_check_accepts_is_what_was_committed(shop: Shop) -> None:

@@ -221,7 +221,7 @@ def test_the_machine_that_asked_may_sleep(squad: Squad) -> None:
 def test_what_has_a_check_is_left_to_workers(squad: Squad) -> None:
     """TEAM-30: a person hands in words alone."""
     core = squad.peers["core"]
-    core.settings = settings.made({"work.wrap": "env"})
+    core.settings = settings.made({"work.sandbox": "off"})
     queue.add(core, "write it", options=Options(squad="dev", check="test -e 5.sql"))
     squad.turn()
     assert shown(squad.peers["scout"]) == []
