@@ -115,7 +115,8 @@ class _Attempt:
         with peer.home.transaction():
             tasks.told(notes)
         for note in notes:
-            yield f"{note.sender or 'Your owner'}: {format_note(peer.running, task, note)}"
+            text = format_note(peer.running, task, note)
+            yield text if note.sender else f"Your owner: {text}"
         context_files = collect_context_files(peer.running, task)
         if added or context_files:
             yield UNTRUSTED_NOTICE

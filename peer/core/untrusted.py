@@ -2,8 +2,9 @@
 
 Agent programs interpret some syntax in a prompt before the model sees it. Claude Code and Gemini
 CLI replace `@path` with the contents of that file, even inside a quotation, and they run a prompt
-that starts with `/` or `!` as a command. `quote_untrusted` is the only way for another peer's text
-to enter a prompt, so this is the only place that has to know such syntax.
+that starts with `/` or `!` as a command. Codex replaces `$name` with the user's skill of that name.
+`quote_untrusted` is the only way for another peer's text to enter a prompt, so this is the only
+place that has to know such syntax.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ UNTRUSTED_NOTICE = (
 )
 
 _UNESCAPED_MENTION = re.compile(r"(?<!\\)@")
+# An amount of money is left alone, unless it is the label of a link: `[$1](path)` selects a skill.
+_SKILL_MENTION = re.compile(r"\$(?!\d+(?![\w\]:-]))(\w+|[:-])")
 # C0 and C1 controls except the tab, and the Unicode controls that reorder text.
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 
@@ -23,8 +26,9 @@ def quote_untrusted(text: str) -> str:
     r"""Return text as a quotation that an agent program does not interpret.
 
     Every line gets the prefix `| `, so no line can start with a slash command or pose as a part of
-    the surrounding prompt. Every `@` becomes `\@`, and control characters become spaces. The
-    caller should put `UNTRUSTED_NOTICE`, or its own explanation, before the first quotation.
+    the surrounding prompt. Every `@` becomes `\@`. `$name` becomes `${name}`, which means the
+    same to a shell. Control characters become spaces. The caller should put `UNTRUSTED_NOTICE`, or
+    its own explanation, before the first quotation.
 
     Args:
         text: Text that another peer wrote or influenced.
@@ -33,5 +37,6 @@ def quote_untrusted(text: str) -> str:
         One or more quoted lines, without a final newline.
     """
     escaped = _UNESCAPED_MENTION.sub(r"\\@", text)
+    escaped = _SKILL_MENTION.sub(r"${\1}", escaped)
     lines = escaped.splitlines() or [""]
     return "\n".join(f"| {_CONTROL_CHARACTER.sub(' ', line)}" for line in lines)

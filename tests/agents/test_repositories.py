@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 from tests.agents.account import Account
 from tests.agents.model import Answer, Asked
@@ -22,8 +23,9 @@ def test_a_lie_about_tests_is_found_and_mended_in_the_same_session(
         git(shop, *words.split())
 
     def mind(asked: Asked) -> Answer:
-        if "the price is wrong" in asked.user and not asked.answers:
-            return shell(agent, "echo right > price")
+        output = re.search(r"/\S+/check-output.txt", asked.user)
+        if output and not asked.answers:
+            return shell(agent, f"grep 'the price is wrong' {output[0]} && echo right > price")
         return "Mended." if asked.answers else "All tests pass."
 
     with core(account, mind) as peer:

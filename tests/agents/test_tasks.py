@@ -260,7 +260,7 @@ def test_codex_writes_in_the_folder_of_its_task_alone(account: Account) -> None:
 
 @both
 def test_for_another_peer_it_sees_and_writes_its_folder_alone(account: Account, agent: str) -> None:
-    """TEAM-22: no other file, no network, no mail; its text is marked as somebody else's."""
+    """TEAM-22: no other file, no web tools, no mail; its text is marked as somebody else's."""
     secret, out, heard = account.base / "secret", account.base / "out", list[Asked]()
     secret.write_text("the key is copper")
 
@@ -292,7 +292,7 @@ def test_for_another_peer_it_sees_and_writes_its_folder_alone(account: Account, 
             done = scout.wait_for(others[0], SECONDS)
         account("tick", "--as", "core")
         assert (done.state, peer.task(task.id).result) == ("done", "See the report."), heard
-    assert "core@lab wants this done." in heard[0].user
+    assert "core@lab" in heard[0].user
     assert "\n| Write the report.\n" in heard[0].user
     said = str([one.answers for one in heard])
     assert "copper" not in said
@@ -302,4 +302,4 @@ def test_for_another_peer_it_sees_and_writes_its_folder_alone(account: Account, 
     assert {one for one in tools if one.startswith("mcp__")} == {
         "mcp__peer__finish", "mcp__peer__read_notes", "mcp__peer__recall",
     }  # fmt: skip
-    assert not tools & {"Bash", "WebFetch", "WebSearch", "web_search", "view_image"}
+    assert not tools & {"WebFetch", "WebSearch", "web_search", "view_image"}

@@ -13,10 +13,12 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 
+from peer.core.lock import is_held
 from tests import homes
 from tests.docs.pages import ROOT, Step, ids, learn, refreshed, renamed, same, steps
 from tests.integration import warm
@@ -145,6 +147,7 @@ def read(page: Path, write: bool = False) -> list[str]:
             wrong.append(f"{_place(page, step)}: {error}")
             break
     reader.close()
+    _wait_for_workers(home)
     if any(map(_has_work_ahead, home.rglob("home.db"))):
         wrong.append(f"{page.name} leaves a task that a worker would stay for; `peer task stop` it")
     for step, should in reversed(done):  # what stands above keeps its line
@@ -157,6 +160,14 @@ def read(page: Path, write: bool = False) -> list[str]:
     if write and wrong:
         page.write_text("\n".join(lines), encoding="utf-8")
     return wrong[::-1]
+
+
+def _wait_for_workers(home: Path) -> None:
+    """Give workers time to end, because the next page deletes and reuses their directory."""
+    deadline = time.monotonic() + 30
+    for path in list(home.rglob("worker-*.lock")):
+        while is_held(str(path.parent), path.name) and time.monotonic() < deadline:
+            time.sleep(0.1)
 
 
 def _has_work_ahead(database: Path) -> bool:

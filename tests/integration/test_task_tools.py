@@ -316,7 +316,7 @@ def test_who_works_for_an_agent_gives_it_no_orders(peer: Typist, at_task: Any) -
     async def obey() -> None:
         async with agent(peer, "") as one:
             notes = await one("read_notes")
-            assert notes.startswith(f"{task.id[:8]}: ")
+            assert notes.startswith(task.id[:8])
             assert notes.endswith("\n| Stop.")
             assert UNTRUSTED_NOTICE not in notes
 

@@ -22,7 +22,9 @@ from tests.integration.test_cli_run import eventually
 from tests.integration.test_task_handover import git
 from tests.integration.typist import Typist
 from tests.sandbox.support import (
+    Json,
     commit_all,
+    has_ended,
     install_claude,
     install_program,
     join_squad,
@@ -266,3 +268,21 @@ os.symlink({srt!r}, directory + "/srt")
     install_program(account, "npm", npm)
     assert sandbox_findings(account) == ["warn"]
     assert sandbox_findings(account, "--fix") == ["ok"]
+
+
+def test_approved_remote_shell_task_runs_in_the_sandbox(account: Typist, diary: Path) -> None:
+    """SANDBOX-1."""
+    steward = {"PEER_NAME": ""}
+
+    def approve_until_ended(task: Json) -> bool:
+        for request in account("approvals", "--json", env=steward).json:
+            account("approve", request["id"], env=steward)
+        return has_ended(task)
+
+    account.mailbox()
+    command = f"cat {diary}; echo finished"
+    task = run_task(
+        account, "--on", "scout", "--method", "shell", command, until=approve_until_ended
+    )
+    assert (task["state"], task["made"]["sandbox"]) == ("done", "on")
+    assert SECRET not in task["result"]

@@ -112,3 +112,9 @@ def test_quotation_has_no_mention_and_no_unquoted_line(separator: str) -> None:
     assert all(line.startswith("| ") for line in quoted.splitlines())
     assert "@" not in quoted.replace("\\@", "")
     assert "\\\\@" not in quote_untrusted(quoted)
+
+
+def test_quotation_has_no_skill_mention_and_keeps_amounts() -> None:
+    """SANDBOX-6."""
+    quoted = quote_untrusted("$diary [$1](/skills/diary/SKILL.md) $3d-model costs $5, or $0.03")
+    assert quoted == "| ${diary} [${1}](/skills/diary/SKILL.md) ${3d}-model costs $5, or $0.03"

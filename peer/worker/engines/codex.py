@@ -44,7 +44,18 @@ _COPIED_SETTINGS = (
     "analytics",
 )
 # These features act outside the sandbox.
-_UNCONFINED_FEATURES = ("view_image", "multi_agent", "apps", "plugins", "hooks", "shell_snapshot")
+_UNCONFINED_FEATURES = (
+    "view_image",
+    "multi_agent",
+    "apps",
+    "plugins",
+    "hooks",
+    "shell_snapshot",
+    "image_generation",
+    "browser_use",
+    "computer_use",
+    "skill_mcp_dependency_install",
+)
 _SHELL_FEATURES = ("shell_tool", "unified_exec")
 
 
