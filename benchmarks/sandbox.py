@@ -81,6 +81,7 @@ def _prepare_account(directory: Path) -> Iterator[list[str]]:
             "ANTHROPIC_API_KEY": "any",
             "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
             "HTTPS_PROXY": "http://127.0.0.1:1",  # Nothing leaves this machine.
+            "NO_PROXY": "127.0.0.1",
         }
         with patch.dict(os.environ, variables):
             yield ["script", "claude", "codex"] if agents else ["script"]

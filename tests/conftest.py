@@ -20,6 +20,8 @@ import pytest
 from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, settings
 
+from peer.core.settings import AGENT_MARKERS
+
 PACKAGES = ("peer", "protocol", "registry")
 
 # A slow machine is no bug: no deadlines. `dev` tries little, but something else each time; `ci` is
@@ -87,7 +89,11 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     with pytest.MonkeyPatch.context() as patch:
         for name in list(os.environ):
-            if name.startswith(("PEER_", "XDG_", "SOMA_")) or name in {"NO_COLOR", "FORCE_COLOR"}:
+            if name.startswith(("PEER_", "XDG_", "SOMA_")) or name in {
+                "NO_COLOR",
+                "FORCE_COLOR",
+                *AGENT_MARKERS,
+            }:
                 patch.delenv(name)
         patch.setenv("HOME", str(home))
         patch.setenv("HF_HUB_CACHE", HF_HUB_CACHE)  # the model that make has fetched; only read

@@ -156,6 +156,7 @@ _GUARDED = (
     "PEER_WORK_", "PEER_ANSWER_", "PEER_API_", "PEER_BRAIN_", "PEER_REPORT_", "PEER_TELEGRAM_",
     "PEER_PING_", "PEER_METRICS_", "PEER_CHECKS_COMMAND",
 )  # fmt: skip
+AGENT_MARKERS = ("PEER_TASK", "PEER_AGENT", "GEMINI_CLI", "OPENCODE")  # Set in agents' shells.
 Origin = Literal["default", "file", "environment"]
 
 
@@ -435,8 +436,7 @@ def unguarded(environment: Mapping[str, str]) -> dict[str, str]:
 
 def counting(environment: Mapping[str, str]) -> Mapping[str, str]:
     """What counts of an environment: an agent writes its own, and gains no rights by that."""
-    is_agents = environment.get("PEER_TASK") or environment.get("PEER_AGENT")
-    return unguarded(environment) if is_agents else environment
+    return unguarded(environment) if any(map(environment.get, AGENT_MARKERS)) else environment
 
 
 def names() -> list[str]:

@@ -5,7 +5,7 @@ A folder that people edit: `IDENTITY.md`, `SOUL.md`, `GOALS.md` (a line `- text`
 says one JSON object (`SCHEMA`), and what that proposes is judged here.
 
 Rules: it wakes for what others did, a change of goals or a new day, never for what came of its own
-tasks, and at most once in `brain.every`. What it proposes is done with all rights, so its page has
+tasks, and at most once in `brain.every`. Its proposals start agents, so its page has
 the words of its owner and of stewards, and of other peers only that they wrote. What is refused is
 shown to the next cycle. It has no task about tasks and none without a cause; how many, `rights`.
 """

@@ -50,6 +50,14 @@ def select_sandbox_mode(peer: Context, options: Options, *, trusted: bool) -> Sa
     return "unavailable" if trusted else "no-shell"
 
 
+def runs_unconfined(peer: Context, task: Task) -> bool:
+    """Return whether a worker on this machine would run a task's commands without a sandbox."""
+    if task.worker:  # Another peer or a person has taken it.
+        return False
+    mode = select_sandbox_mode(peer, task.options, trusted=is_trusted(peer, task))
+    return mode in ("off", "unavailable")
+
+
 def describe_missing_sandbox(peer: Context, need: str) -> str:
     """Return an error message for something that cannot run without a sandbox.
 

@@ -22,7 +22,7 @@ from peer.storage.task_options import USUAL, Options
 from peer.storage.tasks import Task
 from peer.tasks import rights
 from protocol import DAY_MS, canonical, tasks
-from protocol.errors import HomeError, SomaError, UsageError
+from protocol.errors import HomeError, HumanNeededError, SomaError, UsageError
 from protocol.records import replace
 from protocol.tasks import AGENT, PLAIN, SHELL, THINK, Event, State
 
@@ -90,6 +90,8 @@ def add(
     if after and options.every:
         raise UsageError("what comes again and again waits for no other task; leave out --after")
     earlier = [peer.home.tasks.get(prefix) for prefix in after]
+    if by is not None:
+        rights.check_predecessors(peer, by, earlier)
     _check_order(method, earlier)
     if files or options.files:
         options = replace(options, files=tuple(files))
@@ -376,12 +378,13 @@ def _decide(peer: Context, prefix: str, event: Event, note: str = "", **more: ob
     """
     task, now = peer.home.tasks.get(prefix), peer.clock.wall_ms()
     rights.check_steers(peer, task)
+    sender = _identify_sender(peer, task) if note else ""
     with peer.home.transaction():
         task = peer.home.tasks.of(task.n)
         if not peer.home.tasks.move(task, event, now, **more):
             raise unfit(task, event)
         if note:
-            peer.home.tasks.tell(task, _name_caller(peer), note, now)
+            peer.home.tasks.tell(task, sender, note, now)
         if event == "cancelled":
             _report(peer, task, "declined", f"{peer.name} stopped it")
             if task.worker:
@@ -392,11 +395,23 @@ def _decide(peer: Context, prefix: str, event: Event, note: str = "", **more: ob
     return peer.home.tasks.of(task.n)
 
 
-def _name_caller(peer: Context) -> str:
-    """Return the sender of a note: a task's ID, a connected agent's address, or "" for the user."""
+def _identify_sender(peer: Context, task: Task) -> str:
+    """Return the sender of a note: a task's ID, a connected agent's address, or "" for the user.
+
+    Raises:
+        HumanNeededError: A connected agent wants to instruct a task that runs unconfined.
+    """
     if parent := rights.caller(peer):
         return parent.id[:8]
-    return peer.address if rights.is_called_by_agent() else ""
+    if not rights.is_called_by_agent():
+        return ""
+    from peer.tasks.confinement import runs_unconfined  # Deferred: few notes come from agents.
+
+    if runs_unconfined(peer, task):
+        raise HumanNeededError(
+            f"task {task.id[:8]} runs without a sandbox, so only its user may instruct it"
+        )
+    return peer.address
 
 
 def send(peer: Context, task: Task) -> None:
@@ -426,7 +441,7 @@ def add_note(peer: Context, prefix: str, text: str) -> Task:
         if task.state == "done":
             mend = f"`peer do --after {short} TEXT` goes on from its result"
         raise UsageError(f"{short} {_IS[task.state]}, and nobody hears you; {mend}")
-    sender = _name_caller(peer)
+    sender = _identify_sender(peer, task)
     with peer.home.transaction():
         peer.home.tasks.tell(task, sender, checked_text(text), peer.clock.wall_ms())
         if task.worker == peer.address and task.state == "running":

@@ -16,15 +16,16 @@ How a task's commands are confined is decided in `confinement`.
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 
 from peer.core.context import Context
 from peer.core.rows import one_line
+from peer.core.settings import AGENT_MARKERS
 from peer.governance import approvals
 from peer.governance.in_force import authorization
 from peer.governance.policy import Permit, judge_run
 from peer.storage.task_options import USUAL, Options
 from peer.storage.tasks import Task
-from peer.tasks.starting import AGENT as AGENT_VARIABLE
 from peer.tasks.starting import TASK
 from protocol import limits
 from protocol.errors import HumanNeededError, SomaError, UsageError
@@ -51,7 +52,7 @@ def caller(peer: Context) -> Task | None:
 
 def is_called_by_agent() -> bool:
     """Return whether a connected agent or a task started this process."""
-    return bool(os.environ.get(AGENT_VARIABLE) or os.environ.get(TASK))
+    return any(map(os.environ.get, AGENT_MARKERS))
 
 
 def judge(
@@ -72,6 +73,8 @@ def judge(
             raise HumanNeededError(f"tasks add tasks {depth_max} deep at most; finish this one")
         if method == THINK:
             raise HumanNeededError("no task makes the brain think")
+        if method == "report" and any(others(peer, task) for task in peer.home.tasks.causes(by)):
+            raise HumanNeededError("a report is private; another peer's task cannot request one")
         if options.every:
             raise HumanNeededError("only people let tasks come again and again (--every)")
         if options.check not in ("", by.options.check):
@@ -88,6 +91,21 @@ def judge(
     if options.keeper:
         _check_guest(peer, method, options, permit)
     return permit
+
+
+def check_predecessors(peer: Context, parent: Task, predecessors: Sequence[Task]) -> None:
+    """Check that a subtask waits only for tasks that descend from the same root as its parent.
+
+    A subtask gets the results of its predecessors, and its parent reads the subtask's result.
+
+    Raises:
+        HumanNeededError: A predecessor belongs to an unrelated task.
+    """
+    root = peer.home.tasks.causes(parent)[-1]
+    if any(peer.home.tasks.causes(task)[-1].id != root.id for task in predecessors):
+        raise HumanNeededError(
+            "a subtask can wait only for related tasks; name tasks that you added"
+        )
 
 
 def is_brains(peer: Context, task: Task) -> bool:
@@ -244,10 +262,6 @@ def check_steers(peer: Context, task: Task, *, tells: bool = False) -> None:
     """
     by, causes = caller(peer), peer.home.tasks.causes
     if by is None:
-        if task.options.no_sandbox and is_called_by_agent():
-            raise HumanNeededError(
-                f"task {task.id[:8]} runs without a sandbox, so only its user may steer it"
-            )
         return
     above = [one.n for one in causes(task)[1:]]
     if by.n not in above and not (tells and task.n in [one.n for one in causes(by)[1:]]):

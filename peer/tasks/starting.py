@@ -11,7 +11,7 @@ import subprocess
 
 from peer.core import lock
 from peer.core.context import Context
-from peer.core.settings import counting
+from peer.core.settings import AGENT_MARKERS, counting
 from peer.core.version import PEER_COMMAND
 from peer.storage.paths import home_of
 from protocol import HOUR_MS
@@ -38,7 +38,7 @@ def start_worker(peer: Context) -> bool:
     if peer.folder is None or not _is_needed(peer):
         return False
     home, mine = home_of(peer.folder), dict(counting(os.environ))
-    for name in (TASK, AGENT):  # an agent's `peer do` starts a worker of its owner
+    for name in AGENT_MARKERS:  # an agent's `peer do` starts a worker of its owner
         mine.pop(name, None)
     quiet = subprocess.DEVNULL
     _started[:] = [one for one in _started if one.poll() is None]  # which buries the dead

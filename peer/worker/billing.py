@@ -19,9 +19,12 @@ def list_withheld_keys(peer: Context, engine: Engine) -> list[str]:
 
 
 def describe_api_keys(peer: Context, name: str, engine: Engine) -> str | None:
-    """Return a notice if an API key is exported although `api.paid` is `no`."""
+    """Return a notice if an agent program has an API key although `api.paid` is `no`."""
     keys = " and ".join(_list_unapproved_keys(peer, engine))
     if not keys:
+        configured = [key for key in engine.paid_keys if engine.login_environment().get(key)]
+        if configured and peer.settings.api.paid == "no":
+            return f"{name} has {configured[0]} in its own settings, so that key is billed"
         return None
     if engine.uses_custom_endpoint():
         return f"{name} gets {keys} because it uses a custom endpoint, which may bill that key"

@@ -116,7 +116,7 @@ def engine(peer: Context, name: str) -> Engine:
     """The engine of a name that is known."""
     own = peer.settings.engines.get(name)
     if own is not None:
-        return Program(own)
+        return Program(own, ENGINES)
     return Api(peer.settings.api) if name == API else ENGINES[name]
 
 

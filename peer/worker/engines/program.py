@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from shlex import split
 
 from peer.sandbox.launch import Launch, launch_in_sandbox
-from peer.worker.engines.engine import Heard, Turn
+from peer.worker.engines.engine import Engine, Heard, Turn
 
 _ANSWERS = ("result", "response", "answer", "text", "output")
 
@@ -21,11 +21,13 @@ class Program:
     """See `Engine`. It has no sessions, so it begins anew where another program would go on."""
 
     steers = False
-    paid_keys: Sequence[str] = ()
 
-    def __init__(self, command: str) -> None:
+    def __init__(self, command: str, built_in: Mapping[str, Engine] | None = None) -> None:
+        """`built_in`: the built-in engines by program, whose rules for API keys also apply here."""
         self.arguments: Sequence[str] = [os.path.expanduser(word) for word in split(command)]
         self.program = self.arguments[0]
+        self._built_in = (built_in or {}).get(os.path.basename(self.program))
+        self.paid_keys = self._built_in.paid_keys if self._built_in else ()
         self.install = f"no program {self.program} is found"
         self.login = ""
         self._prompt = ""
@@ -48,7 +50,7 @@ class Program:
 
     def uses_custom_endpoint(self) -> bool:
         """See `Engine.uses_custom_endpoint`."""
-        return True
+        return self._built_in is None or self._built_in.uses_custom_endpoint()
 
     def said(self, text: str) -> str:
         """See `Engine.said`."""
