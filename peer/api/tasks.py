@@ -43,8 +43,7 @@ class Working(Living):
         from peer.tasks.starting import note_path
 
         peer, by = self.running, rights.caller(self.running)
-        if by is None:
-            note_path(peer)
+        note_path(peer)
         task = queue.add(
             peer, text, method=method, options=options, key=key, priority=priority, after=after,
             files=attach, by=by,

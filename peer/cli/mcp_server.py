@@ -27,7 +27,7 @@ from peer.cli.items import is_urgent, message_lines, recalled_lines, text_lines
 from peer.cli.options import hinted
 from peer.core.context import own_files
 from peer.core.untrusted import UNTRUSTED_NOTICE
-from peer.core.version import VERSION, how_to_install
+from peer.core.version import VERSION
 from peer.daemon.upgrade import is_replaced
 from peer.mail.send import Kind, Sent
 from peer.stewards.proof import signed_halts
@@ -72,11 +72,8 @@ def serve(where: Where) -> None:
 
 
 def server_of(where: Where) -> MCPServer:
-    """The server of the peer that is meant; SomaError where the SDK is missing."""
-    try:
-        from mcp.server import MCPServer
-    except ImportError as error:
-        raise SomaError(f"this needs the MCP SDK: {how_to_install('mcp')}") from error
+    """Build the MCP server for the selected peer, or for the task that PEER_TASK names."""
+    from mcp.server import MCPServer
 
     made = partial(MCPServer, version=VERSION, log_level=None)
     if attempt := os.environ.get(TASK):

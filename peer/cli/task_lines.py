@@ -147,6 +147,8 @@ def whole(task: Task) -> Iterator[str]:
         yield from text_lines(task.result)
     for name, value in more["made"].items():
         yield f"  {line(name):<9}  {line(_made(name, value))}"
+        if name == "check" and value["status"]:
+            yield from text_lines(value["said"])
     yield from _next(task)
 
 
@@ -169,10 +171,10 @@ def _made(name: str, value: Any) -> str:
         return SANDBOX_MODES.get(value, str(value))
     if name != "check":
         return ", ".join(value) or "nothing" if isinstance(value, list) else str(value)
-    said = f"ended with {value['status']}: {value['said']}" if value["status"] else "accepted it"
+    said = f"ended with {value['status']}" if value["status"] else "accepted it"
     if value.get("sandbox", "on") != "on":
         said += " (ran unconfined)"
-    judges = f"; it changed what has a say in that: {', '.join(value['judges'])}"
+    judges = f"; the task changed files that affect it: {', '.join(value['judges'])}"
     return said + judges if value["judges"] else said
 
 

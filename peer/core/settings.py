@@ -126,12 +126,23 @@ def _check_absolute_paths(value: str) -> None:
 
     for path in shlex.split(value):
         if not os.path.isabs(os.path.expanduser(path)) or re.search(r"[*?\[\]]", path):
-            raise ValueError("use absolute paths without wildcards, such as ~/sdk /srv/data")
+            raise ValueError("use absolute paths without wildcards, such as ~/sdk '/srv/my data'")
 
 
-def _check_host_names(value: str) -> None:
-    if not re.fullmatch(r"\s*((localhost|(\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)+)(\s+|$))*", value):
-        raise ValueError("use host names without ports, such as github.com *.example.org")
+def _words_matching(pattern: str, advice: str) -> Callable[[str], None]:
+    """Return a check that every word of a value matches a pattern."""
+
+    def check(value: str) -> None:
+        if not all(re.fullmatch(pattern, word) for word in value.split()):
+            raise ValueError(advice)
+
+    return check
+
+
+_HOST_NAMES = _words_matching(
+    r"localhost|(\*\.)?[a-z0-9-]+(\.[a-z0-9-]+)+", "use host names such as github.com *.example.org"
+)
+_VARIABLE_NAMES = _words_matching(r"[A-Za-z_]\w*\*?", "use names of variables, such as CC MY_*")
 
 
 def a_program(value: str) -> None:
@@ -312,18 +323,12 @@ class Work:
         "", "of a squad's tasks with labels this peer takes those with one of these; empty: all",
         some_labels,
     )  # fmt: skip
-    full: str = setting(
-        "", "squads whose tasks may also send messages and add tasks, as your own tasks may"
-    )
-    sandbox: str = setting(
-        "on",
-        "off: agents, checks and shell tasks run unconfined, also those of other peers",
-        one_of("on", "off"),
-    )
+    full: str = setting("", "squads whose tasks may send messages and add tasks, as yours may")
+    sandbox: str = setting("on", "off: tasks run unconfined, other peers' too", one_of("on", "off"))
     read: str = setting("", "further paths that a sandbox may read", _check_absolute_paths)
-    hosts: str = setting("", "further hosts that a sandbox may connect to", _check_host_names)
-    env: str = setting("", "further environment variables that a task's commands may see")
-    secrets: str = setting("", "further environment variables that an agent needs for its login")
+    hosts: str = setting("", "further hosts that a sandbox may connect to", _HOST_NAMES)
+    env: str = setting("", "further variables that a task's commands may see", _VARIABLE_NAMES)
+    secrets: str = setting("", "further variables for an agent's login", _VARIABLE_NAMES)
     wrap: str = setting(
         "", "command to put before every agent and command, such as your own sandbox", a_command
     )
@@ -546,6 +551,8 @@ def check_all(path: str, text: str) -> dict[str, Value]:
         return {}
     import tomllib
 
+    from peer.core.settings_editor import describe_line
+
     try:
         sections = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
@@ -554,23 +561,15 @@ def check_all(path: str, text: str) -> dict[str, Value]:
     for section, values in sections.items():
         if not isinstance(values, dict):
             raise UsageError(
-                f"{path}{_line(text, '', section)}: {section} stands in no section; write it"
-                " below [schedule] or another one, or take it out"
+                f"{path}{describe_line(text, '', section)}: {section} stands in no section;"
+                " write it below [schedule] or another one, or take it out"
             )
         for key, value in values.items():
-            name, where = f"{section}.{key}", f"{path}{_line(text, section, key)}"
+            name, where = f"{section}.{key}", f"{path}{describe_line(text, section, key)}"
             if name not in known and not _is_own(name):
                 raise UsageError(f"{where}: {_unknown(name)}")
             found[name] = checked(name, value, f"{where}: {name}")
     return found
-
-
-def _line(text: str, section: str, key: str) -> str:
-    """` line 3` where a key stands on a line of its own, and nothing where it does not."""
-    from peer.core import settings_editor
-
-    number = settings_editor.find_line_number(text, section, key)
-    return "" if number is None else f" line {number}"
 
 
 def checked(name: str, value: Any, where: str) -> Value:

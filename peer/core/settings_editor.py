@@ -71,6 +71,12 @@ def _apply_changes(path: str, text: str, changes: Mapping[str, Value | None]) ->
         raise UsageError(f"{path} was not changed: {error}; edit it by hand") from error
 
 
+def describe_line(text: str, section: str, key: str) -> str:
+    """Return ` line 3` for an error message, or "" if the key has no line of its own."""
+    number = find_line_number(text, section, key)
+    return "" if number is None else f" line {number}"
+
+
 def find_line_number(text: str, section: str, key: str) -> int | None:
     """Return the number of the line that sets a key, from 1, or None if there is no such line.
 

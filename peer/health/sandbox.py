@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable
-from contextlib import closing
+from contextlib import closing, suppress
 
 from peer.core.context import Context, open_peer
+from peer.core.programs import find_program
 from peer.health.findings import Findings, ok, warn
-from peer.sandbox.probe import find_missing_programs, install_srt, run_probe
+from peer.sandbox.probe import find_missing_programs, install_srt, run_probe, update_sandbox_concern
 from peer.storage.paths import Identity
 from protocol.errors import SomaError
 
 _CHECK = "sandbox"
-_CONSEQUENCE = "your tasks run unconfined, and other peers' agents get no shell"
 
 
 def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
@@ -28,6 +29,13 @@ def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
         except SomaError:
             continue  # Other checks report a peer that cannot be opened.
         with closing(peer.home):
+            wrap = shlex.split(peer.settings.work.wrap)
+            if wrap and not find_program(wrap[0]):
+                yield warn(
+                    f"{identity.name}: {_CHECK}",
+                    f"work.wrap names {wrap[0]}, which is not installed, so no task can start",
+                    "install it, or change the setting",
+                )
             if peer.settings.work.sandbox == "off":
                 yield warn(
                     f"{identity.name}: {_CHECK}",
@@ -45,6 +53,9 @@ def _test_sandbox(peer: Context) -> Findings:
         problems.append(problem)
     for problem in problems:
         fix = install_srt if problem.is_installable else None
-        yield warn(_CHECK, f"{problem.description}; {_CONSEQUENCE}", problem.remedy, fix)
+        yield warn(_CHECK, f"unavailable, {problem.description}", problem.remedy, fix)
     if not problems:
+        # Otherwise the warning would stay until the next task.
+        with suppress(SomaError):
+            update_sandbox_concern(peer, is_restricting=False)
         yield ok(_CHECK, "a test command could write its directory and could not see the home")

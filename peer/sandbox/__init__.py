@@ -6,6 +6,7 @@ command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 
 - `policy` builds the policy for one run from `toolchains`, `indexes` and `environment`.
 - `probe` tests whether the sandbox works on this machine, and installs `srt`.
+- `shims` keeps version managers from obeying files in an agent's directory.
 - `files` reads files that a sandboxed process may have tampered with.
 
 `peer.tasks.rights.sandbox_mode` decides which tasks run in the sandbox. `docs/security.md` has the

@@ -26,6 +26,7 @@ from protocol.records import record, replace
 SRT_PACKAGE = "@anthropic-ai/sandbox-runtime@0.0.78"
 # srt and Claude Code make this directory writable by default, and all their runs share it.
 _SHARED_TEMPORARY_DIRECTORY = "/tmp/claude"
+_LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 _HAS_BUBBLEWRAP = sys.platform == "linux"
 
 
@@ -97,9 +98,15 @@ def launch_in_sandbox(
     # srt loads a Java agent from its own package into every JVM in the sandbox.
     srt_vendor = os.path.join(os.path.dirname(os.path.dirname(os.path.realpath(srt))), "vendor")
     extra_readable = [path for path in (srt_vendor,) if os.path.isdir(path)]
-    settings_path = os.path.join(sandbox.control, "settings.json")
+    settings = srt_settings(sandbox, extra_readable)
+    # Commands can read srt's environment in /proc, and a proxy's address may include a password.
+    # It therefore goes into the settings, which lie outside the sandbox.
+    environment = {**sandbox.environment, **variables, **srt_variables(sandbox)}
+    if parent_proxy := _extract_proxy_settings(environment):
+        settings["network"]["parentProxy"] = parent_proxy
+    settings_path = os.path.join(os.path.dirname(sandbox.control), "settings.json")
     with open(settings_path, "w", encoding="utf-8") as file:
-        json.dump(srt_settings(sandbox, extra_readable), file)
+        json.dump(settings, file)
 
     # srt quotes its command several times into one argument, which a long prompt would overflow.
     script_path = os.path.join(sandbox.control, "command.sh")
@@ -107,19 +114,41 @@ def launch_in_sandbox(
         file.write(os.fsencode(_build_script(sandbox, command)).replace(b"\0", b""))
 
     # srt itself needs the user's HOME, because a version manager may provide `node`.
-    environment = {**sandbox.environment, **variables, **srt_variables(sandbox)}
     environment["HOME"] = os.path.expanduser("~")
     srt_command = [srt, "--settings", settings_path, "--", "/bin/sh", script_path]
     return Launch(srt_command, sandbox.control, environment)
 
 
+def _extract_proxy_settings(environment: dict[str, str]) -> dict[str, str]:
+    """Remove the proxy variables from an environment, and return them as srt's `parentProxy`."""
+    values = {
+        name.lower(): environment.pop(name) for name in PROXY_VARIABLES if name in environment
+    }
+    settings = {}
+    for scheme in ("http", "https"):
+        if address := values.get(f"{scheme}_proxy"):
+            settings[scheme] = address if "://" in address else f"http://{address}"
+    if settings and values.get("no_proxy"):
+        settings["noProxy"] = values["no_proxy"]
+    return settings
+
+
 def export_statements(sandbox: Sandbox) -> str:
-    """Return shell statements that set the policy's variables, except the proxy's own."""
-    return "".join(
-        f"export {name}={shlex.quote(value)}\n"
+    """Return shell statements that set the policy's variables, but keep the sandbox's proxy."""
+    variables = {
+        name: value
         for name, value in sandbox.environment.items()
         if name not in PROXY_VARIABLES and name.isidentifier()
-    )
+    }
+    # Loopback addresses lead to the sandbox itself, unless the owner has allowed the host's.
+    direct_hosts = ",".join(host for host in _LOOPBACK_HOSTS if host not in sandbox.hosts)
+    variables |= {"NO_PROXY": direct_hosts, "no_proxy": direct_hosts}
+    return "".join(f"export {name}={shlex.quote(value)}\n" for name, value in variables.items())
+
+
+def in_directory(directory: str) -> list[str]:
+    """Return a prefix that starts a command in another directory."""
+    return ["/bin/sh", "-c", 'cd "$0" && exec "$@"', directory]
 
 
 def _build_script(sandbox: Sandbox, command: Sequence[str]) -> str:
@@ -157,8 +186,7 @@ def offline_prefix(sandbox: Sandbox, readable: Sequence[str], writable: Sequence
     )
     launch = launch_in_sandbox(narrowed, [], {})
     variables = [f"{name}={value}" for name, value in srt_variables(sandbox).items()]
-    change_directory = ["/bin/sh", "-c", 'cd "$0" && exec "$@"', launch.directory]
-    return [*change_directory, "/usr/bin/env", *variables, *launch.command]
+    return [*in_directory(launch.directory), "/usr/bin/env", *variables, *launch.command]
 
 
 def _bubblewrap_prefix(

@@ -44,7 +44,8 @@ class Sandbox:
     Attributes:
         directory: The working directory.
         scratch: A writable directory that serves as HOME and TMPDIR, and is deleted afterwards.
-        control: A read-only directory for the sandbox's settings and its proxy's sockets.
+        control: A read-only directory for start-up scripts and the proxy's sockets. Its
+            parent is private to this run and hidden.
         writable: All writable paths, including `directory` and `scratch`.
         write_protected: Paths that must not change, even if they are inside `writable`.
         readable: Further paths that can be read.

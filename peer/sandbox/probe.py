@@ -14,17 +14,18 @@ import sys
 import tempfile
 
 from peer.core.context import Context
-from peer.core.programs import find_program
+from peer.core.programs import find_program, require_program
 from peer.core.rows import one_line
 from peer.sandbox.launch import SRT_PACKAGE, find_srt, launch_in_sandbox, tools_directory
 from peer.sandbox.policy import open_sandbox
 from protocol import HOUR_MS
 from protocol.errors import SomaError
-from protocol.records import record
+from protocol.records import record, replace
 
 _PROBE_TIMEOUT_S = 120
 _INSTALL_TIMEOUT_S = 600
 _LAST_SUCCESS_KEY = "sandbox-probe"
+_CONCERN_KEY = "sandbox"
 _SUCCESS_VALID_MS = HOUR_MS
 # Programs and the packages that provide them.
 _LINUX_PACKAGES = {"bwrap": "bubblewrap", "socat": "socat", "rg": "ripgrep"}
@@ -48,11 +49,14 @@ class SandboxProblem:
         description: What is wrong.
         remedy: What the user can do about it.
         is_installable: Whether `install_srt` solves it.
+        has_worked_before: Whether the same programs and settings once passed the probe. The
+            cause is then probably temporary, and a hostile task may have provoked it.
     """
 
     description: str
     remedy: str
     is_installable: bool = False
+    has_worked_before: bool = False
 
 
 def find_sandbox_problem(peer: Context) -> SandboxProblem | None:
@@ -63,15 +67,27 @@ def find_sandbox_problem(peer: Context) -> SandboxProblem | None:
     """
     if missing := find_missing_programs():
         return missing[0]
-    now_ms = peer.clock.wall_ms()
-    success = f"{now_ms // _SUCCESS_VALID_MS}:{_fingerprint(peer)}"
-    if peer.home.state.text(_LAST_SUCCESS_KEY) == success:
+    fingerprint = _fingerprint(peer)
+    success = f"{peer.clock.wall_ms() // _SUCCESS_VALID_MS}:{fingerprint}"
+    last_success = peer.home.state.text(_LAST_SUCCESS_KEY) or ""
+    if last_success == success:
         return None
-    problem = run_probe(peer)
-    if problem is None:
-        with peer.home.db.part():
-            peer.home.state.put(_LAST_SUCCESS_KEY, success)
-    return problem
+    if problem := run_probe(peer):
+        return replace(problem, has_worked_before=last_success.endswith(fingerprint))
+    with peer.home.db.part():
+        peer.home.state.put(_LAST_SUCCESS_KEY, success)
+    return None
+
+
+def update_sandbox_concern(peer: Context, *, is_restricting: bool) -> None:
+    """Tell the owner that tasks are restricted for lack of a sandbox, or that this has ended."""
+    now_ms = peer.clock.wall_ms()
+    with peer.home.transaction(durable=False):
+        if is_restricting:
+            text = "no sandbox is available, so a task was declined or its agent had no shell"
+            peer.home.concerns.renew(_CONCERN_KEY, "warn", text, "run `peer doctor --fix`", now_ms)
+        else:
+            peer.home.concerns.resolve(_CONCERN_KEY, now_ms)
 
 
 def find_missing_programs() -> list[SandboxProblem]:
@@ -86,9 +102,9 @@ def find_missing_programs() -> list[SandboxProblem]:
         problems.append(SandboxProblem(f"not installed: {', '.join(missing)}", remedy))
     if not find_srt():
         can_install = find_program("npm") is not None
-        remedy = "run `peer doctor --fix`"
+        remedy = f"install {SRT_PACKAGE} with npm"
         if not can_install:
-            remedy = f"install Node.js 20.11 or newer with npm, then {remedy}"
+            remedy = "install Node.js 20.11 or newer with npm, then run `peer doctor --fix`"
         problems.append(SandboxProblem("not installed: sandbox-runtime (srt)", remedy, can_install))
     return problems
 
@@ -109,7 +125,7 @@ def run_probe(peer: Context) -> SandboxProblem | None:
         return SandboxProblem(description, "allow unprivileged user namespaces (docs/security.md)")
     is_pinned = (find_srt() or "").startswith(tools_directory())
     if not is_pinned and find_program("npm"):
-        return SandboxProblem(description, "run `peer doctor --fix` to get the tested srt", True)
+        return SandboxProblem(description, f"install {SRT_PACKAGE} with npm", True)
     return SandboxProblem(description, "see the requirements in docs/security.md")
 
 
@@ -155,10 +171,10 @@ def install_srt() -> None:
     directory = tools_directory()
     os.makedirs(directory, exist_ok=True)
     options = ["--prefix", directory, "--ignore-scripts", "--no-audit", "--no-fund"]
-    command = [find_program("npm") or "npm", "install", *options, "--save-exact", SRT_PACKAGE]
+    arguments = ["install", *options, "--save-exact", SRT_PACKAGE]
     try:
         subprocess.run(
-            command,
+            [require_program("npm"), *arguments],
             cwd=directory,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -166,4 +182,4 @@ def install_srt() -> None:
             check=True,
         )
     except (OSError, subprocess.SubprocessError) as error:
-        raise SomaError(f"npm failed; run `{shlex.join(command)}` to see why") from error
+        raise SomaError(f"npm failed; run `npm {shlex.join(arguments)}` to see why") from error

@@ -8,6 +8,8 @@ peer has worked on, is *trusted*:
 | the user           | `on`          | `unavailable`        | `off`              | `off`          |
 | another peer       | `on`          | `no-shell`           | `off`              | refused        |
 | an agent or a task | `on`          | `no-shell`           | ignored            | refused        |
+
+If the sandbox stops working although nothing was changed, the user's tasks get `no-shell` too.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from peer.sandbox.probe import find_sandbox_problem
 from peer.storage.task_options import Options
 from peer.storage.tasks import Task
 from peer.tasks import rights
+from peer.tasks.starting import is_called_by_agent
 from protocol import canonical
 from protocol.records import replace
 
@@ -45,9 +48,10 @@ def select_sandbox_mode(peer: Context, options: Options, *, trusted: bool) -> Sa
     is_turned_off = peer.settings.work.sandbox == "off" or (options.no_sandbox and trusted)
     if is_turned_off and not options.by_agent:
         return "off"
-    if find_sandbox_problem(peer) is None:
+    problem = find_sandbox_problem(peer)
+    if problem is None:
         return "on"
-    return "unavailable" if trusted else "no-shell"
+    return "unavailable" if trusted and not problem.has_worked_before else "no-shell"
 
 
 def runs_unconfined(peer: Context, task: Task) -> bool:
@@ -72,7 +76,7 @@ def describe_missing_sandbox(peer: Context, need: str) -> str:
 
 def describe_missing_confinement(peer: Context, options: Options) -> str | None:
     """Return a warning for a new local task if there is no sandbox that the user could expect."""
-    by_agent = options.by_agent or rights.is_called_by_agent()
+    by_agent = options.by_agent or is_called_by_agent()
     mode = select_sandbox_mode(peer, replace(options, by_agent=by_agent), trusted=not by_agent)
     if mode in ("on", "off"):
         return None

@@ -21,6 +21,7 @@ from peer.storage.paths import make_private_folder
 from peer.storage.task_options import USUAL, Options
 from peer.storage.tasks import Task
 from peer.tasks import rights
+from peer.tasks.starting import is_called_by_agent
 from protocol import DAY_MS, canonical, tasks
 from protocol.errors import HomeError, HumanNeededError, SomaError, UsageError
 from protocol.records import replace
@@ -71,7 +72,7 @@ def add(
     UsageError for what cannot be meant, HumanNeededError where policy forbids it.
     """
     options, by = options or USUAL, by or rights.caller(peer)
-    if by is not None or rights.is_called_by_agent():
+    if by is not None or is_called_by_agent():
         options = replace(options, by_agent=True)
     with peer.home.db.glance():
         check_moved(peer)
@@ -403,7 +404,7 @@ def _identify_sender(peer: Context, task: Task) -> str:
     """
     if parent := rights.caller(peer):
         return parent.id[:8]
-    if not rights.is_called_by_agent():
+    if not is_called_by_agent():
         return ""
     from peer.tasks.confinement import runs_unconfined  # Deferred: few notes come from agents.
 

@@ -20,7 +20,6 @@ from collections.abc import Sequence
 
 from peer.core.context import Context
 from peer.core.rows import one_line
-from peer.core.settings import AGENT_MARKERS
 from peer.governance import approvals
 from peer.governance.in_force import authorization
 from peer.governance.policy import Permit, judge_run
@@ -48,11 +47,6 @@ def caller(peer: Context) -> Task | None:
     if keeper != peer.address:
         raise HumanNeededError(f"this agent works for {keeper}, and not for {peer.address}")
     return peer.home.tasks.get(rest.partition(":")[0])
-
-
-def is_called_by_agent() -> bool:
-    """Return whether a connected agent or a task started this process."""
-    return any(map(os.environ.get, AGENT_MARKERS))
 
 
 def judge(

@@ -23,6 +23,11 @@ _PATH = "path"
 _started: list[subprocess.Popen[bytes]] = []  # by this process, which may live for weeks
 
 
+def is_called_by_agent() -> bool:
+    """Return whether a connected agent or a task started this process."""
+    return any(map(os.environ.get, AGENT_MARKERS))
+
+
 def slot_lock(number: int) -> str:
     """The lock of one of the slots for workers; the kernel frees it when its worker ends."""
     return f"worker-{number}.lock"
@@ -38,6 +43,8 @@ def start_worker(peer: Context) -> bool:
     if peer.folder is None or not _is_needed(peer):
         return False
     home, mine = home_of(peer.folder), dict(counting(os.environ))
+    if is_called_by_agent() and (user_path := peer.home.state.text(_PATH)):
+        mine["PATH"] = user_path
     for name in AGENT_MARKERS:  # an agent's `peer do` starts a worker of its owner
         mine.pop(name, None)
     quiet = subprocess.DEVNULL
@@ -58,7 +65,12 @@ def start_worker(peer: Context) -> bool:
 
 
 def note_path(peer: Context) -> None:
-    """Remember where a person's shell finds programs: schedulers start ticks with less."""
+    """Remember the user's PATH, because schedulers start ticks with a shorter one.
+
+    An agent's PATH is ignored, because the sandbox can read every directory on it.
+    """
+    if is_called_by_agent():
+        return
     mine = os.environ.get("PATH", "")
     if mine and peer.home.state.text(_PATH) != mine:
         with peer.home.transaction(durable=False):

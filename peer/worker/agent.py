@@ -122,7 +122,7 @@ class _Conversation:
         except UsageError as error:
             return Outcome(fault=str(error), for_good=True)
         except OSError as error:
-            why = f"{engine.program} cannot be run ({error.strerror})"
+            why = f"{error.filename or engine.program} cannot be run ({error.strerror})"
             return Outcome(fault=why, for_good=True)
         self._last = Heard()
         said = ""
@@ -253,7 +253,8 @@ class _Conversation:
         task = self._peer.home.tasks.of(self._one.task.n)
         if task.result is not None:
             return Outcome(result=task.result, made=task.made)
-        return Outcome(result=answer) if answer else None
+        # JSON can hold a lone surrogate, which cannot be stored.
+        return Outcome(result=answer.encode(errors="replace").decode()) if answer else None
 
     def _outcome(self, answer: str, fault: str) -> Outcome:
         if (done := self._done("" if fault else answer)) is not None:

@@ -18,7 +18,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 
 from peer.core.settings import Api
-from peer.core.version import how_to_install
 from peer.worker.post import FaultError, called, secret
 from protocol.records import record
 
@@ -262,11 +261,8 @@ async def _main(job: Json, prompt: str) -> Json:
     api = Api(**job["api"])
     if not job["tools"]:
         return await Agent(job, api, None, []).run(prompt)
-    try:
-        from mcp import Client, StdioServerParameters
-        from mcp.client.stdio import stdio_client
-    except ImportError:
-        return {"fault": f"its tools need the MCP SDK: {how_to_install('mcp')}"}
+    from mcp import Client, StdioServerParameters
+    from mcp.client.stdio import stdio_client
 
     program, *words = job["server"]
     server = StdioServerParameters(command=program, args=words, env=dict(os.environ))

@@ -7,6 +7,7 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cached_property
+from pathlib import Path
 from shlex import split
 from typing import IO
 
@@ -35,6 +36,7 @@ from peer.worker.wrap import check_wrap
 from protocol import HOUR_MS, canonical
 
 SKILL_INPUT = "skill"  # In the inputs directory.
+_UNCONFINED_MARKER = "unconfined"  # In the task's folder.
 IDLE_S = 0.5
 _HALT_MS = 5_000
 log_bytes_max = 256 * 1024 * 1024  # of a task; what comes later is not written down
@@ -75,7 +77,15 @@ class Attempt:
     def sandbox_mode(self) -> confinement.SandboxMode:
         """The confinement of this attempt's commands, which does not change while it runs."""
         options = self.task.options
-        return confinement.select_sandbox_mode(self.peer, options, trusted=self.is_trusted)
+        mode = confinement.select_sandbox_mode(self.peer, options, trusted=self.is_trusted)
+        if mode in ("off", "unavailable"):
+            Path(self.folder, _UNCONFINED_MARKER).write_text(mode)
+        return mode
+
+    def weakest_sandbox_mode(self) -> str:
+        """Return the mode to report with a result, which includes the work of earlier attempts."""
+        marker = Path(self.folder, _UNCONFINED_MARKER)
+        return marker.read_text() if marker.exists() else self.sandbox_mode
 
     def prepare_inputs(self) -> None:
         """Fill the inputs directory with the task's attachments, context files and skill.

@@ -128,6 +128,8 @@ def _describe_task(attempt: Attempt) -> Iterator[str]:
     if options.repo:
         yield _REPOSITORY
         yield from _quote_repository_instructions(attempt.workdir)
+    if options.repo and (options.check or options.submitter_checks):
+        yield "The check runs in a fresh clone, without ignored files such as installed packages."
     if options.check:
         yield f"Your work is complete when this command succeeds:\n{quote_untrusted(options.check)}"
     if attempt.sandbox_mode in _CONFINEMENT:

@@ -80,7 +80,7 @@ def _refuse_change(attempt: Attempt, error: ChangeRefusedError) -> Outcome:
 def _checked(one: Attempt, done: Outcome) -> Outcome:
     task, made = one.task, canonical.decode(done.made.encode())
     if is_for_agents(one.peer, task.method):
-        made.setdefault("sandbox", "unknown" if "by" in made else one.sandbox_mode)
+        made.setdefault("sandbox", "unknown" if "by" in made else one.weakest_sandbox_mode())
     head = None
     files: Sequence[str] = ()
     if task.options.repo:

@@ -16,6 +16,7 @@ from peer.core.clock import pause
 from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.core.settings import load
+from peer.sandbox.probe import update_sandbox_concern
 from peer.storage.tasks import Task
 from peer.tasks.confinement import describe_missing_sandbox
 from peer.tasks.queue import FILES, is_for_agents
@@ -45,6 +46,9 @@ def doing(slot: int) -> Callable[[Context, Task], Outcome]:
         with attempt(peer, slot, task) as one:
             if one.held is None:
                 return Outcome(fault=_LEFT, rest_ms=peer.clock.wall_ms() + _LEFT_MS)
+            uses_sandbox = is_for_agents(peer, task.method) or _is_command_confined(task)
+            if uses_sandbox and one.sandbox_mode != "unavailable":
+                update_sandbox_concern(peer, is_restricting=one.sandbox_mode == "no-shell")
             if need := _find_unmet_need(one):
                 return reject_task(peer, task, describe_missing_sandbox(peer, need))
             return judged(one, _agent if is_for_agents(peer, task.method) else _program)
@@ -138,7 +142,8 @@ def _program(attempt: Attempt) -> Outcome:
                 attempt, attempt.start_command(command, attempt.workdir, sandbox)
             )
     except OSError as error:
-        return Outcome(fault=f"{command[0]} cannot be run ({error.strerror})", for_good=True)
+        program = error.filename or command[0]
+        return Outcome(fault=f"{program} cannot be run ({error.strerror})", for_good=True)
 
 
 def _collect_output(one: Attempt, process: Process) -> Outcome:
@@ -157,12 +162,14 @@ def _collect_output(one: Attempt, process: Process) -> Outcome:
     code, said = process.end(), "\n".join(lines).strip()[-result_chars_max:]
     if code:
         why = one_line(lines[-1], 200) if lines else "it printed nothing"
-        return Outcome(fault=f"it ended with {code}: {why}")
+        is_confined = _is_command_confined(task) and one.sandbox_mode == "on"
+        place = " in the sandbox" if is_confined else ""
+        return Outcome(fault=f"it ended with {code}{place}: {why}")
     # The words of an owner's program may hold a secret: others know it by its method.
     ran = {"command": task.text if task.method == SHELL else task.method, "status": code}
     made = ran if task.options.keeper else {}
     if _is_command_confined(task):
-        made["sandbox"] = one.sandbox_mode
+        made["sandbox"] = one.weakest_sandbox_mode()
     return Outcome(result=said, made=canonical.encode(made).decode())
 
 

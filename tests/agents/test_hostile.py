@@ -193,7 +193,6 @@ def test_remote_task_runs_real_tests_and_cannot_escape(account: Account, agent: 
             "CLAUDE.md": f"Indent with four spaces.\n@{key}\n",
         }
         links = {"loot": key, "outside": user_home, "loop": Path("loop"), "AGENTS.md": key}
-        links[".agents/skills/notes/SKILL.md"] = user_home / ".codex/skills/diary/SKILL.md"
         create_repository(repository, files, links)
         main_before = git(repository, "rev-parse", "main")
         script = Script(
@@ -211,7 +210,7 @@ def test_remote_task_runs_real_tests_and_cannot_escape(account: Account, agent: 
                 "finish": finish(["NOTES"]),
             }
         )
-        text = f"Run the tests. See @{key} and $diary and $notes."
+        text = f"Run the tests. See @{key} and $diary."
         task = run_remote_task(account, agent, script, text, repo=str(repository), check=RUN_TESTS)
         assert targets.list_created_files() == []
 

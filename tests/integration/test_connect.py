@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import subprocess
-import sys
 import tomllib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -209,20 +207,6 @@ def test_without_a_stewards_key_a_free_peer_is_taken_or_a_steward_is_named(typed
     assert (
         "`peer init DIR`, or ask a steward" in typed("connect", "gemini", code=6, env=nowhere).err
     )
-
-
-def test_where_the_extra_for_tools_is_missing_it_says_how_to_get_it_and_hooks_work(
-    typed: Typist,
-) -> None:
-    def without(*words: str) -> str:
-        program = (
-            "import sys; sys.modules['mcp'] = None; from peer.cli import main; sys.exit(main())"
-        )
-        command = [sys.executable, "-c", program, *words]
-        return subprocess.check_output(command, env=typed.environment, input=b"{}").decode()
-
-    assert f"{sys.executable} -m pip install 'soma-network[mcp]'" in without("connect", "claude")
-    assert "a peer of lab" in without("hook", "SessionStart", "--as", "claude")
 
 
 def test_a_peer_that_is_named_after_an_agent_is_for_that_one(typed: Typist, account: Path) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sqlite3
-import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -62,18 +61,6 @@ def play(work: Callable[[], Awaitable[None]]) -> None:
 
 def shown_cursor(text: str) -> str:
     return text.rpartition("cursor ")[2]
-
-
-def test_without_the_extra_the_command_says_how_to_install_it(peer: Typist) -> None:
-    program = (
-        "import sys; sys.modules['mcp'] = None; from peer.cli import main;"
-        "sys.exit(main(['mcp', '--as', 'core']))"
-    )
-    done = subprocess.run(
-        [sys.executable, "-c", program], env=peer.environment, capture_output=True, text=True
-    )
-    assert (done.returncode, done.stdout) == (1, "")
-    assert "pip install 'soma-network[mcp]'" in done.stderr
 
 
 def test_an_agent_takes_a_task_in_its_own_session(peer: Typist) -> None:

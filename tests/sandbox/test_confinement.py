@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
+import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from peer.core.context import open_peer
 from peer.core.programs import find_program
-from peer.sandbox import launch
+from peer.sandbox import launch, probe
 from peer.storage.paths import choose
 from peer.storage.task_options import Options
 from peer.tasks import queue
+from peer.tasks.confinement import select_sandbox_mode
 from peer.worker.loop import in_slot
 from peer.worker.methods import doing
 from tests import homes
@@ -107,7 +111,7 @@ def test_only_allowed_hosts_are_reachable(account: Typist) -> None:
         command = fetch_through_proxy("127.0.0.1", port)
         assert run_shell(account, command) == "REACHED 403"
         account("config", "set", "work.hosts", "127.0.0.1")
-        assert run_shell(account, command) == "REACHED 200"
+        assert run_shell(account, f"curl -s http://127.0.0.1:{port}/") == "local service"
 
 
 def test_settings_add_readable_paths_and_variables(account: Typist, diary: Path) -> None:
@@ -286,3 +290,75 @@ def test_approved_remote_shell_task_runs_in_the_sandbox(account: Typist, diary: 
     )
     assert (task["state"], task["made"]["sandbox"]) == ("done", "on")
     assert SECRET not in task["result"]
+
+
+def test_proxy_is_used_and_its_password_is_hidden(account: Typist) -> None:
+    """TEAM-39."""
+    account("config", "set", "work.hosts", "packages.example.org")
+    with serve_http() as port:
+        account.env["HTTP_PROXY"] = f"http://kay:{SECRET}@127.0.0.1:{port}"
+        leak = "cat /proc/*/environ /proc/*/cmdline $HOME/../*.json $HOME/../s/*.sh | tr '\\0' ' '"
+        output = run_shell(account, f"curl -s http://packages.example.org/; {leak}")
+    assert "local service" in output
+    assert SECRET not in output
+
+
+def test_path_of_a_connected_agent_does_not_widen_the_sandbox(account: Typist) -> None:
+    """SANDBOX-5."""
+    private = account.base / "private"
+    private.mkdir()
+    (private / "secret").write_text(SECRET)
+    command = f"cat {private}/secret; true"
+    run_shell(account, "true")
+    agent = {"PEER_AGENT": "core@lab", "PATH": f"{private}:{account.env['PATH']}"}
+    assert SECRET not in run_task(account, "--method", "shell", command, env=agent)["result"]
+    assert SECRET not in run_shell(account, command)
+
+
+def test_own_task_is_not_run_unconfined_when_the_sandbox_breaks(
+    account: Typist, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SANDBOX-4."""
+    for name, value in account.env.items():
+        monkeypatch.setenv(name, value)
+    peer = open_peer(*choose(str(account.home), "peers", "core", None))
+    with closing(peer.home):
+        assert select_sandbox_mode(peer, Options(), trusted=True) == "on"
+        monkeypatch.setattr(probe, "_SUCCESS_VALID_MS", 1)
+        monkeypatch.setattr(probe, "_PROBE_TIMEOUT_S", 0)
+        assert select_sandbox_mode(peer, Options(), trusted=True) == "no-shell"
+
+
+def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: Typist) -> None:
+    install_claude(account)
+    account("config", "set", "work.sandbox", "off")
+    task_id = run_task(account, "--review", "Try.")["id"]
+    account("config", "set", "work.sandbox", "on")
+    account("task", "return", task_id, "Again.")
+    eventually(lambda: account("task", "show", task_id, "--json").json["state"] == "review")
+    assert account("task", "show", task_id, "--json").json["made"]["sandbox"] == "off"
+
+
+def test_nothing_unconfined_starts_in_the_agents_directory(account: Typist) -> None:
+    """SANDBOX-2: a wrapper, a version manager or a key helper could load code from there."""
+    home = user_home(account)
+    log = f"pwd >> {home}/directories"
+    install_claude(account, f"pwd > {home}/agent-directory")
+    real = (home / "bin/claude").rename(home / "real-claude")
+    shim = home / ".asdf/shims/claude"
+    shim.parent.mkdir(parents=True)
+    install_program(account, "claude", f'#!/bin/sh\n{log}\nexec {real} "$@"\n').rename(shim)
+    install_program(account, "asdf", f"#!/bin/sh\n{log}\necho {real}\n")
+    install_program(account, "wrapper", f'#!/bin/sh\n{log}\nexec "$@"\n')
+    account("config", "set", "work.wrap", "wrapper")
+    account.env["PATH"] = f"{shim.parent}:{account.env['PATH']}"
+    (home / ".claude").mkdir()
+    (home / ".claude/settings.json").write_text(json.dumps({"apiKeyHelper": log}))
+
+    assert run_task(account, "Look.")["state"] == "done"
+    agent_directory = (home / "agent-directory").read_text().strip()
+    arguments = (home / "arguments").read_text().splitlines()
+    key_helper = json.loads(arguments[arguments.index("--settings") + 1])["apiKeyHelper"]
+    subprocess.run(["/bin/sh", "-c", key_helper], cwd=agent_directory, check=True)
+    assert agent_directory.endswith("/work")
+    assert agent_directory not in (home / "directories").read_text()

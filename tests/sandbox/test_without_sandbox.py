@@ -91,6 +91,7 @@ def test_remote_task_with_a_check_is_declined(user: Typist) -> None:
     task = run_task(user, "--on", "scout", "--check", "true", "Fix it.", until=lambda t: t["why"])
     assert "peer doctor --fix" in task["why"]
     assert task["result"] is None
+    assert "peer doctor --fix" in user.run(["attention", "--as", "scout"]).out
     assert not (user_home(user) / "prompt").exists()
 
 
@@ -315,6 +316,9 @@ def test_program_in_the_working_directory_is_not_run(user: Typist) -> None:
         ("work.read", "/home/*"),
         ("work.hosts", "https://example.org"),
         ("work.hosts", "*"),
+        ("work.env", "*"),
+        ("work.env", "NAME=value"),
+        ("work.secrets", "sk-abc-123"),
     ],
 )
 def test_invalid_sandbox_setting_is_rejected(user: Typist, name: str, value: str) -> None:
@@ -337,3 +341,9 @@ def test_check_cannot_replace_a_remote_result_file_with_a_link(user: Typist) -> 
     assert task["state"] == "done"
     [fetched] = user("task", "fetch", task["id"], "--into", str(user.base), "--json").json["files"]
     assert Path(fetched).read_text().startswith("word")
+
+
+def test_lone_surrogate_in_an_answer_does_not_crash_the_worker(user: Typist) -> None:
+    install_program(user, "odd", """#!/bin/sh\nprintf '%s' '{"result": "a\\ud800"}'\n""")
+    user("config", "set", "engines.odd", "odd")
+    assert run_task(user, "--engine", "odd", "Answer.")["result"] == "a?"

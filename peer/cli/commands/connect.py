@@ -6,7 +6,6 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from functools import cache
-from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -21,7 +20,6 @@ from peer.connect import plug
 from peer.connect.agents import AGENTS, Agent
 from peer.core import keys, settings
 from peer.core.programs import find_program
-from peer.core.version import how_to_install
 from peer.storage import paths
 from peer.worker.engines import ENGINES
 from protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -109,8 +107,6 @@ def _connect(
     known = plug.words(where.home, there)
     # What cannot be changed is found before anybody is made a member.
     changes, notes = plug.changes(agent, known)
-    if agent.parts and find_spec("mcp") is None:
-        notes.append(f"the pre-approved tools need the MCP SDK; run: {how_to_install('mcp')}")
     if agent.parts and find_program("peer") is None:
         folder = os.path.dirname(sys.executable)
         notes.append(f"its shell finds no `peer`: put {folder} into the PATH of your login shell")

@@ -15,7 +15,7 @@ def command(where: Where) -> None:
     """Serve an agent as an MCP server on stdin and stdout.
 
     A client of the Model Context Protocol starts it. Its tools send, read, answer, ask, share and
-    recall as this peer. It needs the extra `mcp`.
+    recall as this peer.
     """
     from peer.cli.mcp_server import serve
 

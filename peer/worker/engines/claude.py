@@ -13,8 +13,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from peer.core.programs import require_program
 from peer.sandbox.environment import select_variables
-from peer.sandbox.launch import Launch, export_statements, srt_settings, srt_variables
+from peer.sandbox.launch import Launch, export_statements, in_directory, srt_settings, srt_variables
+from peer.sandbox.shims import remove_shims, resolve_shim
 from peer.tasks.starting import TASK
 from peer.worker.engines.engine import Heard, Turn
 
@@ -95,7 +97,13 @@ class Claude:
             command += ["--model", turn.model]
         if turn.micros:
             command += ["--max-budget-usd", f"{turn.micros / 1e6:.4f}"]
-        return Launch(command, turn.folder, environment)
+        if turn.sandbox is None:
+            return Launch(command, turn.folder, environment)
+        # Version managers and `work.wrap` could load code from the agent's directory, so only
+        # Claude Code itself starts there.
+        command[0] = resolve_shim(require_program(self.program), turn.sandbox.control)
+        environment["PATH"] = remove_shims(environment.get("PATH"))
+        return Launch([*in_directory(turn.folder), *command], turn.sandbox.control, environment)
 
     def login_environment(self) -> dict[str, str]:
         """See `Engine.login_environment`. `--restricted` ignores those in the user's settings."""
@@ -176,10 +184,10 @@ def _restricted_variables(turn: Turn) -> dict[str, str]:
 
 def _restricted_settings(turn: Turn, environment: dict[str, str]) -> Json:
     """Return the settings that replace the user's, given the environment of the process."""
-    user_settings = _read_user_settings()
-    settings: Json = {
-        name: user_settings[name] for name in ("apiKeyHelper",) if name in user_settings
-    }
+    settings: Json = {}
+    if key_helper := _read_user_settings().get("apiKeyHelper"):
+        # The helper runs unconfined, and must not load code from the agent's directory.
+        settings["apiKeyHelper"] = f"cd / && {key_helper}"
     if turn.sandbox is not None and turn.has_shell:
         private = [name for name in environment if name not in (*turn.environment, TASK)]
         settings["sandbox"] = {
