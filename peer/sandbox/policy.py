@@ -17,7 +17,6 @@ import shlex
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from pathlib import PurePath
 
 from peer.core.context import Context
 from peer.core.deletion import delete_tree
@@ -135,18 +134,20 @@ def _select_readable_paths(
         path
         for path in toolchains.toolchain_paths(environment, programs)
         if not _is_below(path, [*peer_paths, *credential_paths])
-        and not _is_below(user_home, [path])
+        and not _has_prefix(user_home, [os.path.realpath(path)])
     ]
+    resolved = [os.path.realpath(path) for path in (*derived, *configured)]
     # A user's home can lie inside a system directory, as service accounts under /opt do.
     private = [*peer_paths, *credential_paths, user_home]
+    visible = [*map(os.path.realpath, system), *resolved]
+    named_by_owner = {os.path.realpath(path) for path in configured}
     hidden = [
         path
         for path in dict.fromkeys(private)
-        if _is_below(path, [*system, *derived, *configured])
-        and path not in map(os.path.realpath, configured)
+        if _has_prefix(path, visible) and path not in named_by_owner
     ]
     readable = list(system)
-    for path in sorted(map(os.path.realpath, [*derived, *configured])):
+    for path in sorted(resolved):
         if _innermost(path, [*readable, *hidden]) not in readable:
             readable.append(path)
     # A link on the way to a path is hidden unless the sandbox is given that spelling too.
@@ -189,8 +190,8 @@ def _resolve_parent(path: str) -> str:
 
 
 def _is_below(path: str, directories: Iterable[str]) -> bool:
-    """Return whether a path is one of the directories or inside one, after resolving links."""
-    return _has_prefix(os.path.realpath(path), map(os.path.realpath, directories))
+    """Return whether a path leads to one of the resolved directories, or into one."""
+    return _has_prefix(os.path.realpath(path), directories)
 
 
 def _has_prefix(path: str, directories: Iterable[str]) -> bool:
@@ -199,8 +200,12 @@ def _has_prefix(path: str, directories: Iterable[str]) -> bool:
 
 def _innermost(path: str, directories: Iterable[str]) -> str | None:
     """Return the longest of the directories that is the path itself or one of its parents."""
-    ancestors = {path, *map(str, PurePath(path).parents)}
-    return max(ancestors.intersection(directories), key=len, default=None)
+    matches = [
+        directory
+        for directory in directories
+        if path == directory or path.startswith(os.path.join(directory, ""))
+    ]
+    return max(matches, key=len, default=None)
 
 
 @contextmanager
