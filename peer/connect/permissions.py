@@ -5,7 +5,13 @@ pre-approved. Only the MCP tools that exchange text are pre-approved, each by na
 is: a prefix rule such as `Bash(peer send:*)` also allows `--attach`, `--file` and `--home`. No
 directory is made writable: the peer's settings name commands that run outside any sandbox.
 
-Version 0.2 granted all of these. The `Legacy` parts withdraw its grants on both connect and remove.
+Each class edits one settings file (it implements `peer.connect.files.Part`). `peer connect` calls
+`put` and `peer connect --remove` calls `take`; both receive the file's text and return the new
+text. `words` holds the values of this connection by name, such as the peer's `home` and its shared
+folder, `share`. `notes` collects messages for the user.
+
+Version 0.2 granted all of the abilities above. The `Legacy` classes add nothing to a file: they
+delete those old grants, in `put` as well as in `take`.
 """
 
 from __future__ import annotations
@@ -61,7 +67,7 @@ class ClaudeApprovals:
         return edit_object(text, self.file, ("permissions",), add_rules)
 
     def take(self, text: str, words: Words) -> str:
-        """Remove the rules."""
+        """Remove the rules, including an identical rule that the user wrote before connecting."""
 
         def remove_rules(permissions: Json) -> None:
             _remove_elements(permissions, "allow", _list_claude_rules())

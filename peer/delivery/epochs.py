@@ -30,7 +30,7 @@ def end(peer: Context, address: str, epochs: tuple[str, ...]) -> None:
         peer.home.receipts.end(address, fresh)
 
 
-def is_superseded(peer: Context, member: Member, key: str, epoch: str) -> bool:
+def is_invitation_leftover(peer: Context, member: Member, key: str, epoch: str) -> bool:
     """Return whether a file is an expected leftover of a member's closed invitation.
 
     An invited peer signs with the invitation key until it learns that a steward has admitted its

@@ -81,7 +81,7 @@ def _open(
         state = member.state_of(beat.key)
         if state == "retired":
             return None  # of before it changed its key: seen old, and no fault of anybody
-        if epochs.is_superseded(peer, member, beat.key, beat.epoch):
+        if epochs.is_invitation_leftover(peer, member, beat.key, beat.epoch):
             return None  # it has yet to hear that a steward admitted its own key
         if state != "active":
             raise RuleError("HB-4", f"no steward admitted {address} with this key")

@@ -66,7 +66,9 @@ def _is_of_old_key(peer: Context, reader: str, receipt: Receipt) -> bool:
     from peer.delivery import epochs
 
     member = authorization(peer).find(reader)
-    if member is not None and epochs.is_superseded(peer, member, receipt.key, receipt.reader_epoch):
+    if member is not None and epochs.is_invitation_leftover(
+        peer, member, receipt.key, receipt.reader_epoch
+    ):
         return True
     state = None if member is None else member.state_of(receipt.key)
     if state not in ("active", "retired"):

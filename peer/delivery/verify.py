@@ -86,7 +86,7 @@ def accept_page(
     try:
         page = opened or _open(peer, found, data)
         _check_place(peer, page, found)
-        if _is_superseded(peer, authorization, page):
+        if _is_invitation_leftover(peer, authorization, page):
             return Accepted()  # Its author sends the items again under its own key.
         _check_author(peer, authorization, page)
     except RuleError as error:
@@ -163,10 +163,12 @@ def _check_place(peer: Context, page: Page, found: FoundPage) -> None:
         )
 
 
-def _is_superseded(peer: Context, authorization: Authorization, page: Page) -> bool:
+def _is_invitation_leftover(peer: Context, authorization: Authorization, page: Page) -> bool:
     header = page.header
     member = authorization.find(peer.bare(header.author))
-    return member is not None and epochs.is_superseded(peer, member, header.key, header.epoch)
+    return member is not None and epochs.is_invitation_leftover(
+        peer, member, header.key, header.epoch
+    )
 
 
 def _check_author(peer: Context, authorization: Authorization, page: Page) -> None:

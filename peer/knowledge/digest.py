@@ -137,8 +137,8 @@ class Digest(Shown):
 def digest(knowing: Beliefs, topics: Sequence[str] = (), since_day: int = 0) -> Digest:
     """What came, and what changed, from a day of this home's life (0 is its first) on.
 
-    Of these topics; of none given, those on which most came. It contains only the items that are
-    visible in `knowing`.
+    Of these topics; of none given, those on which most came. The digest is for the peer's owner
+    only, because it applies no visibility rules.
     """
     news = _gather(knowing, topics, since_day)
     days = max(knowing.day - since_day, 0) + 1
@@ -180,8 +180,7 @@ class _News:
 def _gather(knowing: Beliefs, topics: Sequence[str], since_day: int) -> _News:
     known = knowing.home.knowledge
     after, upto = known.before(since_day), known.newest()
-    fresh = heard(knowing.home, known.between(after, upto, nodes_max))
-    came = knowing.select_visible(fresh)
+    came = heard(knowing.home, known.between(after, upto, nodes_max))
     spoken = known.spoken_by([one.n for one in came])
     by_number = {one.n: one for one in came}
     touched = known.many({one.target for one in spoken})
@@ -190,8 +189,7 @@ def _gather(knowing: Beliefs, topics: Sequence[str], since_day: int) -> _News:
         one for one in known.about(topics, TOPIC_NODES_MAX)
         if _expired_since(one, since_day, knowing)
     ] if topics else []  # fmt: skip
-    told = heard(knowing.home, [*said, *expired])
-    nodes = {node.id: node for node in knowing.select_visible(told)}
+    nodes = {node.id: node for node in heard(knowing.home, [*said, *expired])}
     names = known.topics_of([one.n for one in nodes.values()])
     questions = [one.id for one in nodes.values() if one.kind == Question.kind]
     answered = {

@@ -1,4 +1,4 @@
-"""Unpack git bundles and packs from untrusted sources into a quarantine, within size limits.
+"""Unpack untrusted git bundles and packs into a staging repository, within size limits.
 
 `git bundle unbundle` inspects no object, so the pack is measured by `packs` and then given to
 `git index-pack` directly.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from peer.tasks import packs
-from peer.tasks.mirror import Quarantine
+from peer.tasks.mirror import StagingRepository
 from protocol.errors import SomaError
 from protocol.records import record
 
@@ -41,22 +41,22 @@ def parse_bundle(data: bytes) -> Bundle:
     return Bundle(ref[1].decode(), "sha1" if len(ref[1]) == 40 else "sha256", pack)
 
 
-def unpack_bundle(quarantine: Quarantine, bundle: Bundle, *, strict: bool) -> None:
+def unpack_bundle(staging: StagingRepository, bundle: Bundle, *, strict: bool) -> None:
     """Store a bundle's objects, and verify that its commit can safely be checked out.
 
     Args:
-        quarantine: The repository that receives the objects.
+        staging: The repository that receives the objects.
         bundle: The bundle.
         strict: Whether to reject malformed objects. Many old histories contain some.
 
     Raises:
         SomaError: The bundle is damaged, incomplete or too large.
     """
-    store_pack(quarantine, bundle.pack, strict=strict)
-    if quarantine.git.resolve_commit(bundle.commit) != bundle.commit:
+    store_pack(staging, bundle.pack, strict=strict)
+    if staging.git.resolve_commit(bundle.commit) != bundle.commit:
         raise SomaError("the received bundle does not contain the commit that it names")
     # A few small trees that name each other many times expand to millions of files.
-    listing = quarantine.git.run_bounded(
+    listing = staging.git.run_bounded(
         "ls-tree", "-r", "-t", "-l", "--full-tree", bundle.commit, bytes_max=listing_bytes_max
     )
     if listing.error or _measure_checkout(listing.stdout) > tree_bytes_max:
@@ -66,11 +66,11 @@ def unpack_bundle(quarantine: Quarantine, bundle: Bundle, *, strict: bool) -> No
         )
 
 
-def store_pack(quarantine: Quarantine, pack: bytes, *, strict: bool) -> None:
+def store_pack(staging: StagingRepository, pack: bytes, *, strict: bool) -> None:
     """Measure a pack and store its objects, or raise SomaError if it is damaged or too large."""
-    packs.check_size(pack, 20 if quarantine.git.read_object_format() == "sha1" else 32)
+    packs.check_size(pack, 20 if staging.git.read_object_format() == "sha1" else 32)
     options = ["--strict"] if strict else []
-    quarantine.git.run("index-pack", "--stdin", "--fix-thin", *options, stdin=pack)
+    staging.git.run("index-pack", "--stdin", "--fix-thin", *options, stdin=pack)
 
 
 def _measure_checkout(listing: bytes) -> int:

@@ -3,8 +3,8 @@
 Hooks, filters and file system monitors are disabled in every call, and no transport is allowed
 except an explicit fetch from a local path. There are two kinds of repository:
 
-- Mirrors, quarantines and new clones are created by this program. `Git.isolated` ignores the user's
-  configuration there, so no filter is defined and nothing is ever decrypted or downloaded.
+- Mirrors, staging repositories and new clones are created by this program. `Git.isolated` ignores
+  the user's configuration there, so no filter is defined and nothing is decrypted or downloaded.
 - The user's own repositories need the user's configuration (`safe.directory`, for example).
   `Git.with_user_config` keeps it and overrides the programs that the repository itself names.
 

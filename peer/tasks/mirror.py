@@ -6,8 +6,8 @@ can see it; they get clones of a single branch. Its refs are:
 - `refs/heads/peer/ID`: the latest commit of a task, named as in the user's repository.
 - `refs/tasks/TASK/NAME`: other commits that a task still needs.
 
-Untrusted objects never go directly into a mirror. They are unpacked and checked in a *quarantine*,
-a temporary repository that borrows the mirror's objects, and only accepted commits are fetched.
+Untrusted objects never go directly into a mirror. They are unpacked and checked in a temporary
+*staging repository* that borrows the mirror's objects, and only accepted commits are fetched.
 
 Every write holds the mirror's lock. Reads need none, because a mirror is deleted only when none of
 its tasks has a folder any more.
@@ -32,7 +32,7 @@ from peer.tasks.user_repository import UserRepository, name_branch
 from protocol.errors import SomaError
 from protocol.records import record
 
-_QUARANTINE = "quarantine.git"  # In a task's folder.
+_STAGING_REPOSITORY = "staging.git"  # In a task's folder.
 _TASK_REFS = "refs/tasks/"
 
 
@@ -63,10 +63,10 @@ class Mirror:
         make_private_folder(self._parent)
         with self._lock():
             if not os.path.isdir(self.path):
-                staging = f"{self.path}.tmp"
-                _create_bare_repository(staging, object_format)
-                os.mkdir(os.path.join(staging, "tasks"))
-                os.rename(staging, self.path)
+                temporary_path = f"{self.path}.tmp"
+                _create_bare_repository(temporary_path, object_format)
+                os.mkdir(os.path.join(temporary_path, "tasks"))
+                os.rename(temporary_path, self.path)
             make_private_folder(os.path.join(self.path, "tasks", task_id))
             self.git.query("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto")
 
@@ -82,10 +82,10 @@ class Mirror:
                 options = ["--update-shallow"]
             git.fetch(repository.git_directory, commit, *options)
 
-    def fetch_from_quarantine(self, quarantine: Quarantine, commit: str) -> None:
+    def fetch_from_staging(self, staging: StagingRepository, commit: str) -> None:
         """Copy an accepted commit. Objects that it does not reach stay behind."""
         with self._lock():
-            self.git.fetch(quarantine.path, commit)
+            self.git.fetch(staging.path, commit)
 
     def update_refs(self, task_id: str, tip: str, other_commits: Mapping[str, str]) -> None:
         """Point a task's branch at `tip`, and protect other commits from garbage collection."""
@@ -160,7 +160,7 @@ class Mirror:
 
 
 @record
-class Quarantine:
+class StagingRepository:
     """A temporary bare repository for objects that have not been checked yet."""
 
     path: str
@@ -168,18 +168,18 @@ class Quarantine:
 
 
 @contextmanager
-def open_quarantine(
+def open_staging_repository(
     task_folder: str, object_format: str, rules: GitRules, mirror: Mirror | None
-) -> Iterator[Quarantine]:
-    """Create a quarantine, and delete it with all of its objects afterwards.
+) -> Iterator[StagingRepository]:
+    """Create a staging repository, and delete it with all of its objects afterwards.
 
     Args:
         task_folder: The folder of the task, whose lock the caller holds.
         object_format: The hash function of the objects.
-        rules: The excludes and attributes that apply in the quarantine.
+        rules: The excludes and attributes that apply in the staging repository.
         mirror: The mirror whose objects the new ones may refer to, if any.
     """
-    path = os.path.join(task_folder, _QUARANTINE)
+    path = os.path.join(task_folder, _STAGING_REPOSITORY)
     try:
         _create_bare_repository(path, object_format)
         install_rules(rules, path)
@@ -187,7 +187,7 @@ def open_quarantine(
             borrow_objects(os.path.join(path, "objects"), mirror)
             with suppress(FileNotFoundError):
                 shutil.copy(os.path.join(mirror.path, "shallow"), path)
-        yield Quarantine(path, Git.isolated(path, GIT_DIR=path))
+        yield StagingRepository(path, Git.isolated(path, GIT_DIR=path))
     finally:
         delete_tree(path)
 

@@ -15,7 +15,7 @@ import re
 from collections.abc import Collection, Sequence
 
 from peer.tasks.git import SUBMODULE_MODE, Git, join_paths, split_paths
-from peer.tasks.mirror import Quarantine
+from peer.tasks.mirror import StagingRepository
 from protocol.errors import SomaError
 from protocol.records import record
 
@@ -54,12 +54,12 @@ def list_changes(git: Git, old_tree: str, new_tree: str) -> list[Change]:
 
 
 def check_read_only_paths(
-    quarantine: Quarantine, parent: str, tree: str, references: Collection[str]
+    staging: StagingRepository, parent: str, tree: str, references: Collection[str]
 ) -> None:
     """Verify that a tree leaves all filtered files and submodules as they are.
 
     Args:
-        quarantine: The repository that has the tree and the user's attribute rules.
+        staging: The repository that has the tree and the user's attribute rules.
         parent: The commit on which the change was made.
         tree: The changed tree.
         references: Other commits whose `.gitattributes` apply, such as the task's base.
@@ -67,7 +67,7 @@ def check_read_only_paths(
     Raises:
         ChangeRefusedError: A read-only path was added, changed or deleted.
     """
-    changes = list_changes(quarantine.git, parent, tree)
+    changes = list_changes(staging.git, parent, tree)
     if not changes:
         return
     submodules = [
@@ -82,14 +82,14 @@ def check_read_only_paths(
     paths = [change.path for change in changes]
     filtered: set[str] = set()
     for source in {parent, tree, *references}:
-        filtered.update(_read_filters(quarantine, source, paths))
+        filtered.update(_read_filters(staging, source, paths))
     if filtered:
         raise ChangeRefusedError(
             "files with a git filter (such as git-crypt or LFS) are read-only in tasks; undo the"
             f" changes to {format_paths(filtered)}"
         )
     if any(path.lower().endswith(".gitattributes") for path in paths):
-        _check_filters_unchanged(quarantine, parent, tree)
+        _check_filters_unchanged(staging, parent, tree)
 
 
 def format_paths(paths: Collection[str]) -> str:
@@ -105,11 +105,11 @@ def mask_syntax(text: str) -> str:
     return re.sub(r"[^\w .,:'()/+-]", "?", text)
 
 
-def _check_filters_unchanged(quarantine: Quarantine, parent: str, tree: str) -> None:
+def _check_filters_unchanged(staging: StagingRepository, parent: str, tree: str) -> None:
     """Refuse new attributes that would make the user's git store an existing file differently."""
-    paths = split_paths(quarantine.git.run("ls-tree", "-r", "-z", "--name-only", parent))
-    before = _read_filters(quarantine, parent, paths)
-    after = _read_filters(quarantine, tree, paths)
+    paths = split_paths(staging.git.run("ls-tree", "-r", "-z", "--name-only", parent))
+    before = _read_filters(staging, parent, paths)
+    after = _read_filters(staging, tree, paths)
     affected = [path for path in paths if before.get(path) != after.get(path)]
     if affected:
         raise ChangeRefusedError(
@@ -118,12 +118,12 @@ def _check_filters_unchanged(quarantine: Quarantine, parent: str, tree: str) -> 
         )
 
 
-def _read_filters(quarantine: Quarantine, source: str, paths: Sequence[str]) -> dict[str, str]:
+def _read_filters(staging: StagingRepository, source: str, paths: Sequence[str]) -> dict[str, str]:
     """Return the filter of each path that has one according to the tree or commit `source`."""
-    index = os.path.join(quarantine.path, "attributes-index")
-    quarantine.git.run("read-tree", source, GIT_INDEX_FILE=index)
+    index = os.path.join(staging.path, "attributes-index")
+    staging.git.run("read-tree", source, GIT_INDEX_FILE=index)
     arguments = ("check-attr", "--cached", "-z", "--stdin", "filter")
-    output = quarantine.git.run(*arguments, stdin=join_paths(paths), GIT_INDEX_FILE=index)
+    output = staging.git.run(*arguments, stdin=join_paths(paths), GIT_INDEX_FILE=index)
     fields = split_paths(output)
     filters = zip(fields[::3], fields[2::3], strict=True)
     return {path: name for path, name in filters if name not in ("unspecified", "unset")}

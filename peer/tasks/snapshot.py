@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from peer.core.deletion import delete_tree, is_real_directory
 from peer.tasks.bundles import store_pack
 from peer.tasks.git import SUBMODULE_MODE, BoundedOutput, Git, find_git, join_paths, split_paths
-from peer.tasks.mirror import Mirror, Quarantine, borrow_objects
+from peer.tasks.mirror import Mirror, StagingRepository, borrow_objects
 from peer.tasks.read_only import ChangeRefusedError, format_paths, list_changes, mask_syntax
 from protocol.errors import SomaError
 from protocol.records import record
@@ -89,15 +89,15 @@ def run_unconfined(readable: Sequence[str], writable: Sequence[str]) -> Sequence
 
 
 def take_snapshot(
-    directory: str, parent: str, mirror: Mirror, quarantine: Quarantine, confine: Confine
+    directory: str, parent: str, mirror: Mirror, staging: StagingRepository, confine: Confine
 ) -> Snapshot:
-    """Store the files of a working directory in a quarantine.
+    """Store the files of a working directory in a staging repository.
 
     Args:
         directory: The working directory. Ignored files are left out unless `parent` tracks them.
         parent: The commit on which the agent worked.
         mirror: The mirror that has `parent`.
-        quarantine: The repository that receives the objects.
+        staging: The repository that receives the objects.
         confine: Provides the sandbox for the process that reads `directory`.
 
     Raises:
@@ -106,7 +106,7 @@ def take_snapshot(
     """
     if not is_real_directory(directory):
         raise ChangeRefusedError("the working directory was deleted or replaced; redo the work")
-    output = _run_script(directory, parent, mirror, quarantine, confine)
+    output = _run_script(directory, parent, mirror, staging, confine)
     if not output.stdout.startswith(_STARTED):
         raise SomaError(f"cannot start git to save the working directory: {output.error}")
     # Git only warns about a directory that it cannot read, and its files would be lost silently.
@@ -126,11 +126,11 @@ def take_snapshot(
             f" content or the .git directory of {format_paths(nested_repositories)}"
         )
     try:
-        store_pack(quarantine, output.stdout[header.end() :], strict=True)
+        store_pack(staging, output.stdout[header.end() :], strict=True)
     except SomaError as failure:
         raise _refuse_unreadable(str(failure)) from failure
     snapshot = Snapshot(header["tree"].decode(), tuple(split_paths(os.fsdecode(header["ignored"]))))
-    return _remove_placeholders(quarantine.git, parent, snapshot)
+    return _remove_placeholders(staging.git, parent, snapshot)
 
 
 def _refuse_unreadable(reason: str) -> ChangeRefusedError:
@@ -141,26 +141,26 @@ def _refuse_unreadable(reason: str) -> ChangeRefusedError:
 
 
 def _run_script(
-    directory: str, parent: str, mirror: Mirror, quarantine: Quarantine, confine: Confine
+    directory: str, parent: str, mirror: Mirror, staging: StagingRepository, confine: Confine
 ) -> BoundedOutput:
-    scratch = os.path.join(os.path.dirname(quarantine.path), _SCRATCH)
+    scratch = os.path.join(os.path.dirname(staging.path), _SCRATCH)
     delete_tree(scratch)
     try:
         borrow_objects(os.path.join(scratch, "objects"), mirror)
-        quarantine.git.run("read-tree", parent, GIT_INDEX_FILE=os.path.join(scratch, "index"))
+        staging.git.run("read-tree", parent, GIT_INDEX_FILE=os.path.join(scratch, "index"))
         with open(os.path.join(scratch, "submodules"), "wb") as file:
-            file.write(os.fsencode(join_paths(_list_submodules(quarantine.git, parent))))
-        quarantine.git.run("config", "alias.snapshot", _SCRIPT)
+            file.write(os.fsencode(join_paths(_list_submodules(staging.git, parent))))
+        staging.git.run("config", "alias.snapshot", _SCRIPT)
         git = Git.isolated(
             directory,
-            GIT_DIR=quarantine.path,
+            GIT_DIR=staging.path,
             GIT_WORK_TREE=directory,
             GIT_INDEX_FILE=os.path.join(scratch, "index"),
             GIT_OBJECT_DIRECTORY=os.path.join(scratch, "objects"),
             SNAPSHOT_SCRATCH=scratch,
-            SNAPSHOT_PARENT=quarantine.git.resolve_tree(parent),
+            SNAPSHOT_PARENT=staging.git.resolve_tree(parent),
         )
-        prefix = confine([directory, quarantine.path, mirror.objects, find_git()], [scratch])
+        prefix = confine([directory, staging.path, mirror.objects, find_git()], [scratch])
         return git.run_bounded("snapshot", bytes_max=snapshot_bytes_max, prefix=prefix)
     finally:
         delete_tree(scratch)

@@ -24,7 +24,7 @@ from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks import Task
 from peer.tasks.bundles import Bundle, unpack_bundle
 from peer.tasks.git_rules import GitRules, read_rules
-from peer.tasks.mirror import Mirror, Quarantine, name_mirror, open_quarantine
+from peer.tasks.mirror import Mirror, StagingRepository, name_mirror, open_staging_repository
 from peer.tasks.queue import folder_of
 from peer.tasks.read_only import check_read_only_paths
 from peer.tasks.user_repository import UserRepository, name_branch
@@ -104,15 +104,16 @@ class TaskBranch:
         )
 
     @contextmanager
-    def open_quarantine(self) -> Iterator[Quarantine]:
-        """Create a quarantine that has the task's commits and rules."""
+    def open_staging_repository(self) -> Iterator[StagingRepository]:
+        """Create a staging repository that has the task's commits and rules."""
         object_format = self.mirror.git.read_object_format()
-        with open_quarantine(self.folder, object_format, self.read_rules(), self.mirror) as opened:
-            yield opened
+        rules = self.read_rules()
+        with open_staging_repository(self.folder, object_format, rules, self.mirror) as staging:
+            yield staging
 
-    def check_tree(self, quarantine: Quarantine, parent: str, tree: str) -> None:
+    def check_tree(self, staging: StagingRepository, parent: str, tree: str) -> None:
         """Raise ChangeRefusedError if a tree changes a filtered file or a submodule."""
-        check_read_only_paths(quarantine, parent, tree, (self.state.base, self.state.tip))
+        check_read_only_paths(staging, parent, tree, (self.state.base, self.state.tip))
 
     def merge_into_tip(self, commit: str) -> str:
         """Return a commit that contains both the tip and another commit.
@@ -198,19 +199,19 @@ class TaskBranch:
             SomaError: The bundle is invalid, or conflicts with newer commits on the branch.
         """
         self.adopt_user_commits()
-        with self.open_quarantine() as quarantine:
-            unpack_bundle(quarantine, bundle, strict=True)
-            git = quarantine.git
+        with self.open_staging_repository() as staging:
+            unpack_bundle(staging, bundle, strict=True)
+            git = staging.git
             commit = bundle.commit
             parent = git.query("merge-base", self.state.tip, commit)
             if not parent:
                 raise SomaError("the received commit is not based on the task's commits")
             tree = git.resolve_tree(commit)
-            self.check_tree(quarantine, parent, tree)
+            self.check_tree(staging, parent, tree)
             if commit != parent and git.run("rev-parse", f"{commit}^@") != parent:
                 message = f"Apply the result of {worker}\n\nTask {self._task_id}"
                 commit = git.create_commit(tree, [parent], worker, message)
-            self.mirror.fetch_from_quarantine(quarantine, commit)
+            self.mirror.fetch_from_staging(staging, commit)
         self.update(tip=self.merge_into_tip(commit))
         self.synchronize()
 
@@ -264,17 +265,15 @@ def receive_task(peer: Context, task: Task, bundle: Bundle, rules: GitRules) -> 
     folder = folder_of(peer, task.id)
     with _lock_task(folder):
         state = load_state(folder)
-        # This quarantine borrows no objects, so a bundle cannot refer to those of other tasks.
-        with open_quarantine(folder, bundle.object_format, GitRules(), None) as quarantine:
-            unpack_bundle(quarantine, bundle, strict=False)
-            root = quarantine.git.run(
-                "rev-list", "--first-parent", "--max-parents=0", bundle.commit
-            )
+        # This repository borrows no objects, so a bundle cannot refer to those of other tasks.
+        with open_staging_repository(folder, bundle.object_format, GitRules(), None) as staging:
+            unpack_bundle(staging, bundle, strict=False)
+            root = staging.git.run("rev-list", "--first-parent", "--max-parents=0", bundle.commit)
             mirror = _open_mirror(peer, name_mirror(task.options.keeper, root))
             if state is None or state.mirror != mirror.name or not os.path.isdir(mirror.path):
                 state = BranchState(mirror=mirror.name, base=bundle.commit, tip=bundle.commit)
             mirror.register_task(task.id, bundle.object_format)
-            mirror.fetch_from_quarantine(quarantine, bundle.commit)
+            mirror.fetch_from_staging(staging, bundle.commit)
         TaskBranch(peer, task, state, None).update(
             base=bundle.commit,
             tip=state.tip if state.base == bundle.commit else bundle.commit,

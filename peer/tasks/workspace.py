@@ -187,17 +187,17 @@ def _commit_snapshot(branch: TaskBranch, message: str, confine: Confine) -> str:
     """Return a commit in the mirror that has the files of the working directory."""
     directory = locate_workspace(branch.folder).directory
     previous = branch.state.workspace
-    with branch.open_quarantine() as quarantine:
-        snapshot = take_snapshot(directory, previous, branch.mirror, quarantine, confine)
+    with branch.open_staging_repository() as staging:
+        snapshot = take_snapshot(directory, previous, branch.mirror, staging, confine)
         branch.update(omitted_paths=format_paths(snapshot.omitted_paths))
         tree = snapshot.tree
-        if tree == quarantine.git.resolve_tree(previous):
+        if tree == staging.git.resolve_tree(previous):
             return previous
-        branch.check_tree(quarantine, previous, tree)
+        branch.check_tree(staging, previous, tree)
         # Another peer receives one commit, however many attempts it took here.
         parent = branch.state.base if branch.repository is None else previous
-        commit = quarantine.git.create_commit(tree, [parent], branch.author, message)
-        branch.mirror.fetch_from_quarantine(quarantine, commit)
+        commit = staging.git.create_commit(tree, [parent], branch.author, message)
+        branch.mirror.fetch_from_staging(staging, commit)
     return commit
 
 

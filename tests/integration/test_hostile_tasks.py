@@ -18,7 +18,7 @@ from peer.storage.task_options import Options
 from peer.tasks import bundles, claims, queue, spending, starting, team
 from peer.tasks.git import Git
 from peer.tasks.git_rules import GitRules
-from peer.tasks.mirror import open_quarantine
+from peer.tasks.mirror import open_staging_repository
 from peer.worker.attempt import name_of
 from peer.worker.loop import in_slot
 from peer.worker.methods import doing
@@ -176,8 +176,8 @@ def test_a_small_bundle_fills_no_disk(
     def unpack_head() -> None:
         git(repo, "bundle", "create", "-q", str(tmp_path / "bundle"), "HEAD")
         bundle = bundles.parse_bundle((tmp_path / "bundle").read_bytes())
-        with open_quarantine(str(tmp_path), "sha1", GitRules(), None) as quarantine:
-            bundles.unpack_bundle(quarantine, bundle, strict=False)
+        with open_staging_repository(str(tmp_path), "sha1", GitRules(), None) as staging:
+            bundles.unpack_bundle(staging, bundle, strict=False)
 
     unpack_head()
     if bomb in ("file", "history"):
