@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Mapping
-from contextlib import suppress
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from peer.core.context import Context
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 turns_an_hour_max = 6
 shown_chars_max = 8_000  # clients cut off what is longer than 10,000
 SYNC_MS = 60_000
+_LOCK_WAIT_MS = 1_000
 # Of a home: when a turn was prolonged lately, and which unread messages were shown in part.
 _TURNS, _CUT = "hook_turns", "hook_cut"
 
@@ -47,15 +49,26 @@ def answer(peer: Peer, event: str, said: Mapping[str, Any]) -> Answer:
     found = EVENTS[event](peer, event, said)
     is_over = EVENTS[event] is _end and found.value is None
     if "PEER_TASK" not in os.environ:  # of that its worker tells
-        _became(peer, "warm" if event == "SessionStart" else "idle" if is_over else "busy")
+        with _best_effort(peer, "record the session's state"):
+            _became(peer, "warm" if event == "SessionStart" else "idle" if is_over else "busy")
     return found
+
+
+@contextmanager
+def _best_effort(peer: Peer, action: str) -> Iterator[None]:
+    """Run a step whose failure must not change or delay the hook's answer (AGENT-2)."""
+    try:
+        with peer.home.db.limit_lock_wait(_LOCK_WAIT_MS):
+            yield
+    except (HomeError, OSError) as error:
+        sys.stderr.write(f"peer: could not {action}: {error}\n")
 
 
 def _became(peer: Peer, lifecycle: str) -> None:
     """For the next heartbeat; written once a minute while it stays the same."""
     said = f"{lifecycle} {peer.running.clock.wall_ms() // SYNC_MS * SYNC_MS}"
     if peer.home.state.text(SESSION) != said:
-        with suppress(HomeError), peer.home.transaction(durable=False):
+        with peer.home.transaction(durable=False):
             peer.home.state.put(SESSION, said)
 
 
@@ -73,7 +86,8 @@ def _before_tool(peer: Peer, event: str, said: Mapping[str, Any]) -> Answer:
     """Stop who is halted; else make sure that a halt is heard of within a minute or so."""
     why = halted(peer.running)
     if why is None:
-        _sync(peer)
+        with _best_effort(peer, "start a background sync"):
+            _sync(peer)
         return Answer(None)
     if event == "BeforeTool":
         return Answer({"decision": "deny", "reason": why})

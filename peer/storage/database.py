@@ -247,6 +247,15 @@ class Database:
         finally:
             self._version = None
 
+    @contextmanager
+    def limit_lock_wait(self, timeout_ms: int) -> Iterator[None]:
+        """Wait at most `timeout_ms` for another process's write lock inside the block."""
+        self.read(f"PRAGMA busy_timeout = {timeout_ms}")
+        try:
+            yield
+        finally:
+            self.read(f"PRAGMA busy_timeout = {BUSY_SECONDS * 1000:.0f}")
+
     def _preallocate(self) -> None:
         """Fill the log with zeros, in which SQLite finds no frame; inside a transaction.
 
@@ -402,7 +411,7 @@ def _statements(lines: Iterable[str]) -> Iterator[str]:
 def _sick(path: str, fault: str, code: int = 0) -> HomeError:
     """Only what has no other cause is damage: a repair puts the database aside."""
     if "locked" in fault:
-        return HomeError(f"{path} stayed locked for {BUSY_SECONDS:.0f} s; try again in a moment")
+        return HomeError(f"{path} is locked by another process; try again in a moment")
     if "full" in fault:
         return HomeError(f"the disk of {path} is full; make room and try again, nothing is lost")
     if "readonly" in fault or "unable to open" in fault or code & 0xFF == sqlite3.SQLITE_IOERR:

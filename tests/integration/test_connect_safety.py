@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import sqlite3
 import subprocess
 import sys
 import tomllib
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +17,7 @@ import pytest
 
 from peer.core.toml_editor import parse_toml
 from peer.core.version import PACKAGE_ROOT
+from tests import homes
 from tests.integration.scheduling import Tools
 from tests.integration.test_connect import files, write
 from tests.integration.test_python_command import plant_modules
@@ -307,6 +310,56 @@ def test_failed_hook_reports_and_blocks_only_tools(
         result = run_hook(cli, command)
         assert result.returncode == (2 if event == "PreToolUse" else 1)
         assert str(account / CLAUDE_SETTINGS) in result.stderr
+
+
+def connect_with_stale_tick(cli: Typist, account: Path) -> str:
+    """Connect Claude Code so that its next halt check is a full one, and return that command."""
+    cli("connect", "claude")
+    cli("tick", "--as", "claude")
+    homes.age_tick(cli.folder("claude") / "home.db", 120_000)
+    return read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
+
+
+@pytest.mark.parametrize("variable", ["PEER_NETWORK", "PEER_WORK_SLOTS", "PEER_RUN_POLL_S"])
+def test_halt_check_ignores_inherited_settings(cli: Typist, account: Path, variable: str) -> None:
+    """AGENT-2."""
+    command = connect_with_stale_tick(cli, account)
+    # With the lock held, no background sync starts that could outlive the test.
+    with closing(sqlite3.connect(cli.folder("claude") / "home.db")) as database:
+        database.execute("BEGIN IMMEDIATE")
+        result = run_hook(cli, command, **{variable: "/nonexistent"})
+    assert (result.returncode, result.stdout) == (0, "")
+    cli("halt")
+    assert '"deny"' in run_hook(cli, command, **{variable: "/nonexistent"}).stdout
+
+
+def test_halt_check_uses_peer_network_to_select_among_equal_addresses(cli: Typist) -> None:
+    other_share = str(cli.base / "other")
+    cli("network", "create", other_share, "--cluster", "lab", "--steward", "pia", "--no-passphrase")
+    cli("join", other_share, "--name", "core")
+    cli("halt", "--network", str(cli.share))
+    result = cli("hook", "PreToolUse", "--as", "core@lab", env={"PEER_NETWORK": str(cli.share)})
+    assert '"deny"' in result.out
+
+
+@pytest.mark.parametrize("is_halted", [False, True])
+def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
+    cli: Typist, account: Path, is_halted: bool
+) -> None:
+    """AGENT-2."""
+    if is_halted:
+        cli("connect", "claude")
+        cli("halt")
+        cli("hook", "PreToolUse", "--as", "claude")
+        command = read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
+    else:
+        command = connect_with_stale_tick(cli, account)
+    with closing(sqlite3.connect(cli.folder("claude") / "home.db")) as database:
+        database.execute("BEGIN IMMEDIATE")
+        result = run_hook(cli, command)
+    assert result.returncode == 0
+    assert ('"deny"' in result.stdout) == is_halted
+    assert is_halted or result.stderr
 
 
 def test_hanging_halt_check_fails_by_itself(cli: Typist) -> None:

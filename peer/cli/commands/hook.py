@@ -11,14 +11,17 @@ from typing import Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import GIVEN, common
 from peer.cli.where import Where
 from peer.connect import hooks
 from peer.connect.before_tool import BEFORE_TOOL_EVENTS
+from protocol.errors import UsageError
 
 # An agent program runs the tool if its hook times out, so the hook has to fail before that. This
 # must stay below the timeout in `peer.connect.agents`.
 HALT_CHECK_TIMEOUT_SECONDS = 15
+# These variables tell the hook who started it. All other PEER_ variables are ignored.
+_CALLER_VARIABLES = ("PEER_AGENT", "PEER_TASK")
 
 
 @click.command(epilog=output.examples("peer hook Stop --as claude"))
@@ -52,9 +55,29 @@ def _abort_halt_check() -> None:
         os._exit(1)
 
 
+def _ignore_inherited_settings(where: Where) -> None:
+    """Drop the settings and the network that the agent's environment names.
+
+    An agent inherits them from a shell, or from the worker of another network. They could make the
+    hook or its background sync fail, and a failed halt check blocks every tool.
+    """
+    for name in list(os.environ):
+        if name.startswith("PEER_") and name not in _CALLER_VARIABLES:
+            del os.environ[name]
+    if "network_option" in click.get_current_context().meta.get(GIVEN, {}):
+        return
+    inherited_network = where.network
+    where.network = None
+    try:
+        where.identity()
+    except UsageError:  # Only PEER_NETWORK can select one of several peers with the same address.
+        where.network = inherited_network
+
+
 def _answer_hook(where: Where, event: str) -> None:
     from peer.core import lock
 
+    _ignore_inherited_settings(where)
     peer, said = where.peer(), _said()
     shows = event in ("Stop", "AfterAgent")
     with lock.held(peer.folder if shows else None, "hook.lock") as alone:
