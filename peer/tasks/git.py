@@ -29,6 +29,7 @@ from protocol.errors import SomaError, UsageError
 from protocol.records import record
 
 SUBMODULE_MODE = "160000"
+NO_FILTER = ("unspecified", "unset")  # The output of `git check-attr` for a path without a filter.
 bounded_seconds_max = 300
 
 _MIN_VERSION = (2, 32)  # Older versions ignore GIT_CONFIG_GLOBAL.

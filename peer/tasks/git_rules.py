@@ -31,19 +31,22 @@ class GitRules:
     settings: tuple[tuple[str, str], ...] = ()
 
 
-def read_rules(git_directory: str) -> GitRules:
-    """Read the rules that the user's own git applies in a repository."""
-    git = Git.with_user_config(git_directory, GIT_DIR=git_directory)
-    global_excludes = _read_global_file(git, "core.excludesFile", "ignore", git_directory)
+def read_rules(git: Git, git_directory: str, working_tree: str) -> GitRules:
+    """Read the rules that the user's own git applies in a repository.
+
+    Args:
+        git: A runner that reads the user's configuration for the working tree.
+        git_directory: The git directory that all worktrees of the repository share.
+        working_tree: The directory from which relative paths in the configuration start.
+    """
+    global_excludes = _read_global_file(git, "core.excludesFile", "ignore", working_tree)
     info_excludes = _read_file(os.path.join(git_directory, "info", "exclude"))
     settings = {
         name: git.query("config", "--type=bool-or-str", name) for name in _LINE_ENDING_SETTINGS
     }
     return GitRules(
         excludes=f"{global_excludes}\n{info_excludes}\n",
-        global_attributes=_read_global_file(
-            git, "core.attributesFile", "attributes", git_directory
-        ),
+        global_attributes=_read_global_file(git, "core.attributesFile", "attributes", working_tree),
         info_attributes=_read_file(os.path.join(git_directory, "info", "attributes")),
         settings=tuple((name, value) for name, value in settings.items() if value),
     )
@@ -71,13 +74,13 @@ def install_rules(rules: GitRules, git_directory: str) -> None:
         git.run("config", name, value)
 
 
-def _read_global_file(git: Git, setting: str, default_name: str, git_directory: str) -> str:
+def _read_global_file(git: Git, setting: str, default_name: str, working_tree: str) -> str:
     config_home = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     path = git.query("config", "--type=path", setting)
     if not path:
         return _read_file(os.path.join(config_home, "git", default_name))
     # Git resolves a relative path from the top of the working tree.
-    return _read_file(os.path.join(os.path.dirname(git_directory), path))
+    return _read_file(os.path.join(working_tree, path))
 
 
 def _read_file(path: str) -> str:

@@ -6,6 +6,7 @@ submodule's commits live in another repository, which a result cannot carry.
 
 A path counts as filtered if it is so before the change, after it, or in any reference commit. A
 task therefore gains nothing by removing the attribute, in the same attempt or in an earlier one.
+On the submitter, the uncommitted attributes in the user's working tree and index count as well.
 """
 
 from __future__ import annotations
@@ -14,8 +15,9 @@ import os
 import re
 from collections.abc import Collection, Sequence
 
-from peer.tasks.git import SUBMODULE_MODE, Git, join_paths, split_paths
+from peer.tasks.git import NO_FILTER, SUBMODULE_MODE, Git, join_paths, split_paths
 from peer.tasks.mirror import StagingRepository
+from peer.tasks.user_repository import UserRepository
 from protocol.errors import SomaError
 from protocol.records import record
 
@@ -54,7 +56,11 @@ def list_changes(git: Git, old_tree: str, new_tree: str) -> list[Change]:
 
 
 def check_read_only_paths(
-    staging: StagingRepository, parent: str, tree: str, references: Collection[str]
+    staging: StagingRepository,
+    parent: str,
+    tree: str,
+    references: Collection[str],
+    repository: UserRepository | None,
 ) -> None:
     """Verify that a tree leaves all filtered files and submodules as they are.
 
@@ -63,6 +69,7 @@ def check_read_only_paths(
         parent: The commit on which the change was made.
         tree: The changed tree.
         references: Other commits whose `.gitattributes` apply, such as the task's base.
+        repository: The user's repository, or None if another peer submitted the task.
 
     Raises:
         ChangeRefusedError: A read-only path was added, changed or deleted.
@@ -83,6 +90,8 @@ def check_read_only_paths(
     filtered: set[str] = set()
     for source in {parent, tree, *references}:
         filtered.update(_read_filters(staging, source, paths))
+    if repository is not None:
+        filtered.update(repository.list_filtered_paths(paths))
     if filtered:
         raise ChangeRefusedError(
             "files with a git filter (such as git-crypt or LFS) are read-only in tasks; undo the"
@@ -126,4 +135,4 @@ def _read_filters(staging: StagingRepository, source: str, paths: Sequence[str])
     output = staging.git.run(*arguments, stdin=join_paths(paths), GIT_INDEX_FILE=index)
     fields = split_paths(output)
     filters = zip(fields[::3], fields[2::3], strict=True)
-    return {path: name for path, name in filters if name not in ("unspecified", "unset")}
+    return {path: name for path, name in filters if name not in NO_FILTER}

@@ -23,6 +23,7 @@ from peer.core.context import Context
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.tasks import Task
 from peer.tasks.bundles import Bundle, unpack_bundle
+from peer.tasks.git import Git
 from peer.tasks.git_rules import GitRules, read_rules
 from peer.tasks.mirror import Mirror, StagingRepository, name_mirror, open_staging_repository
 from peer.tasks.queue import folder_of
@@ -96,9 +97,12 @@ class TaskBranch:
     def read_rules(self) -> GitRules:
         """Return the excludes, attributes and line ending settings that apply to the task."""
         if self.repository is not None:
-            return read_rules(self.repository.git_directory)
+            git_directory = self.repository.git_directory
+            working_tree = self.repository.find_working_tree() or os.path.dirname(git_directory)
+            return read_rules(self.repository.git, git_directory, working_tree)
+        git = Git.with_user_config(self.mirror.path, GIT_DIR=self.mirror.path)
         return replace(
-            read_rules(self.mirror.path),
+            read_rules(git, self.mirror.path, self.mirror.path),
             global_attributes=self.state.global_attributes,
             info_attributes=self.state.info_attributes,
         )
@@ -113,7 +117,8 @@ class TaskBranch:
 
     def check_tree(self, staging: StagingRepository, parent: str, tree: str) -> None:
         """Raise ChangeRefusedError if a tree changes a filtered file or a submodule."""
-        check_read_only_paths(staging, parent, tree, (self.state.base, self.state.tip))
+        references = (self.state.base, self.state.tip)
+        check_read_only_paths(staging, parent, tree, references, self.repository)
 
     def merge_into_tip(self, commit: str) -> str:
         """Return a commit that contains both the tip and another commit.

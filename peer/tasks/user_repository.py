@@ -7,9 +7,10 @@ never changed, so a branch that is checked out is never moved.
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from contextlib import suppress
 
-from peer.tasks.git import Git, GitError
+from peer.tasks.git import NO_FILTER, Git, GitError, join_paths, split_paths
 from protocol.errors import SomaError, UsageError
 
 _BRANCH_PREFIX = "peer/"
@@ -55,6 +56,27 @@ class UserRepository:
     def resolve_branch(self, branch: str) -> str:
         """Return the commit of a branch, or an empty string if the branch does not exist."""
         return self.git.resolve_commit(f"refs/heads/{branch}")
+
+    def find_working_tree(self) -> str | None:
+        """Return the top directory of the working tree that contains `path`, if there is one."""
+        if self.git.run("rev-parse", "--is-inside-work-tree") != "true":
+            return None
+        return self.git.run("rev-parse", "--show-toplevel")
+
+    def list_filtered_paths(self, paths: Sequence[str]) -> set[str]:
+        """Return the paths that have a filter according to the user's working tree or index.
+
+        Args:
+            paths: Paths relative to the top of the repository. They need not exist.
+        """
+        prefix = self.git.run("rev-parse", "--show-cdup")
+        stdin = join_paths([prefix + path for path in paths])
+        filtered: set[str] = set()
+        for options in ((), ("--cached",)):
+            output = self.git.run("check-attr", *options, "-z", "--stdin", "filter", stdin=stdin)
+            filters = zip(paths, split_paths(output)[2::3], strict=True)
+            filtered.update(path for path, name in filters if name not in NO_FILTER)
+        return filtered
 
     def is_shallow(self) -> bool:
         """Return whether older commits are missing."""

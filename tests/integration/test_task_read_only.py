@@ -119,6 +119,41 @@ def test_attributes_outside_the_commits_apply(
         run_attempt(shop, shop.add(), _ADD_SECRET)
 
 
+@pytest.mark.parametrize("state", ["untracked", "staged", "only staged"])
+@pytest.mark.parametrize("directory", ["", "subdirectory"])
+def test_uncommitted_attributes_apply(shop: Shop, state: str, directory: str) -> None:
+    """TEAM-62."""
+    attributes = shop.repo / ".gitattributes"
+    attributes.write_text("/new.secret filter=crypt\n")
+    if state != "untracked":
+        git(shop.repo, "add", ".gitattributes")
+    if state == "only staged":
+        attributes.write_text("")
+    (shop.repo / directory).mkdir(exist_ok=True)
+    task = queue.add(shop.peer, "add it", options=Options(repo=str(shop.repo / directory)))
+    assert run_attempt(shop, task, "touch plain").changed_files == ("plain",)
+    with pytest.raises(ChangeRefusedError):
+        run_attempt(shop, task, _ADD_SECRET)
+    assert_no_plaintext(shop.repo, *shop.list_mirrors())
+
+
+@pytest.mark.parametrize("scope", ["--local", "--worktree"])
+def test_relative_attributes_file_of_a_linked_worktree_applies(
+    shop: Shop, tmp_path: Path, scope: str
+) -> None:
+    """TEAM-62: the rule is also among those that a remote worker receives."""
+    worktree = tmp_path / "linked"
+    git(shop.repo, "config", "extensions.worktreeConfig", "true")
+    git(shop.repo, "worktree", "add", "-q", str(worktree))
+    git(worktree, "config", scope, "core.attributesFile", ".rules")
+    (worktree / ".rules").write_text(_RULE)
+    task = queue.add(shop.peer, "add it", options=Options(repo=str(worktree)))
+    with pytest.raises(ChangeRefusedError):
+        run_attempt(shop, task, _ADD_SECRET)
+    with open_branch(shop.peer, task) as branch:
+        assert branch.read_rules().global_attributes == _RULE
+
+
 def test_a_global_filter_decrypts_nothing_for_the_agent(shop: Shop, global_config: Path) -> None:
     shop.commit_files({".gitattributes": _RULE, "old.secret": "ciphertext"})
     (global_config / "config").write_text('[filter "crypt"]\nsmudge = echo plaintext\n')
