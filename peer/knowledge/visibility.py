@@ -9,7 +9,8 @@ The rules, in order:
 
 1. No reader sees a direct message. Encrypted items are never stored as knowledge.
 2. No reader sees an item that awaits approval, or that its author retracted or erased.
-3. A reader in another cluster does not see an item with the topic `local`, or an answer to one.
+3. A reader in another cluster does not see an item with the topic `local`, or an item that builds
+   on one at any depth: an answer, correction, derived insight, endorsement, dispute or retraction.
 4. A reader in another cluster does not see an item that a charter's `carry` rule holds back.
 5. An answer repeats the text of the items that it cites, so it is hidden if one of them is.
 
@@ -51,7 +52,7 @@ def filter_visible(peer: Context, readers: Collection[str], nodes: Iterable[Node
     hidden |= peer.home.messages.find_withheld({*cited_ids, *(node.id for node in candidates)})
     hidden |= _find_retracted(peer, items)
     if any(is_external(peer, reader) for reader in readers):
-        hidden |= _find_local(peer, items)
+        hidden |= knowledge.find_topic_closure(STAYS)
         hidden |= _find_blocked_by_charter(peer, items)
     return [
         node for node in candidates if hidden.isdisjoint((node.id, *citations.get(node.id, ())))
@@ -84,16 +85,6 @@ def _find_retracted(peer: Context, nodes: Sequence[Node]) -> set[str]:
         for item_id, links in retractions.items()
         if any(link.author == authors[item_id] for link in links)
     }
-
-
-def _find_local(peer: Context, nodes: Sequence[Node]) -> set[str]:
-    """Return the ids of the items with the topic `local`, and of the answers to such items."""
-    knowledge = peer.home.knowledge
-    question_ids = {node.id: node.item.head.re or "" for node in nodes if node.kind == Answer.kind}
-    items = [*nodes, *knowledge.many(set(question_ids.values())).values()]
-    topics = knowledge.topics_of([node.n for node in items])
-    local_ids = {node.id for node in items if STAYS in topics.get(node.n, ())}
-    return {node.id for node in nodes if local_ids & {node.id, question_ids.get(node.id)}}
 
 
 def _find_blocked_by_charter(peer: Context, nodes: Sequence[Node]) -> set[str]:

@@ -247,6 +247,18 @@ class Knowledge:
                 found[n].append(topic)
         return found
 
+    def find_topic_closure(self, topic: str) -> set[str]:
+        """Return the ids of the items with a topic, and of all that link to them at any depth."""
+        rows = self._db.read(
+            "WITH RECURSIVE closure (id) AS ("
+            " SELECT node.id FROM about JOIN node ON node.n = about.node WHERE about.topic = ?"
+            " UNION SELECT node.id FROM closure JOIN edge ON edge.target = closure.id"
+            " JOIN node ON node.n = edge.source"
+            ") SELECT id FROM closure",
+            topic,
+        )
+        return {item_id for (item_id,) in rows}
+
     def said_of(self, ids: Collection[str], those: Sequence[Link] = LINKS) -> dict[str, list[Said]]:
         """What items say of these ids (`those` links), but for what their own authors took back.
 

@@ -13,7 +13,15 @@ from peer.mail.replies import retract
 from peer.storage.task_options import Options
 from peer.tasks import queue, team
 from protocol.governance.documents import Charter, Goal, Rule
-from protocol.messages import Announcement, Answer, Endorsement, Insight, Mentoring, Question
+from protocol.messages import (
+    Announcement,
+    Answer,
+    Dispute,
+    Endorsement,
+    Insight,
+    Mentoring,
+    Question,
+)
 from protocol.page import ALL
 from tests import homes
 from tests.integration.test_links import linked, rounds
@@ -182,6 +190,24 @@ def test_published_answer_is_not_forwarded_if_it_cites_a_hidden_insight(publish:
     rounds([lab, region], 5)
 
     assert [node.id for node in homes.knowledge(region.peers["ada"], "answer")] == [plain_id]
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_items_that_build_on_a_local_insight_stay_in_the_cluster(is_local: bool) -> None:
+    """KNOW-13, LINK-10."""
+    lab, region = linked("lab", "eu")
+    original = Insight(text="the door has a code", topics=("local",) if is_local else ())
+    [original_id] = lab.send("core", ALL, original).ids
+    [correction_id] = lab.send("core", ALL, Insight(text="new code", supersedes=(original_id,))).ids
+    [derived_id] = lab.send("core", ALL, Insight(text=SECRET_TEXT, derived=(correction_id,))).ids
+    lab.round()
+    [dispute_id] = lab.send("ada", ALL, Dispute(because="it changed"), re=correction_id).ids
+    rounds([lab, region], 8)
+
+    assert has_secret(region.peers["ada"]) != is_local
+    for item_id in (correction_id, derived_id, dispute_id):
+        assert is_visible(lab.peers["core"], item_id, "ada@lab")
+        assert is_visible(lab.peers["core"], item_id, "ada@eu") != is_local
 
 
 def test_answer_to_a_local_question_is_visible_only_inside_the_cluster() -> None:
