@@ -28,7 +28,7 @@ from peer.governance.goals import policy_for
 from peer.governance.in_force import authorization
 from peer.knowledge.beliefs import Beliefs
 from peer.storage.knowledge import Node
-from protocol.messages import Answer, Retraction
+from protocol.messages import Answer, Item, Question, Retraction
 from protocol.relay import STAYS, cluster_of
 
 
@@ -63,6 +63,14 @@ def build_reader_beliefs(peer: Context, readers: Collection[str]) -> Beliefs:
     """Build a view of the peer's knowledge that returns only the items that `readers` may see."""
     visible = partial(filter_visible, peer, readers)
     return Beliefs(peer.home, peer.address, peer.clock.wall_ms(), visible)
+
+
+def list_reply_readers(item: Item) -> set[str]:
+    """Return the peers that a reply to an item can reach: its author, and any peer it asks for."""
+    readers = {item.head.author}
+    if isinstance(item.body, Question) and item.body.asker is not None:
+        readers.add(item.body.asker)
+    return readers
 
 
 def is_external(peer: Context, address: str) -> bool:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from peer.core.context import Context
+from peer.knowledge.visibility import list_reply_readers
 from peer.storage.tasks import Task
 from peer.tasks import rights
+from protocol.messages import stored_item
 
 
 def list_readers(peer: Context, task: Task) -> set[str]:
     """Return the full addresses of the other peers that a task's result can reach.
 
-    These are the submitter, earlier assignees and the author of the question that the task answers.
+    These are the submitter, earlier assignees and the readers of the answer that the task writes.
     A subtask inherits the readers of its ancestors, because their agents read its result.
 
     Raises:
@@ -20,5 +22,9 @@ def list_readers(peer: Context, task: Task) -> set[str]:
     for ancestor in peer.home.tasks.causes(task):
         readers |= rights.others(peer, ancestor)
         if ancestor.options.question:
-            readers.add(peer.home.messages.get(ancestor.options.question).author)
+            question = peer.home.messages.get(ancestor.options.question)
+            if question.has_content:
+                readers |= list_reply_readers(stored_item(question.data, bool(question.understood)))
+            else:
+                readers.add(question.author)
     return readers

@@ -18,7 +18,7 @@ from peer.governance.goals import policy_for
 from peer.governance.in_force import authorization, living_members
 from peer.knowledge import starter
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.visibility import build_reader_beliefs, is_external
+from peer.knowledge.visibility import build_reader_beliefs, is_external, list_reply_readers
 from peer.mail import encryption
 from peer.storage import mentoring
 from peer.storage.received import New
@@ -50,7 +50,9 @@ class HomeView:
 
     def __init__(self, peer: Context, received: Received) -> None:
         self._peer = peer
-        self._readers = _list_readers(received)
+        self._readers = list_reply_readers(received.item)
+        if received.cause is not None:
+            self._readers |= list_reply_readers(received.cause)
 
     @property
     def address(self) -> str:
@@ -138,16 +140,6 @@ class HomeView:
     def agreed(self) -> Mapping[str, str]:
         """What my cluster agreed on: key → value."""
         return {key: one.value for key, one in tally.agreed(self._peer).items()}
-
-
-def _list_readers(received: Received) -> set[str]:
-    """Return the peers that a reply can reach: the sender, and any peer that it asks for."""
-    readers: set[str] = set()
-    for item in filter(None, (received.item, received.cause)):
-        readers.add(item.head.author)
-        if isinstance(item.body, Question) and item.body.asker is not None:
-            readers.add(item.body.asker)
-    return readers
 
 
 def act(peer: Context, report: Report, may_go_on: Callable[[], bool]) -> None:

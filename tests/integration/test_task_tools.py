@@ -189,7 +189,7 @@ def recall_as_agent(peer: Typist, query: str) -> str:
     return results[0]
 
 
-@pytest.mark.parametrize("origin", ["question", "keeper", "assignee"])
+@pytest.mark.parametrize("origin", ["question", "referral", "keeper", "assignee"])
 @pytest.mark.parametrize(("reader", "sees_local"), [("scout@lab", True), ("pia@plant", False)])
 def test_recall_in_a_task_shows_local_insights_only_for_a_reader_in_the_cluster(
     peer: Typist, at_task: Any, origin: str, reader: str, sees_local: bool
@@ -199,10 +199,13 @@ def test_recall_in_a_task_shows_local_insights_only_for_a_reader_in_the_cluster(
     peer("share", "--as", "core", "The copper safe opens with 4711.", "--topic", "local")
     retracted = peer("share", "--as", "core", "Copper is in hall 9.", "--json").json["ids"][0]
     peer("knowledge", "retract", "--as", "core", retracted)
-    head = Head(author=reader, kind=Question.kind, salt="a" * 26, at=1)
-    question = compose(head, Question(text="Where is it?"))
+    is_referral = origin == "referral"
+    author = "librarian@lab" if is_referral else reader
+    head = Head(author=author, kind=Question.kind, salt="a" * 26, at=1)
+    question = compose(head, Question(text="Where is it?", asker=reader if is_referral else None))
     options = {
         "question": Options(question=question.id),
+        "referral": Options(question=question.id),
         "keeper": Options(keeper=reader),
         "assignee": Options(),
     }
