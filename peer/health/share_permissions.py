@@ -6,7 +6,8 @@ this account owns. For all other paths the finding shows the command that their 
 
 Anyone can change the folder between the check and the repair, so the repair follows no link and
 checks the opened file again. The mode of the shared folder's own directory is never changed: it is
-how a team keeps other accounts out.
+how a team keeps other accounts out. A setgid directory with full group access serves the same
+purpose, so it is reported but not opened to other accounts.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from registry.share import is_listed
 _CHECK = "shared folder"
 _MAX_PATHS = 20_000
 _MAX_PATHS_SHOWN = 5
+_GROUP_SHARED = stat.S_ISGID | stat.S_IRWXG
 _OTHERS_ENTER = stat.S_IROTH | stat.S_IXOTH
 
 
@@ -54,6 +56,13 @@ class _Defect(NamedTuple):
         if self.parts[0] == layout.PEERS and len(self.parts) > 1:
             return f"{self.parts[1]}: folder"
         return _CHECK
+
+    @property
+    def is_group_restricted(self) -> bool:
+        """Whether this directory is set up for one group, and a repair would admit others."""
+        mode = self.status.st_mode
+        is_set_up_for_group = stat.S_ISDIR(mode) and mode & _GROUP_SHARED == _GROUP_SHARED
+        return is_set_up_for_group and bool(self.rule.mode & stat.S_IRWXO & ~mode)
 
     @property
     def repaired_mode(self) -> int:
@@ -103,9 +112,10 @@ def check_share_permissions(identity: Identity) -> Findings:
             f"only its owner can enter {root}",
             f"if members use other accounts, its owner runs `chmod go+rx {shlex.quote(root)}`",
         )
-    groups: dict[tuple[str, int], list[_Defect]] = {}
+    groups: dict[tuple[str, int, bool], list[_Defect]] = {}
     for defect in _find_defects(root):
-        groups.setdefault((defect.check, defect.status.st_uid), []).append(defect)
+        key = (defect.check, defect.status.st_uid, defect.is_group_restricted)
+        groups.setdefault(key, []).append(defect)
     for defects in groups.values():
         yield _describe_defects(root, defects, is_shared=is_shared)
 
@@ -145,7 +155,7 @@ def _matches_type(status: os.stat_result, rule: _Rule) -> bool:
 
 
 def _describe_defects(root: str, defects: Sequence[_Defect], *, is_shared: bool) -> Finding:
-    """Build one finding from defects that have the same check name and the same owner."""
+    """Build one finding from defects with the same check name, owner and group restriction."""
     check = defects[0].check
     owner = defects[0].status.st_uid
     shown = defects[:_MAX_PATHS_SHOWN]
@@ -156,6 +166,12 @@ def _describe_defects(root: str, defects: Sequence[_Defect], *, is_shared: bool)
     )
     if len(defects) > len(shown):
         names += f" and {len(defects) - len(shown)} more"
+    if defects[0].is_group_restricted:
+        return warn(
+            check,
+            f"accounts outside the directory's group lack access in {root}: {names}",
+            f"if a member's account is not in that group, the owner runs `{commands}`",
+        )
     text = f"wrong permissions for sharing with other accounts in {root}: {names}"
     report = bad if is_shared and any(map(_blocks_reading, defects)) else warn
     if owner == os.geteuid():

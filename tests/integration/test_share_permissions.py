@@ -33,15 +33,28 @@ def list_problems(report: Any) -> list[dict[str, Any]]:
     ]
 
 
-def test_doctor_reports_and_repairs_a_closed_peers_directory(peer: Typist) -> None:
+@pytest.mark.parametrize("mode", [0o2770, 0o3770, 0o2775], ids=oct)
+def test_doctor_only_warns_about_a_directory_restricted_to_a_group(peer: Typist, mode: int) -> None:
     """LAYOUT-13."""
     peers = peer.share / "peers"
-    peers.chmod(0o700)
+    peers.chmod(mode)
+    (peer.share / "orders").chmod(0o700)
+    [problem] = list_problems(peer("doctor", "--fix", "--json").json)
+    assert (problem["level"], problem["safe"]) == ("warn", False)
+    assert f"chmod 3777 {peers}" in problem["mend"]
+    assert (get_mode(peers), get_mode(peer.share / "orders")) == (mode, 0o1777)
+
+
+@pytest.mark.parametrize("mode", [0o700, 0o750, 0o770, 0o2750], ids=oct)
+def test_doctor_reports_and_repairs_a_closed_peers_directory(peer: Typist, mode: int) -> None:
+    """LAYOUT-13."""
+    peers = peer.share / "peers"
+    peers.chmod(mode)
     [problem] = list_problems(peer("doctor", "--json", code=1).json)
     assert (problem["level"], problem["safe"]) == ("bad", True)
-    assert get_mode(peers) == 0o700
+    assert get_mode(peers) == mode
     assert list_problems(peer("doctor", "--fix", "--json").json) == []
-    assert get_mode(peers) == 0o1777
+    assert get_mode(peers) == mode | 0o1777
 
 
 def test_doctor_restores_the_mode_of_everything_that_peers_write(peer: Typist) -> None:
