@@ -46,8 +46,7 @@ def check_client_peer(peer: Peer) -> None:
 
 def card(peer: Peer, name: str, url: str) -> Row:
     """Who `name` is and what it knows about, as it published; NotFoundError for no other member."""
-    if name not in [one.name for one in peer.peers() if not one.left]:
-        raise NotFoundError(f"nobody here is called {name}")
+    _check_member(peer, name)
     published = peer.feed(name, limit=200)
     topics = Counter(topic for one in published for topic in one.more.get("topics", ()))
     known = [topic for topic, _ in topics.most_common(_topics_max)]
@@ -91,7 +90,14 @@ def answer(peer: Peer, name: str, data: bytes) -> Row:
     return {"jsonrpc": "2.0", "id": number, "result": result}
 
 
+def _check_member(peer: Peer, name: str) -> None:
+    """Raise NotFoundError unless `name` is another member of the cluster. `all` is not one."""
+    if not any(member.name == name and not member.left for member in peer.peers()):
+        raise NotFoundError(f"no other member is named {name}; `peer peers` lists the members")
+
+
 def _send(peer: Peer, name: str, params: Row) -> str:
+    _check_member(peer, name)
     message = _members(params.get("message"))
     parts = message.get("parts")
     texts = [_members(part).get("text") for part in parts] if isinstance(parts, list) else []
@@ -105,6 +111,10 @@ def _send(peer: Peer, name: str, params: Row) -> str:
     with _SENDING:
         sent = _load_sent(peer)
         if key not in sent or not message.get("messageId"):
+            if re is not None and re not in sent.values():
+                raise NotFoundError(
+                    f"unknown task or context {re[:40]}; use an id that SendMessage returned"
+                )
             message_id = peer.send(name, "\n".join(said), reply_to=re).ids[0]
             if key in sent:  # An earlier call without a `messageId` keeps its own entry.
                 key = message_id

@@ -145,6 +145,24 @@ def test_a2a_client_cannot_read_other_messages_of_its_peer(scout: Visitor) -> No
     assert call(scout, "GetTask", id=message_id)["error"]["code"] == -32001
 
 
+@pytest.mark.parametrize("name", ["all", "core,librarian", "nobody"])
+def test_a2a_client_can_write_only_to_a_member(scout: Visitor, name: str) -> None:
+    assert "error" in call(scout, "SendMessage", name, message={"parts": [{"text": "hello"}]})
+    with scout.site.peer() as peer:
+        assert (peer.feed("scout"), peer.outbox()) == ([], [])
+
+
+@pytest.mark.parametrize("field", ["contextId", "taskId"])
+@pytest.mark.parametrize("length", [4, None])
+def test_a2a_client_cannot_join_other_conversations_of_its_peer(
+    scout: Visitor, field: str, length: int | None
+) -> None:
+    with scout.site.peer() as peer:
+        [message_id] = peer.send("core", "typed by the owner").ids
+    message = {field: message_id[:length], "parts": [{"text": "hello"}]}
+    assert call(scout, "SendMessage", message=message)["error"]["code"] == -32001
+
+
 def test_calls_without_a_message_id_are_separate_tasks(scout: Visitor) -> None:
     message = {"parts": [{"text": "again"}]}
     task_ids = {call(scout, "SendMessage", message=message)["result"]["task"]["id"] for _ in "ab"}
