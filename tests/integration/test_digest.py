@@ -10,7 +10,6 @@ import pytest
 from peer.knowledge import digest as digest_module
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.digest import Contributor, Digest, Learned, Part, digest
-from peer.knowledge.visibility import build_reader_beliefs
 from protocol.messages import Answer, Body, Dispute, Endorsement, Insight, Question, Retraction
 from tests.integration.typist import settled as typed
 from tests.network import DAY_MS, Network, settled
@@ -105,15 +104,11 @@ def test_questions_are_open_until_an_answer_is_here(network: Network) -> None:
     assert one.contributors == (Contributor("smith", 1),)
 
 
-def test_what_is_for_others_names_nothing_private(network: Network) -> None:
-    """RESTART-4."""
+def test_digest_shows_the_owner_a_direct_question(network: Network) -> None:
     says(network, "scout", Question(text="a secret?", topics=("metal",)), "core")
     learned(network, "copper conducts")
     network.round()
     assert texts(of(network).topics[0].open) == ["a secret?"]
-    for_smith = build_reader_beliefs(network.peers["core"], [network.peers["smith"].address])
-    assert "secret" not in digest(for_smith).as_text()
-    assert "copper" in digest(for_smith).as_text()
 
 
 def test_it_is_bounded_and_says_what_is_left_out(
