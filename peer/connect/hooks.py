@@ -155,10 +155,12 @@ def _sync(peer: Peer) -> None:
         state.put("hook_tick", now)
     home = home_of(peer.folder)
     command = [*PEER_COMMAND, "tick", "--home", home, "--as", peer.address]
+    # The session may have inherited another agent's name, under which this tick would be refused.
+    environment = {**os.environ, "PEER_AGENT": peer.address, "PEER_TASK": ""}
     quiet = subprocess.DEVNULL
     subprocess.Popen(
         [*command, "--network", peer.identity.share],
-        stdin=quiet, stdout=quiet, stderr=quiet, start_new_session=True,
+        stdin=quiet, stdout=quiet, stderr=quiet, env=environment, start_new_session=True,
     )  # fmt: skip
 
 

@@ -40,9 +40,9 @@ def unconfined() -> Iterator[Typist]:
 @pytest.fixture
 def account(unconfined: Typist) -> Typist:
     """The same user on a machine with a sandbox."""
-    programs = (str(SRT_DIRECTORY / "srt"), "node", "bwrap", "socat", "rg")
+    programs = (str(SRT_DIRECTORY / "srt"), "node", "bwrap", "socat", "rg", "curl")
     if not all(map(find_program, programs)):
-        reason = "install bubblewrap, socat and ripgrep, and run `make sandbox`"
+        reason = "install bubblewrap, socat, ripgrep and curl, and run `make sandbox`"
         if os.environ.get("REQUIRE_SANDBOX"):
             pytest.fail(reason)
         pytest.skip(reason)

@@ -105,7 +105,6 @@ def test_python_toolchain_works_in_the_sandbox(account: Typist) -> None:
     assert run_shell(account, command) == "42"
 
 
-@pytest.mark.skipif(not find_program("curl"), reason="needs curl")
 def test_only_allowed_hosts_are_reachable(account: Typist) -> None:
     with serve_http() as port:
         command = fetch_through_proxy("127.0.0.1", port)
