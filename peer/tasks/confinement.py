@@ -56,7 +56,8 @@ def select_sandbox_mode(peer: Context, options: Options, *, trusted: bool) -> Sa
 
 def runs_unconfined(peer: Context, task: Task) -> bool:
     """Return whether a worker on this machine would run a task's commands without a sandbox."""
-    if task.worker:  # Another peer or a person has taken it.
+    # A task that was taken here can be given up again, and then runs with its notes.
+    if task.worker not in (None, "", peer.address):
         return False
     mode = select_sandbox_mode(peer, task.options, trusted=is_trusted(peer, task))
     return mode in ("off", "unavailable")

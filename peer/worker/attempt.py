@@ -12,6 +12,7 @@ from shlex import split
 from typing import IO
 
 from peer.core import lock
+from peer.core.clock import pause
 from peer.core.context import Context
 from peer.core.deletion import delete_tree
 from peer.core.programs import require_program, restrict_search_path
@@ -39,6 +40,7 @@ SKILL_INPUT = "skill"  # In the inputs directory.
 _UNCONFINED_MARKER = "unconfined"  # In the task's folder.
 IDLE_S = 0.5
 _HALT_MS = 5_000
+_LOCK_RETRY_MS = 100
 log_bytes_max = 256 * 1024 * 1024  # of a task; what comes later is not written down
 # A hook of git that types `peer do` names its own repository.
 _DROPPED = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
@@ -270,12 +272,24 @@ def speaker(peer: Context, engine: str = "") -> str:
 
 
 @contextmanager
+def _wait_for_previous_attempt(folder: str) -> Iterator[None]:
+    """Hold a task's lock. A stopped attempt may still be ending its agent or saving its work."""
+    while True:
+        with lock.held(folder, "attempt.lock") as is_acquired:
+            if is_acquired:
+                yield
+                return
+        pause(_LOCK_RETRY_MS)
+
+
+@contextmanager
 def attempt(peer: Context, slot: int, task: Task) -> Iterator[Attempt]:
     """An attempt with its folder, log and lock."""
     folder = folder_of(peer, task.id)
     make_private_folder(folder if task.options.repo else locate_working_directory(peer, task))
     assert peer.folder is not None
     with (
+        _wait_for_previous_attempt(folder),
         open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace") as log,
         lock.inheritable(peer.folder, f"agent-{slot}.lock") as held,
     ):
