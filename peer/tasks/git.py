@@ -25,6 +25,7 @@ from typing import IO
 
 from peer.core.programs import absolute_path_entries, find_program
 from peer.core.rows import one_line
+from peer.sandbox.environment import allowed_environment
 from protocol.errors import SomaError, UsageError
 from protocol.records import record
 
@@ -85,17 +86,22 @@ class Git:
 
     @classmethod
     def isolated(cls, directory: str, **variables: str) -> Git:
-        """Return a runner that reads no system or global configuration."""
+        """Return a runner that reads no system or global configuration.
+
+        It inherits only allowlisted variables, because git may enter a directory with untrusted
+        files. An empty entry in `LD_LIBRARY_PATH`, for example, would load libraries from there.
+        """
         settings = _SETTINGS | {"core.fsync": "committed", "fetch.unpackLimit": "1"}
         isolation = {"GIT_CONFIG_GLOBAL": os.devnull, "GIT_CONFIG_NOSYSTEM": "1"}
-        return cls(directory, _build_environment(settings) | isolation | variables)
+        environment = _build_environment(allowed_environment(os.environ, ()), settings)
+        return cls(directory, environment | isolation | variables)
 
     @classmethod
     def with_user_config(cls, directory: str, **variables: str) -> Git:
         """Return a runner that reads the user's configuration but runs no repository's programs."""
-        probe = cls(directory, _build_environment(_SETTINGS) | variables)
+        probe = cls(directory, _build_environment(os.environ, _SETTINGS) | variables)
         overrides = _override_programs(probe.run("config", "--list", "--show-scope", "-z"))
-        return cls(directory, _build_environment(_SETTINGS | overrides) | variables)
+        return cls(directory, _build_environment(os.environ, _SETTINGS | overrides) | variables)
 
     def run(self, *arguments: str, stdin: str | bytes = "", **variables: str) -> str:
         """Run a command and return its output without the final newline.
@@ -237,10 +243,10 @@ def _read_version(path: str) -> tuple[int, ...]:
     return tuple(int(number) for number in re.findall(rb"\d+", output)[:2])
 
 
-def _build_environment(settings: Mapping[str, str]) -> dict[str, str]:
+def _build_environment(inherited: Mapping[str, str], settings: Mapping[str, str]) -> dict[str, str]:
     """Return an environment in which the settings take precedence over all configuration files."""
     # A worker that a git hook started inherits variables that name the hook's repository.
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
+    environment = {name: value for name, value in inherited.items() if not name.startswith("GIT_")}
     environment |= _ENVIRONMENT
     environment["PATH"] = os.pathsep.join(absolute_path_entries())
     environment["GIT_CONFIG_COUNT"] = str(len(settings))

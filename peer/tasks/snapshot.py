@@ -51,6 +51,7 @@ _OUTPUT = re.compile(
 # without submodules, so that files inside a submodule are noticed.
 _SCRIPT = r"""!set -e
 echo snapshot started
+cd "$GIT_WORK_TREE"
 ulimit -f 2097152 2>/dev/null || :
 pipe=$(find . -type p -ipath '*/.git*' 2>/dev/null | head -n 1)
 if [ -n "$pipe" ]; then echo "fatal: $pipe is a named pipe" >&2; exit 1; fi
@@ -151,8 +152,9 @@ def _run_script(
         with open(os.path.join(scratch, "submodules"), "wb") as file:
             file.write(os.fsencode(join_paths(_list_submodules(staging.git, parent))))
         staging.git.run("config", "alias.snapshot", _SCRIPT)
+        # The sandbox's own programs run unconfined, so they must not start in `directory`.
         git = Git.isolated(
-            directory,
+            staging.path,
             GIT_DIR=staging.path,
             GIT_WORK_TREE=directory,
             GIT_INDEX_FILE=os.path.join(scratch, "index"),

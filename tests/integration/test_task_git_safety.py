@@ -1,0 +1,28 @@
+"""Hostile results can neither escape from the git layer nor damage the user's repository."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer.tasks.workspace import commit_workspace
+from tests.integration.test_task_clones import global_config, run_script
+from tests.integration.test_task_repositories import Shop, shop
+
+__all__ = ["global_config", "shop"]
+
+
+def test_a_snapshot_starts_outside_the_workspace_without_the_workers_variables(
+    shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TEAM-61."""
+    task = shop.add()
+    directory = run_script(shop, task, "touch new")
+    monkeypatch.setenv("LD_LIBRARY_PATH", ":/missing")
+    log = tmp_path / "log"
+    prefix = ["sh", "-c", '{ pwd -P; env; } > "$0"; exec "$@"', str(log)]
+    assert commit_workspace(shop.peer, task, lambda *_: prefix).changed_files == ("new",)
+    start_directory, _, environment = log.read_text().partition("\n")
+    assert not Path(start_directory).is_relative_to(directory.resolve())
+    assert "LD_LIBRARY_PATH" not in environment
