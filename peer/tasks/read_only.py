@@ -11,6 +11,7 @@ On the submitter, the uncommitted attributes in the user's working tree and inde
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 from collections.abc import Collection, Sequence
@@ -23,6 +24,9 @@ from protocol.records import record
 
 _NAMED_PATHS_MAX = 5
 _PATH_CHARS_MAX = 80
+_ATTRIBUTES_FILE = ".gitattributes"
+_REGULAR_FILE_MODES = ("100644", "100755")
+_BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_BE, codecs.BOM_UTF16_LE)
 
 
 class ChangeRefusedError(SomaError):
@@ -86,6 +90,8 @@ def check_read_only_paths(
         raise ChangeRefusedError(
             f"submodules are read-only in tasks; undo the changes to {format_paths(submodules)}"
         )
+    for change in changes:
+        _check_attributes_file(staging.git, change)
     paths = [change.path for change in changes]
     filtered: set[str] = set()
     for source in {parent, tree, *references}:
@@ -97,7 +103,7 @@ def check_read_only_paths(
             "files with a git filter (such as git-crypt or LFS) are read-only in tasks; undo the"
             f" changes to {format_paths(filtered)}"
         )
-    if any(path.lower().endswith(".gitattributes") for path in paths):
+    if any(path.lower().endswith(_ATTRIBUTES_FILE) for path in paths):
         _check_filters_unchanged(staging, parent, tree)
 
 
@@ -112,6 +118,20 @@ def format_paths(paths: Collection[str]) -> str:
 def mask_syntax(text: str) -> str:
     """Replace the characters of an untrusted name that a terminal or an agent could act on."""
     return re.sub(r"[^\w .,:'()/+-]", "?", text)
+
+
+def _check_attributes_file(git: Git, change: Change) -> None:
+    """Refuse a `.gitattributes` that git could read differently from an index and from a disk."""
+    if int(change.new_mode) == 0 or _ATTRIBUTES_FILE not in change.path.lower().split("/"):
+        return
+    if change.path.split("/")[-1] == _ATTRIBUTES_FILE and change.new_mode in _REGULAR_FILE_MODES:
+        content = os.fsencode(git.run("cat-file", "blob", change.new_hash))
+        if b"\0" not in content and not content.startswith(_BYTE_ORDER_MARKS):
+            return
+    raise ChangeRefusedError(
+        ".gitattributes must be a regular file with a lower-case name, no NUL byte and no byte"
+        f" order mark; correct {format_paths([change.path])}"
+    )
 
 
 def _check_filters_unchanged(staging: StagingRepository, parent: str, tree: str) -> None:

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.workspace import commit_workspace
-from tests.integration.test_task_clones import global_config, run_script
+from tests.integration.test_task_clones import global_config, run_attempt, run_script
 from tests.integration.test_task_repositories import Shop, shop
 
 __all__ = ["global_config", "shop"]
@@ -26,3 +27,20 @@ def test_a_snapshot_starts_outside_the_workspace_without_the_workers_variables(
     start_directory, _, environment = log.read_text().partition("\n")
     assert not Path(start_directory).is_relative_to(directory.resolve())
     assert "LD_LIBRARY_PATH" not in environment
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        r"printf '#\000\n*.secret -filter\n' >> .gitattributes",
+        r"printf '\357\273\277*.secret -filter\n' > keys/.gitattributes",
+        "ln -s ../price.txt keys/.gitattributes",
+        "mkdir keys/.gitattributes; touch keys/.gitattributes/file",
+        "echo '*.secret -filter' > keys/.GitAttributes",
+    ],
+)
+def test_an_ambiguous_attributes_file_is_refused(shop: Shop, script: str) -> None:
+    """TEAM-62."""
+    shop.commit_files({".gitattributes": "*.secret filter=crypt\n", "keys/old.secret": "cipher"})
+    with pytest.raises(ChangeRefusedError):
+        run_attempt(shop, shop.add(), script)
