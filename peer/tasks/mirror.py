@@ -7,7 +7,8 @@ can see it; they get clones of a single branch. Its refs are:
 - `refs/tasks/TASK/NAME`: other commits that a task still needs.
 
 Untrusted objects never go directly into a mirror. They are unpacked and checked in a temporary
-*staging repository* that borrows the mirror's objects, and only accepted commits are fetched.
+*staging repository*, and only accepted commits are fetched. For a local snapshot, that repository
+borrows the mirror's objects; for another peer's bundle, it never does.
 
 Every write holds the mirror's lock. Reads need none, because a mirror is deleted only when none of
 its tasks has a folder any more.

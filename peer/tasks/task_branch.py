@@ -204,9 +204,17 @@ class TaskBranch:
             SomaError: The bundle is invalid, or conflicts with newer commits on the branch.
         """
         self.adopt_user_commits()
-        with self.open_staging_repository() as staging:
-            unpack_bundle(staging, bundle, strict=True)
+        object_format = self.mirror.git.read_object_format()
+        # Borrowing the mirror's objects would let the bundle name those of other tasks, or use them
+        # as delta bases. The repository therefore gets a copy of this task's history only.
+        with open_staging_repository(
+            self.folder, object_format, self.read_rules(), None
+        ) as staging:
             git = staging.git
+            git.fetch(self.mirror.path, self.state.tip, "--update-shallow")
+            unpack_bundle(staging, bundle, strict=True)
+            # The check reads the base, which the tip lacks if the user has rewritten the branch.
+            git.fetch(self.mirror.path, self.state.base, "--update-shallow")
             commit = bundle.commit
             parent = git.query("merge-base", self.state.tip, commit)
             if not parent:

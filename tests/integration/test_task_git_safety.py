@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import hashlib
+import subprocess
+import zlib
 from pathlib import Path
 
 import pytest
 
+from peer.tasks.bundles import Bundle
 from peer.tasks.read_only import ChangeRefusedError
+from peer.tasks.task_branch import open_branch
 from peer.tasks.workspace import commit_workspace
+from protocol.errors import SomaError
 from tests.integration.test_task_clones import global_config, run_attempt, run_script
-from tests.integration.test_task_repositories import Shop, shop
+from tests.integration.test_task_repositories import Shop, git, shop
 
 __all__ = ["global_config", "shop"]
 
@@ -44,3 +50,33 @@ def test_an_ambiguous_attributes_file_is_refused(shop: Shop, script: str) -> Non
     shop.commit_files({".gitattributes": "*.secret filter=crypt\n", "keys/old.secret": "cipher"})
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, shop.add(), script)
+
+
+def build_pack(*entries: bytes) -> bytes:
+    """Return a pack with the given encoded objects."""
+    pack = b"PACK\0\0\0\2" + len(entries).to_bytes(4) + b"".join(entries)
+    return pack + hashlib.sha1(pack).digest()
+
+
+@pytest.mark.parametrize("reference", ["commit", "tree", "delta base"])
+def test_a_remote_result_cannot_use_objects_of_another_task(shop: Shop, reference: str) -> None:
+    """TEAM-60."""
+    git(shop.repo, "switch", "-qc", "private")
+    shop.commit_files({"plan": "private plan"})
+    run_attempt(shop, shop.add(), "true")
+    git(shop.repo, "switch", "-q", "main")
+    commit = git(shop.repo, "rev-parse", "private")
+    pack = build_pack()
+    if reference == "tree":
+        commit = git(shop.repo, "commit-tree", "private:", "-p", "main", "-m", "steal")
+        command = ["git", "pack-objects", "-q", "--stdout"]
+        pack = subprocess.check_output(command, cwd=shop.repo, input=f"{commit}\n".encode())
+    elif reference == "delta base":
+        commit = git(shop.repo, "rev-parse", "main")
+        blob = bytes.fromhex(git(shop.repo, "rev-parse", "private:plan"))
+        copy_seven_bytes = bytes([len("private plan"), 7, 0x90, 7])
+        pack = build_pack(b"\x74" + blob + zlib.compress(copy_seven_bytes))
+    with open_branch(shop.peer, shop.add()) as branch:
+        with pytest.raises(SomaError):
+            branch.receive_result(Bundle(commit, "sha1", pack), "scout@lab")
+        assert branch.state.tip == branch.state.base
