@@ -32,6 +32,7 @@ from protocol.records import record
 SUBMODULE_MODE = "160000"
 NO_FILTER = ("unspecified", "unset")  # The output of `git check-attr` for a path without a filter.
 bounded_seconds_max = 300
+command_seconds_max = 1_800  # This leaves time to copy the history of a very large repository.
 
 _MIN_VERSION = (2, 32)  # Older versions ignore GIT_CONFIG_GLOBAL.
 _SETTINGS = {
@@ -108,7 +109,7 @@ class Git:
 
         Raises:
             GitError: The command failed.
-            UsageError: Git is missing or too old, or the directory cannot be entered.
+            UsageError: Git is missing, too old or too slow, or the directory cannot be entered.
         """
         try:
             process = subprocess.run(
@@ -118,7 +119,14 @@ class Git:
                 input=os.fsencode(stdin),
                 capture_output=True,
                 check=False,
+                timeout=command_seconds_max,
             )
+        except subprocess.TimeoutExpired as error:
+            # This is no GitError, because `query` would report that as an empty answer.
+            raise UsageError(
+                f"git did not finish within {command_seconds_max} seconds in {self._directory};"
+                " look for very large files, or slow patterns in .gitattributes and .gitignore"
+            ) from error
         except OSError as error:
             raise UsageError(f"cannot run git in {self._directory}: {error.strerror}") from error
         if process.returncode:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import subprocess
 import zlib
 from pathlib import Path
@@ -10,10 +11,11 @@ from pathlib import Path
 import pytest
 
 from peer.tasks.bundles import Bundle
+from peer.tasks.git import Git
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.task_branch import open_branch
 from peer.tasks.workspace import commit_workspace
-from protocol.errors import SomaError
+from protocol.errors import SomaError, UsageError
 from tests.integration.test_task_clones import global_config, run_attempt, run_script
 from tests.integration.test_task_repositories import Shop, git, shop
 
@@ -80,3 +82,12 @@ def test_a_remote_result_cannot_use_objects_of_another_task(shop: Shop, referenc
         with pytest.raises(SomaError):
             branch.receive_result(Bundle(commit, "sha1", pack), "scout@lab")
         assert branch.state.tip == branch.state.base
+
+
+def test_a_git_command_that_hangs_fails_even_as_a_query(
+    shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    monkeypatch.setattr("peer.tasks.git.command_seconds_max", 0.1)
+    with pytest.raises(UsageError):
+        Git.isolated(str(shop.repo)).query("hash-object", str(tmp_path / "pipe"))
