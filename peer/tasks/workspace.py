@@ -146,9 +146,12 @@ def release_workspace(peer: Context, task: Task) -> None:
     if state is None:
         return
     directory = locate_workspace(folder).directory
-    is_published = state.tip in (state.base, state.published)
+    if state.tip not in (state.base, state.published):
+        raise SomaError(
+            f"the task has commits that never reached your repository; retry it, or delete {folder}"
+        )
     if os.path.lexists(directory):
-        if state.has_unsaved_work or not is_published:
+        if state.has_unsaved_work:
             raise SomaError(f"{directory} may hold work that never reached your repository")
         if state.omitted_paths:
             raise SomaError(f"{directory} has files that are in no commit: {state.omitted_paths}")

@@ -10,13 +10,14 @@ from pathlib import Path
 
 import pytest
 
+from peer.tasks import queue
 from peer.tasks.bundles import Bundle
 from peer.tasks.git import Git
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.task_branch import open_branch
 from peer.tasks.workspace import commit_workspace
 from protocol.errors import SomaError, UsageError
-from tests.integration.test_task_clones import global_config, run_attempt, run_script
+from tests.integration.test_task_clones import bundle_head, global_config, run_attempt, run_script
 from tests.integration.test_task_repositories import Shop, git, shop
 
 __all__ = ["global_config", "shop"]
@@ -91,3 +92,28 @@ def test_a_git_command_that_hangs_fails_even_as_a_query(
     monkeypatch.setattr("peer.tasks.git.command_seconds_max", 0.1)
     with pytest.raises(UsageError):
         Git.isolated(str(shop.repo)).query("hash-object", str(tmp_path / "pipe"))
+
+
+def bundle_remote_result(shop: Shop, script: str, *identity: str) -> Bundle:
+    """Run a script in a clone, and return its changes as another peer would send them."""
+    clone = shop.repo.parent / "worker"
+    git(clone.parent, "clone", "-q", str(shop.repo), clone.name)
+    subprocess.run(["sh", "-ec", script], cwd=clone, check=True)
+    git(clone, "add", "--all", "--force")
+    git(clone, *identity, "commit", "-qm", "result")
+    return bundle_head(clone, "^origin/main")
+
+
+def test_the_clean_up_keeps_a_remote_result_that_was_never_published(shop: Shop) -> None:
+    task = shop.add()
+    bundle = bundle_remote_result(shop, "echo right > price.txt")
+    with open_branch(shop.peer, task) as branch:
+        branch.synchronize()
+        git(shop.repo, "switch", "-q", branch.name)
+        with pytest.raises(SomaError):
+            branch.receive_result(bundle, "scout@lab")
+    git(shop.repo, "switch", "-q", "main")
+    queue.stop(shop.peer, task.id)
+    shop.forget_finished_tasks()
+    (mirror,) = shop.list_mirrors()
+    assert git(mirror, "show", f"{branch.name}:price.txt") == "right"
