@@ -7,6 +7,8 @@ submodule's commits live in another repository, which a result cannot carry.
 A path counts as filtered if it is so before the change, after it, or in any reference commit. A
 task therefore gains nothing by removing the attribute, in the same attempt or in an earlier one.
 On the submitter, the uncommitted attributes in the user's working tree and index count as well.
+
+The user's ignored files are read-only too: `git switch` and `git merge` overwrite them silently.
 """
 
 from __future__ import annotations
@@ -66,7 +68,7 @@ def check_read_only_paths(
     references: Collection[str],
     repository: UserRepository | None,
 ) -> None:
-    """Verify that a tree leaves all filtered files and submodules as they are.
+    """Verify that a tree leaves filtered files, submodules and the user's ignored files alone.
 
     Args:
         staging: The repository that has the tree and the user's attribute rules.
@@ -105,6 +107,13 @@ def check_read_only_paths(
         )
     if any(path.lower().endswith(_ATTRIBUTES_FILE) for path in paths):
         _check_filters_unchanged(staging, parent, tree)
+    if repository is not None:
+        added = [change.path for change in changes if change.is_added]
+        if colliding := repository.list_paths_replacing_ignored(added):
+            raise ChangeRefusedError(
+                "the result would overwrite ignored files in the submitter's working tree; delete"
+                f" or rename {format_paths(colliding)}"
+            )
 
 
 def format_paths(paths: Collection[str]) -> str:

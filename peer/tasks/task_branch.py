@@ -116,7 +116,7 @@ class TaskBranch:
             yield staging
 
     def check_tree(self, staging: StagingRepository, parent: str, tree: str) -> None:
-        """Raise ChangeRefusedError if a tree changes a filtered file or a submodule."""
+        """Raise ChangeRefusedError if a tree changes a path that is read-only in tasks."""
         references = (self.state.base, self.state.tip)
         check_read_only_paths(staging, parent, tree, references, self.repository)
 
@@ -200,7 +200,7 @@ class TaskBranch:
             worker: The worker's address.
 
         Raises:
-            ChangeRefusedError: The result changes a filtered file or a submodule.
+            ChangeRefusedError: The result changes a path that is read-only in tasks.
             SomaError: The bundle is invalid, or conflicts with newer commits on the branch.
         """
         self.adopt_user_commits()

@@ -9,7 +9,9 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import PurePosixPath
 
+from peer.core.deletion import is_real_directory
 from peer.tasks.git import NO_FILTER, Git, GitError, join_paths, split_paths
 from protocol.errors import SomaError, UsageError
 
@@ -77,6 +79,29 @@ class UserRepository:
             filters = zip(paths, split_paths(output)[2::3], strict=True)
             filtered.update(path for path, name in filters if name not in NO_FILTER)
         return filtered
+
+    def list_paths_replacing_ignored(self, paths: Sequence[str]) -> list[str]:
+        """Return the paths whose checkout would destroy an ignored file in the working tree.
+
+        Args:
+            paths: The paths of new files, relative to the top of the repository.
+        """
+        top = self.find_working_tree()
+        if top is None:
+            return []
+        obstacles = {path: obstacle for path in paths if (obstacle := _find_obstacle(top, path))}
+        if not obstacles:
+            return []
+        options = ("-z", "--others", "--ignored", "--exclude-standard")
+        listing = Git.with_user_config(top).run("ls-files", *options)
+        # The file system may ignore case. A nested repository is listed without its files.
+        ignored = {PurePosixPath(path) for path in split_paths(listing.casefold())}
+        directories = {parent for path in ignored for parent in path.parents}
+        return [
+            path
+            for path, obstacle in obstacles.items()
+            if obstacle in directories or not ignored.isdisjoint((obstacle, *obstacle.parents))
+        ]
 
     def is_shallow(self) -> bool:
         """Return whether older commits are missing."""
@@ -150,3 +175,15 @@ def list_branches_containing(path: str, commit: str) -> list[str]:
         )
         return [branch for branch in branches.split() if not branch.startswith(_BRANCH_PREFIX)]
     return []
+
+
+def _find_obstacle(top: str, path: str) -> PurePosixPath | None:
+    """Return the case-folded path of the file or directory that a new file would replace."""
+    prefix = PurePosixPath()
+    for name in path.split("/"):
+        prefix /= name
+        if not os.path.lexists(os.path.join(top, prefix)):
+            return None
+        if not is_real_directory(os.path.join(top, prefix)):
+            break
+    return PurePosixPath(str(prefix).casefold())

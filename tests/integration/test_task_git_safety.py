@@ -117,3 +117,19 @@ def test_the_clean_up_keeps_a_remote_result_that_was_never_published(shop: Shop)
     shop.forget_finished_tasks()
     (mirror,) = shop.list_mirrors()
     assert git(mirror, "show", f"{branch.name}:price.txt") == "right"
+
+
+@pytest.mark.parametrize(
+    "script", ["touch my.log", "mkdir my.log; touch my.log/file", "touch logs"]
+)
+def test_a_result_that_would_replace_an_ignored_file_is_refused(shop: Shop, script: str) -> None:
+    (shop.repo / "logs").mkdir()
+    for name in ("my.log", "logs/old.log"):
+        (shop.repo / name).write_text("precious")
+    bundle = bundle_remote_result(shop, script)
+    with open_branch(shop.peer, shop.add()) as branch, pytest.raises(ChangeRefusedError):
+        branch.receive_result(bundle, "scout@lab")
+    with pytest.raises(ChangeRefusedError):
+        run_attempt(shop, shop.add(), f"rm .gitignore; {script}")
+    result = run_attempt(shop, shop.add(), "rm .gitignore; mkdir logs; touch logs/new.log")
+    assert result.changed_files == (".gitignore", "logs/new.log")
