@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
@@ -194,6 +195,7 @@ class TaskBranch:
         """Add another peer's result to the branch and publish it.
 
         Only the final tree counts. Intermediate commits could hold anything, so they are dropped.
+        A single commit is kept only if it names the worker as its author and committer.
 
         Args:
             bundle: The commits that the worker sent.
@@ -221,7 +223,7 @@ class TaskBranch:
                 raise SomaError("the received commit is not based on the task's commits")
             tree = git.resolve_tree(commit)
             self.check_tree(staging, parent, tree)
-            if commit != parent and git.run("rev-parse", f"{commit}^@") != parent:
+            if commit != parent and not _is_plain_commit(git, commit, parent, worker):
                 message = f"Apply the result of {worker}\n\nTask {self._task_id}"
                 commit = git.create_commit(tree, [parent], worker, message)
             self.mirror.fetch_from_staging(staging, commit)
@@ -340,6 +342,13 @@ def _start_branch(peer: Context, task: Task, repository: UserRepository) -> Task
         branch.mirror.fetch_from_user(repository, commit)
     branch.update()
     return branch
+
+
+def _is_plain_commit(git: Git, commit: str, parent: str, author: str) -> bool:
+    """Return whether a commit has exactly the headers that `Git.create_commit` would give it."""
+    identity = re.escape(f"{author} <{author}>") + r" \d+ [+-]\d{4}"
+    headers = rf"tree \w+\nparent {parent}\nauthor {identity}\ncommitter {identity}\n\n"
+    return re.match(headers, git.run("cat-file", "commit", commit)) is not None
 
 
 def _open_mirror(peer: Context, name: str) -> Mirror:

@@ -133,3 +133,16 @@ def test_a_result_that_would_replace_an_ignored_file_is_refused(shop: Shop, scri
         run_attempt(shop, shop.add(), f"rm .gitignore; {script}")
     result = run_attempt(shop, shop.add(), "rm .gitignore; mkdir logs; touch logs/new.log")
     assert result.changed_files == (".gitignore", "logs/new.log")
+
+
+@pytest.mark.parametrize("honest_roles", [(), ("author",), ("committer",), ("author", "committer")])
+def test_a_remote_commit_always_names_its_worker(shop: Shop, honest_roles: tuple[str, ...]) -> None:
+    identity = []
+    for role in honest_roles:
+        identity += ["-c", f"{role}.name=scout@lab", "-c", f"{role}.email=scout@lab"]
+    bundle = bundle_remote_result(shop, "touch new", *identity)
+    with open_branch(shop.peer, shop.add()) as branch:
+        branch.receive_result(bundle, "scout@lab")
+    names = git(shop.repo, "log", "--format=%an %ae %cn %ce", f"main..{branch.name}")
+    assert names.split() == ["scout@lab"] * 4
+    assert (branch.state.tip == bundle.commit) == (len(honest_roles) == 2)
