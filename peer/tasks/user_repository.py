@@ -147,10 +147,17 @@ class UserRepository:
         """Copy a branch from the git directory `source`, which may be this repository's own.
 
         Raises:
-            UsageError: A different branch already has the new name.
+            UsageError: The new name belongs to another commit. Only `branch` may fast-forward.
         """
         if source == self.git_directory and new_name == branch:
             return
+        existing = self.resolve_branch(new_name) or self.git.resolve_commit(new_name)
+        if existing and new_name != branch:
+            source_git = Git.with_user_config(source, GIT_DIR=source)
+            if existing != source_git.resolve_commit(f"refs/heads/{branch}"):
+                raise UsageError(
+                    f"{new_name} already exists in {self.path}; choose another name with --branch"
+                )
         try:
             self.git.fetch(source, f"refs/heads/{branch}:refs/heads/{new_name}")
         except GitError as error:

@@ -12,6 +12,7 @@ import pytest
 
 from peer.tasks import queue
 from peer.tasks.bundles import Bundle
+from peer.tasks.fetching import fetch
 from peer.tasks.git import Git
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.task_branch import open_branch
@@ -146,3 +147,16 @@ def test_a_remote_commit_always_names_its_worker(shop: Shop, honest_roles: tuple
     names = git(shop.repo, "log", "--format=%an %ae %cn %ce", f"main..{branch.name}")
     assert names.split() == ["scout@lab"] * 4
     assert (branch.state.tip == bundle.commit) == (len(honest_roles) == 2)
+
+
+@pytest.mark.parametrize("kind", ["branch", "tag"])
+def test_fetching_refuses_a_name_that_belongs_to_another_commit(shop: Shop, kind: str) -> None:
+    git(shop.repo, kind, "release")
+    task = shop.add()
+    result = run_attempt(shop, task, "touch new")
+    with pytest.raises(UsageError):
+        fetch(shop.peer, task.id, None, "release")
+    assert git(shop.repo, "rev-parse", "release") == git(shop.repo, "rev-parse", "main")
+    for _ in range(2):
+        fetch(shop.peer, task.id, None, "unused")
+    assert git(shop.repo, "rev-parse", "unused") == result.commit
