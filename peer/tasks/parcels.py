@@ -27,7 +27,8 @@ from protocol import canonical, limits
 from protocol.errors import SomaError, UsageError
 from protocol.messages import Attachment
 
-PROOF = ("command", "status", "commit", "tree", "learned", "sandbox")  # sent with a result
+# These fields are sent with a result.
+PROOF = ("command", "status", "commit", "tree", "learned", "sandbox", "omitted")
 _BUNDLE = "commits/bundle"  # which no file can be called; several are one, in their order
 _ATTRIBUTES = "commits/attributes"  # The submitter's git attributes that no commit contains.
 _GIT_PARTS = (_BUNDLE, _ATTRIBUTES)

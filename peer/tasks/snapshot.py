@@ -78,10 +78,17 @@ printf '%s\n^%s\n' "$tree" "$SNAPSHOT_PARENT" | git pack-objects -q --revs --win
 
 @record
 class Snapshot:
-    """The tree of a working directory, and the files and directories that it leaves out."""
+    """The tree of a working directory, and the files and directories that it leaves out.
+
+    Attributes:
+        tree: The hash of the tree.
+        ignored_paths: The paths that git ignores.
+        reserved_paths: The new files with content that have the name of a placeholder.
+    """
 
     tree: str
-    omitted_paths: tuple[str, ...]
+    ignored_paths: tuple[str, ...]
+    reserved_paths: tuple[str, ...] = ()
 
 
 def run_unconfined(readable: Sequence[str], writable: Sequence[str]) -> Sequence[str]:
@@ -197,4 +204,4 @@ def _remove_placeholders(git: Git, parent: str, snapshot: Snapshot) -> Snapshot:
     removals = [f"0 {empty_hash}\t{path}" for path in empty_files + omitted_files]
     git.run("read-tree", snapshot.tree)
     git.run("update-index", "-z", "--index-info", stdin=join_paths(removals))
-    return Snapshot(git.run("write-tree"), (*snapshot.omitted_paths, *omitted_files))
+    return Snapshot(git.run("write-tree"), snapshot.ignored_paths, tuple(omitted_files))

@@ -50,6 +50,7 @@ class BranchState:
         workspace: The commit on which the working directory is based; empty if there is none.
         has_unsaved_work: Whether an agent may have changed files since the last snapshot.
         omitted_paths: A short list of the files that the last snapshot left out, for messages.
+        reserved_paths: The same for only those that were left out for having a placeholder's name.
         global_attributes: A remote submitter's global attributes.
         info_attributes: A remote submitter's `info/attributes`.
     """
@@ -61,6 +62,7 @@ class BranchState:
     workspace: str = ""
     has_unsaved_work: bool = False
     omitted_paths: str = ""
+    reserved_paths: str = ""
     global_attributes: str = ""
     info_attributes: str = ""
 
@@ -104,6 +106,7 @@ class TaskBranch:
         git = Git.with_user_config(self.mirror.path, GIT_DIR=self.mirror.path)
         return replace(
             read_rules(git, self.mirror.path, self.mirror.path),
+            excludes="",  # This user's excludes would silently drop files from another's result.
             global_attributes=self.state.global_attributes,
             info_attributes=self.state.info_attributes,
         )

@@ -45,12 +45,16 @@ class Clone:
 
 @record
 class TaskCommit:
-    """The latest commit of a task, with the paths that differ from the task's base."""
+    """The latest commit of a task, with the paths that differ from the task's base.
+
+    `omitted` is a short list of the new files that were left out although git does not ignore them.
+    """
 
     branch: str
     commit: str
     tree: str
     changed_files: tuple[str, ...]
+    omitted: str = ""
 
 
 def locate_workspace(task_folder: str) -> Clone:
@@ -80,7 +84,7 @@ def prepare_workspace(peer: Context, task: Task, confine: Confine) -> Clone:
         if _keep_workspace(branch, clone, confine):
             _repair_clone(clone)
         else:
-            branch.update(workspace="", has_unsaved_work=False, omitted_paths="")
+            branch.update(workspace="", has_unsaved_work=False, omitted_paths="", reserved_paths="")
             _create_clone(branch, clone)
             branch.update(workspace=branch.state.tip)
         branch.update(has_unsaved_work=True)
@@ -109,7 +113,7 @@ def commit_workspace(peer: Context, task: Task, confine: Confine) -> TaskCommit:
             commit = _commit_snapshot(branch, message, confine)
             tip = commit if branch.repository is None else _extend_tip(branch, commit)
             branch.update(tip=tip, workspace=commit, has_unsaved_work=False)
-        return _publish_tip(branch)
+        return replace(_publish_tip(branch), omitted=branch.state.reserved_paths)
 
 
 def read_result(peer: Context, task: Task) -> TaskCommit:
@@ -192,7 +196,10 @@ def _commit_snapshot(branch: TaskBranch, message: str, confine: Confine) -> str:
     previous = branch.state.workspace
     with branch.open_staging_repository() as staging:
         snapshot = take_snapshot(directory, previous, branch.mirror, staging, confine)
-        branch.update(omitted_paths=format_paths(snapshot.omitted_paths))
+        branch.update(
+            omitted_paths=format_paths(snapshot.ignored_paths + snapshot.reserved_paths),
+            reserved_paths=format_paths(snapshot.reserved_paths),
+        )
         tree = snapshot.tree
         if tree == staging.git.resolve_tree(previous):
             return previous

@@ -91,6 +91,8 @@ def _checked(one: Attempt, done: Outcome) -> Outcome:
                 head = workspace.commit_workspace(one.peer, task, confine)
         files = head.changed_files
         made |= {"branch": head.branch, "commit": head.commit, "changed": _some(files)}
+        if head.omitted:
+            made["omitted"] = head.omitted
     if task.options.keeper:
         _pack(one, made, head, None if done.fault else done.result)
     if done.fault:

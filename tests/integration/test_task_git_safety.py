@@ -10,12 +10,14 @@ from pathlib import Path
 
 import pytest
 
+from peer.storage.task_options import Options
 from peer.tasks import queue
 from peer.tasks.bundles import Bundle
 from peer.tasks.fetching import fetch
 from peer.tasks.git import Git
+from peer.tasks.git_rules import GitRules
 from peer.tasks.read_only import ChangeRefusedError
-from peer.tasks.task_branch import open_branch
+from peer.tasks.task_branch import open_branch, receive_task
 from peer.tasks.workspace import commit_workspace
 from protocol.errors import SomaError, UsageError
 from tests.integration.test_task_clones import bundle_head, global_config, run_attempt, run_script
@@ -160,3 +162,21 @@ def test_fetching_refuses_a_name_that_belongs_to_another_commit(shop: Shop, kind
     for _ in range(2):
         fetch(shop.peer, task.id, None, "unused")
     assert git(shop.repo, "rev-parse", "unused") == result.commit
+
+
+def test_a_result_names_the_files_that_were_omitted_as_placeholders(shop: Shop) -> None:
+    task = shop.add()
+    shop.work(
+        "mkdir .vscode; echo 1 | tee .vscode/launch.json .mcp.json build.log; touch .bashrc new"
+    )
+    assert shop.made(task)["changed"] == ["new"]
+    assert shop.made(task)["omitted"] == ".mcp.json, .vscode/launch.json"
+
+
+def test_the_workers_excludes_do_not_apply_to_another_peers_task(
+    shop: Shop, global_config: Path
+) -> None:
+    (global_config / "ignore").write_text("notes\n")
+    task = shop.add()._replace(said=Options(repo="remote", keeper="scout@lab").as_text())
+    receive_task(shop.peer, task, bundle_head(shop.repo), GitRules())
+    assert run_attempt(shop, task, "touch notes build.log").changed_files == ("notes",)
