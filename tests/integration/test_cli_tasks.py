@@ -304,7 +304,9 @@ def test_a_result_that_no_check_accepted_does_not_look_like_a_good_one(peer: Typ
     need = peer("attention").out
     assert f"no result of {task['id'][:8]} was accepted" in need
     assert "too few" in need
-    assert "ended with 1: too few" in peer("task", "show", task["id"]).out
+    check = peer("task", "show", task["id"], "--json").json["made"]["check"]
+    assert (check["status"], check["said"]) == (1, "too few")
+    assert "  | too few\n" in peer("task", "show", task["id"]).out
 
 
 def test_a_decision_that_does_not_fit_is_refused_in_the_words_of_the_commands(peer: Typist) -> None:

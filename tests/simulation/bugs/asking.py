@@ -50,6 +50,12 @@ BUGS = (
                 "            take_out(self._db, item)",
                 "            pass",
             ),
+            # The visibility check is a second defence, which would hide the first bug.
+            Edit(
+                "peer.storage.messages:Messages.find_withheld",
+                "        rows = ",
+                "        return set()\n        rows = ",
+            ),
         ),
         weather="asking",
     ),
