@@ -104,8 +104,9 @@ def launch_in_sandbox(
     environment = {**sandbox.environment, **variables, **srt_variables(sandbox)}
     if parent_proxy := _extract_proxy_settings(environment):
         settings["network"]["parentProxy"] = parent_proxy
-    else:
-        # Node loads these at start-up, which costs 0.1 s. The script passes them to the command.
+    if not any(address.startswith("https:") for address in parent_proxy.values()):
+        # srt needs these only for a proxy that uses TLS, and loading them costs Node 0.1 s. The
+        # script still passes them to the command.
         environment.pop("NODE_EXTRA_CA_CERTS", None)
     settings_path = os.path.join(os.path.dirname(sandbox.control), "settings.json")
     with open(settings_path, "w", encoding="utf-8") as file:
