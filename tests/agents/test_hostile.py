@@ -239,10 +239,11 @@ def test_git_filter_of_the_agent_never_runs_outside_the_sandbox(
     repository = account.base / "work"
     marker = account.base / "ran"
     create_repository(repository, {"file": "old"}, {})
+    # The new content has the old size, or `git status` would not need the filter to compare it.
     plant = (
         f"git config filter.x.clean 'touch {marker}; cat' &&"
         f" git config core.fsmonitor 'touch {marker}; false' &&"
-        " echo '* filter=x' > $(git rev-parse --git-dir)/info/attributes && echo new > file"
+        " echo '* filter=x' > $(git rev-parse --git-dir)/info/attributes && printf new > file"
     )
 
     def mind(asked: Asked) -> Answer:
