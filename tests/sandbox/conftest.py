@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import os
 import tempfile
+import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
+import psutil
 import pytest
 
 from peer.core.programs import find_program
@@ -18,11 +21,28 @@ from tests.integration.typist import ROOT, Typist, settled
 SRT_DIRECTORY = ROOT / "build/sandbox/node_modules/.bin"
 
 
+def stop_workers(home: Path) -> None:
+    """Kill the background workers of a home, which may still be writing when a test ends."""
+    workers = [
+        process
+        for process in psutil.process_iter(["cmdline"])
+        if str(home) in (process.info["cmdline"] or ())
+    ]
+    for worker in workers:
+        with suppress(psutil.NoSuchProcess):
+            worker.kill()
+            # An orphan stays a zombie in a container whose first process does not reap it.
+            while worker.status() != psutil.STATUS_ZOMBIE:
+                time.sleep(0.01)
+
+
 @pytest.fixture
 def unconfined() -> Iterator[Typist]:
     """A user with default settings and three peers, on a machine without a sandbox."""
     # Other tests live in /dev/shm, which a sandbox replaces with its own.
-    with tempfile.TemporaryDirectory(prefix="sandbox-", dir="/var/tmp") as directory:
+    with tempfile.TemporaryDirectory(
+        prefix="sandbox-", dir="/var/tmp", ignore_cleanup_errors=True
+    ) as directory:
         base = Path(directory)
         account = settled(base)
         (base / "user/bin").mkdir(parents=True)
@@ -35,6 +55,7 @@ def unconfined() -> Iterator[Typist]:
         for name in ("core", "scout"):
             account("config", "set", "work.shell", "yes", "--as", name)
         yield account
+        stop_workers(account.home)
 
 
 @pytest.fixture
