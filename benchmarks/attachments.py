@@ -14,10 +14,10 @@ from pathlib import Path
 from benchmarks.measure import Target, Turn, contest, timed, verdict
 from benchmarks.network import Network, network
 from peer.core.context import Context
-from peer.mail.attachments import file_source
-from peer.mail.save_attachments import save
-from peer.mail.send import send
-from peer.tick.session import tick
+from peer.mail.attachments import make_file_source
+from peer.mail.save_attachments import save_attachments
+from peer.mail.send import send_items
+from peer.tick.session import run_tick
 from protocol.messages import Note
 
 BYTES = 64 * 1024 * 1024
@@ -80,10 +80,10 @@ class _Ours:
 
     def _clear(self) -> None:
         _receive(self._librarian, again=True)
-        tick(self._core)
+        run_tick(self._core)
         for peer in (self._core, self._librarian):
-            for name in peer.blobs.sizes():
-                peer.blobs.drop(name)
+            for name in peer.blobs.list_sizes():
+                peer.blobs.delete(name)
 
     def _copy(self, name: str) -> None:
         path = os.path.join(self._folder, name)
@@ -109,12 +109,12 @@ def _fill(path: str, size: int) -> None:
 
 def _send(author: Context, path: str) -> None:
     note = [Note(text="the file")]
-    if send(author, ["librarian"], note, files=[file_source(path)]).state != "delivered":
+    if send_items(author, ["librarian"], note, files=[make_file_source(path)]).state != "delivered":
         raise RuntimeError("the message was not delivered")
 
 
 def _receive(reader: Context, *, again: bool = False) -> None:
-    report = tick(reader)
+    report = run_tick(reader)
     if report.received != 1 and not again:
         raise RuntimeError(f"the message did not come: {report.problems}")
 
@@ -133,8 +133,8 @@ def _once(size: int) -> int:
             _send(made.peers["core"], path)
             reader = made.peers["librarian"]
             _receive(reader)
-            (message,) = reader.home.messages.inbox(everything=True)
-            (saved,) = save(reader, message, folder)
+            (message,) = reader.home.messages.list_inbox(include_read=True)
+            (saved,) = save_attachments(reader, message, folder)
             if Path(saved.path).stat().st_size != size:
                 raise RuntimeError("what was saved is not what was sent")
     kibibytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss

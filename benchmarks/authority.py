@@ -7,19 +7,23 @@ from dataclasses import dataclass, replace
 from benchmarks.measure import Target, Turn, contest, timed, typical
 from benchmarks.network import memory, network
 from peer.core.context import Context
-from peer.governance.refresh import read_documents
+from peer.governance.refresh import read_shared_documents
 from protocol import canonical
-from protocol.canonical import sha256_hex, unb64
-from protocol.encryption import opener_of
-from protocol.governance.authority import (
-    open_next_root,
-    open_root,
-    open_steward_document,
-    sign_document,
-)
+from protocol.canonical import sha256_hex
+from protocol.canonical import decode_base64
+from protocol.encryption import derive_decryption_key
+from protocol.governance.authority import verify_next_root
+from protocol.governance.authority import verify_first_root
+from protocol.governance.authority import verify_non_root_document
+from protocol.governance.authority import sign_document
 from protocol.governance.documents import Member, MemberKey, Role, Root, Roster, Steward
-from protocol.governance.trust import ROLES, StewardBody, Trust, trust_of
-from protocol.signing import Signer, pae, verify
+from protocol.governance.trust import ROLES
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import Trust
+from protocol.governance.trust import build_root_trust
+from protocol.signing import Signer
+from protocol.signing import pre_auth_encode
+from protocol.signing import verify_signature
 from registry import layout, steward_documents
 
 ROUNDS = 100  # with 25 the ratio differs by a tenth from run to run
@@ -57,13 +61,13 @@ def run(rounds: int) -> None:
 
     def bare() -> None:
         for check in checks:
-            assert verify(*check)
+            assert verify_signature(*check)
 
     turns: dict[str, Turn] = {
         BARE: lambda: timed(bare),
-        OURS: lambda: timed(lambda: open_steward_document(signed.roster, _last(signed.roots))),
+        OURS: lambda: timed(lambda: verify_non_root_document(signed.roster, _last(signed.roots))),
         CHAIN: lambda: timed(lambda: _last(signed.roots)),
-        ROSTER: lambda: timed(lambda: open_steward_document(signed.roster, last)),
+        ROSTER: lambda: timed(lambda: verify_non_root_document(signed.roster, last)),
     }
     title = f"{len(checks)} signatures over {MEMBERS:,} members and {ROOTS} roots"
     contest(title, BARE, turns, [Target(OURS, at_most=FACTOR)], rounds)
@@ -76,7 +80,7 @@ def _second_look(signed: Signed, rounds: int) -> None:
         peers = {TICK: small.peers["core"], "after all of it": big.peers["core"]}
         _learn(big.peers["core"], signed)
         turns: dict[str, Turn] = {
-            name: lambda peer=peer: typical(lambda: read_documents(peer), LOOKS)  # type: ignore[misc]
+            name: lambda peer=peer: typical(lambda: read_shared_documents(peer), LOOKS)  # type: ignore[misc]
             for name, peer in peers.items()
         }
         contest("A look at a share that shows nothing new", TICK, turns, [], rounds)
@@ -84,19 +88,19 @@ def _second_look(signed: Signed, rounds: int) -> None:
 
 def _learn(peer: Context, signed: Signed) -> None:
     """Another network's documents in this home and on its share, as if they were its own."""
-    network_id = open_root(signed.roots[0]).digest
+    network_id = verify_first_root(signed.roots[0]).digest
     peer.identity = replace(peer.identity, network=network_id, cluster="lab.eu")
     for data in (*signed.roots, signed.roster):
         head = canonical.decode(data)["head"]["signed"]
-        peer.share.place(layout.document_path(head["of"], head["number"], head["hash"]), data)
-    for path in steward_documents.documents(peer.share):
+        peer.share.write(layout.document_path(head["of"], head["number"], head["hash"]), data)
+    for path in steward_documents.iter_document_paths(peer.share):
         if steward_documents.fetch_document(peer.share, path) not in (*signed.roots, signed.roster):
             peer.share.remove(path)
     with peer.home.transaction():
         peer.home.db.write("DELETE FROM document")
-        peer.home.documents.remember(open_root(signed.roots[0]), peer.clock.wall_ms())
-    assert not read_documents(peer)
-    assert len(peer.home.documents.digests()) == ROOTS + 1
+        peer.home.documents.save(verify_first_root(signed.roots[0]), peer.clock.wall_ms())
+    assert not read_shared_documents(peer)
+    assert len(peer.home.documents.get_digests()) == ROOTS + 1
 
 
 def _checks(data: bytes) -> list[Check]:
@@ -104,9 +108,9 @@ def _checks(data: bytes) -> list[Check]:
     value = canonical.decode(data)
     return [
         (
-            unb64(entry["key"], 32),
-            pae(part["signed"]["type"], canonical.encode(part["signed"])),
-            unb64(entry["sig"], 64),
+            decode_base64(entry["key"], 32),
+            pre_auth_encode(part["signed"]["type"], canonical.encode(part["signed"])),
+            decode_base64(entry["sig"], 64),
         )
         for part in (value, value["head"])
         for entry in part["signatures"]
@@ -115,18 +119,18 @@ def _checks(data: bytes) -> list[Check]:
 
 def _last(roots: tuple[bytes, ...]) -> Trust:
     """The trust that a chain of roots ends with, each verified by the one before."""
-    document = open_root(roots[0])
+    document = verify_first_root(roots[0])
     network_id = document.digest
     trust = _trust(network_id, document.body, document.digest)
     for data in roots[1:]:
-        document = open_next_root(data, trust)
+        document = verify_next_root(data, trust)
         trust = _trust(network_id, document.body, document.digest)
     return trust
 
 
 def _trust(network_id: str, body: StewardBody, digest: str) -> Trust:
     assert isinstance(body, Root)
-    return trust_of(network_id, body, digest)
+    return build_root_trust(network_id, body, digest)
 
 
 def _signed() -> Signed:
@@ -160,6 +164,9 @@ def _root(version: int, network_id: str, prev: str | None, signers: list[Signer]
 def _members() -> tuple[Member, ...]:
     signers = [Signer(sha256_hex(str(n).encode()).encode()[:32]) for n in range(MEMBERS)]
     return tuple(
-        Member(name=f"peer-{n:04}", keys=(MemberKey(key=one.key, encryption=opener_of(one).key),))
+        Member(
+            name=f"peer-{n:04}",
+            keys=(MemberKey(key=one.key, encryption=derive_decryption_key(one).key),),
+        )
         for n, one in enumerate(signers)
     )

@@ -16,8 +16,12 @@ from collections import Counter, defaultdict
 from functools import cache
 from typing import NamedTuple
 
-from protocol.relay import fate, telling, weight
-from protocol.reputation import Experience, Reputation, answering
+from protocol.relay import decide_forwarding
+from protocol.relay import review_sort_key
+from protocol.relay import forwarding_weight
+from protocol.reputation import Experience
+from protocol.reputation import Reputation
+from protocol.reputation import score_stances
 
 ROUNDS = 1
 FALSE_MAX, HONEST_MIN = 0.073, 0.8  # the first: P. Chirita and others 2004
@@ -106,19 +110,19 @@ class _Reputations(defaultdict[str, Reputation]):
     def add(self, who: str, one: Experience) -> None:
         """One more experience, of today."""
         known = self[who]
-        good, bad = (one.left, 0.0) if one.good else (0.0, one.left)
+        good, bad = (one.decayed_weight, 0.0) if one.good else (0.0, one.decayed_weight)
         self[who] = Reputation(known.good + good, known.bad + bad)
 
     def fade(self) -> None:
         """A day goes by."""
         for who, known in self.items():
             good, bad = Experience(True, 1, known.good), Experience(False, 1, known.bad)
-            self[who] = Reputation(good.left, bad.left)
+            self[who] = Reputation(good.decayed_weight, bad.decayed_weight)
 
 
 @cache
 def _weight(good: float, bad: float) -> float:
-    return weight(Reputation(good, bad).lower_bound)
+    return forwarding_weight(Reputation(good, bad).lower_bound)
 
 
 class _Cluster:
@@ -190,12 +194,12 @@ class _Cluster:
         for claim in self.waiting:
             pro, contra = (
                 [weights[who] for who in claim.said[side] & weights.keys()]
-                + [weight(1.0)] * (claim.mine is side)
+                + [forwarding_weight(1.0)] * (claim.mine is side)
                 for side in (True, False)
             )
             expectation = self.as_author[claim.author].expectation
             expectation = min(expectation, self.as_author[claim.by].expectation)
-            found = fate(
+            found = decide_forwarding(
                 expectation,
                 self.all[claim.author].expectation,
                 self._weigh(claim.author),
@@ -219,7 +223,7 @@ class _Cluster:
 
         def order(claim: _Claim) -> tuple[int, float, int]:
             disputed = [trusted[who] for who in claim.said[False]]
-            return *telling(disputed, self.as_author[claim.author]), -claim.tick
+            return *review_sort_key(disputed, self.as_author[claim.author]), -claim.tick
 
         claim = min((one for one in self.waiting if one.mine is None), key=order, default=None)
         if claim is None:
@@ -232,7 +236,7 @@ class _Cluster:
         if claim.by != claim.author:
             stances[claim.by] = True
             self.as_author.add(claim.by, judgement)
-        for who, one in answering(stances, judgement).items():
+        for who, one in score_stances(stances, judgement).items():
             self.all.add(who, one)
 
     def _count(self, where: Counter[tuple[bool, bool]], claim: _Claim) -> None:

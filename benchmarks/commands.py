@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from benchmarks.measure import Target, Turn, contest, timed, verdict
 from benchmarks.network import Network, deliver, messages, network
-from peer.tick.session import tick
+from peer.tick.session import run_tick
 
 ROUNDS = 25
 NAMES = ("core", "librarian", "scout", "smith", "warden")
@@ -77,7 +77,7 @@ class _Commands:
         }
         core = made.peers["core"]
         deliver(made.peers["scout"], core, messages(3))
-        tick(core)  # so that the inbox has something to show
+        run_tick(core)  # so that the inbox has something to show
 
     def seconds(self, command: Sequence[str]) -> float:
         """How long a process takes; its output goes nowhere, its errors come to light."""
@@ -97,30 +97,30 @@ class _Commands:
 
     def hook(self) -> float:
         """Within a minute of the last tick; else it starts one."""
-        tick(self._peers["warden"])
+        run_tick(self._peers["warden"])
         home = self._environment["PEER_HOME"]
         return self.peer("hook", "PreToolUse", "--home", home, "--as", "warden")
 
     def send(self) -> float:
         if self._under_way == UNRECEIPTED_MAX:
-            tick(self._peers["librarian"])
+            run_tick(self._peers["librarian"])
             self._under_way = 0
         self._under_way += 1
         return self.peer("send", "--as", "smith", "librarian", "a line of text")
 
     def idle_tick(self) -> float:
         """Twice in a row: the first takes in what others did since, the second has no news."""
-        tick(self._peers["warden"])
+        run_tick(self._peers["warden"])
         return self.peer("tick", "--as", "warden", "--json")
 
     def busy_tick(self) -> float:
         deliver(self._peers["scout"], self._peers["core"], messages(1))
         for name in NAMES[1:]:
-            tick(self._peers[name])
+            run_tick(self._peers[name])
         return self.peer("tick", "--as", "core", "--json")
 
     def peak_mebibytes(self) -> float:
-        tick(self._peers["warden"])
+        run_tick(self._peers["warden"])
         command = [*self._program, "tick", "--as", "warden", "--json"]
         done = subprocess.run(
             [sys.executable, "-c", _PEAK, *command],

@@ -9,7 +9,8 @@ from statistics import median
 from benchmarks.measure import verdict
 from benchmarks.network import Network, network
 from benchmarks.waking import residents
-from peer.stewards.halts import halt, resume
+from peer.stewards.halts import sign_halt
+from peer.stewards.halts import sign_resume
 from protocol import canonical
 
 ROUNDS = 20
@@ -28,9 +29,9 @@ def run(rounds: int) -> None:
             stopped, went_on = [], []
             for n in range(rounds):
                 time.sleep(1.1 + n / rounds)  # at every moment of what a resident rests
-                halt(made.signing, "*", "drill")
+                sign_halt(made.signing, "*", "drill")
                 stopped.append(_until(made, halted=True))
-                resume(made.signing, "*")
+                sign_resume(made.signing, "*")
                 went_on.append(_until(made, halted=False))
     print(f"\nFive residents, {rounds} halts of the whole network, until the last one says so\n")
     for what, found in (("paused", stopped), ("going on", went_on)):

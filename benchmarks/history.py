@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from benchmarks.measure import Target, Turn, contest, timed
 from benchmarks.network import Network, deliver, memory, messages, network, receive
 from peer.core.context import Context
-from peer.tick.session import tick
+from peer.tick.session import run_tick
 
 ROUNDS = 60
 FEW, MANY = 10, 100_000
@@ -57,9 +57,9 @@ def past(count: int) -> Iterator[Network]:
             receive(librarian, size)
         for _ in range(2):
             for peer in (core, librarian):
-                tick(peer)
+                run_tick(peer)
         yield made
 
 
 def _idle(peer: Context) -> Turn:
-    return lambda: timed(lambda: tick(peer))
+    return lambda: timed(lambda: run_tick(peer))

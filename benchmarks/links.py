@@ -9,15 +9,18 @@ from dataclasses import replace
 from benchmarks.measure import Target, Turn, contest, timed
 from benchmarks.network import Network, memory, network
 from peer.core.context import Context
-from peer.core.report import Report
-from peer.links.carry import carry
-from peer.mail.send import send
-from peer.stewards.signing import newest_roster
+from peer.core.report import TickReport
+from peer.links.carry import forward_knowledge
+from peer.mail.send import send_items
+from peer.stewards.signing import load_current_roster
 from peer.storage import remember
-from peer.tick.session import tick
+from peer.tick.session import run_tick
 from protocol import canonical
-from protocol.governance.documents import LINK, Roster
-from protocol.messages import Head, Insight, compose
+from protocol.governance.documents import LINK_ROLE_PREFIX
+from protocol.governance.documents import Roster
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import build_item
 from protocol.page import ALL
 
 ROUNDS = 7
@@ -38,14 +41,14 @@ def run(rounds: int) -> None:
 
         def take_in() -> float:
             _publish(ada, ITEMS)
-            seconds = timed(lambda: tick(inside))
+            seconds = timed(lambda: run_tick(inside))
             _carry(gate)
             _forget_budget(gate)
             return seconds
 
         def carry_on() -> float:
             _publish(ada, ITEMS)
-            tick(inside)
+            run_tick(inside)
             seconds = timed(lambda: _carry(gate))
             _forget_budget(gate)  # of a week, which would end these rounds
             return seconds
@@ -55,10 +58,12 @@ def run(rounds: int) -> None:
     with _linked("lab", "eu") as few, _linked("lab", "eu") as many:
         for (made, gate), authors in ((few, FEW), (many, MANY)):
             _crowd(made.peers["gate"], authors)
-            carry(gate, Report("gate"))
-            waiting = [one.id for _, one in gate.home.relays.crossings()]
+            forward_knowledge(gate, TickReport("gate"))
+            waiting = [one.id for _, one in gate.home.relays.list_pending()]
             with gate.home.transaction(durable=False):
-                gate.home.relays.done("lab", waiting)  # their authors never published a page
+                gate.home.relays.remove_pending(
+                    "lab", waiting
+                )  # their authors never published a page
         turns = {HERE: lambda: _one_claim(*few), THERE: lambda: _one_claim(*many)}
         contest("One claim over a link", HERE, turns, [Target(THERE, at_most=1.2)], 3 * rounds)
 
@@ -79,16 +84,16 @@ def _linked(source: str, target: str) -> Iterator[tuple[Network, Context]]:
             )
             gate.next_beat_ms = 0
         for made in (here, there):
-            tick(made.peers["gate"])
+            run_tick(made.peers["gate"])
         yield here, there.peers["gate"]
 
 
 def _let_carry(made: Network, cluster: str) -> None:
     """The steward gives the role of a link."""
-    current = newest_roster(made.signing)
+    current = load_current_roster(made.signing)
     assert isinstance(current.body, Roster)
     members = tuple(
-        replace(one, roles=(LINK + cluster,)) if one.name == "gate" else one
+        replace(one, roles=(LINK_ROLE_PREFIX + cluster,)) if one.name == "gate" else one
         for one in current.body.members
     )
     made.signing.sign(
@@ -98,12 +103,12 @@ def _let_carry(made: Network, cluster: str) -> None:
 
 def _publish(author: Context, count: int) -> None:
     now = author.clock.monotonic_ms()
-    send(author, [ALL], [Insight(text=f"fact {now} {number}") for number in range(count)])
+    send_items(author, [ALL], [Insight(text=f"fact {now} {number}") for number in range(count)])
 
 
 def _carry(gate: Context) -> None:
-    report = Report("gate")
-    carry(gate, report)
+    report = TickReport("gate")
+    forward_knowledge(gate, report)
     if not report.published:
         raise RuntimeError("nothing was carried")
 
@@ -115,7 +120,7 @@ def _forget_budget(gate: Context) -> None:
 
 def _one_claim(made: Network, gate: Context) -> float:
     _publish(made.peers["ada"], 1)
-    tick(made.peers["gate"])
+    run_tick(made.peers["gate"])
     return timed(lambda: _carry(gate))
 
 
@@ -123,11 +128,11 @@ def _crowd(home: Context, authors: int) -> None:
     """So many peers live there, and each said something once."""
     with home.home.transaction():
         for number in range(authors):
-            head = Head(
+            head = ItemHead(
                 author=f"peer-{number}@{home.identity.cluster}",
                 kind=Insight.kind,
-                salt=canonical.b32(home.entropy.draw(16)),
+                salt=canonical.encode_base32(home.entropy.random_bytes(16)),
                 at=home.clock.wall_ms(),
             )
-            said = compose(head, Insight(text=f"what peer {number} knows"))
-            remember.keep_knowledge(home, said, ALL)
+            said = build_item(head, Insight(text=f"what peer {number} knows"))
+            remember.ingest_knowledge(home, said, ALL)

@@ -11,7 +11,7 @@ from typing import Any
 
 from benchmarks.measure import Target, contest, shown, verdict
 from benchmarks.network import deliver, messages, network
-from peer.tick.session import tick
+from peer.tick.session import run_tick
 
 ROUNDS = 9
 CALLS = 100
@@ -44,8 +44,8 @@ def run(rounds: int) -> None:
     with network(("core", "scout")) as made:
         core = made.peers["core"]
         deliver(made.peers["scout"], core, messages(3))
-        tick(core)
-        (first, *_) = core.home.messages.inbox(everything=True)
+        run_tick(core)
+        (first, *_) = core.home.messages.list_inbox(include_read=True)
         _SERVERS[PEER][2]["id"] = first.id
         env = {**os.environ, "PEER_HOME": made.home, "PYTHONDONTWRITEBYTECODE": ""}
         turns = {name: lambda name=name: _session(name, env, 1)[0] for name in _SERVERS}

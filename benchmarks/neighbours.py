@@ -9,17 +9,18 @@ from hashlib import sha256
 from benchmarks.measure import Target, Turn, contest, timed
 from benchmarks.network import Network, network
 from peer.core.context import Context
-from peer.core.report import Report
-from peer.delivery.neighbours import listen
+from peer.core.report import TickReport
+from peer.delivery.neighbours import read_member_heartbeats
 from peer.governance import in_force
-from peer.health.failure_detector import judge_neighbours
-from peer.stewards.signing import newest_roster
-from peer.tick.session import tick
+from peer.health.failure_detector import update_liveness
+from peer.stewards.signing import load_current_roster
+from peer.tick.session import run_tick
 from protocol import canonical, limits, self_signed
 from protocol.governance.documents import Member, MemberKey, Roster
 from protocol.self_signed import HEARTBEAT as TYPE
 from protocol.self_signed import Heartbeat
-from protocol.signing import Signer, open_envelope
+from protocol.signing import Signer
+from protocol.signing import parse_envelope
 
 ROUNDS = 15
 PEERS = 1_000  # one of them looks
@@ -37,7 +38,7 @@ def run(rounds: int) -> None:
         crowd = _Crowd(made)
         core = made.peers["core"]
         crowd.beat()
-        tick(core)
+        run_tick(core)
         same: dict[str, Turn] = {
             SAME: lambda: _watch(core, changed=0),
             STATS: lambda: timed(lambda: _stats(crowd.folder)),
@@ -56,12 +57,12 @@ def run(rounds: int) -> None:
 
 def _watch(peer: Context, changed: int) -> float:
     """The seconds of listening and looking; checks how many heartbeats were new."""
-    authorization, report = in_force.authorization(peer), Report(peer.name)
+    authorization, report = in_force.get_authorization(peer), TickReport(peer.name)
     before = {name: row.seq for name, row in peer.home.neighbours.all().items()}
 
     def work() -> None:
-        listen(peer, authorization, report)
-        judge_neighbours(peer, authorization, report)
+        read_member_heartbeats(peer, authorization, report)
+        update_liveness(peer, authorization, report)
 
     seconds = timed(work)
     after = peer.home.neighbours.all()
@@ -92,7 +93,7 @@ class _Crowd:
             Member(name=name, keys=(MemberKey(key=signer.key),))
             for name, signer in self.signers.items()
         ]
-        current = newest_roster(made.signing)
+        current = load_current_roster(made.signing)
         assert isinstance(current.body, Roster)
         everybody = sorted([*current.body.members, *members], key=lambda member: member.name)
         made.signing.sign(
@@ -105,19 +106,19 @@ class _Crowd:
         )
         for name in self.signers:
             os.mkdir(os.path.join(self.folder, name))
-        tick(self.core)  # learns the roster, whose signed head the heartbeats then carry
+        run_tick(self.core)  # learns the roster, whose signed head the heartbeats then carry
 
     def beat(self) -> None:
         """Everybody's next heartbeat; nothing is synced, this is not what is measured."""
         self.seq += 1
         now = self.core.clock.wall_ms()
-        heads = in_force.heads_in_force(self.core)
+        heads = in_force.get_heartbeat_heads(self.core)
         for name, signer in self.signers.items():
             heartbeat = Heartbeat(
                 network=self.core.identity.network,
-                author=self.core.full(name),
+                author=self.core.full_address(name),
                 key=signer.key,
-                epoch=canonical.b32(signer.public[:16]),
+                epoch=canonical.encode_base32(signer.public[:16]),
                 seq=self.seq,
                 tick=self.seq,
                 at=now,
@@ -127,7 +128,7 @@ class _Crowd:
             )
             path = os.path.join(self.folder, name, "heartbeat.json")
             with open(path + ".new", "wb") as file:
-                file.write(self_signed.sign(heartbeat, signer))
+                file.write(self_signed.sign_peer_document(heartbeat, signer))
             os.replace(path + ".new", path)
 
     def verify(self) -> None:
@@ -135,5 +136,7 @@ class _Crowd:
         for name, signer in self.signers.items():
             with open(os.path.join(self.folder, name, "heartbeat.json"), "rb") as file:
                 data = file.read(limits.document_bytes_max + 1)
-            if not open_envelope(data, (TYPE,), limits.document_bytes_max).signed_by(signer.key):
+            if not parse_envelope(data, (TYPE,), limits.document_bytes_max).is_signed_by(
+                signer.key
+            ):
                 raise RuntimeError(f"the heartbeat of {name} does not verify")

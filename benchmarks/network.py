@@ -11,14 +11,14 @@ from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.context import Context, open_peer
 from peer.core.share import open_share
-from peer.mail.send import send
-from peer.membership.join import join
-from peer.stewards.admission import admit
+from peer.mail.send import send_items
+from peer.membership.join import join_network
+from peer.stewards.admission import admit_peer
 from peer.stewards.create_network import create_network
-from peer.stewards.signed_documents import DocumentFolder
-from peer.stewards.signing import Signing
-from peer.storage.paths import choose
-from peer.tick.session import tick
+from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.signing import SigningSession
+from peer.storage.paths import select_identity
+from peer.tick.session import run_tick
 from protocol.messages import Note
 
 KIBIBYTE = 1024
@@ -36,26 +36,26 @@ class Network:
         self.share = share or os.path.join(folder, "share")
         self.clock, self.entropy = SystemClock(), SystemEntropy()
         create_network(self.home, self.share, cluster, "kay", None, self.clock, self.entropy)
-        where, identity = choose(self.home, "stewards", None, None)
+        where, identity = select_identity(self.home, "stewards", None, None)
         opened = open_share(self.share, identity.name)
-        self.signing = Signing(
+        self.signing = SigningSession(
             self.home,
             identity,
-            DocumentFolder(where),
+            FolderArchive(where),
             opened,
             self.clock,
             lambda: keys.load_key(where),
             self.entropy,
         )
         for name in names:
-            join(self.home, self.share, name, None, self.clock, self.entropy)
-            admit(self.signing, name, None, reuse=False, confirm=lambda _: False)
+            join_network(self.home, self.share, name, None, self.clock, self.entropy)
+            admit_peer(self.signing, name, None, reuse=False, confirm=lambda _: False)
         self.peers = {name: self._open(name) for name in names}
         for peer in [*self.peers.values()] * 2:  # the first to hear of all, the second to be heard
-            tick(peer)
+            run_tick(peer)
 
     def _open(self, name: str) -> Context:
-        return open_peer(*choose(self.home, "peers", name, None))
+        return open_peer(*select_identity(self.home, "peers", name, None))
 
     def close(self) -> None:
         """Let go of the databases."""
@@ -88,14 +88,14 @@ def messages(count: int, size: int = KIBIBYTE) -> list[Note]:
 
 def deliver(author: Context, reader: Context, bodies: Sequence[Note]) -> None:
     """Send messages and check that all of them left the home."""
-    sent = send(author, [reader.name], bodies)
+    sent = send_items(author, [reader.name], bodies)
     if sent.state != "delivered":
         raise RuntimeError(f"{len(bodies)} messages were {sent.state}, not delivered")
 
 
 def receive(reader: Context, count: int) -> None:
     """One tick, which must act on exactly `count` messages."""
-    report = tick(reader)
+    report = run_tick(reader)
     if (report.received, report.processed) != (count, count):
         raise RuntimeError(
             f"{count} messages: {report.received} received, {report.processed} processed"

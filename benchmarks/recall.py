@@ -17,15 +17,25 @@ from benchmarks import corpus
 from benchmarks.measure import Turn, contest, timed, verdict
 from benchmarks.network import memory, network
 from peer.knowledge import embedding
-from peer.knowledge.beliefs import Beliefs, query_words
-from peer.knowledge.recall import KnowledgeSearch, Query, Recall, pool_hits, silently
-from peer.knowledge.semantic import WORDS_LEAST, SemanticIndex
-from peer.mail.send import send
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.beliefs import split_query_words
+from peer.knowledge.recall import KnowledgeSearch
+from peer.knowledge.recall import Query
+from peer.knowledge.recall import RecallResult
+from peer.knowledge.recall import MIN_RANKED_CANDIDATES
+from peer.knowledge.recall import ignore_progress
+from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE
+from peer.knowledge.semantic import SemanticIndex
+from peer.mail.send import send_items
 from peer.storage import Home, create_home, open_home
-from peer.storage.knowledge_index import Filter
-from peer.storage.vectors import Vector
-from peer.tick.session import tick
-from protocol.messages import Endorsement, Head, Insight, Item, compose
+from peer.storage.knowledge_index import NodeFilter
+from peer.storage.vectors import NodeVector
+from peer.tick.session import run_tick
+from protocol.messages import Endorsement
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import Item
+from protocol.messages import build_item
 from protocol.page import ALL
 
 ROUNDS = 60
@@ -61,22 +71,22 @@ def _recall(path: str, rounds: int) -> None:
         return timed(lambda: _answer(home, text))
 
     def alone() -> float:
-        every = " OR ".join(f'"{word}"' for word in query_words(next(asked)))
+        every = " OR ".join(f'"{word}"' for word in split_query_words(next(asked)))
         sql = "SELECT rowid FROM known_words WHERE known_words MATCH ? ORDER BY rank LIMIT 20"
         return timed(lambda: home.db.read(sql, every))
 
     turns: dict[str, Turn] = {FTS: alone, WORDS: words}
-    if not embedding.missing():
+    if not embedding.list_missing_requirements():
         meaning = _random_vectors(home)
 
         def hybrid() -> float:
             text = next(asked)
-            vector = meaning.vector(text)
+            vector = meaning.embed_text(text)
             return timed(lambda: _both(home, meaning, text, vector))
 
         turns[HYBRID] = hybrid
     else:
-        print("  by meaning: skipped, it needs", ", ".join(embedding.missing()))
+        print("  by meaning: skipped, it needs", ", ".join(embedding.list_missing_requirements()))
     title = f"Recall over {KNOWN:,} insights of {AUTHORS} authors"
     medians = contest(title, FTS, turns, [], rounds)
     for name, most in ((WORDS, WORDS_MS), (HYBRID, HYBRID_MS)):
@@ -86,16 +96,21 @@ def _recall(path: str, rounds: int) -> None:
     home.close()
 
 
-def _answer(home: Home, text: str) -> Recall:
+def _answer(home: Home, text: str) -> RecallResult:
     asked = Query(text=text, meaning=False)
-    return KnowledgeSearch(home, ME, NOW).answer(asked, silently, lambda answer: 0)
+    return KnowledgeSearch(home, ME, NOW).run(asked, ignore_progress, lambda answer: 0)
 
 
 def _both(home: Home, meaning: SemanticIndex, text: str, vector: object) -> object:
-    meaning.catch_up(1, silently)
-    cosines = meaning.find(vector, Filter(), pool_hits)
-    found = home.knowledge_index.find(query_words(text), Filter(), pool_hits, least=WORDS_LEAST)
-    return Beliefs(home, ME, NOW).ranked([found, list(cosines)])
+    meaning.embed_pending(1, ignore_progress)
+    cosines = meaning.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES)
+    found = home.knowledge_index.search(
+        split_query_words(text),
+        NodeFilter(),
+        MIN_RANKED_CANDIDATES,
+        min_relative_score=MIN_RELATIVE_TEXT_SCORE,
+    )
+    return Beliefs(home, ME, NOW).fuse_rankings([found, list(cosines)])
 
 
 def _take_in(rounds: int) -> None:
@@ -108,10 +123,10 @@ def _take_in(rounds: int) -> None:
 
         def ours() -> float:
             for _ in range(NEW // PAGE):
-                send(core, [ALL], [body for body in islice(bodies, PAGE) if body is not None])
-            before = librarian.home.knowledge.newest()
-            took = timed(lambda: tick(librarian))
-            assert librarian.home.knowledge.newest() - before == NEW
+                send_items(core, [ALL], [body for body in islice(bodies, PAGE) if body is not None])
+            before = librarian.home.knowledge.get_newest_row_id()
+            took = timed(lambda: run_tick(librarian))
+            assert librarian.home.knowledge.get_newest_row_id() - before == NEW
             return took
 
         def rows() -> float:
@@ -138,7 +153,7 @@ def _open(path: str, rounds: int) -> None:
     _fill(home, MANY)
     item = _item(MANY + 1, Insight(text="one word is rare: zeugma"))
     with home.transaction(durable=False):
-        home.knowledge.fold(item, ALL, (), 0)
+        home.knowledge.add(item, ALL, (), 0)
     _answer(home, "zeugma")
     home.close()
 
@@ -149,7 +164,7 @@ def _open(path: str, rounds: int) -> None:
 
     def bare() -> None:
         home = open_home(path)
-        home.knowledge.newest()
+        home.knowledge.get_newest_row_id()
         home.close()
 
     turns: dict[str, Turn] = {
@@ -168,10 +183,10 @@ def _fill(home: Home, count: int) -> None:
     for part in iter(lambda: list(islice(items, 10_000)), []):
         with home.transaction(durable=False):
             for item in part:
-                home.knowledge.fold(item, ALL, item.body.topics, 0)  # type: ignore[union-attr]
+                home.knowledge.add(item, ALL, item.body.topics, 0)  # type: ignore[union-attr]
                 if chance.random() < OPINIONS:
-                    home.knowledge.fold(_endorsed(item, chance), ALL, (), 0)
-    home.knowledge_index.catch_up()
+                    home.knowledge.add(_endorsed(item, chance), ALL, (), 0)
+    home.knowledge_index.update()
 
 
 def _insights(seed: int) -> Iterator[Item]:
@@ -186,13 +201,13 @@ def _insights(seed: int) -> Iterator[Item]:
 
 def _item(n: int, body: Insight, chance: random.Random | None = None) -> Item:
     author = f"peer-{chance.randrange(AUTHORS) if chance else 1:03}@lab.eu"
-    return compose(Head(author=author, kind=body.kind, salt=f"{n:022}", at=NOW + n), body)
+    return build_item(ItemHead(author=author, kind=body.kind, salt=f"{n:022}", at=NOW + n), body)
 
 
 def _endorsed(item: Item, chance: random.Random) -> Item:
     author = f"peer-{chance.randrange(AUTHORS):03}@lab.eu"
-    head = Head(author=author, kind=Endorsement.kind, salt=item.head.salt, at=NOW, re=item.id)
-    return compose(head, Endorsement())
+    head = ItemHead(author=author, kind=Endorsement.kind, salt=item.head.salt, at=NOW, re=item.id)
+    return build_item(head, Endorsement())
 
 
 def _random_vectors(home: Home) -> SemanticIndex:
@@ -205,6 +220,6 @@ def _random_vectors(home: Home) -> SemanticIndex:
     for part in iter(lambda: list(islice(ns, 500)), []):
         made = chance.standard_normal((len(part), 384)).astype(np.float32)
         made /= np.linalg.norm(made, axis=1, keepdims=True)
-        rows = zip(part, near.codes(made), near.halves(made), strict=True)
-        home.vectors.put([Vector(*row) for row in rows], (part[0], part[-1]))
+        rows = zip(part, near.encode_sign_bits(made), near.encode_float16(made), strict=True)
+        home.vectors.put([NodeVector(*row) for row in rows], (part[0], part[-1]))
     return SemanticIndex(home)

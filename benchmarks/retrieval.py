@@ -24,13 +24,17 @@ from typing import Any, NamedTuple
 from benchmarks import corpus
 from benchmarks.measure import verdict
 from peer.knowledge import embedding
-from peer.knowledge.beliefs import Beliefs, query_words
-from peer.knowledge.recall import pool_hits
-from peer.knowledge.semantic import WORDS_LEAST, SemanticIndex
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.beliefs import split_query_words
+from peer.knowledge.recall import MIN_RANKED_CANDIDATES
+from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE
+from peer.knowledge.semantic import SemanticIndex
 from peer.storage import Home, create_home
-from peer.storage.knowledge_index import Filter
-from peer.storage.vectors import Vector
-from protocol.messages import Head, Insight, compose
+from peer.storage.knowledge_index import NodeFilter
+from peer.storage.vectors import NodeVector
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import build_item
 
 ROUNDS = 1
 PLACES = 10
@@ -51,8 +55,8 @@ class Case(NamedTuple):
 
 def run(rounds: int) -> None:
     """Print a table for each set; `rounds` changes nothing, for nothing here is chance."""
-    if embedding.missing():
-        print("  skipped: it needs", ", ".join(embedding.missing()))
+    if embedding.list_missing_requirements():
+        print("  skipped: it needs", ", ".join(embedding.list_missing_requirements()))
         return
     if find_spec("gensim") is None:
         print("  skipped: the package gensim, which has the labelled texts, is not installed")
@@ -96,14 +100,16 @@ def _discounted(gains: Sequence[float]) -> float:
 
 def ways(home: Home, vector: Any, text: str) -> dict[str, list[int]]:
     """Places of the texts of `known` as each way ranks them, by the parts of recall."""
-    recalled, meaning, words = home.knowledge_index, SemanticIndex(home), query_words(text)
-    near = list(meaning.find(vector, Filter(), pool_hits))
-    fitting = recalled.find(words, Filter(), pool_hits, least=WORDS_LEAST)
-    both = Beliefs(home, "me@lab", 1).ranked([fitting, near])
+    recalled, meaning, words = home.knowledge_index, SemanticIndex(home), split_query_words(text)
+    near = list(meaning.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES))
+    fitting = recalled.search(
+        words, NodeFilter(), MIN_RANKED_CANDIDATES, min_relative_score=MIN_RELATIVE_TEXT_SCORE
+    )
+    both = Beliefs(home, "me@lab", 1).fuse_rankings([fitting, near])
     return {
-        "FTS5": [n - 1 for n in recalled.find(words, Filter(), PLACES)],
+        "FTS5": [n - 1 for n in recalled.search(words, NodeFilter(), PLACES)],
         "vectors": [n - 1 for n in near],
-        "hybrid": [hit.node.n - 1 for hit in both],
+        "hybrid": [hit.node.row_id - 1 for hit in both],
     }
 
 
@@ -114,17 +120,17 @@ def known(texts: Sequence[str], vectors: Any) -> Home:
     home = create_home(":memory:", os.urandom)
     with home.transaction():
         for n, text in enumerate(texts):
-            head = Head(author="author@lab", kind=Insight.kind, salt=f"{n:022}", at=1)
-            home.knowledge.fold(compose(head, Insight(text=text)), "all", (), 0)
+            head = ItemHead(author="author@lab", kind=Insight.kind, salt=f"{n:022}", at=1)
+            home.knowledge.add(build_item(head, Insight(text=text)), "all", (), 0)
     numbers = range(1, len(texts) + 1)
-    rows = zip(numbers, near.codes(vectors), near.halves(vectors), strict=True)
+    rows = zip(numbers, near.encode_sign_bits(vectors), near.encode_float16(vectors), strict=True)
     for row in rows:
-        home.vectors.put([Vector(*row)], (row[0], row[0]))
+        home.vectors.put([NodeVector(*row)], (row[0], row[0]))
     return home
 
 
 def _embedded(texts: Sequence[str]) -> Any:
-    return embedding.embedder().embed(texts)
+    return embedding.load_embedder().embed(texts)
 
 
 # --------------------------------------------------------------------------------------- the sets

@@ -21,14 +21,17 @@ from benchmarks.measure import contest, verdict
 from benchmarks.network import Network
 from peer.core.context import Context
 from peer.core.programs import require_program
-from peer.core.settings_editor import change
+from peer.core.settings_editor import update_settings
 from peer.sandbox.probe import find_sandbox_problem, run_probe
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.tasks import queue
-from peer.worker.loop import in_slot
-from peer.worker.methods import doing
+from peer.worker.loop import run_slot
+from peer.worker.methods import make_task_runner
 from tests.agents.account import CODEX
-from tests.agents.model import Answer, Asked, Call, thinking
+from tests.agents.model import ModelResponse
+from tests.agents.model import ModelRequest
+from tests.agents.model import ToolCall
+from tests.agents.model import serve_model
 
 ROUNDS = 7
 TARGETS = ("the sandbox adds at most 1 CPU second to a task",)
@@ -45,7 +48,7 @@ def run(rounds: int) -> None:
         closing(Network(directory, ["core"])) as network,
     ):
         peer = network.peers["core"]
-        change(peer.folder or "", {"engines.script": f"sh -c '{_EDIT}; echo done'"})
+        update_settings(peer.folder or "", {"engines.script": f"sh -c '{_EDIT}; echo done'"})
         if problem := find_sandbox_problem(peer):
             print(f"\nThe sandbox is not measured: {problem.description}; {problem.remedy}")
             return
@@ -72,7 +75,7 @@ def _prepare_account(directory: Path) -> Iterator[list[str]]:
     programs.append(str(_ROOT / "build/sandbox/node_modules/.bin"))
     configuration = directory / "user/.codex/config.toml"
     configuration.parent.mkdir(parents=True)
-    with thinking(_edit_once) as model:
+    with serve_model(_edit_once) as model:
         configuration.write_text(CODEX.format(url=model.url))
         variables = {
             "HOME": str(directory / "user"),
@@ -87,12 +90,12 @@ def _prepare_account(directory: Path) -> Iterator[list[str]]:
             yield ["script", "claude", "codex"] if agents else ["script"]
 
 
-def _edit_once(asked: Asked) -> Answer:
-    if asked.answers:
+def _edit_once(asked: ModelRequest) -> ModelResponse:
+    if asked.tool_results:
         return "Done."
     if "Bash" in asked.tools:
-        return Call("Bash", {"command": _EDIT})
-    return Call("exec_command", {"cmd": _EDIT, "login": False})
+        return ToolCall("Bash", {"command": _EDIT})
+    return ToolCall("exec_command", {"cmd": _EDIT, "login": False})
 
 
 def _create_repository(path: Path) -> str:
@@ -105,13 +108,15 @@ def _create_repository(path: Path) -> str:
 
 
 def _measure_task(peer: Context, repository: str, engine: str, *, no_sandbox: bool) -> float:
-    options = Options(engine=engine, repo=repository, check="grep 2 price", no_sandbox=no_sandbox)
-    task = queue.add(peer, "Raise the price.", options=options)
+    options = TaskOptions(
+        engine=engine, repo=repository, check="grep 2 price", no_sandbox=no_sandbox
+    )
+    task = queue.add_task(peer, "Raise the price.", options=options)
     started_s = _cpu_seconds()
-    in_slot(peer, 0, doing(0))
+    run_slot(peer, 0, make_task_runner(0))
     used_s = _cpu_seconds() - started_s
     task = peer.home.tasks.get(task.id)
-    assert task.state == "done", task.why
+    assert task.state == "done", task.reason
     return used_s
 
 

@@ -11,10 +11,12 @@ from functools import partial
 
 from benchmarks.measure import Turn, contest, timed, typical
 from benchmarks.network import KIBIBYTE, Network, deliver, messages, receive
-from peer.core.share import open_share, stream_hints
-from peer.daemon.watching import Hints, NativeHints
-from peer.demo.servers import Servers
-from peer.storage.paths import is_stream
+from peer.core.share import open_share
+from peer.core.share import watch_stream
+from peer.daemon.watching import ChangeNotifier
+from peer.daemon.watching import NativeNotifier
+from peer.demo.servers import LocalNatsServers
+from peer.storage.paths import is_nats_url
 
 ROUNDS = 9
 BATCH, CALLS = 16, 50
@@ -31,9 +33,9 @@ def run(rounds: int) -> None:
         places: dict[str, str | None] = {FOLDER: None}
         for name, count in ((ONE, 1), (THREE, 3)):
             os.mkdir(folder := os.path.join(base, f"nats-{count}"))
-            servers = Servers(folder, count)
+            servers = LocalNatsServers(folder, count)
             stack.callback(servers.close)
-            places[name] = servers.place("team")
+            places[name] = servers.share_url("team")
         made: dict[str, Network] = {}
         for name, place in places.items():
             os.mkdir(folder := os.path.join(base, f"of {name}"))
@@ -66,7 +68,7 @@ def _files(folder: str, name: str, place: str, rounds: int) -> None:
         }
         for row, path in (("ours", place), (FOLDER, folder)):
             share = open_share(path, "core")
-            placed[row] = partial(typical, partial(share.place, PATH, DATA), CALLS)
+            placed[row] = partial(typical, partial(share.write, PATH, DATA), CALLS)
             read[row] = partial(typical, partial(share.read, PATH, len(DATA)), CALLS)
         contest(f"4 KiB placed on {name}; all sync each write", "plain", placed, [], rounds)
         contest(f"4 KiB read from {name}", "plain", read, [], rounds)
@@ -88,16 +90,16 @@ def _ticked(network: Network) -> float:
 
 def _woken(place: str) -> float:
     told, share = threading.Event(), open_share(place, "core")
-    hints: Hints = (
-        stream_hints(place, told.set)
-        if is_stream(place)
-        else NativeHints(place, told.set, lambda what, path, work: work())
+    hints: ChangeNotifier = (
+        watch_stream(place, told.set)
+        if is_nats_url(place)
+        else NativeNotifier(place, told.set, lambda what, path, work: work())
     )
-    hints.follow(["peers/core"])
+    hints.watch_folders(["peers/core"])
     told.clear()
 
     def write() -> None:
-        share.place(PATH, DATA)
+        share.write(PATH, DATA)
         assert told.wait(10)
 
     seconds = timed(write)

@@ -10,9 +10,10 @@ import time
 
 from benchmarks.measure import Turn, contest, verdict
 from peer.simulation import run as simulation
-from peer.simulation.outcome import Round
+from peer.simulation.outcome import RoundStats
 from peer.simulation.plan import Plan
-from peer.simulation.scenario import Scenario, parse
+from peer.simulation.scenario import Scenario
+from peer.simulation.scenario import parse_scenario
 
 ROUNDS = 5
 WARM_ROUNDS, TIMED_ROUNDS = 3, 6  # until everybody knows everybody; what is measured
@@ -32,12 +33,12 @@ def run(rounds: int) -> None:
     idle, busy = _scenario(PEERS, ""), _scenario(PEERS, _TRAFFIC)
 
     def forgetful() -> float:
-        before = simulation.remembered_max, simulation.remembered_a_peer
-        simulation.remembered_max, simulation.remembered_a_peer = 1, 0
+        before = simulation.MIN_CACHE_ENTRIES, simulation.CACHE_ENTRIES_PER_PEER
+        simulation.MIN_CACHE_ENTRIES, simulation.CACHE_ENTRIES_PER_PEER = 1, 0
         try:
             return _seconds(idle)
         finally:
-            simulation.remembered_max, simulation.remembered_a_peer = before
+            simulation.MIN_CACHE_ENTRIES, simulation.CACHE_ENTRIES_PER_PEER = before
 
     turns: dict[str, Turn] = {
         "idle": lambda: _seconds(idle),
@@ -56,7 +57,7 @@ def run(rounds: int) -> None:
 
 def _scenario(peers: int, traffic: str) -> Scenario:
     rounds = WARM_ROUNDS + TIMED_ROUNDS
-    return parse(
+    return parse_scenario(
         f'about = "A benchmark."\npeers = {peers}\nticks = {rounds}\nquiet = 0\n{traffic}', "b"
     )
 
@@ -66,10 +67,10 @@ def _seconds(scenario: Scenario) -> float:
     ended: list[float] = []
     gc.collect()
 
-    def note(round_: Round, rounds: int) -> None:
+    def note(round_: RoundStats, rounds: int) -> None:
         ended.append(time.perf_counter())
 
-    simulation.run(Plan(scenario, 1), note)
+    simulation.run_simulation(Plan(scenario, 1), note)
     return ended[-1] - ended[WARM_ROUNDS - 1]
 
 
@@ -84,5 +85,5 @@ def _memory() -> float:
 
 def many(peers: int) -> None:
     """Let many peers tick; print the most memory this process ever held, in KiB."""
-    simulation.run(Plan(_scenario(peers, ""), 1, ticks=3))
+    simulation.run_simulation(Plan(_scenario(peers, ""), 1, ticks=3))
     print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss)

@@ -11,14 +11,14 @@ from benchmarks.network import memory, network
 from benchmarks.rivals import MissingRivalError, Rival
 from benchmarks.rivals.databases import Huey, LiteQueue
 from peer.core.context import Context
-from peer.stewards.signing import newest_roster
+from peer.stewards.signing import load_current_roster
 from peer.storage import open_home, statistics
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import queue, team
-from peer.tick.session import tick
-from peer.worker.loop import in_slot
-from peer.worker.methods import doing
+from peer.tick.session import run_tick
+from peer.worker.loop import run_slot
+from peer.worker.methods import make_task_runner
 from protocol.governance.documents import Roster
 from protocol.records import replace
 
@@ -65,8 +65,8 @@ def _beside_others(rounds: int) -> None:
 def _ours(peer: Context) -> float:
     def work() -> None:
         for _ in range(TASKS):
-            queue.add(peer, "noop")
-        done = in_slot(peer, 0, doing(0))
+            queue.add_task(peer, "noop")
+        done = run_slot(peer, 0, make_task_runner(0))
         if done != TASKS:
             raise RuntimeError(f"{done} tasks were done, not {TASKS}")
 
@@ -88,16 +88,18 @@ def _in_a_squad() -> None:
     for names in (SQUAD, SQUAD[:1]):
         with network(names, within=memory()) as made:
             keeper, peers = made.peers[names[0]], [*made.peers.values()]
-            before = newest_roster(made.signing)
+            before = load_current_roster(made.signing)
             assert isinstance(before.body, Roster)
             members = [replace(one, roles=("squad/dev",)) for one in before.body.members]
             made.signing.sign(replace(
                 before.body, version=before.number + 1, prev=before.digest, members=tuple(members),
             ))  # fmt: skip
             for peer in [*peers, *peers]:  # to hear of the squad, and who has a free slot
-                tick(peer)
+                run_tick(peer)
             for _ in range(SHARED):
-                queue.add(keeper, "noop", options=Options(squad="dev" if names[1:] else ""))
+                queue.add_task(
+                    keeper, "noop", options=TaskOptions(squad="dev" if names[1:] else "")
+                )
             ticks = [0]
             seconds = timed(lambda: _until_done(keeper, peers, ticks))  # noqa: B023 - at once
             sent = "SELECT count(*) FROM item WHERE mine = 1 AND kind IN ('task', 'step')"
@@ -109,12 +111,12 @@ def _in_a_squad() -> None:
 
 
 def _until_done(keeper: Context, peers: list[Context], ticks: list[int]) -> None:
-    while keeper.home.tasks.counts().get("done", 0) < SHARED:
+    while keeper.home.tasks.count_by_state().get("done", 0) < SHARED:
         for peer in peers:
-            tick(peer)
+            run_tick(peer)
             ticks[0] += 1
-            team.send_to(peer, team.hand_out(peer))
-            in_slot(peer, 0, doing(0))
+            team.flush_outbox(peer, team.dispatch_pending(peer))
+            run_slot(peer, 0, make_task_runner(0))
 
 
 def _claiming(rounds: int) -> None:
@@ -125,7 +127,9 @@ def _claiming(rounds: int) -> None:
             peer = stack.enter_context(network(("core",), within=memory())).peers["core"]
             with peer.home.transaction():
                 for number in range(count):
-                    peer.home.tasks.add(f"{number}", "", "noop", Options(), 0, priority=number % 5)
+                    peer.home.tasks.add(
+                        f"{number}", "", "noop", TaskOptions(), 0, priority=number % 5
+                    )
             turns[name] = _claims(peer)
         target = Target(WAITING, at_most=CLAIM_FACTOR)
         contest("A worker takes a task", f"with {FEW}", turns, [target], rounds)
@@ -144,8 +148,8 @@ def _claims(peer: Context) -> Turn:
         seconds = typical(claim, CLAIMS)
         with peer.home.transaction():
             for task in taken:
-                peer.home.tasks.move(task, "let go", 0)
-            peer.home.tasks.ready(0)
+                peer.home.tasks.apply_event(task, "let go", 0)
+            peer.home.tasks.promote_due(0)
         taken.clear()
         return seconds
 
@@ -157,10 +161,10 @@ def _idle() -> None:
     """The end of a tick asks the home for tasks: each time as a process that did not ask before."""
     with network(("core",)) as made, ExitStack() as stack:
         peer = made.peers["core"]
-        whole = typical(lambda: tick(peer), CLAIMS)
+        whole = typical(lambda: run_tick(peer), CLAIMS)
         path = peer.home.db.path
         homes = [stack.enter_context(closing(open_home(path))) for _ in range(CLAIMS)]
-        share = typical(lambda: statistics.is_work_left(homes.pop().db), CLAIMS) / whole
+        share = typical(lambda: statistics.has_unfinished_tasks(homes.pop().db), CLAIMS) / whole
     print(f"\nAn idle tick takes {shown(whole)}\n")
     bound = f"at most {IDLE_SHARE:.0%} of it"
     verdict("looking for tasks", bound, f"{share:.2%}", share <= IDLE_SHARE)

@@ -14,12 +14,14 @@ from benchmarks.measure import shown, timed, verdict
 from benchmarks.network import memory, messages, network
 from peer.core.clock import SystemEntropy
 from peer.core.context import Context, open_peer
-from peer.storage.paths import choose
-from peer.tick.session import tick
+from peer.storage.paths import select_identity
+from peer.tick.session import run_tick
 from protocol import canonical
-from protocol.messages import Head, compose
-from protocol.page import Header, form_page
-from protocol.signing import verify
+from protocol.messages import ItemHead
+from protocol.messages import build_item
+from protocol.page import PageHeader
+from protocol.page import build_page
+from protocol.signing import verify_signature
 from registry import layout
 from registry.layout import PageName
 
@@ -42,7 +44,7 @@ def run(rounds: int) -> None:
     speeds, peaks = [], []
     for _ in range(rounds):
         with network(("core", "librarian"), within=place) as made:
-            box = os.path.join(made.share, layout.inbox("librarian"))
+            box = os.path.join(made.share, layout.inbox_folder("librarian"))
             put_pages(made.peers["core"], made.peers["librarian"].address, box, PAGES)
             floor = timed(partial(read_and_verify, box))
             done = _in_a_process(made.home)
@@ -62,14 +64,14 @@ def put_pages(author: Context, reader: str, box: str, count: int) -> None:
     """Genuine pages of one message each, as a tool writes them that knows no sending window."""
     entropy, prev, epoch = SystemEntropy(), None, author.home.state.epoch
     for seq, body in enumerate(messages(count), start=1):
-        salt = canonical.b32(entropy.draw(16))
-        item = compose(Head(author=author.address, kind="note", salt=salt, at=seq), body)
-        header = Header(
+        salt = canonical.encode_base32(entropy.random_bytes(16))
+        item = build_item(ItemHead(author=author.address, kind="note", salt=salt, at=seq), body)
+        header = PageHeader(
             network=author.identity.network, author=author.address, key=author.signer.key,
             epoch=epoch, audience=reader, seq=seq, prev=prev, at=seq,
         )  # fmt: skip
-        prev, data = form_page(header, [item.data], author.signer)
-        name = layout.message_file(PageName(author.name, epoch[:8], seq))
+        prev, data = build_page(header, [item.data], author.signer)
+        name = layout.inbox_file_name(PageName(author.name, epoch[:8], seq))
         with open(os.path.join(box, name), "wb") as file:
             file.write(data)
 
@@ -81,9 +83,12 @@ def read_and_verify(box: str) -> None:
             value = orjson.loads(file.read())
         body = orjson.dumps(value["signed"], option=orjson.OPT_SORT_KEYS)
         [signature] = value["signatures"]
-        key, sig = canonical.unb64(signature["key"], 32), canonical.unb64(signature["sig"], 64)
+        key, sig = (
+            canonical.decode_base64(signature["key"], 32),
+            canonical.decode_base64(signature["sig"], 64),
+        )
         message = b"DSSEv1 11 soma/page/1 %d %b" % (len(body), body)
-        if not verify(key, message, sig):
+        if not verify_signature(key, message, sig):
             raise RuntimeError(f"{name} does not verify")
         sha256(orjson.dumps(value["items"][0], option=orjson.OPT_SORT_KEYS)).digest()
 
@@ -101,9 +106,9 @@ def main(home: str) -> None:
     """The reader's process: one tick, and what it needed."""
     import resource
 
-    reader = open_peer(*choose(home, "peers", "librarian", None))
+    reader = open_peer(*select_identity(home, "peers", "librarian", None))
     found = []
-    seconds = timed(lambda: found.append(tick(reader)))
+    seconds = timed(lambda: found.append(run_tick(reader)))
     if (found[0].received, found[0].processed) != (PAGES, PAGES):
         raise RuntimeError(
             f"{found[0].received} received, {found[0].processed} processed, not {PAGES}"

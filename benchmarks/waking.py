@@ -15,8 +15,9 @@ from statistics import median, quantiles
 from benchmarks.measure import shown, verdict
 from benchmarks.network import KIBIBYTE, Network, messages, network
 from peer.core.context import open_peer
-from peer.mail.send import send
-from peer.storage.paths import DATABASE, choose
+from peer.mail.send import send_items
+from peer.storage.paths import DATABASE_FILE
+from peer.storage.paths import select_identity
 
 ROUNDS = 200  # messages; in each round everybody brings one
 MEDIAN_MAX, P99_MAX = 0.050, 0.500
@@ -95,9 +96,9 @@ class _Sender:
     """Sends as core, and sees what librarian's home says."""
 
     def __init__(self, made: Network) -> None:
-        self._core = open_peer(*choose(made.home, "peers", "core", None))
-        folder, _ = choose(made.home, "peers", "librarian", None)
-        self._home = _open(os.path.join(folder, DATABASE))
+        self._core = open_peer(*select_identity(made.home, "peers", "core", None))
+        folder, _ = select_identity(made.home, "peers", "librarian", None)
+        self._home = _open(os.path.join(folder, DATABASE_FILE))
 
     def __enter__(self) -> _Sender:
         return self
@@ -109,7 +110,7 @@ class _Sender:
     def message(self) -> float:
         """The seconds from the return of `send` until the message is processed."""
         time.sleep(PAUSE_SECONDS)
-        sent = send(self._core, ["librarian"], messages(1))
+        sent = send_items(self._core, ["librarian"], messages(1))
         if sent.state != "delivered":
             raise RuntimeError(f"the message was {sent.state}, not delivered")
         return _until(

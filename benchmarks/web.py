@@ -11,12 +11,17 @@ from benchmarks.measure import Target, Turn, contest, timed, verdict
 from peer.api.peer import Peer
 from peer.core.context import Context
 from peer.web import live, pages
-from peer.web.page import Asked, Make
+from peer.web.page import PageRequest
+from peer.web.page import PageBuilder
 
 ROUNDS = 30
 FEW, MANY = 100, 100_000
 FACTOR, IDLE_SECONDS, CPU_MAX = 1.5, 20, 0.2
-NAMES = {"Now": pages.now, "Messages": pages.messages, "Network": pages.network}
+NAMES = {
+    "Now": pages.build_overview_page,
+    "Messages": pages.build_conversations_page,
+    "Network": pages.build_network_page,
+}
 TARGETS = (
     f"over {MANY:,} messages a page takes at most {FACTOR} times as long as over {FEW}",
     f"to watch a home for an open page takes at most {CPU_MAX} % of one core",
@@ -38,13 +43,13 @@ def run(rounds: int) -> None:
     verdict("% of a core for an idle page", f"at most {CPU_MAX}", f"{cost:.2f}", cost <= CPU_MAX)
 
 
-def _shown(peer: Context, make: Make) -> Turn:
+def _shown(peer: Context, make: PageBuilder) -> Turn:
     """A request, as the server answers it: with a peer of its own."""
 
     def show() -> None:
         assert peer.folder is not None
         with Peer(peer.folder, peer.identity) as mine:
-            pages.render(mine, make, Asked({}, {}))
+            pages.render_page(mine, make, PageRequest({}, {}))
 
     return lambda: timed(show)
 
@@ -52,7 +57,7 @@ def _shown(peer: Context, make: Make) -> Turn:
 async def _idle(peer: Context) -> float:
     """The part of a core that it takes to wait for a change that does not come."""
     assert peer.folder is not None
-    changes = live.changes(peer.folder, "/", lambda: False)
+    changes = live.stream_changes(peer.folder, "/", lambda: False)
     await anext(changes)
     before = time.process_time()
     waiting = asyncio.ensure_future(anext(changes))

@@ -14,15 +14,15 @@ if TYPE_CHECKING:
     from typing import Any
 
     from peer.api.peer import Peer as Peer
-    from peer.api.restart import Restart as Restart
+    from peer.api.restart import Briefing as Briefing
     from peer.api.states import Approval as Approval
-    from peer.api.states import Concern as Concern
+    from peer.api.states import Notice as Notice
     from peer.api.states import Goal as Goal
     from peer.api.states import Neighbour as Neighbour
     from peer.api.states import Status as Status
     from peer.api.states import Task as Task
-    from peer.api.story import Sentence as Sentence
-    from peer.core.report import Report as Report
+    from peer.api.story import ActivityEntry as ActivityEntry
+    from peer.core.report import TickReport as TickReport
     from peer.knowledge.digest import Digest as Digest
     from peer.mail.cancel import Cancelled as Cancelled
     from peer.mail.erase import Erased as Erased
@@ -31,18 +31,18 @@ if TYPE_CHECKING:
     from peer.mail.send import Sent as Sent
     from peer.mail.trace import Event as Event
     from peer.mail.trace import Trace as Trace
-    from peer.storage.task_options import Options as Options
+    from peer.storage.task_options import TaskOptions as TaskOptions
     from peer.tick.dispatch import Handler as Handler
     from peer.tick.dispatch import Received as Received
-    from peer.tick.dispatch import View as View
-    from peer.voting.proposals import Proposed as Proposed
+    from peer.tick.dispatch import HandlerView as HandlerView
+    from peer.voting.proposals import ProposalStatus as ProposalStatus
     from protocol.effect import Effect as Effect
     from protocol.effect import Escalate as Escalate
     from protocol.effect import Publish as Publish
     from protocol.effect import RecordEvidence as RecordEvidence
-    from protocol.effect import Remember as Remember
+    from protocol.effect import StoreKnowledge as StoreKnowledge
     from protocol.effect import Send as Send
-    from protocol.effect import Settle as Settle
+    from protocol.effect import ResolveAlert as ResolveAlert
     from protocol.errors import HomeError as HomeError
     from protocol.errors import HumanNeededError as HumanNeededError
     from protocol.errors import NotFoundError as NotFoundError
@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     from protocol.messages import Item as Item
     from protocol.messages import Note as Note
     from protocol.messages import Question as Question
-    from protocol.trouble import Trouble as Trouble
+    from protocol.trouble import HealthIssue as HealthIssue
 
 _MODULES = {
     "peer.api.peer": ("Peer",),

@@ -16,9 +16,9 @@ gc.set_threshold(50_000, 20, 100)
 def main() -> int:
     """Run the command line that was typed; returns its exit code."""
     if sys.argv[1:2] == ["hook"]:
-        from peer.connect.before_tool import goes_on
+        from peer.connect.before_tool import can_skip_hook
 
-        if goes_on(sys.argv[1:]):
+        if can_skip_hook(sys.argv[1:]):
             return 0
     from peer.cli import main
 

@@ -22,65 +22,67 @@ T = TypeVar("T")
 
 
 @record
-class _Refused:
+class _CachedError:
     """What a RuleError said."""
 
     rule: str
     reason: str
 
 
-class _Memory:
+class _GenerationalCache:
     """Two generations: whatever is asked for while it is old becomes young again."""
 
-    __slots__ = ("_old", "_young_max", "young")
+    __slots__ = ("_old", "_max_young_entries", "young")
 
-    def __init__(self, entries_max: int) -> None:
-        self._young_max = max(entries_max // 2, 1)
+    def __init__(self, max_entries: int) -> None:
+        self._max_young_entries = max(max_entries // 2, 1)
         self.young: dict[Hashable, Any] = {}
         self._old: dict[Hashable, Any] = {}
 
-    def remind(self, key: Hashable) -> Any:
-        found = self._old.get(key, _nothing)
-        if found is not _nothing:
+    def promote(self, key: Hashable) -> Any:
+        found = self._old.get(key, _MISSING)
+        if found is not _MISSING:
             self.put(key, found)
         return found
 
-    def put(self, key: Hashable, answer: Any) -> None:
-        if len(self.young) >= self._young_max:
+    def put(self, key: Hashable, result: Any) -> None:
+        if len(self.young) >= self._max_young_entries:
             self._old, self.young = self.young, {}
-        self.young[key] = answer
+        self.young[key] = result
 
 
-_nothing: Final = object()
-_memories: list[_Memory] = []  # those of the blocks that we are in; the innermost one is used
+_MISSING: Final = object()
+_active_caches: list[
+    _GenerationalCache
+] = []  # those of the blocks that we are in; the innermost one is used
 
 
 @contextmanager
-def remembering(entries_max: int) -> Iterator[None]:
+def enable_cache(max_entries: int) -> Iterator[None]:
     """Remember answers, at most `entries_max` of them, until the block ends."""
-    memory = _Memory(entries_max)
-    _memories.append(memory)
+    memory = _GenerationalCache(max_entries)
+    _active_caches.append(memory)
     try:
         yield
     finally:
-        _memories.remove(memory)
+        _active_caches.remove(memory)
 
 
-def remembered(function: Callable[P, T]) -> Callable[P, T]:
+def memoized(function: Callable[P, T]) -> Callable[P, T]:
     """Let a function be remembered, where its arguments are given by position."""
 
     @wraps(function)
     def ask(*arguments: P.args, **named: P.kwargs) -> T:
-        if not _memories or named:
+        if not _active_caches or named:
             return function(*arguments, **named)
-        memory, key = _memories[-1], (function, arguments)
-        found = memory.young.get(key, _nothing)
-        if found is _nothing:
-            found = memory.remind(key)
-        if found is _nothing:
-            found = _answer(function, arguments)
+        memory, key = _active_caches[-1], (function, arguments)
+        found = memory.young.get(key, _MISSING)
+        if found is _MISSING:
+            found = memory.promote(key)
+        if found is _MISSING:
+            found = _call_capturing_rule_error(function, arguments)
             memory.put(key, found)
-        if type(found) is _Refused:
+        if type(found) is _CachedError:
             raise RuleError(found.rule, found.reason)
         answer: T = found
         return answer
@@ -88,20 +90,20 @@ def remembered(function: Callable[P, T]) -> Callable[P, T]:
     return ask
 
 
-def _answer(function: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:
+def _call_capturing_rule_error(function: Callable[..., Any], arguments: tuple[Any, ...]) -> Any:
     try:
         return function(*arguments)
     except RuleError as error:
-        return _Refused(error.rule, error.reason)
+        return _CachedError(error.rule, error.reason)
 
 
-def foretell(asked: Callable[..., T], arguments: tuple[Hashable, ...], answer: T) -> None:
+def prime_cache(function: Callable[..., T], arguments: tuple[Hashable, ...], result: T) -> None:
     """Say what a remembered function would answer, where that is known without the work."""
-    if _memories:
-        _memories[-1].put((asked.__wrapped__, arguments), answer)  # type: ignore[attr-defined]
+    if _active_caches:
+        _active_caches[-1].put((function.__wrapped__, arguments), result)  # type: ignore[attr-defined]
 
 
-@remembered
-def shared(data: bytes) -> bytes:
+@memoized
+def intern_bytes(data: bytes) -> bytes:
     """Equal bytes as one object, where many peers remember together."""
     return data

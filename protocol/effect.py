@@ -24,7 +24,7 @@ class Send:
     name: ClassVar[str] = "send"
     to: str
     body: Body
-    then: Body | None = None
+    acknowledgement: Body | None = None
 
 
 @record(kw_only=True)
@@ -36,7 +36,7 @@ class Publish:
 
 
 @record(kw_only=True)
-class Remember:
+class StoreKnowledge:
     """The item that is being handled is known from now on, as one about these topics, too."""
 
     name: ClassVar[str] = "remember"
@@ -64,27 +64,27 @@ class Escalate:
 
     name: ClassVar[str] = "escalate"
     text: str
-    mend: str
+    remedy: str
     level: Level = "warn"
     about: str | None = None
 
 
 @record(kw_only=True)
-class Delegate:
+class DelegateAnswer:
     """An agent answers the question that is being handled, unless somebody reads it first."""
 
     name: ClassVar[str] = "delegate"
 
 
 @record(kw_only=True)
-class Engage:
+class HandleTask:
     """The item that is being handled is a task for me, or tells of one."""
 
     name: ClassVar[str] = "engage"
 
 
 @record(kw_only=True)
-class Settle:
+class ResolveAlert:
     """The author of the item that is being handled says that its trouble `about` is over."""
 
     name: ClassVar[str] = "settle"
@@ -102,23 +102,23 @@ class CountVote:
 
 
 @record(kw_only=True)
-class Enter:
+class RecordEscalation:
     """In a steward's mailbox: the item is what its author has to say of `matter` from now on."""
 
     name: ClassVar[str] = "enter"
-    matter: str
-    over: bool = False
+    topic: str
+    resolved: bool = False
 
 
 Effect = (
     Send
     | Publish
-    | Remember
+    | StoreKnowledge
     | RecordEvidence
     | Escalate
-    | Delegate
-    | Engage
-    | Settle
+    | DelegateAnswer
+    | HandleTask
+    | ResolveAlert
     | CountVote
-    | Enter
+    | RecordEscalation
 )

@@ -26,19 +26,26 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from protocol import canonical, limits, wire
 from protocol.errors import RuleError
-from protocol.messages import Attachment, Body, Encrypted, Head, Item, compose, read_body
+from protocol.messages import Attachment
+from protocol.messages import Body
+from protocol.messages import Encrypted
+from protocol.messages import ItemHead
+from protocol.messages import Item
+from protocol.messages import build_item
+from protocol.messages import parse_body
 from protocol.records import record, replace
-from protocol.signing import Signer, hkdf
+from protocol.signing import Signer
+from protocol.signing import hkdf_sha256
 from protocol.wire import AtMost, Between, Hash, ItemId, Key, Line
 
 chunk_bytes = 64 * 1024
 tag_bytes = 16
-_KEY_USE = b"soma/encryption-key/1"
-_BOX_USE = b"soma/encrypted/1"
+_KEY_DERIVATION_INFO = b"soma/encryption-key/1"
+_BOX_KEY_INFO = b"soma/encrypted/1"
 _NONCE = bytes(12)  # every key encrypts one box
 
 
-class Opener:
+class DecryptionKey:
     """The private X25519 key of a reader; `key` is the public one, in base64url."""
 
     __slots__ = ("_private", "key", "public")
@@ -47,29 +54,29 @@ class Opener:
         """`seed` are the 32 bytes of RFC 7748."""
         self._private = X25519PrivateKey.from_private_bytes(seed)
         self.public = self._private.public_key().public_bytes_raw()
-        self.key = canonical.b64(self.public)
+        self.key = canonical.encode_base64(self.public)
 
-    def agree(self, other: bytes) -> bytes:
+    def exchange(self, public_key: bytes) -> bytes:
         """The 32 bytes that both sides know; ValueError for a public key of small order."""
-        return self._private.exchange(X25519PublicKey.from_public_bytes(other))
+        return self._private.exchange(X25519PublicKey.from_public_bytes(public_key))
 
 
 def can_encrypt(key: str) -> bool:
     """Whether a public key, in base64url, is one to encrypt with, and none of small order."""
     try:
-        Opener(bytes(32)).agree(canonical.unb64(key, 32))
+        DecryptionKey(bytes(32)).exchange(canonical.decode_base64(key, 32))
     except (ValueError, RuleError):
         return False
     return True
 
 
-def opener_of(signer: Signer) -> Opener:
+def derive_decryption_key(signer: Signer) -> DecryptionKey:
     """The key with which a peer opens what was encrypted for it (SEAL-1)."""
-    return Opener(signer.derive(_KEY_USE))
+    return DecryptionKey(signer.derive_secret(_KEY_DERIVATION_INFO))
 
 
 @record(kw_only=True)
-class Enclosed:
+class EncryptedAttachment:
     """An attachment as only the reader knows it: its plain `size`, its `name`, its key.
 
     `sha256` is that of the encrypted file, which the item outside names.
@@ -82,93 +89,104 @@ class Enclosed:
 
 
 @record(kw_only=True)
-class _Inside:
+class _PlaintextHead:
     """What a box says besides its body."""
 
     kind: str
     re: ItemId | None = None
     thread: ItemId | None = None
-    attachments: Annotated[tuple[Enclosed, ...], AtMost(limits.attachments_max)] = ()
+    attachments: Annotated[tuple[EncryptedAttachment, ...], AtMost(limits.attachments_max)] = ()
 
 
 @record
-class Opened:
+class DecryptedItem:
     """An encrypted item as its author wrote it, under the id of the encrypted one."""
 
     item: Item
-    files: tuple[Enclosed, ...]
+    files: tuple[EncryptedAttachment, ...]
 
 
-def encrypt(
-    head: Head, body: Body, files: Sequence[tuple[Enclosed, int]], network: str, audience: str,
-    reader: str, seed: bytes,
+def encrypt_item(
+    head: ItemHead, body: Body, files: Sequence[tuple[EncryptedAttachment, int]], network: str, audience: str,
+    recipient_key: str, seed: bytes,
 ) -> tuple[Item, bytes]:  # fmt: skip
     """The encrypted item for the key `reader`, and what is in its box.
 
     `files`: each with the bytes of the encrypted file; `seed`: 32 random bytes for this box alone.
     ValueError where it would be too large.
     """
-    inside = _Inside(
+    inside = _PlaintextHead(
         kind=body.kind, re=head.re, thread=head.thread, attachments=tuple(one for one, _ in files)
     )
     said = wire.dump(inside) | {"body": wire.dump(body)}
     if not files:
         del said["attachments"]
     plain = canonical.encode(said)
-    ephemeral = Opener(seed)
-    key = _box_key(ephemeral, canonical.unb64(reader, 32), ephemeral.public)
-    bound = bound_to(network, head.author, audience, head.salt)
+    ephemeral = DecryptionKey(seed)
+    key = _derive_box_key(ephemeral, canonical.decode_base64(recipient_key, 32), ephemeral.public)
+    bound = build_associated_data(network, head.author, audience, head.salt)
     box = ChaCha20Poly1305(key).encrypt(_NONCE, plain, bound)
     outside = replace(
         head, kind=Encrypted.kind, re=None, thread=None,
         attachments=tuple(Attachment(sha256=one.sha256, size=size) for one, size in files),
     )  # fmt: skip
-    return compose(outside, Encrypted(ephemeral=ephemeral.key, box=canonical.b64(box))), plain
+    return build_item(
+        outside, Encrypted(ephemeral=ephemeral.key, box=canonical.encode_base64(box))
+    ), plain
 
 
-def decrypt(item: Item, network: str, audience: str, openers: Iterable[Opener]) -> Opened | None:
+def decrypt_item(
+    item: Item, network: str, audience: str, decryption_keys: Iterable[DecryptionKey]
+) -> DecryptedItem | None:
     """The item in the box, by the first key that opens it; None where none does."""
     encrypted = item.body
     if not isinstance(encrypted, Encrypted):
         return None
-    bound = bound_to(network, item.head.author, audience, item.head.salt)
+    bound = build_associated_data(network, item.head.author, audience, item.head.salt)
     try:
-        ephemeral = canonical.unb64(encrypted.ephemeral, 32)
-        box = canonical.unb64(encrypted.box, len(encrypted.box) * 3 // 4)
+        ephemeral = canonical.decode_base64(encrypted.ephemeral, 32)
+        box = canonical.decode_base64(encrypted.box, len(encrypted.box) * 3 // 4)
     except RuleError:
         return None
-    for opener in openers:
+    for opener in decryption_keys:
         try:
-            cipher = ChaCha20Poly1305(_box_key(opener, ephemeral, ephemeral, opener.public))
-            return read_plain(item, cipher.decrypt(_NONCE, box, bound))
+            cipher = ChaCha20Poly1305(_derive_box_key(opener, ephemeral, ephemeral, opener.public))
+            return parse_plaintext(item, cipher.decrypt(_NONCE, box, bound))
         except (InvalidTag, ValueError, RuleError):
             continue
     return None
 
 
-def read_plain(item: Item, plain: bytes) -> Opened:
+def parse_plaintext(item: Item, plaintext: bytes) -> DecryptedItem:
     """An encrypted item by what is in its box; RuleError where that is none."""
-    value = canonical.decode(plain)
-    inside = wire.validate(_Inside, plain, "SEAL-4")
+    value = canonical.decode(plaintext)
+    inside = wire.validate(_PlaintextHead, plaintext, "SEAL-4")
     head = replace(item.head, kind=inside.kind, re=inside.re, thread=inside.thread)
-    body = None if inside.kind == Encrypted.kind else read_body(inside.kind, value.get("body"))
-    return Opened(replace(item, head=head, body=body), inside.attachments)
+    body = None if inside.kind == Encrypted.kind else parse_body(inside.kind, value.get("body"))
+    return DecryptedItem(replace(item, head=head, body=body), inside.attachments)
 
 
-def bound_to(network: str, author: str, audience: str, salt: str) -> bytes:
+def build_associated_data(network: str, author: str, audience: str, salt: str) -> bytes:
     """The associated data of a box (SEAL-3)."""
     said: dict[str, Any] = {"audience": audience, "author": author}
     return canonical.encode(said | {"network": network, "salt": salt})
 
 
-def _box_key(mine: Opener, other: bytes, ephemeral: bytes, reader: bytes | None = None) -> bytes:
-    return hkdf(mine.agree(other), ephemeral + (reader or other), _BOX_USE)
+def _derive_box_key(
+    private_key: DecryptionKey,
+    remote_key: bytes,
+    ephemeral: bytes,
+    recipient_key: bytes | None = None,
+) -> bytes:
+    return hkdf_sha256(
+        private_key.exchange(remote_key), ephemeral + (recipient_key or remote_key), _BOX_KEY_INFO
+    )
 
 
 def encrypt_parts(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
     """A file encrypted under a key that encrypts nothing else; parts of any size."""
     cipher = ChaCha20Poly1305(key)
-    for number, chunk, last in _chunks(parts, chunk_bytes):
+    for number, chunk, last in _iter_chunks(parts, chunk_bytes):
         yield cipher.encrypt(_chunk_nonce(number, last), chunk, None)
 
 
@@ -178,14 +196,14 @@ def decrypt_parts(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
     What came before that has been given out: whoever writes it down takes it back.
     """
     cipher = ChaCha20Poly1305(key)
-    for number, chunk, last in _chunks(parts, chunk_bytes + tag_bytes):
+    for number, chunk, last in _iter_chunks(parts, chunk_bytes + tag_bytes):
         try:
             yield cipher.decrypt(_chunk_nonce(number, last), chunk, None)
         except (InvalidTag, ValueError) as fault:
             raise RuleError("SEAL-7", "the attachment is not what its author encrypted") from fault
 
 
-def _chunks(parts: Iterable[bytes], size: int) -> Iterator[tuple[int, bytes, bool]]:
+def _iter_chunks(parts: Iterable[bytes], size: int) -> Iterator[tuple[int, bytes, bool]]:
     """(number, chunk, whether it is the last); the last one may be shorter, or empty alone."""
     rest, number = b"", 0
     for part in parts:
@@ -198,5 +216,5 @@ def _chunks(parts: Iterable[bytes], size: int) -> Iterator[tuple[int, bytes, boo
     yield number, rest, True
 
 
-def _chunk_nonce(number: int, last: bool) -> bytes:
-    return number.to_bytes(11, "big") + bytes((last,))
+def _chunk_nonce(number: int, is_last: bool) -> bytes:
+    return number.to_bytes(11, "big") + bytes((is_last,))

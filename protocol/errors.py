@@ -46,7 +46,7 @@ class RuleError(SomaError):
         return f"{self.rule}: {self.reason}"
 
     @property
-    def may_be_torn(self) -> bool:
+    def may_be_incomplete(self) -> bool:
         """Whether the bytes may be half of a file that is still being written (PAGE-14).
 
         They are no canonical JSON. A key or signature that is misspelled (CANON-7) stands in a

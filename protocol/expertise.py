@@ -16,14 +16,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import count
 
 from protocol.records import record
-from protocol.reputation import Experience, Reputation, reputation
+from protocol.reputation import Experience
+from protocol.reputation import Reputation
+from protocol.reputation import compute_reputation
 
-WITNESS_MAX = 2.0  # what all good, or all bad, judgements of one witness count
-UNJUDGED = Reputation().lower_bound  # more than has who was only disputed
+MAX_WITNESS_WEIGHT = 2.0  # what all good, or all bad, judgements of one witness count
+UNRATED_SCORE = Reputation().lower_bound  # more than has who was only disputed
 
 
 @record
-class Judgement:
+class Rating:
     """What a witness (full address) said of a contribution (its id), so many days ago.
 
     `trust`: how far the witness is believed, 0 to 1.
@@ -37,7 +39,7 @@ class Judgement:
 
 
 @record
-class Candidate:
+class ExpertCandidate:
     """Somebody who could be asked: its score, 0 to 1, and how much it was asked lately."""
 
     address: str
@@ -45,30 +47,30 @@ class Candidate:
     load: int
 
 
-def expertise(judgements: Iterable[Judgement]) -> Reputation:
+def compute_expertise(ratings: Iterable[Rating]) -> Reputation:
     """What the judgements of others say of one author on one topic."""
-    by_target: dict[tuple[str, str], list[Judgement]] = defaultdict(list)
-    for one in judgements:
+    by_target: dict[tuple[str, str], list[Rating]] = defaultdict(list)
+    for one in ratings:
         by_target[one.witness, one.target].append(one)
-    by_witness: dict[tuple[str, bool], list[Judgement]] = defaultdict(list)
+    by_witness: dict[tuple[str, bool], list[Rating]] = defaultdict(list)
     for several in by_target.values():
         if len({one.good for one in several}) == 1:  # who says both says nothing
-            newest = min(several, key=_newest)
+            newest = min(several, key=_recency_key)
             by_witness[newest.witness, newest.good].append(newest)
-    return reputation(
+    return compute_reputation(
         Experience(one.good, one.age_days, one.trust * weight)
         for several in by_witness.values()
-        for one, weight in zip(sorted(several, key=_newest), _weights(), strict=False)
+        for one, weight in zip(sorted(several, key=_recency_key), _harmonic_weights(), strict=False)
     )
 
 
-def _newest(one: Judgement) -> tuple[float, float]:
-    return one.age_days, -one.trust
+def _recency_key(rating: Rating) -> tuple[float, float]:
+    return rating.age_days, -rating.trust
 
 
-def _weights() -> Iterator[float]:
+def _harmonic_weights() -> Iterator[float]:
     """1, 1/2, 1/3 and so on, as long as they come to no more than what one witness may give."""
-    left = WITNESS_MAX
+    left = MAX_WITNESS_WEIGHT
     for place in count(1):
         if left <= 0:
             return
@@ -76,17 +78,19 @@ def _weights() -> Iterator[float]:
         left -= 1 / place
 
 
-def whom_to_ask(candidates: Iterable[Candidate], asked_max: int) -> list[str]:
+def select_experts(candidates: Iterable[ExpertCandidate], max_experts: int) -> list[str]:
     """The addresses of those who should be asked first, the best first.
 
     Load is spread: whoever was asked n times lately has its score divided by 1 + n.
     """
     ranked = sorted(candidates, key=lambda one: (-one.score / (1 + one.load), one.address))
-    return [one.address for one in ranked[:asked_max]]
+    return [one.address for one in ranked[:max_experts]]
 
 
-def merged(scores: Iterable[Mapping[str, float]]) -> dict[str, float]:
+def merge_topic_scores(scores: Iterable[Mapping[str, float]]) -> dict[str, float]:
     """Scores on several topics as one for each address: the mean, `UNJUDGED` where it has none."""
     several = list(scores)
     names = {name for one in several for name in one}
-    return {name: sum(one.get(name, UNJUDGED) for one in several) / len(several) for name in names}
+    return {
+        name: sum(one.get(name, UNRATED_SCORE) for one in several) / len(several) for name in names
+    }

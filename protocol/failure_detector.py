@@ -20,7 +20,7 @@ OBSERVED_WEIGHT = 0.25
 _SQRT_2 = sqrt(2)
 
 
-def suspicion(elapsed_ms: int, announced_ms: int, observed_ms: int) -> float:
+def compute_phi(elapsed_ms: int, announced_ms: int, observed_ms: int) -> float:
     """φ = −log10 P(a beat comes later than `elapsed_ms`), mean = max(announced, observed).
 
     φ 1, 3, 8 are reached at about 1.3, 1.8 and 2.4 periods. 0 ≤ φ ≤ 100.
@@ -33,7 +33,7 @@ def suspicion(elapsed_ms: int, announced_ms: int, observed_ms: int) -> float:
     return min(phi, PHI_MAX) if phi > 0.0 else 0.0
 
 
-def state_of(phi: float) -> str:
+def classify_phi(phi: float) -> str:
     """`alive`, `late`, `suspect` or `dead`."""
     if phi >= PHI_DEAD:
         return "dead"
@@ -42,23 +42,23 @@ def state_of(phi: float) -> str:
     return "late" if phi >= PHI_LATE else "alive"
 
 
-def verdict(elapsed_ms: int, announced_ms: int, observed_ms: int) -> str:
+def classify_liveness(elapsed_ms: int, announced_ms: int, observed_ms: int) -> str:
     """The state that a suspicion leads to; that of whoever is not overdue needs no arithmetic."""
     if elapsed_ms <= announced_ms or elapsed_ms <= observed_ms:  # φ is 0.3 at most
         return "alive"
-    return state_of(suspicion(elapsed_ms, announced_ms, observed_ms))
+    return classify_phi(compute_phi(elapsed_ms, announced_ms, observed_ms))
 
 
-def observed(mean_ms: int, interval_ms: int) -> int:
+def update_mean_interval(mean_ms: int, interval_ms: int) -> int:
     """The running mean of observed intervals; `mean_ms` 0 means there was none yet."""
     if mean_ms == 0:
         return interval_ms
     return round(mean_ms + OBSERVED_WEIGHT * (interval_ms - mean_ms))
 
 
-def own_fault(watched: int, fell_silent: int) -> bool:
+def is_local_outage(monitored_count: int, newly_silent_count: int) -> bool:
     """Whether so many others fell silent in one tick that the fault is rather mine.
 
     More than half of four or more: a mount that broke looks exactly like everybody dying.
     """
-    return watched >= 4 and 2 * fell_silent > watched
+    return monitored_count >= 4 and 2 * newly_silent_count > monitored_count

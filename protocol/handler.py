@@ -6,10 +6,11 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
 from protocol.effect import Effect
-from protocol.expertise import Candidate
+from protocol.expertise import ExpertCandidate
 from protocol.governance.documents import Goal
 from protocol.knowledge import Belief
-from protocol.mentoring import Starter, Tie
+from protocol.mentoring import OnboardingDigest
+from protocol.mentoring import Mentorship
 from protocol.messages import Item, Question
 from protocol.page import ALL
 from protocol.records import record
@@ -23,7 +24,7 @@ class FoundClaim:
     belief: Belief
 
 
-class View(Protocol):
+class HandlerView(Protocol):
     """A handler's view of the home. It returns only the items that the sender may see."""
 
     @property
@@ -34,15 +35,21 @@ class View(Protocol):
     def goals(self) -> tuple[Goal, ...]:
         """What the stewards want of me: the goals in force, those of the widest scope first."""
 
-    def goals_of(self, address: str) -> tuple[Goal, ...]:
+    def get_goals(self, address: str) -> tuple[Goal, ...]:
         """What they want of somebody else (full address), as far as I know."""
 
     @property
     def is_mailbox(self) -> bool:
         """Whether I am the mailbox of a steward: a person reads here, and nobody else acts."""
 
-    def recall(
-        self, text: str, topics: Sequence[str], hits_max: int, *, by: str = "", but: str = ""
+    def search_claims(
+        self,
+        text: str,
+        topics: Sequence[str],
+        max_hits: int,
+        *,
+        author: str = "",
+        exclude_author: str = "",
     ) -> list[FoundClaim]:
         """Find the insights that match a text and topics and that the sender may see, best first.
 
@@ -53,38 +60,40 @@ class View(Protocol):
     def has_agent(self) -> bool:
         """Whether an agent answers here what I cannot."""
 
-    def has_time_for(self, address: str) -> bool:
+    def may_search_for(self, address: str) -> bool:
         """Whether I may look something up for somebody, who asked not too much in this hour."""
 
-    def has_room(self, address: str) -> bool:
+    def may_auto_reply_to(self, address: str) -> bool:
         """Whether I may still write to somebody (full address) by myself in this hour."""
 
-    def experts(self, topics: Sequence[str]) -> list[Candidate]:
+    def find_experts(self, topics: Sequence[str]) -> list[ExpertCandidate]:
         """Who knows something about these topics, is a member and seems alive; not myself."""
 
-    def working_on(self) -> list[Item]:
+    def list_announcements(self) -> list[Item]:
         """My own announcements that still stand, the newest first."""
 
-    def ties(self) -> list[Tie]:
+    def list_mentorships(self) -> list[Mentorship]:
         """Who is my mentor, whom I guide, and how that stands now."""
 
     @property
-    def lived_ms(self) -> int:
+    def age_ms(self) -> int:
         """How long my home has lived."""
 
     @property
     def mentees_max(self) -> int:
         """How many newcomers I am ready to guide at a time."""
 
-    def starter(self, topics: Sequence[str], reader: str) -> Starter | None:
+    def build_onboarding_digest(
+        self, topics: Sequence[str], recipient: str
+    ) -> OnboardingDigest | None:
         """What `reader` (full address) should know first; None where I know nothing."""
 
     @property
-    def votable(self) -> Collection[str]:
+    def votable_keys(self) -> Collection[str]:
         """The keys on whose value my cluster may agree, by the charter in force."""
 
     @property
-    def agreed(self) -> Mapping[str, str]:
+    def agreed_values(self) -> Mapping[str, str]:
         """What my cluster agreed on: key → value."""
 
 
@@ -100,7 +109,7 @@ class Received:
     cause: Item | None = None
 
 
-def asks_me(received: Received) -> bool:
+def is_direct_question(received: Received) -> bool:
     """Whether this is a question to me alone, for its author's own sake.
 
     Such a one is answered, also where nobody typed it.
@@ -109,13 +118,13 @@ def asks_me(received: Received) -> bool:
     return received.audience != ALL and isinstance(body, Question) and body.asker is None
 
 
-Handler = Callable[[Received, View], list[Effect]]
+Handler = Callable[[Received, HandlerView], list[Effect]]
 
 
-def both(first: Handler, second: Handler) -> Handler:
+def combine_handlers(first: Handler, second: Handler) -> Handler:
     """A handler that wants what either wants, in this order; where one raises, nothing happens."""
 
-    def handle(received: Received, view: View) -> list[Effect]:
+    def handle(received: Received, view: HandlerView) -> list[Effect]:
         return [*first(received, view), *second(received, view)]
 
     return handle

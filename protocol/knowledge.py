@@ -25,17 +25,19 @@ from protocol.messages import (
     Question,
     Retraction,
 )
-from protocol.opinion import Opinion, fused, observed
+from protocol.opinion import Opinion
+from protocol.opinion import fuse_opinions
+from protocol.opinion import discount_stance
 from protocol.records import record
 
-Link = Literal["supports", "refutes", "answers", "supersedes", "derived-from", "retracts"]
-State = Literal["current", "early", "expired", "superseded", "retracted"]
+EdgeKind = Literal["supports", "refutes", "answers", "supersedes", "derived-from", "retracts"]
+ClaimState = Literal["current", "early", "expired", "superseded", "retracted"]
 
-OPINIONS: tuple[Link, ...] = ("supports", "refutes", "supersedes", "retracts")
-LINKS: tuple[Link, ...] = (*OPINIONS, "answers", "derived-from")
+OPINION_EDGES: tuple[EdgeKind, ...] = ("supports", "refutes", "supersedes", "retracts")
+EDGE_KINDS: tuple[EdgeKind, ...] = (*OPINION_EDGES, "answers", "derived-from")
 
 # Words of English that are in every question.
-_FUNCTION_WORDS = frozenset({
+_STOP_WORDS = frozenset({
     "about", "an", "and", "any", "anybody", "anyone", "are", "as", "at", "be", "by", "can",
     "could", "did", "do", "does", "for", "from", "had", "has", "have", "he", "how", "if", "in",
     "into", "is", "it", "its", "know", "may", "me", "my", "no", "not", "of", "on", "or", "our",
@@ -46,17 +48,23 @@ _FUNCTION_WORDS = frozenset({
 })  # fmt: skip
 
 # Kana and Han: each character counts as a word.
-_SPACELESS = re.compile("([\u3040-\u30ff\u3400-\u9fff\uf900-\ufaff\U00020000-\U0003ffff])")
+_CJK_CHARACTER = re.compile("([\u3040-\u30ff\u3400-\u9fff\uf900-\ufaff\U00020000-\U0003ffff])")
 
 # How good what cannot be told at once is; the lower stand above the others.
-SUNK: dict[State, int] = {"current": 0, "early": 1, "expired": 2, "superseded": 3, "retracted": 4}
+STATE_RANK: dict[ClaimState, int] = {
+    "current": 0,
+    "early": 1,
+    "expired": 2,
+    "superseded": 3,
+    "retracted": 4,
+}
 
 
 @record
-class Said:
+class IncomingEdge:
     """That an item `id` of `author` has this link to the claim in question."""
 
-    link: Link
+    link: EdgeKind
     author: str
     id: str
 
@@ -70,7 +78,7 @@ class Belief:
     """
 
     opinion: Opinion
-    state: State
+    state: ClaimState
     supporters: tuple[str, ...] = ()
     doubters: tuple[str, ...] = ()
     inconsistent: tuple[str, ...] = ()
@@ -83,13 +91,13 @@ class Belief:
     @property
     def rank(self) -> tuple[int, float]:
         """The lowest first: what holds before what does not, then by standing."""
-        return SUNK[self.state], -self.opinion.weight
+        return STATE_RANK[self.state], -self.opinion.weight
 
 
-def links(item: Item) -> tuple[tuple[Link, str], ...]:
+def extract_edges(item: Item) -> tuple[tuple[EdgeKind, str], ...]:
     """What an item says of others: (link, id of the other), each once."""
     body, re = item.body, item.head.re
-    named: list[tuple[Link, str | None]] = []
+    named: list[tuple[EdgeKind, str | None]] = []
     match body:
         case Endorsement():
             named = [("supports", re)]
@@ -105,35 +113,35 @@ def links(item: Item) -> tuple[tuple[Link, str], ...]:
     return tuple(dict.fromkeys((link, id_) for link, id_ in named if id_ and id_ != item.id))
 
 
-def topics(item: Item) -> tuple[str, ...]:
+def extract_topics(item: Item) -> tuple[str, ...]:
     """What an item is about, each topic once."""
     body = item.body
     named = body.topics if isinstance(body, Insight | Question | Announcement) else ()
     return tuple(dict.fromkeys(named))
 
 
-def telling_words(text: str) -> frozenset[str]:
+def extract_keywords(text: str) -> frozenset[str]:
     """The words of a text that say what it is about, in small letters.
 
     A word of one or two letters says little, unless it is an abbreviation (CI, v2) or belongs to a
     language that writes no spaces.
     """
-    words = "".join(char if char.isalnum() else " " for char in spaced(text)).split()
-    telling = (one for one in words if len(one) > 2 or _abbreviates(one) or not one.isascii())
-    return frozenset(one.casefold() for one in telling) - _FUNCTION_WORDS
+    words = "".join(char if char.isalnum() else " " for char in separate_cjk(text)).split()
+    telling = (one for one in words if len(one) > 2 or _is_abbreviation(one) or not one.isascii())
+    return frozenset(one.casefold() for one in telling) - _STOP_WORDS
 
 
-def _abbreviates(word: str) -> bool:
+def _is_abbreviation(word: str) -> bool:
     return (len(word) > 1 and word.isupper()) or any(char.isdigit() for char in word)
 
 
-def spaced(text: str) -> str:
+def separate_cjk(text: str) -> str:
     """A text whose words stand apart."""
-    return _SPACELESS.sub(r" \1 ", text)
+    return _CJK_CHARACTER.sub(r" \1 ", text)
 
 
-def believe(
-    claim: Item, said: Iterable[Said], trust: Callable[[str], float], now_ms: int
+def compute_belief(
+    claim: Item, edges: Iterable[IncomingEdge], trust: Callable[[str], float], now_ms: int
 ) -> Belief:
     """What may be believed of an insight or an answer.
 
@@ -141,33 +149,33 @@ def believe(
     an author is believed, 0 to 1. `now_ms`: ms since 1970.
     """
     author = claim.head.author
-    several = list(said)
+    several = list(edges)
     pro = {one.author for one in several if one.link == "supports"} - {author}
     contra = {one.author for one in several if one.link in ("refutes", "supersedes")} - {author}
     both = pro & contra
     pro, contra = pro - both, contra - both
     stance = claim.body.confidence / 1000 if isinstance(claim.body, Insight) else 1.0
-    opinion = fused(
+    opinion = fuse_opinions(
         [
-            observed(stance, trust(author)),
-            *(observed(1.0, trust(one)) for one in pro),
-            *(observed(0.0, trust(one)) for one in contra),
+            discount_stance(stance, trust(author)),
+            *(discount_stance(1.0, trust(one)) for one in pro),
+            *(discount_stance(0.0, trust(one)) for one in contra),
         ]
     )
     own = {one.link for one in several if one.author == author}
     return Belief(
         opinion,
-        _state(claim, own, now_ms),
+        _claim_state(claim, own, now_ms),
         tuple(sorted(pro)),
         tuple(sorted(contra)),
         tuple(sorted(both)),
     )
 
 
-def _state(claim: Item, own: set[Link], now_ms: int) -> State:
-    if "retracts" in own:
+def _claim_state(claim: Item, author_edges: set[EdgeKind], now_ms: int) -> ClaimState:
+    if "retracts" in author_edges:
         return "retracted"
-    if "supersedes" in own:
+    if "supersedes" in author_edges:
         return "superseded"
     if isinstance(claim.body, Insight):
         if claim.body.valid_until is not None and now_ms >= claim.body.valid_until:

@@ -18,30 +18,28 @@ from dataclasses import field
 from typing import Annotated, Any, ClassVar, Literal
 
 from protocol import canonical, limits, wire
-from protocol.cache import remembered
+from protocol.cache import memoized
 from protocol.errors import RuleError
 from protocol.records import record
-from protocol.wire import (
-    AddressText,
-    AtMost,
-    Audience,
-    Between,
-    Count,
-    Epoch,
-    Form,
-    Hash,
-    ItemId,
-    Key,
-    Line,
-    Millis,
-    Permille,
-    Salt,
-    Seq,
-    Signature,
-    Text,
-    Topics,
-    Word,
-)
+from protocol.wire import AddressText
+from protocol.wire import AtMost
+from protocol.wire import Audience
+from protocol.wire import Between
+from protocol.wire import Count
+from protocol.wire import Epoch
+from protocol.wire import Matches
+from protocol.wire import Hash
+from protocol.wire import ItemId
+from protocol.wire import Key
+from protocol.wire import Line
+from protocol.wire import Millis
+from protocol.wire import Permille
+from protocol.wire import Salt
+from protocol.wire import Seq
+from protocol.wire import Signature
+from protocol.wire import Text
+from protocol.wire import Topics
+from protocol.wire import Word
 
 Severity = Literal["info", "warn", "critical"]
 Evidence = Annotated[tuple[Line, ...], AtMost(limits.evidence_max)]
@@ -199,8 +197,8 @@ class Certificate:
     version: Seq
     proposal: Hash
     value: Line
-    voters: Annotated[str, Form(r"[A-Za-z0-9_-]+", limits.members_max)]
-    sigs: Annotated[str, Form(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
+    voters: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.members_max)]
+    sigs: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
 
 
 @record(kw_only=True)
@@ -272,7 +270,7 @@ class Relay:
 
 
 @record(kw_only=True)
-class Task:
+class TaskOffer:
     """Something to be done: by its reader, or in a request by its author, who asks for a yes.
 
     `task` is its id with its author, `check` a command that judges what comes of it there. Each
@@ -301,7 +299,7 @@ class Task:
 
 
 @record(kw_only=True)
-class Step:
+class TaskUpdate:
     """What its author did about an attempt at a task, or says to whoever does it.
 
     Who does it: done, failed, declined, refused (for good), note. Who keeps it: note, cancelled.
@@ -325,26 +323,26 @@ class Encrypted:
 
     kind: ClassVar[str] = "encrypted"
     ephemeral: Key
-    box: Annotated[str, Form(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
+    box: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
 
 
 Body = (
     Note | Question | Answer | Insight | Announcement | Alert | Endorsement | Dispute | Retraction
     | Erasure | Proposal | Vote | Certificate | Escalation | Request | Digest | Mentoring
-    | Relay | Task | Step | Encrypted
+    | Relay | TaskOffer | TaskUpdate | Encrypted
 )  # fmt: skip
-KINDS: dict[str, type[Body]] = {
+BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     kind.kind: kind
     for kind in (
         Note, Question, Answer, Insight, Announcement, Alert, Endorsement, Dispute, Retraction,
         Erasure, Proposal, Vote, Certificate, Escalation, Request, Digest, Mentoring, Relay,
-        Task, Step, Encrypted,
+        TaskOffer, TaskUpdate, Encrypted,
     )
 }  # fmt: skip
 
 
 # What becomes known, and may cross to other clusters.
-KNOWLEDGE = (
+KNOWLEDGE_KINDS = (
     Announcement.kind, Answer.kind, Dispute.kind, Endorsement.kind, Insight.kind, Question.kind,
     Retraction.kind,
 )  # fmt: skip
@@ -363,7 +361,7 @@ class Attachment:
 
 
 @record(kw_only=True)
-class Head:
+class ItemHead:
     """What every item says of itself, whatever its kind.
 
     `at` and `expires` are the author's wall clock in ms since 1970: shown, never compared with
@@ -371,7 +369,7 @@ class Head:
     """
 
     author: AddressText
-    kind: Annotated[str, Form(r"[a-z][a-z0-9_-]*", limits.kind_chars_max)]
+    kind: Annotated[str, Matches(r"[a-z][a-z0-9_-]*", limits.kind_chars_max)]
     salt: Salt
     at: Millis
     auto: bool = False
@@ -391,7 +389,7 @@ class Item:
     """
 
     id: str
-    head: Head
+    head: ItemHead
     body: Body | None
     data: bytes = field(repr=False)
     hash: str = field(repr=False)
@@ -400,7 +398,7 @@ class Item:
 _HEAD_DEFAULTS = {"auto": False, "depth": 0, "priority": 2, "attachments": []}
 
 
-def compose(head: Head, body: Body) -> Item:
+def build_item(head: ItemHead, body: Body) -> Item:
     """The item of a head and a body; ValueError when it would exceed the size of an item."""
     if head.kind != body.kind:
         raise ValueError(f"the head says {head.kind}, the body is of kind {body.kind}")
@@ -414,10 +412,10 @@ def compose(head: Head, body: Body) -> Item:
     data = canonical.encode(said | {"body": wire.dump(body)})
     if len(data) > limits.item_bytes_max:
         raise ValueError(f"item of {len(data)} bytes; at most {limits.item_bytes_max} are allowed")
-    return _item(head, body, data)
+    return _make_item(head, body, data)
 
 
-def _item(head: Head, body: Body | None, data: bytes) -> Item:
+def _make_item(head: ItemHead, body: Body | None, data: bytes) -> Item:
     digest = item_hash(data)
     return Item(id_of_hash(digest), head, body, data, digest)
 
@@ -434,10 +432,10 @@ def item_id(data: bytes) -> str:
 
 def id_of_hash(digest: str) -> str:
     """The id that belongs to a hash of a page's header."""
-    return canonical.b32(bytes.fromhex(digest[:34]))[: limits.item_id_chars]
+    return canonical.encode_base32(bytes.fromhex(digest[:34]))[: limits.item_id_chars]
 
 
-def read_item(value: Any, data: bytes, digest: str, author: str) -> Item:
+def parse_item(value: Any, data: bytes, digest: str, author: str) -> Item:
     """The item of a verified page of `author`: `value` as decoded, `data` as encoded, its hash.
 
     Raises RuleError (ITEM-1 to ITEM-3) where the head is wrong, names another author, or the
@@ -445,33 +443,33 @@ def read_item(value: Any, data: bytes, digest: str, author: str) -> Item:
     """
     if len(data) > limits.item_bytes_max:
         raise RuleError("ITEM-1", f"item of {len(data)} bytes, more than {limits.item_bytes_max}")
-    head = wire.validate(Head, data, "ITEM-2")
+    head = wire.validate(ItemHead, data, "ITEM-2")
     if head.author != author:
         raise RuleError("ITEM-3", f"item of {head.author} in a page of {author}")
-    body = read_body(head.kind, value.get("body"))
+    body = parse_body(head.kind, value.get("body"))
     return Item(id_of_hash(digest), head, body, data, digest)
 
 
-def read_body(kind: str, value: Any) -> Body | None:
+def parse_body(kind: str, value: Any) -> Body | None:
     """The body of an item; None where this version does not understand it (ITEM-4)."""
-    form = KINDS.get(kind)
+    form = BODY_TYPES_BY_KIND.get(kind)
     if form is None or not isinstance(value, dict):
         return None
     try:
-        return wire.validate(form, canonical.reencode(value), "ITEM-4")
+        return wire.validate(form, canonical.encode_unchecked(value), "ITEM-4")
     except RuleError:
         return None
 
 
-def stored_item(data: bytes, understood: bool) -> Item:
+def load_stored_item(data: bytes, understood: bool) -> Item:
     """The item of bytes that this home verified before: no validation, so no pydantic."""
-    return _stored_item(data, understood)
+    return _load_stored_item(data, understood)
 
 
-@remembered
-def _stored_item(data: bytes, understood: bool) -> Item:
+@memoized
+def _load_stored_item(data: bytes, understood: bool) -> Item:
     value = canonical.decode(data)
-    head = wire.trusted(Head, value)
-    form = KINDS.get(head.kind) if understood else None
+    head = wire.trusted(ItemHead, value)
+    form = BODY_TYPES_BY_KIND.get(head.kind) if understood else None
     body = None if form is None else wire.trusted(form, value["body"])
-    return _item(head, body, data)
+    return _make_item(head, body, data)

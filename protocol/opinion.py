@@ -30,17 +30,17 @@ class Opinion:
     @property
     def belief(self) -> float:
         """From 0 to 1."""
-        return self.support / self._whole
+        return self.support / self._total_evidence
 
     @property
     def disbelief(self) -> float:
         """From 0 to 1."""
-        return self.dispute / self._whole
+        return self.dispute / self._total_evidence
 
     @property
     def uncertainty(self) -> float:
         """From 1, where nothing is known, to 0."""
-        return PRIOR_WEIGHT / self._whole
+        return PRIOR_WEIGHT / self._total_evidence
 
     @property
     def certainty(self) -> float:
@@ -59,11 +59,11 @@ class Opinion:
         return self.support * self.certainty
 
     @property
-    def _whole(self) -> float:
+    def _total_evidence(self) -> float:
         return self.support + self.dispute + PRIOR_WEIGHT
 
 
-def observed(stance: float, trust: float) -> Opinion:
+def discount_stance(stance: float, trust: float) -> Opinion:
     """What one source's word is worth.
 
     `stance`: how probable the source calls the claim, 0 to 1. `trust`: how far the source is
@@ -74,7 +74,7 @@ def observed(stance: float, trust: float) -> Opinion:
     return Opinion(worth * stance, worth * (1 - stance))
 
 
-def fused(opinions: Iterable[Opinion]) -> Opinion:
+def fuse_opinions(opinions: Iterable[Opinion]) -> Opinion:
     """Cumulative fusion of independent opinions; of none nothing is known."""
     several = list(opinions)
     return Opinion(fsum(one.support for one in several), fsum(one.dispute for one in several))

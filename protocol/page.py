@@ -15,11 +15,17 @@ from collections.abc import Sequence
 from typing import Annotated, Any, Final, Literal, NamedTuple
 
 from protocol import canonical, limits, wire
-from protocol.cache import remembered
+from protocol.cache import memoized
 from protocol.errors import RuleError
-from protocol.messages import Erasure, Item, item_hash, read_item
+from protocol.messages import Erasure
+from protocol.messages import Item
+from protocol.messages import item_hash
+from protocol.messages import parse_item
 from protocol.records import record
-from protocol.signing import Envelope, Signer, open_envelope, pae
+from protocol.signing import Envelope
+from protocol.signing import Signer
+from protocol.signing import parse_envelope
+from protocol.signing import pre_auth_encode
 from protocol.wire import AddressText, AtMost, Audience, Epoch, Hash, Key, Millis, NetworkId, Seq
 
 TYPE: Final = "soma/page/1"
@@ -27,7 +33,7 @@ ALL = "all"
 
 
 @record(kw_only=True)
-class Header:
+class PageHeader:
     """The signed part of a page. `prev` is null exactly at seq 1; `floor` ≤ `seq`."""
 
     type: Literal["soma/page/1"] = TYPE
@@ -56,7 +62,7 @@ class Stream(NamedTuple):
 class Page:
     """A page whose signature and items hold. `items` has a Rule where an item alone is wrong."""
 
-    header: Header
+    header: PageHeader
     digest: str
     envelope: Envelope
     items: tuple[Item | RuleError | None, ...]
@@ -64,24 +70,24 @@ class Page:
     @property
     def stream(self) -> Stream:
         """The stream it belongs to."""
-        return stream_of(self.header)
+        return get_stream(self.header)
 
 
-class Formed(NamedTuple):
+class SignedPage(NamedTuple):
     """A page as its author made it: the digest that the next page names, and the bytes."""
 
     digest: str
     data: bytes
 
 
-def stream_of(header: Header) -> Stream:
+def get_stream(header: PageHeader) -> Stream:
     """The stream that a header belongs to."""
     return Stream(header.author, header.key, header.epoch, header.audience)
 
 
-def form_page(
-    header: Header, items: Sequence[bytes], signer: Signer, hashes: Sequence[str] | None = None
-) -> Formed:
+def build_page(
+    header: PageHeader, items: Sequence[bytes], signer: Signer, hashes: Sequence[str] | None = None
+) -> SignedPage:
     """Sign a page of `items` (canonical bytes); their hashes are put into the header here.
 
     `hashes` are these, where somebody has them already.
@@ -94,53 +100,55 @@ def form_page(
         raise ValueError("nobody would take this page: check prev, floor, key and items")
     value = wire.dump(header) | {"items": hashes}
     body = canonical.encode(value)
-    message = pae(TYPE, body)
-    signature = {"key": signer.key, "sig": canonical.b64(signer.sign(message))}
+    message = pre_auth_encode(TYPE, body)
+    signature = {"key": signer.key, "sig": canonical.encode_base64(signer.sign(message))}
     # Items are canonical already, and the members stand in sorted order: joining is encoding.
     data = b'{"items":[%b],"signatures":[%b],"signed":%b}' % (
         b",".join(items),
-        canonical.reencode(signature),
+        canonical.encode_unchecked(signature),
         body,
     )
     if len(data) > limits.page_bytes_max or len(items) > limits.page_items_max:
         raise ValueError(f"page of {len(data)} bytes and {len(items)} items exceeds its limits")
-    return Formed(canonical.sha256_hex(message), data)
+    return SignedPage(canonical.sha256_hex(message), data)
 
 
-@remembered
-def open_page(data: bytes, network: str, known: frozenset[str] = frozenset()) -> Page:
+@memoized
+def verify_page(data: bytes, network: str, erased_hashes: frozenset[str] = frozenset()) -> Page:
     """The page in `data`, verified by itself; RuleError (ENV-*, PAGE-*) names the rule broken.
 
     `known` are hashes of items that their author erased later: in a feed, a null may stand there.
     """
-    envelope = open_envelope(data, (TYPE,), limits.page_bytes_max, rest=("items",))
-    header = open_header(envelope, network)
+    envelope = parse_envelope(data, (TYPE,), limits.page_bytes_max, rest=("items",))
+    header = verify_header(envelope, network)
     carried = envelope.rest.get("items")
     if not isinstance(carried, list) or len(carried) != len(header.items):
         raise RuleError("PAGE-5", "the items are not as many as the header lists")
     if len(set(header.items)) != len(header.items):
         raise RuleError("PAGE-6", "the header lists one item twice")
     items = tuple(
-        _open_item(value, digest, header.author, header.audience == ALL and digest in known)
+        _verify_item(
+            value, digest, header.author, header.audience == ALL and digest in erased_hashes
+        )
         for value, digest in zip(carried, header.items, strict=True)
     )
     return Page(header, envelope.digest, envelope, items)
 
 
-def open_signed(data: bytes, network: str) -> Header:
+def verify_page_header(data: bytes, network: str) -> PageHeader:
     """The header of a page, whatever its items are: what its author signed.
 
     RuleError (ENV-*, PAGE-1 to PAGE-4). For the author, who asks what its key has numbered.
     """
-    return open_header(open_envelope(data, (TYPE,), limits.page_bytes_max, ("items",)), network)
+    return verify_header(parse_envelope(data, (TYPE,), limits.page_bytes_max, ("items",)), network)
 
 
-def open_erased(data: bytes, network: str) -> Page:
+def verify_page_allowing_erasures(data: bytes, network: str) -> Page:
     """`open_page`, where any item of a feed's page may be null: for its author."""
-    return open_page(data, network, frozenset(open_signed(data, network).items))
+    return verify_page(data, network, frozenset(verify_page_header(data, network).items))
 
 
-def erased_by(page: Page) -> tuple[str, ...]:
+def list_erased_hashes(page: Page) -> tuple[str, ...]:
     """The hashes of what the items of a feed's page take back."""
     if page.header.audience != ALL:
         return ()
@@ -148,7 +156,7 @@ def erased_by(page: Page) -> tuple[str, ...]:
     return tuple(digest for body in bodies if isinstance(body, Erasure) for digest in body.items)
 
 
-def strike(data: bytes, author: str, hashes: frozenset[str]) -> bytes:
+def erase_items(data: bytes, author: str, hashes: frozenset[str]) -> bytes:
     """A verified page with null for these items if it is of the feed of `author`, else as it is.
 
     Its header and its signature stay.
@@ -164,34 +172,34 @@ def strike(data: bytes, author: str, hashes: frozenset[str]) -> bytes:
     return canonical.encode(page)
 
 
-def open_header(envelope: Envelope, network: str) -> Header:
+def verify_header(envelope: Envelope, network: str) -> PageHeader:
     """The header of an envelope, its signature verified under the key that it names itself."""
-    header = wire.validate(Header, envelope.body, "PAGE-1")
+    header = wire.validate(PageHeader, envelope.body, "PAGE-1")
     if header.network != network:
         raise RuleError("PAGE-2", f"page of another network ({header.network[:8]}…)")
     if (header.prev is None) != (header.seq == 1) or header.floor > header.seq:
         raise RuleError("PAGE-3", "prev is null exactly at seq 1, and floor is at most seq")
-    if len(envelope.signatures) != 1 or not envelope.signed_by(header.key):
+    if len(envelope.signatures) != 1 or not envelope.is_signed_by(header.key):
         raise RuleError("PAGE-4", f"not signed by the key that it names ({header.key[:8]}…)")
     return header
 
 
-def _open_item(value: Any, digest: str, author: str, erased: bool) -> Item | RuleError | None:
+def _verify_item(value: Any, digest: str, author: str, erased: bool) -> Item | RuleError | None:
     if value is None and erased:
         return None
     if value is None:
         raise RuleError("PAGE-7", "an item was struck out of the page")
-    data = canonical.reencode(value)
+    data = canonical.encode_unchecked(value)
     if item_hash(data) != digest:
         raise RuleError("PAGE-8", "an item differs from the hash that the header lists")
     try:
-        return read_item(value, data, digest, author)
+        return parse_item(value, data, digest, author)
     except RuleError as error:
         return error
 
 
 @record
-class DoubleUse:
+class EquivocationProof:
     """Two different headers signed at one position of one stream: a key was used twice.
 
     Each is a page without its items: `{"signatures", "signed"}`, canonical bytes.
@@ -203,23 +211,23 @@ class DoubleUse:
     second: bytes
 
 
-def bare(envelope: Envelope) -> bytes:
+def strip_items(envelope: Envelope) -> bytes:
     """The page without its items: enough to prove what was signed."""
     signatures = [{"key": key, "sig": sig} for key, sig in envelope.signatures]
-    return canonical.reencode({"signatures": signatures, "signed": envelope.signed})
+    return canonical.encode_unchecked({"signatures": signatures, "signed": envelope.signed})
 
 
-def prove_double_use(first: bytes, second: bytes, network: str) -> DoubleUse:
+def prove_equivocation(first: bytes, second: bytes, network: str) -> EquivocationProof:
     """The proof that two bare pages are; RuleError PAGE-9 where they prove nothing.
 
     Whoever holds both can convince anybody: nothing but the two signatures is believed.
     """
-    opened = [open_envelope(data, (TYPE,), limits.page_bytes_max) for data in (first, second)]
-    one, two = (open_header(envelope, network) for envelope in opened)
-    if (stream_of(one), one.seq) != (stream_of(two), two.seq):
+    opened = [parse_envelope(data, (TYPE,), limits.page_bytes_max) for data in (first, second)]
+    one, two = (verify_header(envelope, network) for envelope in opened)
+    if (get_stream(one), one.seq) != (get_stream(two), two.seq):
         raise RuleError("PAGE-9", "the two pages stand at different positions")
     if opened[0].digest == opened[1].digest:
         raise RuleError("PAGE-9", "the two pages are the same")
     if opened[0].digest > opened[1].digest:
         first, second = second, first  # one proof, whoever found it in whatever order
-    return DoubleUse(stream_of(one), one.seq, first, second)
+    return EquivocationProof(get_stream(one), one.seq, first, second)

@@ -23,19 +23,19 @@ from typing import Any, TypeVar, dataclass_transform, overload
 T = TypeVar("T")
 
 
-_SHARED_MAX = 100  # objects of a class; from then on writing an `__init__` for it pays
+_GENERATE_INIT_THRESHOLD = 100  # objects of a class; from then on writing an `__init__` for it pays
 
 
-class _Plan:
+class _RecordInfo:
     """What a class says of itself, in the forms in which the shared methods want it."""
 
     __slots__ = (
-        "compared", "declared", "defaults", "factories", "hints", "made", "names", "setters",
-        "shown",
+        "comparison_key", "declared", "defaults", "factories", "hints", "instance_count", "names", "setters",
+        "repr_fields",
     )  # fmt: skip
 
     def __init__(self, hints: dict[str, str], declared: dict[str, Any], cls: type[Any]) -> None:
-        self.made = 0
+        self.instance_count = 0
         self.hints = hints
         self.names = tuple(hints)
         self.declared = declared  # field → its default, or the `field(...)` that says more
@@ -46,8 +46,8 @@ class _Plan:
         made = {name: said.default_factory for name, said in more.items()}
         self.factories = {name: make for name, make in made.items() if make is not MISSING}
         compared = [name for name in hints if name not in more or more[name].compare]
-        self.compared = attrgetter(*compared) if compared else type
-        self.shown = [name for name in hints if name not in more or more[name].repr]
+        self.comparison_key = attrgetter(*compared) if compared else type
+        self.repr_fields = [name for name in hints if name not in more or more[name].repr]
 
 
 @overload
@@ -58,11 +58,11 @@ def record(*, kw_only: bool = False, frozen: bool = True) -> Callable[[type[T]],
 def record(cls: type[Any] | None = None, /, *, kw_only: bool = False, frozen: bool = True) -> Any:
     """The class, with slots for the fields it declares and the methods of a dataclass."""
     if cls is None:
-        return lambda declared: _made(declared, kw_only, frozen)
-    return _made(cls, kw_only, frozen)
+        return lambda declared: _build_record_class(declared, kw_only, frozen)
+    return _build_record_class(cls, kw_only, frozen)
 
 
-def _made(cls: type[Any], kw_only: bool, frozen: bool) -> Any:
+def _build_record_class(cls: type[Any], kw_only: bool, frozen: bool) -> Any:
     """The class once more: what slots it has must be known when a class is made."""
     hints: dict[str, str] = cls.__annotations__
     own = {name: hint for name, hint in hints.items() if not hint.startswith("ClassVar")}
@@ -70,49 +70,49 @@ def _made(cls: type[Any], kw_only: bool, frozen: bool) -> Any:
     declared = {name: members.pop(name) for name in own if name in members}
     for name in ("__dict__", "__weakref__"):
         members.pop(name, None)
-    base: _Plan | None = getattr(cls, "__record__", None)
+    base: _RecordInfo | None = getattr(cls, "__record__", None)
     hints, declared = (base.hints | own, base.declared | declared) if base else (own, declared)
-    members = _SHARED | (_FROZEN if frozen else _CHANGING) | members
+    members = _SHARED_METHODS | (_FROZEN_METHODS if frozen else _MUTABLE_METHODS) | members
     members |= {"__slots__": tuple(own), "__match_args__": () if kw_only else tuple(hints)}
     meta: Any = type(cls)
     made = meta(cls.__name__, cls.__bases__, members)
     made.__qualname__ = cls.__qualname__
-    made.__record__ = _Plan(hints, declared, made)
+    made.__record__ = _RecordInfo(hints, declared, made)
     return made
 
 
-def declared(of: Any) -> dict[str, Any]:
+def declared_defaults(record_or_class: Any) -> dict[str, Any]:
     """Those fields of a record that have a default: that, or the `field(...)` which says more."""
-    plan: _Plan = of.__record__
+    plan: _RecordInfo = record_or_class.__record__
     return plan.declared
 
 
-def field_names(of: Any) -> tuple[str, ...]:
+def field_names(record_or_class: Any) -> tuple[str, ...]:
     """The fields of a record, or of a class of records, in their order; TypeError for others."""
-    plan: _Plan | None = getattr(of, "__record__", None)
+    plan: _RecordInfo | None = getattr(record_or_class, "__record__", None)
     if plan is None:
-        raise TypeError(f"{type(of).__name__} is no record")
+        raise TypeError(f"{type(record_or_class).__name__} is no record")
     return plan.names
 
 
-def replace(of: T, /, **changes: Any) -> T:
+def replace(instance: T, /, **changes: Any) -> T:
     """The same record with other values, as `dataclasses.replace`, which asks a class for more."""
-    plan: _Plan = of.__record__  # type: ignore[attr-defined]
-    return type(of)(**({name: getattr(of, name) for name in plan.hints} | changes))
+    plan: _RecordInfo = instance.__record__  # type: ignore[attr-defined]
+    return type(instance)(**({name: getattr(instance, name) for name in plan.hints} | changes))
 
 
-def _init(self: Any, /, *given: Any, **named: Any) -> None:
-    plan: _Plan = self.__record__
-    plan.made += 1
-    if plan.made == _SHARED_MAX and plan.hints:
-        _write_init(type(self), plan)
-    if given:
-        if not named and len(given) == len(self.__match_args__):
-            for (_, put), value in zip(plan.setters, given, strict=True):
+def _shared_init(self: Any, /, *args: Any, **kwargs: Any) -> None:
+    plan: _RecordInfo = self.__record__
+    plan.instance_count += 1
+    if plan.instance_count == _GENERATE_INIT_THRESHOLD and plan.hints:
+        _generate_init(type(self), plan)
+    if args:
+        if not kwargs and len(args) == len(self.__match_args__):
+            for (_, put), value in zip(plan.setters, args, strict=True):
                 put(self, value)
             return
-        named = _by_name(self, given, named)
-    values = plan.defaults | named
+        kwargs = _bind_arguments(self, args, kwargs)
+    values = plan.defaults | kwargs
     for name, make in plan.factories.items():
         if name not in values:
             values[name] = make()
@@ -123,70 +123,79 @@ def _init(self: Any, /, *given: Any, **named: Any) -> None:
         put(self, values[name])
 
 
-def _write_init(cls: type[Any], plan: _Plan) -> None:
+def _generate_init(cls: type[Any], info: _RecordInfo) -> None:
     """Give a class the `__init__` that `@dataclass` would have written for it at once."""
-    frozen = cls.__setattr__ is _refuse
-    cls.__init__ = _twin(plan, init=True, frozen=frozen, kw_only=not cls.__match_args__).__init__
+    frozen = cls.__setattr__ is _reject_mutation
+    cls.__init__ = _make_equivalent_dataclass(
+        info, init=True, frozen=frozen, kw_only=not cls.__match_args__
+    ).__init__
 
 
-def _twin(plan: _Plan, **how: Any) -> Any:
+def _make_equivalent_dataclass(info: _RecordInfo, **options: Any) -> Any:
     """A dataclass with the fields of a record."""
     said = []
-    for name, hint in plan.hints.items():
-        more = plan.declared.get(name, MISSING)
+    for name, hint in info.hints.items():
+        more = info.declared.get(name, MISSING)
         # Making a dataclass writes into its fields, for example whether they go by name alone.
         said.append((name, hint, copy(more) if isinstance(more, Field) else more))
-    return make_dataclass("_", said, repr=False, eq=False, **how)
+    return make_dataclass("_", said, repr=False, eq=False, **options)
 
 
-def _by_name(self: Any, given: tuple[Any, ...], named: dict[str, Any]) -> dict[str, Any]:
-    names = self.__match_args__[: len(given)]
-    if len(given) > len(names) or not named.keys().isdisjoint(names):
+def _bind_arguments(self: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+    names = self.__match_args__[: len(args)]
+    if len(args) > len(names) or not kwargs.keys().isdisjoint(names):
         raise TypeError(f"{type(self).__name__}: too many arguments, or one of them twice")
-    return dict(zip(names, given, strict=True)) | named
+    return dict(zip(names, args, strict=True)) | kwargs
 
 
-def _repr(self: Any) -> str:
+def _shared_repr(self: Any) -> str:
     said = ", ".join(f"{name}={getattr(self, name)!r}" for name in self.__record__.shown)
     return f"{type(self).__qualname__}({said})"
 
 
-def _eq(self: Any, other: Any) -> Any:
+def _shared_eq(self: Any, other: Any) -> Any:
     if type(other) is not type(self):
         return NotImplemented
-    compared = self.__record__.compared
+    compared = self.__record__.comparison_key
     return compared(self) == compared(other)
 
 
-def _hash(self: Any) -> int:
-    return hash(self.__record__.compared(self))
+def _shared_hash(self: Any) -> int:
+    return hash(self.__record__.comparison_key(self))
 
 
-def _refuse(self: Any, name: str, value: object = None) -> None:
+def _reject_mutation(self: Any, name: str, value: object = None) -> None:
     raise FrozenInstanceError(f"{type(self).__name__} cannot be changed: {name}")
 
 
-def _reduce(self: Any) -> tuple[Any, ...]:
+def _shared_reduce(self: Any) -> tuple[Any, ...]:
     """For `copy` and `pickle`, which would set fields one by one."""
-    return _again, (type(self), {name: getattr(self, name) for name in self.__record__.hints})
+    return _rebuild_record, (
+        type(self),
+        {name: getattr(self, name) for name in self.__record__.hints},
+    )
 
 
-def _again(cls: type[T], values: dict[str, Any]) -> T:
+def _rebuild_record(cls: type[T], values: dict[str, Any]) -> T:
     return cls(**values)
 
 
-class _Fields:
+class _LazyDataclassFields:
     """What `dataclasses` and pydantic ask a class for: made when somebody asks."""
 
     def __get__(self, instance: object, cls: Any) -> Any:
-        twin = _twin(cls.__record__, init=False, kw_only=True)
+        twin = _make_equivalent_dataclass(cls.__record__, init=False, kw_only=True)
         cls.__dataclass_fields__ = twin.__dataclass_fields__
         return cls.__dataclass_fields__
 
 
-_SHARED: dict[str, Any] = {
-    "__init__": _init, "__repr__": _repr, "__eq__": _eq, "__reduce__": _reduce,
-    "__dataclass_fields__": _Fields(),
+_SHARED_METHODS: dict[str, Any] = {
+    "__init__": _shared_init, "__repr__": _shared_repr, "__eq__": _shared_eq, "__reduce__": _shared_reduce,
+    "__dataclass_fields__": _LazyDataclassFields(),
 }  # fmt: skip
-_FROZEN = {"__hash__": _hash, "__setattr__": _refuse, "__delattr__": _refuse}
-_CHANGING = {"__hash__": None}
+_FROZEN_METHODS = {
+    "__hash__": _shared_hash,
+    "__setattr__": _reject_mutation,
+    "__delattr__": _reject_mutation,
+}
+_MUTABLE_METHODS = {"__hash__": None}

@@ -16,9 +16,11 @@ from protocol.records import record
 
 GOOD_HALF_LIFE_DAYS = 30.0
 BAD_HALF_LIFE_DAYS = 120.0
-LOWER_BOUND = 0.05
-SHARED_MIN = 0.25  # of an experience: what it is worth at least to have been right with others
-_STEPS_MAX = 2_000
+LOWER_BOUND_QUANTILE = 0.05
+MIN_SHARED_CREDIT = (
+    0.25  # of an experience: what it is worth at least to have been right with others
+)
+_MAX_FRACTION_TERMS = 2_000
 _PRECISION = 1e-12
 _TINY = 1e-300
 
@@ -32,7 +34,7 @@ class Experience:
     weight: float = 1.0
 
     @property
-    def left(self) -> float:
+    def decayed_weight(self) -> float:
         """What of it has not faded."""
         half_life = GOOD_HALF_LIFE_DAYS if self.good else BAD_HALF_LIFE_DAYS
         return self.weight * exp(-log(2) * max(self.age_days, 0.0) / half_life)
@@ -53,19 +55,19 @@ class Reputation:
     @property
     def lower_bound(self) -> float:
         """The 5 % quantile: what it is at least, but for one time in twenty."""
-        return beta_quantile(LOWER_BOUND, self.good + 1, self.bad + 1)
+        return beta_quantile(LOWER_BOUND_QUANTILE, self.good + 1, self.bad + 1)
 
 
-def reputation(experiences: Iterable[Experience]) -> Reputation:
+def compute_reputation(experiences: Iterable[Experience]) -> Reputation:
     """The reputation that experiences give; their order does not matter, bit by bit."""
     several = list(experiences)
     return Reputation(
-        fsum(one.left for one in several if one.good),
-        fsum(one.left for one in several if not one.good),
+        fsum(one.decayed_weight for one in several if one.good),
+        fsum(one.decayed_weight for one in several if not one.good),
     )
 
 
-def answering(stances: Mapping[str, bool], judgement: Experience) -> dict[str, Experience]:
+def score_stances(stances: Mapping[str, bool], judgement: Experience) -> dict[str, Experience]:
     """What my judgement of a claim says of those who had spoken for it (True) or against it.
 
     To have been right is worth one experience, shared by all who were, and ¼ at least: a ring that
@@ -73,7 +75,7 @@ def answering(stances: Mapping[str, bool], judgement: Experience) -> dict[str, E
     """
     right = sum(stance == judgement.good for stance in stances.values())
     return {
-        who: Experience(True, judgement.age_days, max(1 / right, SHARED_MIN))
+        who: Experience(True, judgement.age_days, max(1 / right, MIN_SHARED_CREDIT))
         if stance == judgement.good
         else Experience(False, judgement.age_days)
         for who, stance in stances.items()
@@ -88,7 +90,7 @@ def beta_quantile(probability: float, a: float, b: float) -> float:
     low, high, x = 0.0, 1.0, a / (a + b)
     scale = lgamma(a + b) - lgamma(a) - lgamma(b)
     for _ in range(60):
-        error = beta_below(x, a, b) - probability
+        error = beta_cdf(x, a, b) - probability
         low, high = (low, x) if error > 0 else (x, high)
         density = exp(scale + (a - 1) * log(x) + (b - 1) * log(1 - x))
         before, x = x, x - error / (density or _TINY)
@@ -99,7 +101,7 @@ def beta_quantile(probability: float, a: float, b: float) -> float:
     return x
 
 
-def beta_below(x: float, a: float, b: float) -> float:
+def beta_cdf(x: float, a: float, b: float) -> float:
     """The regularised incomplete beta function I_x(a, b), a and b at least 1.
 
     By its continued fraction (NIST DLMF 8.17.22), evaluated with the method of Lentz.
@@ -107,10 +109,10 @@ def beta_below(x: float, a: float, b: float) -> float:
     if x <= 0 or x >= 1:
         return float(x >= 1)
     if x > (a + 1) / (a + b + 2):  # there the other side's fraction converges fast
-        return 1 - beta_below(1 - x, b, a)
+        return 1 - beta_cdf(1 - x, b, a)
     front = exp(lgamma(a + b) - lgamma(a) - lgamma(b) + a * log(x) + b * log(1 - x)) / a
     value, c, d = 1.0, 1.0, 0.0
-    for step in range(_STEPS_MAX):
+    for step in range(_MAX_FRACTION_TERMS):
         m = step // 2
         if step == 0:
             factor = 1.0

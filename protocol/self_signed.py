@@ -19,10 +19,14 @@ from dataclasses import replace
 from typing import Annotated, Any, Final, Literal, Protocol, TypeVar
 
 from protocol import canonical, limits, wire
-from protocol.cache import remembered
+from protocol.cache import memoized
 from protocol.errors import RuleError
 from protocol.records import record
-from protocol.signing import Signer, open_envelope, pae, sign_envelope, verify
+from protocol.signing import Signer
+from protocol.signing import parse_envelope
+from protocol.signing import pre_auth_encode
+from protocol.signing import sign_envelope
+from protocol.signing import verify_signature
 from protocol.wire import (
     AddressText,
     AtMost,
@@ -44,7 +48,7 @@ from protocol.wire import (
 )
 
 
-class Document(Protocol):
+class PeerDocument(Protocol):
     """Any frozen dataclass with the two members that every document has."""
 
     @property
@@ -56,10 +60,10 @@ class Document(Protocol):
         """The key that signs it."""
 
 
-T = TypeVar("T", bound=Document)
+T = TypeVar("T", bound=PeerDocument)
 
 
-def sign(document: Document, signer: Signer) -> bytes:
+def sign_peer_document(document: PeerDocument, signer: Signer) -> bytes:
     """The bytes of a document signed by its author; ValueError where nobody would read it."""
     data = sign_envelope(document.type, wire.dump(document), [signer])
     if len(data) > limits.document_bytes_max:
@@ -67,20 +71,22 @@ def sign(document: Document, signer: Signer) -> bytes:
     return data
 
 
-def open_document(
-    data: bytes, type_: str, form: type[T], rules: str, expected: Mapping[str, str]
+def verify_peer_document(
+    data: bytes, type_: str, document_class: type[T], rule_prefix: str, expected: Mapping[str, str]
 ) -> T:
     """The document of `type_` in `data`, as `form`, whose members `expected` have these values.
 
     Raises RuleError: ENV-* for the envelope, `rules`-1 to `rules`-3 as above.
     """
-    envelope = open_envelope(data, (type_,), limits.document_bytes_max)
-    document = wire.validate(form, envelope.body, f"{rules}-1")
+    envelope = parse_envelope(data, (type_,), limits.document_bytes_max)
+    document = wire.validate(document_class, envelope.body, f"{rule_prefix}-1")
     for member, value in expected.items():
         if (found := getattr(document, member)) != value:
-            raise RuleError(f"{rules}-2", f"its {member} is {found}, not {value}")
-    if len(envelope.signatures) != 1 or not envelope.signed_by(document.key):
-        raise RuleError(f"{rules}-3", f"not signed by the key that it names ({document.key[:8]}…)")
+            raise RuleError(f"{rule_prefix}-2", f"its {member} is {found}, not {value}")
+    if len(envelope.signatures) != 1 or not envelope.is_signed_by(document.key):
+        raise RuleError(
+            f"{rule_prefix}-3", f"not signed by the key that it names ({document.key[:8]}…)"
+        )
     return document
 
 
@@ -89,7 +95,7 @@ SUCCESSION: Final = "soma/succession/1"
 
 
 @record(kw_only=True)
-class Succeeds:
+class KeySuccession:
     """The key that this card's key takes over from, and what that one signed to say so."""
 
     key: Key
@@ -111,41 +117,41 @@ class Card:
     key: Key
     at: Millis
     capabilities: Annotated[tuple[Word, ...], AtMost(limits.capabilities_max)] = ()
-    succeeds: Succeeds | None = None
+    succeeds: KeySuccession | None = None
     encryption: Key | None = None
 
 
-def succeed(card: Card, old: Signer) -> Card:
+def sign_succession(card: Card, old_signer: Signer) -> Card:
     """The card with the word of an old key that the card's key takes over from it."""
-    sig = canonical.b64(old.sign(_succession(card, old.key)))
-    return replace(card, succeeds=Succeeds(key=old.key, sig=sig))
+    sig = canonical.encode_base64(old_signer.sign(_succession_message(card, old_signer.key)))
+    return replace(card, succeeds=KeySuccession(key=old_signer.key, sig=sig))
 
 
-def predecessor(card: Card) -> str | None:
+def find_predecessor_key(card: Card) -> str | None:
     """The key that vouches for this card's key (CARD-4), or None where none does."""
     said = card.succeeds
     if said is None:
         return None
     try:
-        old = canonical.unb64(said.key, limits.key_bytes)
-        sig = canonical.unb64(said.sig, limits.signature_bytes)
+        old = canonical.decode_base64(said.key, limits.key_bytes)
+        sig = canonical.decode_base64(said.sig, limits.signature_bytes)
     except RuleError:
         return None
-    return said.key if verify(old, _succession(card, said.key), sig) else None
+    return said.key if verify_signature(old, _succession_message(card, said.key), sig) else None
 
 
-def _succession(card: Card, old: str) -> bytes:
+def _succession_message(card: Card, old_key: str) -> bytes:
     said = {
         "network": card.network, "name": card.name, "cluster": card.cluster,
-        "key": old, "next": card.key,
+        "key": old_key, "next": card.key,
     }  # fmt: skip
-    return pae(SUCCESSION, canonical.encode(said))
+    return pre_auth_encode(SUCCESSION, canonical.encode(said))
 
 
-@remembered
-def open_card(data: bytes, network: str, name: str, cluster: str) -> Card:
+@memoized
+def verify_card(data: bytes, network: str, name: str, cluster: str) -> Card:
     """The card of `name` in `cluster`, verified under its own key; RuleError CARD-1 to CARD-3."""
-    return open_document(
+    return verify_peer_document(
         data, CARD, Card, "CARD", {"network": network, "name": name, "cluster": cluster}
     )
 
@@ -165,7 +171,7 @@ class FeedHead:
 
 
 @record(kw_only=True)
-class Work:
+class Capacity:
     """What a peer does for others: the attempts that it holds (`TASK:ATTEMPT`), and free slots.
 
     `methods`: those that can begin there now, beside the plain ones. Of tasks with labels it takes
@@ -205,21 +211,23 @@ class Heartbeat:
     mail: Annotated[tuple[PeerName, ...], AtMost(limits.mail_flags_max)] = ()
     heads: Annotated[tuple[dict[str, Any], ...], AtMost(limits.heads_max)] = ()
     seen: dict[str, Any] | None = None
-    work: Work | None = None
+    work: Capacity | None = None
 
 
-@remembered
-def open_heartbeat(data: bytes, network: str, author: str) -> Heartbeat:
+@memoized
+def verify_heartbeat(data: bytes, network: str, author: str) -> Heartbeat:
     """The heartbeat of `author`, verified by itself; RuleError HB-1 to HB-3."""
-    return open_document(data, HEARTBEAT, Heartbeat, "HB", {"network": network, "author": author})
+    return verify_peer_document(
+        data, HEARTBEAT, Heartbeat, "HB", {"network": network, "author": author}
+    )
 
 
 RECEIPT: Final = "soma/receipt/1"
-Run = tuple[Seq, Seq]
+SeqRange = tuple[Seq, Seq]
 
 
 @record(kw_only=True)
-class Refused:
+class RefusedPage:
     """A page that was signed by its author and still breaks `rule`: it counts as received."""
 
     seq: Seq
@@ -239,8 +247,8 @@ class StreamReceipt:
     received: Count
     head: Hash | None = None
     processed: Count
-    have: Annotated[tuple[Run, ...], AtMost(limits.receipt_ranges_max)] = ()
-    refused: Annotated[tuple[Refused, ...], AtMost(limits.refused_max)] = ()
+    have: Annotated[tuple[SeqRange, ...], AtMost(limits.receipt_ranges_max)] = ()
+    refused: Annotated[tuple[RefusedPage, ...], AtMost(limits.refused_max)] = ()
     damaged: Annotated[tuple[Seq, ...], AtMost(limits.damaged_max)] = ()
 
     def covers(self, seq: int) -> bool:
@@ -267,17 +275,17 @@ class Receipt:
     streams: Annotated[tuple[StreamReceipt, ...], AtMost(limits.receipt_streams_max)] = ()
 
 
-@remembered
-def open_receipt(data: bytes, network: str, reader: str, author: str) -> Receipt:
+@memoized
+def verify_receipt(data: bytes, network: str, recipient: str, author: str) -> Receipt:
     """A receipt verified by itself and found where it belongs; RuleError RCPT-1 to 3, RCPT-14."""
-    expected = {"network": network, "reader": reader, "author": author}
-    receipt = open_document(data, RECEIPT, Receipt, "RCPT", expected)
+    expected = {"network": network, "reader": recipient, "author": author}
+    receipt = verify_peer_document(data, RECEIPT, Receipt, "RCPT", expected)
     for stream in receipt.streams:
-        _check_numbers(stream)
+        _check_stream_counters(stream)
     return receipt
 
 
-def _check_numbers(stream: StreamReceipt) -> None:
+def _check_stream_counters(stream: StreamReceipt) -> None:
     """RCPT-14: runs ascend above `received` with gaps between, nothing is processed unreceived."""
     last = stream.received
     for low, high in stream.have:
@@ -288,7 +296,9 @@ def _check_numbers(stream: StreamReceipt) -> None:
         raise RuleError("RCPT-14", "more was processed than received")
 
 
-def runs(numbers: Iterable[int], runs_max: int = limits.receipt_ranges_max) -> tuple[Run, ...]:
+def to_ranges(
+    numbers: Iterable[int], max_ranges: int = limits.receipt_ranges_max
+) -> tuple[SeqRange, ...]:
     """Ascending distinct numbers as closed runs, the lowest `runs_max` of them."""
     found: list[list[int]] = []
     for number in numbers:
@@ -296,6 +306,6 @@ def runs(numbers: Iterable[int], runs_max: int = limits.receipt_ranges_max) -> t
             found[-1][1] = number
         else:
             found.append([number, number])
-            if len(found) > runs_max:
+            if len(found) > max_ranges:
                 break
-    return tuple((low, high) for low, high in found[:runs_max])
+    return tuple((low, high) for low, high in found[:max_ranges])

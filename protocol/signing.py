@@ -37,17 +37,24 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from protocol import limits
-from protocol.cache import foretell, remembered
-from protocol.canonical import b32, b64, decode, encode, reencode, sha256_hex, unb64
+from protocol.cache import prime_cache
+from protocol.cache import memoized
+from protocol.canonical import encode_base32
+from protocol.canonical import encode_base64
+from protocol.canonical import decode
+from protocol.canonical import encode
+from protocol.canonical import encode_unchecked
+from protocol.canonical import sha256_hex
+from protocol.canonical import decode_base64
 from protocol.errors import RuleError
 from protocol.records import record
 
-_fingerprint_chars = 26  # 130 bits
-_fingerprint_groups = (5, 4, 4, 5, 4, 4)
+_FINGERPRINT_CHARS = 26  # 130 bits
+_FINGERPRINT_GROUPS = (5, 4, 4, 5, 4, 4)
 
 # y of the points of order 1, 2, 4 and 8, little-endian, sign bit of x cleared. With either sign
 # these five are all encodings of small-order points, the two of x = "minus zero" included.
-_small_order = frozenset(
+_SMALL_ORDER_POINTS = frozenset(
     bytes.fromhex(y)
     for y in (
         "0100000000000000000000000000000000000000000000000000000000000000",
@@ -57,26 +64,26 @@ _small_order = frozenset(
         "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac037a",
     )
 )
-_field_order = 2**255 - 19
-_group_order = 2**252 + 27742317777372353535851937790883648493
+_FIELD_ORDER = 2**255 - 19
+_GROUP_ORDER = 2**252 + 27742317777372353535851937790883648493
 
 
-def pae(type: str, body: bytes) -> bytes:
+def pre_auth_encode(type: str, body: bytes) -> bytes:
     """SIG-1: DSSE v1 pre-authentication encoding; lengths are counts of bytes, in decimal."""
     name = type.encode()
     return b"DSSEv1 %d %b %d %b" % (len(name), name, len(body), body)
 
 
-@remembered
-def verify(public_key: bytes, message: bytes, signature: bytes) -> bool:
+@memoized
+def verify_signature(public_key: bytes, message: bytes, signature: bytes) -> bool:
     """Whether `signature` is the strict Ed25519 signature of `message`. Never raises."""
     if len(public_key) != limits.key_bytes or len(signature) != limits.signature_bytes:
         return False
-    if not _is_sound_point(signature[:32]):
+    if not _is_valid_point(signature[:32]):
         return False
-    if int.from_bytes(signature[32:], "little") >= _group_order:
+    if int.from_bytes(signature[32:], "little") >= _GROUP_ORDER:
         return False
-    key = _sound_key(public_key)
+    key = _load_public_key(public_key)
     if key is None:
         return False
     try:
@@ -86,15 +93,15 @@ def verify(public_key: bytes, message: bytes, signature: bytes) -> bool:
     return True
 
 
-def is_key(public: bytes) -> bool:
+def is_valid_public_key(public: bytes) -> bool:
     """Whether anything could ever verify under this key."""
-    return len(public) == 32 and _sound_key(public) is not None
+    return len(public) == 32 and _load_public_key(public) is not None
 
 
 @lru_cache(maxsize=4_096)
-def _sound_key(public_key: bytes) -> Ed25519PublicKey | None:
+def _load_public_key(public_key: bytes) -> Ed25519PublicKey | None:
     """The key object, or None for a key no signature verifies under."""
-    if not _is_sound_point(public_key):
+    if not _is_valid_point(public_key):
         return None
     try:
         return Ed25519PublicKey.from_public_bytes(public_key)
@@ -102,10 +109,10 @@ def _sound_key(public_key: bytes) -> Ed25519PublicKey | None:
         return None
 
 
-def _is_sound_point(encoding: bytes) -> bool:
+def _is_valid_point(encoding: bytes) -> bool:
     """Canonical and not of small order; whether it is on the curve is left to the backend."""
     y = encoding[:31] + bytes((encoding[31] & 0x7F,))
-    return y not in _small_order and int.from_bytes(y, "little") < _field_order
+    return y not in _SMALL_ORDER_POINTS and int.from_bytes(y, "little") < _FIELD_ORDER
 
 
 class Signer:
@@ -117,54 +124,54 @@ class Signer:
         """`seed` are the 32 bytes of an RFC 8032 private key; ValueError for another length."""
         self._private = Ed25519PrivateKey.from_private_bytes(seed)
         self.public: bytes = self._private.public_key().public_bytes_raw()
-        self.key: str = b64(self.public)
+        self.key: str = encode_base64(self.public)
 
     def sign(self, message: bytes) -> bytes:
         """64 bytes, the same for the same message."""
         signature = self._private.sign(message)
-        foretell(verify, (self.public, message, signature), True)
+        prime_cache(verify_signature, (self.public, message, signature), True)
         return signature
 
-    def derive(self, use: bytes) -> bytes:
+    def derive_secret(self, purpose: bytes) -> bytes:
         """32 secret bytes for another use of this identity, always the same for the same use."""
-        return hkdf(self._private.private_bytes_raw(), b"", use)
+        return hkdf_sha256(self._private.private_bytes_raw(), b"", purpose)
 
 
-def hkdf(secret: bytes, salt: bytes, use: bytes) -> bytes:
+def hkdf_sha256(secret: bytes, salt: bytes, info: bytes) -> bytes:
     """32 bytes of HKDF-SHA256 (RFC 5869); `use` is its `info`."""
-    return HKDF(algorithm=hashes.SHA256(), length=32, salt=salt or None, info=use).derive(secret)
+    return HKDF(algorithm=hashes.SHA256(), length=32, salt=salt or None, info=info).derive(secret)
 
 
-def fingerprint(public: bytes) -> str:
+def compute_fingerprint(public: bytes) -> str:
     """SIG-6: the first 26 characters of base32(sha256(key)): what people compare."""
-    return b32(sha256(public).digest())[:_fingerprint_chars]
+    return encode_base32(sha256(public).digest())[:_FINGERPRINT_CHARS]
 
 
-def root_start(network: str) -> str:
+def root_fingerprint(network: str) -> str:
     """The start of a network's id, by which its root is compared."""
-    return b32(bytes.fromhex(network))[:_fingerprint_chars]
+    return encode_base32(bytes.fromhex(network))[:_FINGERPRINT_CHARS]
 
 
-def show_fingerprint(text: str) -> str:
+def format_fingerprint(text: str) -> str:
     """A fingerprint in groups to read aloud: `abcde-fghi-jklm-nopqr-stuv-wxyz`."""
     groups, at = [], 0
-    for length in _fingerprint_groups:
+    for length in _FINGERPRINT_GROUPS:
         groups.append(text[at : at + length])
         at += length
     return "-".join(groups)
 
 
-def same_fingerprint(a: str, b: str) -> bool:
+def is_same_fingerprint(first: str, second: str) -> bool:
     """Whether two spellings mean one fingerprint; dashes, spaces and case do not count."""
-    return plain_fingerprint(a) == plain_fingerprint(b)
+    return normalize_fingerprint(first) == normalize_fingerprint(second)
 
 
-def plain_fingerprint(text: str) -> str:
+def normalize_fingerprint(text: str) -> str:
     """A fingerprint as it is stored, however somebody typed it."""
     return "".join(text.replace("-", " ").split()).lower()
 
 
-_own_members = frozenset(("signatures", "signed"))
+_ENVELOPE_FIELDS = frozenset(("signatures", "signed"))
 
 
 @record(kw_only=True)
@@ -176,27 +183,31 @@ class Envelope:
     body: bytes  # canonical bytes of `signed`
     signatures: tuple[tuple[str, str], ...]  # (key, signature), both base64url, sorted by key
     rest: dict[str, Any]  # the other top-level members
-    raw: tuple[tuple[bytes, bytes], ...]  # the signatures once more, as bytes
+    raw_signatures: tuple[tuple[bytes, bytes], ...]  # the signatures once more, as bytes
 
     @property
     def digest(self) -> str:
         """ENV-9: what `prev` and every comparison use: sha256 of the bytes that were signed."""
-        return sha256_hex(pae(self.type, self.body))
+        return sha256_hex(pre_auth_encode(self.type, self.body))
 
-    def by_all(self) -> bool:
+    def all_signatures_valid(self) -> bool:
         """ENV-8: whether every signature that this document carries is valid."""
-        message = pae(self.type, self.body)
-        return all(verify(key, message, signature) for key, signature in self.raw)
+        message = pre_auth_encode(self.type, self.body)
+        return all(
+            verify_signature(key, message, signature) for key, signature in self.raw_signatures
+        )
 
-    def signed_by(self, key: str) -> bool:
+    def is_signed_by(self, key: str) -> bool:
         """ENV-8: whether this document carries a valid signature of `key` (base64url)."""
-        for (known, _), (public, signature) in zip(self.signatures, self.raw, strict=True):
+        for (known, _), (public, signature) in zip(
+            self.signatures, self.raw_signatures, strict=True
+        ):
             if known == key:
-                return verify(public, pae(self.type, self.body), signature)
+                return verify_signature(public, pre_auth_encode(self.type, self.body), signature)
         return False
 
 
-def open_envelope(
+def parse_envelope(
     data: bytes, types: tuple[str, ...], bytes_max: int, rest: tuple[str, ...] = ()
 ) -> Envelope:
     """The document in `data`, if it is one of `types`; RuleError ENV-… or CANON-… otherwise.
@@ -206,24 +217,28 @@ def open_envelope(
     """
     if len(data) > bytes_max:
         raise RuleError("ENV-1", f"{len(data)} bytes, at most {bytes_max} are allowed")
-    return read_envelope(decode(data), types, rest)
+    return parse_decoded_envelope(decode(data), types, rest)
 
 
-def read_envelope(value: Any, types: tuple[str, ...], rest: tuple[str, ...] = ()) -> Envelope:
+def parse_decoded_envelope(
+    value: Any, types: tuple[str, ...], rest: tuple[str, ...] = ()
+) -> Envelope:
     """The same of what `decode` returned, or of a part of it."""
-    if type(value) is not dict or not _own_members <= value.keys():
+    if type(value) is not dict or not _ENVELOPE_FIELDS <= value.keys():
         raise RuleError("ENV-2", "not an object with the members signatures and signed")
     signed = value["signed"]
-    others = {name: member for name, member in value.items() if name not in _own_members}
+    others = {name: member for name, member in value.items() if name not in _ENVELOPE_FIELDS}
     if foreign := others.keys() - set(rest):
         raise RuleError("ENV-3", f"unexpected member {min(foreign)[:40]!a} beside signed")
-    pairs, raw = _signature_pairs(value["signatures"])
-    kind = _type_of(signed, types)
-    body = reencode(signed)
-    return Envelope(type=kind, signed=signed, body=body, signatures=pairs, rest=others, raw=raw)
+    pairs, raw = _parse_signatures(value["signatures"])
+    kind = _read_document_type(signed, types)
+    body = encode_unchecked(signed)
+    return Envelope(
+        type=kind, signed=signed, body=body, signatures=pairs, rest=others, raw_signatures=raw
+    )
 
 
-def _signature_pairs(
+def _parse_signatures(
     signatures: Any,
 ) -> tuple[tuple[tuple[str, str], ...], tuple[tuple[bytes, bytes], ...]]:
     """(key, signature) of each, as the text that it is, and as bytes."""
@@ -237,7 +252,10 @@ def _signature_pairs(
         key, signature = entry["key"], entry["sig"]
         if type(key) is not str or type(signature) is not str:
             raise RuleError("ENV-5", "key and sig of a signature are not both text")
-        both = unb64(key, limits.key_bytes), unb64(signature, limits.signature_bytes)
+        both = (
+            decode_base64(key, limits.key_bytes),
+            decode_base64(signature, limits.signature_bytes),
+        )
         if pairs and key <= pairs[-1][0]:
             raise RuleError("ENV-6", "signatures are not sorted by key, or one key signs twice")
         pairs.append((key, signature))
@@ -245,7 +263,7 @@ def _signature_pairs(
     return tuple(pairs), tuple(raw)
 
 
-def _type_of(signed: Any, types: tuple[str, ...]) -> str:
+def _read_document_type(signed: Any, types: tuple[str, ...]) -> str:
     if type(signed) is not dict:
         raise RuleError("ENV-2", "signed is not an object")
     kind = signed.get("type")
@@ -270,16 +288,18 @@ def sign_envelope(
     """
     if body_value.get("type", type) != type:
         raise ValueError(f"the body says it is {body_value['type']!r}, not {type!r}")
-    if rest and not _own_members.isdisjoint(rest):
+    if rest and not _ENVELOPE_FIELDS.isdisjoint(rest):
         raise ValueError("rest must not contain signatures or signed")
     by_key = {signer.key: signer for signer in signers}
     if not 1 <= len(signers) <= limits.signatures_max or len(by_key) != len(signers):
         raise ValueError(f"1 to {limits.signatures_max} distinct signers are needed")
     signed = {**body_value, "type": type}
     body = encode(signed)
-    message = pae(type, body)
-    signatures = [{"key": key, "sig": b64(by_key[key].sign(message))} for key in sorted(by_key)]
+    message = pre_auth_encode(type, body)
+    signatures = [
+        {"key": key, "sig": encode_base64(by_key[key].sign(message))} for key in sorted(by_key)
+    ]
     if rest:
         return encode({**rest, "signatures": signatures, "signed": signed})
     # The body is canonical already, and the members stand in sorted order: joining is encoding.
-    return b'{"signatures":%b,"signed":%b}' % (reencode(signatures), body)
+    return b'{"signatures":%b,"signed":%b}' % (encode_unchecked(signatures), body)

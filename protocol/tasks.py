@@ -17,13 +17,13 @@ Event = Literal[
 ]  # fmt: skip
 Level = Literal["light", "normal", "hard"]
 # How far an agent reaches: nothing but its answer, the files of its folder, or whatever my own may.
-Reach = Literal["answer", "folder", "own"]
+AccessLevel = Literal["answer", "folder", "own"]
 # An agent has begun, works, has ended its turn, waits for a limit or a halt to end, is gone, has
 # been silent for long, or has forgotten most of what it was told.
 Lifecycle = Literal["warm", "busy", "idle", "paused", "dead", "stuck", "compacted"]
 
 # What it waits for: tasks before it, a time, or a steward's yes.
-NEXT: Final[dict[tuple[State, Event], State]] = {
+TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("waiting", "ready"): "open",
     ("open", "claimed"): "running",
     ("waiting", "claimed"): "running",  # by a person, who need not wait
@@ -51,31 +51,35 @@ NEXT: Final[dict[tuple[State, Event], State]] = {
     ("failed", "given again"): "open",
     ("cancelled", "given again"): "open",
 }
-OVER: Final = ("done", "failed", "cancelled")
+FINISHED_STATES: Final = ("done", "failed", "cancelled")
 LEVELS: Final[tuple[Level, ...]] = ("light", "normal", "hard")
 
 # Plain methods run by themselves; an owner's programs are plain, too, and have names of their own.
-PLAIN: Final = ("noop", "echo", "sleep", "aggregate", "report")
-WITHOUT_TEXT: Final = ("noop", "aggregate", "report")  # which need none
+BUILTIN_METHODS: Final = ("noop", "echo", "sleep", "aggregate", "report")
+TEXTLESS_METHODS: Final = ("noop", "aggregate", "report")  # which need none
 AGENT, SHELL, THINK = "agent", "shell", "think"
-AT_HOME: Final = ("aggregate", "report", THINK)  # they tell what a home knows, so never to others
-tries_max = 3
-PAUSES_MS: Final = (60_000, 300_000, 1_500_000)  # before the second, third and later tries
-depth_max = 3  # tasks that tasks add
+LOCAL_ONLY_METHODS: Final = (
+    "aggregate",
+    "report",
+    THINK,
+)  # they tell what a home knows, so never to others
+MAX_ATTEMPTS = 3
+RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # before the second, third and later tries
+MAX_SUBTASK_DEPTH = 3  # tasks that tasks add
 
-is_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}").fullmatch  # of a method
+is_method_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}").fullmatch  # of a method
 _SLEEP = re.compile(
     r"sleep (?:for )?(\d{1,6}) ?(s|seconds?|m|minutes?|h|hours?)?\.?", re.IGNORECASE
 )
-_UNITS: Final = {"s": 1, "m": 60, "h": 3_600}
+_SECONDS_PER_UNIT: Final = {"s": 1, "m": 60, "h": 3_600}
 
 
-def after(state: State, event: Event) -> State | None:
+def next_state(state: State, event: Event) -> State | None:
     """What a task becomes, or None: in this state that does not happen."""
-    return NEXT.get((state, event))
+    return TRANSITIONS.get((state, event))
 
 
-def method_of(text: str) -> str:
+def infer_method(text: str) -> str:
     """The method that a text names as a whole: `sleep 5 seconds`, `echo hello`, `noop`.
 
     Nothing is guessed: anything else is for an agent.
@@ -88,17 +92,17 @@ def method_of(text: str) -> str:
     return AGENT
 
 
-def seconds_of(text: str) -> int | None:
+def parse_sleep_seconds(text: str) -> int | None:
     """How long `sleep 5 seconds`, or `5`, is to take; None where it does not say."""
     found = _SLEEP.fullmatch(text.strip()) or _SLEEP.fullmatch(f"sleep {text.strip()}")
-    return int(found[1]) * _UNITS[(found[2] or "s")[0].lower()] if found else None
+    return int(found[1]) * _SECONDS_PER_UNIT[(found[2] or "s")[0].lower()] if found else None
 
 
-def pause_ms(tries: int) -> int:
+def retry_backoff_ms(failed_attempts: int) -> int:
     """How long to wait after so many failed tries, at least 1."""
-    return PAUSES_MS[min(tries, len(PAUSES_MS)) - 1]
+    return RETRY_BACKOFF_MS[min(failed_attempts, len(RETRY_BACKOFF_MS)) - 1]
 
 
-def level_after(level: Level, tries: int) -> Level:
+def escalate_level(level: Level, failed_attempts: int) -> Level:
     """How able an agent must be after so many failed tries: each asks for the next level."""
-    return LEVELS[min(LEVELS.index(level) + tries, len(LEVELS) - 1)]
+    return LEVELS[min(LEVELS.index(level) + failed_attempts, len(LEVELS) - 1)]

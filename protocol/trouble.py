@@ -16,18 +16,18 @@ from protocol import DAY_MS, HOUR_MS, limits
 from protocol.messages import Severity
 from protocol.records import record
 
-again_ms: Final = DAY_MS
-gone_ms: Final = HOUR_MS
-times_max: Final = 8  # the first time, and then seven times more
-text_chars_max: Final = 300
-RANK: Final[dict[Severity, int]] = {"info": 0, "warn": 1, "critical": 2}
-_KEY = re.compile(r"[a-z0-9][a-z0-9._/-]*\Z").match
+REMINDER_INTERVAL_MS: Final = DAY_MS
+RESOLVE_AFTER_MS: Final = HOUR_MS
+MAX_ALERTS: Final = 8  # the first time, and then seven times more
+MAX_TEXT_CHARS: Final = 300
+SEVERITY_RANK: Final[dict[Severity, int]] = {"info": 0, "warn": 1, "critical": 2}
+_match_issue_key = re.compile(r"[a-z0-9][a-z0-9._/-]*\Z").match
 
-Step = Literal["tell", "worse", "again", "over", "wait"]
+AlertAction = Literal["tell", "worse", "again", "over", "wait"]
 
 
 @record
-class Trouble:
+class HealthIssue:
     """What a check found: `key` says which trouble it is, and stays the same while it lasts.
 
     `text` is told to everybody, `mend` (how to mend it) only to the peer's own people.
@@ -36,53 +36,57 @@ class Trouble:
     key: str
     severity: Severity
     text: str
-    mend: str = ""
+    remedy: str = ""
 
 
 @record
-class Known:
+class IssueState:
     """A trouble as it is remembered: when it was last seen, and what was told of it.
 
     `worst` is the severity of which others know; `told_ms` None: nobody could be told yet.
     """
 
-    seen_ms: int
-    worst: Severity = "info"
-    told_ms: int | None = None
-    times: int = 0
+    last_seen_ms: int
+    reported_severity: Severity = "info"
+    last_alert_ms: int | None = None
+    alert_count: int = 0
 
 
-def checked(trouble: Trouble) -> Trouble:
+def validate_issue(issue: HealthIssue) -> HealthIssue:
     """The same with a text of one harmless line; ValueError where it is none."""
-    if trouble.severity not in ("warn", "critical"):
-        raise ValueError(f"{trouble.severity!r} is no severity of a trouble: warn or critical")
-    if not _KEY(trouble.key) or len(trouble.key) > limits.word_chars_max:
+    if issue.severity not in ("warn", "critical"):
+        raise ValueError(f"{issue.severity!r} is no severity of a trouble: warn or critical")
+    if not _match_issue_key(issue.key) or len(issue.key) > limits.word_chars_max:
         raise ValueError(
-            f"{trouble.key[:80]!r} is no key: use a-z, digits and . _ / -, beginning with a"
+            f"{issue.key[:80]!r} is no key: use a-z, digits and . _ / -, beginning with a"
             f" letter or digit; at most {limits.word_chars_max} of them"
         )
-    text = one_line(trouble.text)
+    text = sanitize_issue_text(issue.text)
     if not text:
         raise ValueError("a trouble without a text says nothing")
-    return Trouble(trouble.key, trouble.severity, text, trouble.mend)
+    return HealthIssue(issue.key, issue.severity, text, issue.remedy)
 
 
-def one_line(text: str) -> str:
+def sanitize_issue_text(text: str) -> str:
     """A text on one line, as long as one is told, with nothing in it that could not be seen."""
     line = " ".join(text.split())
-    return "".join(c if c.isprintable() else "?" for c in line)[:text_chars_max]
+    return "".join(c if c.isprintable() else "?" for c in line)[:MAX_TEXT_CHARS]
 
 
-def due(found: Severity | None, known: Known | None, now_ms: int) -> Step:
+def next_alert_action(
+    severity: Severity | None, state: IssueState | None, now_ms: int
+) -> AlertAction:
     """What is to be told of a trouble that was found now, or (None) was not.
 
     `known` is None where nothing is remembered of it; then something was found.
     """
-    if found is None:
-        return "over" if known is None or now_ms - known.seen_ms >= gone_ms else "wait"
-    if known is None or known.told_ms is None:
+    if severity is None:
+        return (
+            "over" if state is None or now_ms - state.last_seen_ms >= RESOLVE_AFTER_MS else "wait"
+        )
+    if state is None or state.last_alert_ms is None:
         return "tell"
-    if RANK[found] > RANK[known.worst]:
+    if SEVERITY_RANK[severity] > SEVERITY_RANK[state.reported_severity]:
         return "worse"
-    stale = now_ms - known.told_ms >= again_ms
-    return "again" if stale and known.times < times_max else "wait"
+    stale = now_ms - state.last_alert_ms >= REMINDER_INTERVAL_MS
+    return "again" if stale and state.alert_count < MAX_ALERTS else "wait"

@@ -36,12 +36,15 @@ from protocol.errors import RuleError
 from protocol.governance.documents import Roster
 from protocol.messages import Certificate, Vote
 from protocol.records import record
-from protocol.signing import Signer, open_envelope, pae, verify
+from protocol.signing import Signer
+from protocol.signing import parse_envelope
+from protocol.signing import pre_auth_encode
+from protocol.signing import verify_signature
 from protocol.wire import Hash, Line, NetworkId, Seq, Word
 
 TYPE: Final = "soma/ballot/1"
-STEWARD: Final = "steward"  # the role of a member that is a steward's mailbox
-_sig_bytes = limits.signature_bytes
+STEWARD_ROLE: Final = "steward"  # the role of a member that is a steward's mailbox
+_SIGNATURE_BYTES = limits.signature_bytes
 
 
 @record(kw_only=True)
@@ -75,7 +78,7 @@ class Choice(NamedTuple):
     value: str
 
 
-class Cast(NamedTuple):
+class SignedBallot(NamedTuple):
     """A ballot whose signature verifies under the key `voter`; whose that is a roster says."""
 
     slot: Slot
@@ -85,88 +88,104 @@ class Cast(NamedTuple):
     sig: str
 
 
-def cast(slot: Slot, choice: Choice, yes: bool, network: str, signer: Signer) -> Vote:
+def cast_vote(slot: Slot, choice: Choice, yes: bool, network: str, signer: Signer) -> Vote:
     """A signed ballot, as the body of an item; the same for the same words."""
-    sig = canonical.b64(signer.sign(_message(slot, choice, yes, network)))
-    return _vote(Cast(slot, choice, yes, signer.key, sig))
+    sig = canonical.encode_base64(signer.sign(_ballot_message(slot, choice, yes, network)))
+    return _to_vote(SignedBallot(slot, choice, yes, signer.key, sig))
 
 
-def _vote(one: Cast) -> Vote:
+def _to_vote(ballot: SignedBallot) -> Vote:
     return Vote(
-        **one.slot._asdict(), **one.choice._asdict(), yes=one.yes, voter=one.voter, sig=one.sig
+        **ballot.slot._asdict(),
+        **ballot.choice._asdict(),
+        yes=ballot.yes,
+        voter=ballot.voter,
+        sig=ballot.sig,
     )
 
 
-def open_vote(vote: Vote, network: str) -> Cast:
+def verify_vote(vote: Vote, network: str) -> SignedBallot:
     """The ballot in the body of an item; RuleError VOTE-3 where its signature does not verify."""
-    slot, choice = slot_of(vote), choice_of(vote)
-    return _verified(Cast(slot, choice, vote.yes, vote.voter, vote.sig), network)
+    slot, choice = get_slot(vote), get_choice(vote)
+    return _check_ballot_signature(
+        SignedBallot(slot, choice, vote.yes, vote.voter, vote.sig), network
+    )
 
 
-def slot_of(body: Vote | Certificate | Ballot) -> Slot:
+def get_slot(body: Vote | Certificate | Ballot) -> Slot:
     """The slot that it names."""
     return Slot(body.key, body.roster, body.members, body.version)
 
 
-def choice_of(body: Vote | Certificate | Ballot) -> Choice:
+def get_choice(body: Vote | Certificate | Ballot) -> Choice:
     """The choice that it names."""
     return Choice(body.proposal, body.value)
 
 
-def ballot_data(one: Cast, network: str) -> bytes:
+def encode_ballot(ballot: SignedBallot, network: str) -> bytes:
     """The ballot as a document that anybody can check."""
-    body = canonical.encode(wire.dump(_ballot(one.slot, one.choice, one.yes, network)))
-    signature = canonical.encode([{"key": one.voter, "sig": one.sig}])
+    body = canonical.encode(
+        wire.dump(_build_ballot(ballot.slot, ballot.choice, ballot.yes, network))
+    )
+    signature = canonical.encode([{"key": ballot.voter, "sig": ballot.sig}])
     return b'{"signatures":%b,"signed":%b}' % (signature, body)
 
 
-def open_ballot(data: bytes, network: str) -> Cast:
+def verify_ballot(data: bytes, network: str) -> SignedBallot:
     """The ballot in a document; RuleError ENV-*, VOTE-1 to VOTE-3."""
-    envelope = open_envelope(data, (TYPE,), limits.document_bytes_max)
+    envelope = parse_envelope(data, (TYPE,), limits.document_bytes_max)
     ballot = wire.validate(Ballot, envelope.body, "VOTE-1")
     if ballot.network != network:
         raise RuleError("VOTE-2", f"ballot of another network ({ballot.network[:8]}…)")
     if len(envelope.signatures) != 1:
         raise RuleError("VOTE-3", "a ballot is signed once")
     ((voter, sig),) = envelope.signatures
-    return _verified(Cast(slot_of(ballot), choice_of(ballot), ballot.yes, voter, sig), network)
+    return _check_ballot_signature(
+        SignedBallot(get_slot(ballot), get_choice(ballot), ballot.yes, voter, sig), network
+    )
 
 
-def _ballot(slot: Slot, choice: Choice, yes: bool, network: str) -> Ballot:
+def _build_ballot(slot: Slot, choice: Choice, yes: bool, network: str) -> Ballot:
     return Ballot(network=network, **slot._asdict(), **choice._asdict(), yes=yes)
 
 
-def _message(slot: Slot, choice: Choice, yes: bool, network: str) -> bytes:
-    return pae(TYPE, canonical.encode(wire.dump(_ballot(slot, choice, yes, network))))
+def _ballot_message(slot: Slot, choice: Choice, yes: bool, network: str) -> bytes:
+    return pre_auth_encode(
+        TYPE, canonical.encode(wire.dump(_build_ballot(slot, choice, yes, network)))
+    )
 
 
-def _verified(one: Cast, network: str) -> Cast:
-    key = canonical.unb64(one.voter, limits.key_bytes)
-    sig = canonical.unb64(one.sig, _sig_bytes)
-    if not verify(key, _message(one.slot, one.choice, one.yes, network), sig):
-        raise RuleError("VOTE-3", f"not signed by the key that it names ({one.voter[:8]}…)")
-    return one
+def _check_ballot_signature(ballot: SignedBallot, network: str) -> SignedBallot:
+    key = canonical.decode_base64(ballot.voter, limits.key_bytes)
+    sig = canonical.decode_base64(ballot.sig, _SIGNATURE_BYTES)
+    if not verify_signature(
+        key, _ballot_message(ballot.slot, ballot.choice, ballot.yes, network), sig
+    ):
+        raise RuleError("VOTE-3", f"not signed by the key that it names ({ballot.voter[:8]}…)")
+    return ballot
 
 
 # ------------------------------------------------------------------------------ who said both
 
 
-def conflict(one: Cast, other: Cast) -> bool:
+def ballots_conflict(first: SignedBallot, second: SignedBallot) -> bool:
     """Whether nobody may say both: YES to two choices of a slot, or YES and NO to one."""
-    if one.slot != other.slot:
+    if first.slot != second.slot:
         return False
-    if one.choice == other.choice:
-        return one.yes != other.yes
-    return one.yes and other.yes
+    if first.choice == second.choice:
+        return first.yes != second.yes
+    return first.yes and second.yes
 
 
-def prove_double_vote(first: bytes, second: bytes, network: str) -> tuple[Cast, Cast]:
+def prove_double_vote(
+    first: bytes, second: bytes, network: str
+) -> tuple[SignedBallot, SignedBallot]:
     """The two ballots of one key that cannot both stand; RuleError VOTE-4 where they can.
 
     Whoever holds both documents can convince anybody: nothing else is believed.
     """
-    one, other = open_ballot(first, network), open_ballot(second, network)
-    if one.voter != other.voter or not conflict(one, other):
+    one, other = verify_ballot(first, network), verify_ballot(second, network)
+    if one.voter != other.voter or not ballots_conflict(one, other):
         raise RuleError("VOTE-4", "these two ballots can both stand")
     return one, other
 
@@ -175,32 +194,32 @@ def prove_double_vote(first: bytes, second: bytes, network: str) -> tuple[Cast, 
 
 
 @record
-class Electors:
+class Electorate:
     """Who decides by one version of a roster: names ascending, and the active keys of each."""
 
     roster: int
     digest: str
     names: tuple[str, ...]
     keys: tuple[tuple[str, ...], ...]
-    by_key: Mapping[str, str] = field(compare=False, repr=False)
+    name_by_key: Mapping[str, str] = field(compare=False, repr=False)
 
     @property
-    def needed(self) -> int:
+    def quorum(self) -> int:
         """How many YES decide: two thirds of all, rounded up; at least one."""
         return max(-(-2 * len(self.names) // 3), 1)
 
-    def slot(self, key: str, version: int) -> Slot:
+    def make_slot(self, key: str, version: int) -> Slot:
         """A decision of theirs."""
         return Slot(key, self.roster, self.digest, version)
 
 
-def electors_of(roster: Roster, digest: str) -> Electors:
+def build_electorate(roster: Roster, digest: str) -> Electorate:
     """The active members of exactly this roster, without the mailboxes of stewards."""
-    members = [m for m in roster.members if m.active and STEWARD not in m.roles]
+    members = [m for m in roster.members if m.active and STEWARD_ROLE not in m.roles]
     keys = [tuple(k.key for k in m.keys if k.state == "active") for m in members]
     names = tuple(member.name for member in members)
     by_key = {key: name for name, own in zip(names, keys, strict=True) for key in own}
-    return Electors(roster.version, digest, names, tuple(keys), by_key)
+    return Electorate(roster.version, digest, names, tuple(keys), by_key)
 
 
 @record
@@ -209,33 +228,36 @@ class Tally:
 
     yes: Mapping[Choice, frozenset[str]]
     no: Mapping[Choice, frozenset[str]]
-    void: frozenset[str]
+    disqualified: frozenset[str]
 
 
-def tally(
-    electors: Electors, slot: Slot, casts: Iterable[Cast], lost: Collection[str] = ()
+def tally_ballots(
+    electorate: Electorate,
+    slot: Slot,
+    ballots: Iterable[SignedBallot],
+    compromised_keys: Collection[str] = (),
 ) -> Tally:
     """Count the ballots of a slot; those of others, or of other slots, do not count.
 
     Nor do those under `lost` keys, which are compromised; who is void by them is void all the same.
     """
-    every = [one for one in casts if one.slot == slot and one.voter in electors.by_key]
-    if slot[1:3] != (electors.roster, electors.digest):
+    every = [one for one in ballots if one.slot == slot and one.voter in electorate.name_by_key]
+    if slot[1:3] != (electorate.roster, electorate.digest):
         every = []
-    void = _void(electors, every)
+    void = _find_double_voters(electorate, every)
     counted: dict[bool, dict[Choice, set[str]]] = {True: {}, False: {}}
     for one in every:
-        name = electors.by_key[one.voter]
-        if name not in void and one.voter not in lost:
+        name = electorate.name_by_key[one.voter]
+        if name not in void and one.voter not in compromised_keys:
             counted[one.yes].setdefault(one.choice, set()).add(name)
-    return Tally(_frozen(counted[True]), _frozen(counted[False]), void)
+    return Tally(_freeze_counts(counted[True]), _freeze_counts(counted[False]), void)
 
 
-def _void(electors: Electors, casts: Iterable[Cast]) -> frozenset[str]:
+def _find_double_voters(electorate: Electorate, ballots: Iterable[SignedBallot]) -> frozenset[str]:
     """Who said what cannot both stand, of ballots of one slot by electors."""
     said: dict[bool, dict[str, set[Choice]]] = {True: {}, False: {}}
-    for one in casts:
-        said[one.yes].setdefault(electors.by_key[one.voter], set()).add(one.choice)
+    for one in ballots:
+        said[one.yes].setdefault(electorate.name_by_key[one.voter], set()).add(one.choice)
     return frozenset(
         name
         for name, choices in said[True].items()
@@ -243,18 +265,20 @@ def _void(electors: Electors, casts: Iterable[Cast]) -> frozenset[str]:
     )
 
 
-def _frozen(counted: Mapping[Choice, set[str]]) -> dict[Choice, frozenset[str]]:
+def _freeze_counts(counted: Mapping[Choice, set[str]]) -> dict[Choice, frozenset[str]]:
     return {choice: frozenset(counted[choice]) for choice in sorted(counted)}
 
 
-def double_votes(electors: Electors, slot: Slot, casts: Iterable[Cast]) -> dict[str, list[Cast]]:
+def find_double_votes(
+    electorate: Electorate, slot: Slot, ballots: Iterable[SignedBallot]
+) -> dict[str, list[SignedBallot]]:
     """For each elector who is void in a slot two ballots that show it; the same for one set."""
-    mine: dict[str, list[Cast]] = {}
-    for one in sorted(set(casts)):
-        if one.slot == slot and (name := electors.by_key.get(one.voter)) is not None:
+    mine: dict[str, list[SignedBallot]] = {}
+    for one in sorted(set(ballots)):
+        if one.slot == slot and (name := electorate.name_by_key.get(one.voter)) is not None:
             mine.setdefault(name, []).append(one)
     pairs = {
-        name: next(([a, b] for a in own for b in own if a < b and conflict(a, b)), None)
+        name: next(([a, b] for a in own for b in own if a < b and ballots_conflict(a, b)), None)
         for name, own in mine.items()
     }
     return {name: pair for name, pair in sorted(pairs.items()) if pair is not None}
@@ -263,76 +287,86 @@ def double_votes(electors: Electors, slot: Slot, casts: Iterable[Cast]) -> dict[
 # -------------------------------------------------------------------------------- certificates
 
 
-def certify(
-    electors: Electors, slot: Slot, casts: Collection[Cast], lost: Collection[str] = ()
+def build_certificate(
+    electorate: Electorate,
+    slot: Slot,
+    ballots: Collection[SignedBallot],
+    compromised_keys: Collection[str] = (),
 ) -> Certificate | None:
     """The certificate that these ballots make in a slot, or None where none has enough YES.
 
     Of the YES that count (`tally`), those of the first electors by name.
     """
-    counted = tally(electors, slot, casts, lost)
-    choice = next((c for c, who in counted.yes.items() if len(who) >= electors.needed), None)
+    counted = tally_ballots(electorate, slot, ballots, compromised_keys)
+    choice = next((c for c, who in counted.yes.items() if len(who) >= electorate.quorum), None)
     if choice is None:
         return None
     sigs: dict[str, str] = {}
-    for one in sorted(casts):
-        name = electors.by_key.get(one.voter, "")
-        wanted = (one.slot, one.choice, one.yes) == (slot, choice, True) and one.voter not in lost
+    for one in sorted(ballots):
+        name = electorate.name_by_key.get(one.voter, "")
+        wanted = (one.slot, one.choice, one.yes) == (
+            slot,
+            choice,
+            True,
+        ) and one.voter not in compromised_keys
         if wanted and name in counted.yes[choice]:
             sigs.setdefault(name, one.sig)
-    chosen = sorted(sigs)[: electors.needed]
-    bits = _bits([name in chosen for name in electors.names])
-    raw = b"".join(canonical.unb64(sigs[name], _sig_bytes) for name in chosen)
+    chosen = sorted(sigs)[: electorate.quorum]
+    bits = _pack_bits([name in chosen for name in electorate.names])
+    raw = b"".join(canonical.decode_base64(sigs[name], _SIGNATURE_BYTES) for name in chosen)
     return Certificate(
-        **slot._asdict(), **choice._asdict(), voters=canonical.b64(bits), sigs=canonical.b64(raw)
+        **slot._asdict(),
+        **choice._asdict(),
+        voters=canonical.encode_base64(bits),
+        sigs=canonical.encode_base64(raw),
     )
 
 
-def _bits(flags: list[bool]) -> bytes:
+def _pack_bits(flags: list[bool]) -> bytes:
     padded = flags + [False] * (-len(flags) % 8)
     number = int("".join("01"[flag] for flag in padded) or "0", 2)
     return number.to_bytes(len(padded) // 8, "big")
 
 
-def open_certificate(
-    certificate: Certificate, network: str, electors: Electors
-) -> tuple[Cast, ...]:
+def verify_certificate(
+    certificate: Certificate, network: str, electorate: Electorate
+) -> tuple[SignedBallot, ...]:
     """The ballots in a certificate that holds; RuleError VOTE-5 to VOTE-8 where it does not."""
-    slot, choice = slot_of(certificate), choice_of(certificate)
-    if (slot.roster, slot.members) != (electors.roster, electors.digest):
-        raise RuleError("VOTE-5", f"certificate by another roster than {electors.roster}")
-    chosen = _chosen(certificate.voters, len(electors.names))
-    raw = canonical.unb64(certificate.sigs, len(chosen) * _sig_bytes)
-    if len(chosen) < electors.needed:
-        raise RuleError("VOTE-7", f"{len(chosen)} ballots, {electors.needed} are needed")
-    message = _message(slot, choice, True, network)
+    slot, choice = get_slot(certificate), get_choice(certificate)
+    if (slot.roster, slot.members) != (electorate.roster, electorate.digest):
+        raise RuleError("VOTE-5", f"certificate by another roster than {electorate.roster}")
+    chosen = _unpack_voter_indexes(certificate.voters, len(electorate.names))
+    raw = canonical.decode_base64(certificate.sigs, len(chosen) * _SIGNATURE_BYTES)
+    if len(chosen) < electorate.quorum:
+        raise RuleError("VOTE-7", f"{len(chosen)} ballots, {electorate.quorum} are needed")
+    message = _ballot_message(slot, choice, True, network)
     casts = []
     for number, at in enumerate(chosen):
-        sig = raw[number * _sig_bytes : (number + 1) * _sig_bytes]
-        voter = next((k for k in electors.keys[at] if _signs(k, message, sig)), None)
+        sig = raw[number * _SIGNATURE_BYTES : (number + 1) * _SIGNATURE_BYTES]
+        voter = next((k for k in electorate.keys[at] if _is_signed_by(k, message, sig)), None)
         if voter is None:
-            raise RuleError("VOTE-8", f"the ballot of {electors.names[at]} does not verify")
-        casts.append(Cast(slot, choice, True, voter, canonical.b64(sig)))
+            raise RuleError("VOTE-8", f"the ballot of {electorate.names[at]} does not verify")
+        casts.append(SignedBallot(slot, choice, True, voter, canonical.encode_base64(sig)))
     return tuple(casts)
 
 
-def _chosen(voters: str, count: int) -> list[int]:
+def _unpack_voter_indexes(voters: str, count: int) -> list[int]:
     """Which of so many electors the bits name."""
-    raw = canonical.unb64(voters, -(-count // 8))
+    raw = canonical.decode_base64(voters, -(-count // 8))
     bits = "".join(f"{byte:08b}" for byte in raw)
     if "1" in bits[count:]:
         raise RuleError("VOTE-6", "its bits name more voters than there are")
     return [at for at, bit in enumerate(bits) if bit == "1"]
 
 
-def _signs(key: str, message: bytes, sig: bytes) -> bool:
-    return verify(canonical.unb64(key, limits.key_bytes), message, sig)
+def _is_signed_by(key: str, message: bytes, sig: bytes) -> bool:
+    return verify_signature(canonical.decode_base64(key, limits.key_bytes), message, sig)
 
 
 # ---------------------------------------------------------------------------- what holds of it
 
 
-def decided(
+def resolve_decisions(
     certified: Iterable[tuple[Slot, Choice]], denied: Collection[str]
 ) -> dict[Slot, Choice | None]:
     """What was decided in each slot that has a certificate; None: it is void.
@@ -350,7 +384,7 @@ def decided(
     }
 
 
-def in_force(
+def find_effective_decision(
     slots: Mapping[Slot, Choice | None], key: str, roster: int
 ) -> tuple[Slot, Choice] | None:
     """What holds for a key: the newest decision that is not void, first of those by `roster`.
@@ -365,13 +399,13 @@ def in_force(
 
 
 def next_version(
-    electors: Electors, key: str, slots: Collection[Slot], closed: Collection[int]
+    electorate: Electorate, key: str, slots: Collection[Slot], closed: Collection[int]
 ) -> int:
     """The version that is to be decided next: after the last one that has a certificate.
 
     `closed` are versions in which a steward denied a proposal; they are passed over.
     """
-    mine = [s.version for s in slots if s[:3] == (key, electors.roster, electors.digest)]
+    mine = [s.version for s in slots if s[:3] == (key, electorate.roster, electorate.digest)]
     version = max(mine, default=0) + 1
     while version in closed:
         version += 1

@@ -46,7 +46,8 @@ from protocol.names import (
     cluster_pattern,
     name_pattern,
 )
-from protocol.records import declared, field_names
+from protocol.records import declared_defaults
+from protocol.records import field_names
 
 if TYPE_CHECKING:
     from pydantic import TypeAdapter
@@ -99,7 +100,7 @@ _FITS: dict[str, Callable[[Any, Any], bool]] = {
 }
 
 
-class Form(_Limit):
+class Matches(_Limit):
     """Text that matches `pattern` from its first character to its last.
 
     The pattern is read by Rust's engine here and by JavaScript's or Python's wherever the JSON
@@ -190,7 +191,7 @@ def _take(cls: type[T], value: Any) -> T:
     if takers is None:
         hints = get_type_hints(cls, include_extras=True)
         takers = _takers[cls] = {name: _taker(hints[name]) for name in field_names(cls)}
-    if type(value) is not dict or not value.keys() >= takers.keys() - declared(cls).keys():
+    if type(value) is not dict or not value.keys() >= takers.keys() - declared_defaults(cls).keys():
         raise _UnsureError
     return cls(**{name: take(value[name]) for name, take in takers.items() if name in value})
 
@@ -329,21 +330,23 @@ def _builder(hint: Any) -> Build | None:
     return None
 
 
-PeerName = Annotated[str, Form(name_pattern, limits.name_chars_max), Checked(check_name)]
+PeerName = Annotated[str, Matches(name_pattern, limits.name_chars_max), Checked(check_name)]
 ClusterName = Annotated[
-    str, Form(cluster_pattern, limits.cluster_chars_max), Checked(check_cluster)
+    str, Matches(cluster_pattern, limits.cluster_chars_max), Checked(check_cluster)
 ]
-AddressText = Annotated[str, Form(address_pattern, limits.address_chars_max)]
-Audience = Annotated[str, Form(rf"all|{address_pattern}", limits.address_chars_max)]
-Scope = Annotated[str, Form(rf"\*|{cluster_pattern}|{address_pattern}", limits.address_chars_max)]
+AddressText = Annotated[str, Matches(address_pattern, limits.address_chars_max)]
+Audience = Annotated[str, Matches(rf"all|{address_pattern}", limits.address_chars_max)]
+Scope = Annotated[
+    str, Matches(rf"\*|{cluster_pattern}|{address_pattern}", limits.address_chars_max)
+]
 
-Hash = Annotated[str, Form(r"[0-9a-f]{64}", 64)]
+Hash = Annotated[str, Matches(r"[0-9a-f]{64}", 64)]
 NetworkId = Hash
-ItemId = Annotated[str, Form(r"[a-z2-7]{26}", 26)]
-Epoch = Annotated[str, Form(r"[a-z2-7]{26}", 26)]
-Salt = Annotated[str, Form(r"[a-z2-7]{26}", 26)]
-Key = Annotated[str, Form(r"[A-Za-z0-9_-]{43}", 43)]
-Signature = Annotated[str, Form(r"[A-Za-z0-9_-]{86}", 86)]
+ItemId = Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
+Epoch = Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
+Salt = Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
+Key = Annotated[str, Matches(r"[A-Za-z0-9_-]{43}", 43)]
+Signature = Annotated[str, Matches(r"[A-Za-z0-9_-]{86}", 86)]
 
 Seq = Annotated[int, Between(1, limits.int_abs_max)]
 Count = Annotated[int, Between(0, limits.int_abs_max)]
@@ -351,7 +354,7 @@ Millis = Annotated[int, Between(0, limits.int_abs_max)]
 Permille = Annotated[int, Between(0, 1000)]
 
 Text = Annotated[str, Length(0, limits.text_chars_max)]
-Line = Annotated[str, Form(r"[^\x00-\x1f\x7f-\x9f]*", limits.line_chars_max)]
-Word = Annotated[str, Form(r"[a-z0-9][a-z0-9._/-]*", limits.word_chars_max)]
+Line = Annotated[str, Matches(r"[^\x00-\x1f\x7f-\x9f]*", limits.line_chars_max)]
+Word = Annotated[str, Matches(r"[a-z0-9][a-z0-9._/-]*", limits.word_chars_max)]
 Topics = Annotated[tuple[Word, ...], AtMost(limits.topics_max)]
 Epochs = Annotated[tuple[Epoch, ...], AtMost(limits.earlier_epochs_max)]

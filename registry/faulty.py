@@ -24,15 +24,18 @@ from protocol.errors import (
     ShareFullError,
     ShareUnavailableError,
 )
-from registry.share import Entry, Rank, Share, read_each
+from registry.share import Entry
+from registry.share import Rank
+from registry.share import Share
+from registry.share import read_sequentially
 
 T = TypeVar("T")
 
-_places = ("place", "place_file")
-_writes = (*_places, "remove", "make_folder")
-_listings = ("entries", "names")
-operations = ("read", "read_part", *_listings, *_writes)
-conflict_mark = ".sync-conflict-20261121-015315-N3EJAFG"  # as Syncthing names a copy
+_FILE_WRITES = ("place", "place_file")
+_WRITES = (*_FILE_WRITES, "remove", "make_folder")
+_LISTINGS = ("entries", "names")
+OPERATIONS = ("read", "read_part", *_LISTINGS, *_WRITES)
+CONFLICT_SUFFIX = ".sync-conflict-20261121-015315-N3EJAFG"  # as Syncthing names a copy
 
 
 class Killed(BaseException):
@@ -64,27 +67,27 @@ class Fault:
     seconds: float = 0.0
 
     def __post_init__(self) -> None:
-        if self.name not in _faults:
-            raise ValueError(f"no such fault: {self.name!r}; there are {sorted(_faults)}")
-        if self.op is not None and self.op not in _faults[self.name].ops:
+        if self.name not in _FAULT_TYPES:
+            raise ValueError(f"no such fault: {self.name!r}; there are {sorted(_FAULT_TYPES)}")
+        if self.op is not None and self.op not in _FAULT_TYPES[self.name].ops:
             raise ValueError(f"{self.name!r} cannot happen to {self.op!r}")
         if self.at < 1 or self.times < -1:
             raise ValueError(f"at={self.at}, times={self.times}: at is from 1, times from -1")
 
-    def meets(self, op: str, path: str) -> bool:
+    def matches(self, op: str, path: str) -> bool:
         """Whether this operation on this path is one that the fault counts."""
         return (
-            op in _faults[self.name].ops
+            op in _FAULT_TYPES[self.name].ops
             and self.op in (None, op)
             and (self.path is None or fnmatchcase(path, self.path))
         )
 
 
-def _die() -> None:
+def _raise_killed() -> None:
     raise Killed
 
 
-def _wait(seconds: float) -> None:
+def _skip_sleep(seconds: float) -> None:
     """Wait in a world without time."""
 
 
@@ -95,129 +98,131 @@ class FaultyShare:
         self,
         inner: Share,
         faults: Sequence[Fault] = (),
-        kill: Callable[[], None] = _die,
-        sleep: Callable[[float], None] = _wait,
+        kill: Callable[[], None] = _raise_killed,
+        sleep: Callable[[float], None] = _skip_sleep,
     ) -> None:
         self.inner = inner
         self.kill = kill
         self.sleep = sleep
         self.calls: list[Call] = []
-        self.struck: list[tuple[Call, Fault]] = []
-        self._faults = [_Counted(fault) for fault in faults]
-        self._remembers = any(fault.name == "stale" for fault in faults)
-        self._seen: dict[str, list[bytes]] = {}
+        self.injected: list[tuple[Call, Fault]] = []
+        self._faults = [_FaultCounter(fault) for fault in faults]
+        self._tracks_history = any(fault.name == "stale" for fault in faults)
+        self._history: dict[str, list[bytes]] = {}
 
     def read(self, path: str, bytes_max: int) -> bytes:
         """See `Share`."""
-        return self._do("read", path, lambda: self._read(path, bytes_max))
+        return self._call("read", path, lambda: self._read(path, bytes_max))
 
-    def read_part(self, path: str, offset: int, bytes_max: int) -> bytes:
+    def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
         """See `Share`."""
-        return self._do("read_part", path, lambda: self.inner.read_part(path, offset, bytes_max))
+        return self._call("read_part", path, lambda: self.inner.read_range(path, offset, bytes_max))
 
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
         """See `Share.read_many`; counted as reads."""
-        return read_each(self.read, paths, bytes_max, known)
+        return read_sequentially(self.read, paths, bytes_max, known)
 
-    def entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
+    def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
         """See `Share`."""
-        found = self._do("entries", folder, lambda: self.inner.entries(folder, names_max, rank))
-        hidden = self._hidden("entries", folder, [entry.name for entry in found])
+        found = self._call(
+            "entries", folder, lambda: self.inner.list_entries(folder, names_max, rank)
+        )
+        hidden = self._find_hidden_names("entries", folder, [entry.name for entry in found])
         return [entry for entry in found if entry.name not in hidden]
 
-    def names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
+    def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
         """See `Share`."""
-        found = self._do("names", folder, lambda: self.inner.names(folder, names_max, rank))
-        hidden = self._hidden("names", folder, found)
+        found = self._call("names", folder, lambda: self.inner.list_names(folder, names_max, rank))
+        hidden = self._find_hidden_names("names", folder, found)
         return [name for name in found if name not in hidden]
 
-    def place(self, path: str, data: bytes) -> None:
+    def write(self, path: str, data: bytes) -> None:
         """See `Share`."""
-        self._do("place", path, lambda: self._place(path, data), data)
+        self._call("place", path, lambda: self._place(path, data), data)
 
-    def place_file(self, path: str, parts: Iterable[bytes]) -> None:
+    def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
         """See `Share`; all parts are held at once."""
         data = b"".join(parts)
-        self._do("place_file", path, lambda: self.inner.place_file(path, [data]), data)
+        self._call("place_file", path, lambda: self.inner.write_chunks(path, [data]), data)
 
     def remove(self, path: str) -> None:
         """See `Share`."""
-        self._do("remove", path, lambda: self.inner.remove(path))
+        self._call("remove", path, lambda: self.inner.remove(path))
 
-    def clear(self, folder: str, names: Sequence[str]) -> int:
+    def remove_many(self, folder: str, names: Sequence[str]) -> int:
         """See `Share`; counted as one removal."""
-        return self._do("remove", folder, lambda: self.inner.clear(folder, names)) or 0
+        return self._call("remove", folder, lambda: self.inner.remove_many(folder, names)) or 0
 
     def make_folder(self, path: str, shared: bool = False) -> None:
         """See `Share`."""
-        self._do("make_folder", path, lambda: self.inner.make_folder(path, shared))
+        self._call("make_folder", path, lambda: self.inner.make_folder(path, shared))
 
-    def seen(self, path: str) -> list[bytes]:
+    def get_history(self, path: str) -> list[bytes]:
         """The last two contents that were read or placed here, the older one first.
 
         At most two, none without a "stale" fault: nobody will ask for them.
         """
-        return self._seen.get(path, [])
+        return self._history.get(path, [])
 
     def _read(self, path: str, bytes_max: int) -> bytes:
         data = self.inner.read(path, bytes_max)
-        self._remember(path, data)
+        self._record_content(path, data)
         return data
 
     def _place(self, path: str, data: bytes) -> None:
-        self.inner.place(path, data)
-        self._remember(path, data)
+        self.inner.write(path, data)
+        self._record_content(path, data)
 
-    def _remember(self, path: str, data: bytes) -> None:
-        if self._remembers and data not in self.seen(path)[-1:]:
-            self._seen[path] = [*self.seen(path)[-1:], data]
+    def _record_content(self, path: str, data: bytes) -> None:
+        if self._tracks_history and data not in self.get_history(path)[-1:]:
+            self._history[path] = [*self.get_history(path)[-1:], data]
 
-    def _do(self, op: str, path: str, run: Callable[[], T], data: bytes = b"") -> T:
+    def _call(self, op: str, path: str, run: Callable[[], T], data: bytes = b"") -> T:
         call = Call(op, path)
         self.calls.append(call)
-        hides_names = op in _listings
+        hides_names = op in _LISTINGS
         due = [
             counted.fault
             for counted in self._faults
             if not (hides_names and counted.fault.name == "hidden")
-            and counted.fault.meets(op, path)
-            and counted.is_due()
+            and counted.fault.matches(op, path)
+            and counted.count_and_check_due()
         ]
         if not due:
             return run()
-        self.struck.append((call, due[0]))
-        result: T = _faults[due[0].name].strike(_Strike(self, due[0], call, run, data))
+        self.injected.append((call, due[0]))
+        result: T = _FAULT_TYPES[due[0].name].inject(_Injection(self, due[0], call, run, data))
         return result
 
-    def _hidden(self, op: str, folder: str, names: list[str]) -> set[str]:
+    def _find_hidden_names(self, op: str, folder: str, names: list[str]) -> set[str]:
         hidden: set[str] = set()
         for counted in self._faults:
             if counted.fault.name == "hidden":
                 prefix = f"{folder}/" if folder else ""
-                met = {name for name in names if counted.fault.meets(op, prefix + name)}
-                if met and counted.is_due():
-                    self.struck.append((Call(op, folder), counted.fault))
+                met = {name for name in names if counted.fault.matches(op, prefix + name)}
+                if met and counted.count_and_check_due():
+                    self.injected.append((Call(op, folder), counted.fault))
                     hidden |= met
         return hidden
 
 
-class _Counted:
+class _FaultCounter:
     """A fault and the number of calls it has met."""
 
     def __init__(self, fault: Fault) -> None:
         self.fault = fault
-        self.met = 0
+        self.matched = 0
 
-    def is_due(self) -> bool:
+    def count_and_check_due(self) -> bool:
         """Count one more call; whether it is one to strike."""
-        self.met += 1
-        since = self.met - self.fault.at
+        self.matched += 1
+        since = self.matched - self.fault.at
         return since >= 0 and (self.fault.times == -1 or since < self.fault.times)
 
 
-class _Strike(NamedTuple):
+class _Injection(NamedTuple):
     """A call that a fault happens to: `run` does what was asked for, `data` is to be placed."""
 
     share: FaultyShare
@@ -227,92 +232,92 @@ class _Strike(NamedTuple):
     data: bytes
 
 
-class _Kind(NamedTuple):
+class _FaultType(NamedTuple):
     ops: tuple[str, ...]
-    strike: Callable[[_Strike], Any]
+    inject: Callable[[_Injection], Any]
 
 
-def _raises(error: type[ShareError]) -> Callable[[_Strike], Any]:
-    def strike(strike: _Strike) -> Any:
-        raise error(f"{strike.call.path or 'the root'}: injected {strike.fault.name}")
+def _make_raiser(error: type[ShareError]) -> Callable[[_Injection], Any]:
+    def strike(injection: _Injection) -> Any:
+        raise error(f"{injection.call.path or 'the root'}: injected {injection.fault.name}")
 
     return strike
 
 
-def _tear(strike: _Strike) -> None:
-    strike.share.inner.place(strike.call.path, strike.data[: len(strike.data) // 2])
-    raise ShareUnavailableError(f"{strike.call.path}: injected torn write")
+def _tear_write(injection: _Injection) -> None:
+    injection.share.inner.write(injection.call.path, injection.data[: len(injection.data) // 2])
+    raise ShareUnavailableError(f"{injection.call.path}: injected torn write")
 
 
-def _lose(strike: _Strike) -> None:
+def _lose_write(injection: _Injection) -> None:
     """Report success and do nothing."""
 
 
-def _stale(strike: _Strike) -> bytes:
+def _read_stale(injection: _Injection) -> bytes:
     """What stood there before; also where it was removed meanwhile."""
     try:
-        strike.run()  # which is remembered
+        injection.run()  # which is remembered
     except MissingError:
-        if not strike.share.seen(strike.call.path):
+        if not injection.share.get_history(injection.call.path):
             raise
-    return strike.share.seen(strike.call.path)[0]
+    return injection.share.get_history(injection.call.path)[0]
 
 
-def _damage(strike: _Strike) -> bytes:
-    data: bytes = strike.run()
+def _read_damaged(injection: _Injection) -> bytes:
+    data: bytes = injection.run()
     middle = len(data) // 2
     return (
         data[:middle] + bytes(byte ^ 1 for byte in data[middle : middle + 1]) + data[middle + 1 :]
     )
 
 
-def _copy_conflict(strike: _Strike) -> None:
+def _copy_conflict(injection: _Injection) -> None:
     """A sync tool keeps what was replaced under a name of its own."""
-    share, path = strike.share.inner, strike.call.path
+    share, path = injection.share.inner, injection.call.path
     folder, slash, name = path.rpartition("/")
     stem, dot, extension = name.rpartition(".")
-    copy = f"{stem}{conflict_mark}{dot}{extension}" if dot else name + conflict_mark
+    copy = f"{stem}{CONFLICT_SUFFIX}{dot}{extension}" if dot else name + CONFLICT_SUFFIX
     try:
         old = share.read(path, 2**31)
     except MissingError:
-        old = strike.data
-    strike.run()
-    share.place(folder + slash + copy, old)
+        old = injection.data
+    injection.run()
+    share.write(folder + slash + copy, old)
 
 
-def _kill_before(strike: _Strike) -> None:
-    strike.share.kill()
+def _kill_before(injection: _Injection) -> None:
+    injection.share.kill()
 
 
-def _kill_after(strike: _Strike) -> None:
-    strike.run()
-    strike.share.kill()
+def _kill_after(injection: _Injection) -> None:
+    injection.run()
+    injection.share.kill()
 
 
-def _kill_torn(strike: _Strike) -> None:
-    strike.share.inner.place(strike.call.path, strike.data[: len(strike.data) // 2])
-    strike.share.kill()
+def _kill_torn(injection: _Injection) -> None:
+    injection.share.inner.write(injection.call.path, injection.data[: len(injection.data) // 2])
+    injection.share.kill()
 
 
-def _slow(strike: _Strike) -> Any:
-    strike.share.sleep(strike.fault.seconds)
-    return strike.run()
+def _delay_call(injection: _Injection) -> Any:
+    injection.share.sleep(injection.fault.seconds)
+    return injection.run()
 
 
-_faults: dict[str, _Kind] = {
-    "unavailable": _Kind(operations, _raises(ShareUnavailableError)),
-    "full": _Kind((*_places, "make_folder"), _raises(ShareFullError)),
-    "denied": _Kind(operations, _raises(ShareDeniedError)),
-    "missing": _Kind(operations, _raises(MissingError)),
-    "hidden": _Kind(("read", "read_part", *_listings), _raises(MissingError)),
-    "torn": _Kind(_places, _tear),
-    "lost": _Kind(_writes, _lose),
-    "stale": _Kind(("read",), _stale),
-    "damaged": _Kind(("read", "read_part"), _damage),
-    "conflict_copy": _Kind(("place",), _copy_conflict),
-    "kill_before": _Kind(operations, _kill_before),
-    "kill_after": _Kind(operations, _kill_after),
-    "kill_torn": _Kind(_places, _kill_torn),
-    "slow": _Kind(operations, _slow),
+_FAULT_TYPES: dict[str, _FaultType] = {
+    "unavailable": _FaultType(OPERATIONS, _make_raiser(ShareUnavailableError)),
+    "full": _FaultType((*_FILE_WRITES, "make_folder"), _make_raiser(ShareFullError)),
+    "denied": _FaultType(OPERATIONS, _make_raiser(ShareDeniedError)),
+    "missing": _FaultType(OPERATIONS, _make_raiser(MissingError)),
+    "hidden": _FaultType(("read", "read_part", *_LISTINGS), _make_raiser(MissingError)),
+    "torn": _FaultType(_FILE_WRITES, _tear_write),
+    "lost": _FaultType(_WRITES, _lose_write),
+    "stale": _FaultType(("read",), _read_stale),
+    "damaged": _FaultType(("read", "read_part"), _read_damaged),
+    "conflict_copy": _FaultType(("place",), _copy_conflict),
+    "kill_before": _FaultType(OPERATIONS, _kill_before),
+    "kill_after": _FaultType(OPERATIONS, _kill_after),
+    "kill_torn": _FaultType(_FILE_WRITES, _kill_torn),
+    "slow": _FaultType(OPERATIONS, _delay_call),
 }
-fault_names = tuple(_faults)
+FAULT_NAMES = tuple(_FAULT_TYPES)

@@ -32,29 +32,31 @@ from protocol.errors import (
     ShareUnavailableError,
     SpecialFileError,
 )
-from registry.share import Rank, is_listed, smallest
+from registry.share import Rank
+from registry.share import is_listed
+from registry.share import select_names
 
 # A link under O_NOFOLLOW is ELOOP, or ENOTDIR where a folder was wanted; a socket is ENXIO.
-special = {errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENXIO}
-denied = {errno.EACCES, errno.EPERM, errno.EROFS}
-full = {errno.ENOSPC, getattr(errno, "EDQUOT", errno.ENOSPC)}
-unsupported = {errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS}
+SPECIAL_FILE_ERRNOS = {errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENXIO}
+DENIED_ERRNOS = {errno.EACCES, errno.EPERM, errno.EROFS}
+DISK_FULL_ERRNOS = {errno.ENOSPC, getattr(errno, "EDQUOT", errno.ENOSPC)}
+UNSUPPORTED_ERRNOS = {errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS}
 
-_in_use_winerrors = (32, 33)  # sharing violation, lock violation
-_sharing_winerrors = (5, *_in_use_winerrors)  # 5 is also what a lack of permission is called
+_IN_USE_WINERRORS = (32, 33)  # sharing violation, lock violation
+_SHARING_WINERRORS = (5, *_IN_USE_WINERRORS)  # 5 is also what a lack of permission is called
 
 
-def explain(error: OSError, path: str) -> ShareError:
+def translate_os_error(error: OSError, path: str) -> ShareError:
     """The error of ours that `error` means for `path`; "" is the root."""
     code = error.errno
     said = f"{path or 'the root'}: {error.strerror or error}"
     if code == errno.ENOENT:
         return MissingError(f"{said}; it may appear later")
-    if code in special:
+    if code in SPECIAL_FILE_ERRNOS:
         return SpecialFileError(f"{said}; its owner can remove what stands there")
-    if code in full:
+    if code in DISK_FULL_ERRNOS:
         return ShareFullError(f"{said}; free space on the drive, the next tick tries again")
-    if code in denied and getattr(error, "winerror", None) not in _in_use_winerrors:
+    if code in DENIED_ERRNOS and getattr(error, "winerror", None) not in _IN_USE_WINERRORS:
         return ShareDeniedError(
             f"{said}; ask the owner of the folder for access, or close what has it open"
         )
@@ -62,32 +64,32 @@ def explain(error: OSError, path: str) -> ShareError:
 
 
 @contextmanager
-def explained(path: str) -> Iterator[None]:
+def translating_os_errors(path: str) -> Iterator[None]:
     """Raise `explain(error, path)` for an OSError of the block."""
     try:
         yield
     except OSError as error:
-        raise explain(error, path) from error
+        raise translate_os_error(error, path) from error
 
 
-def is_sharing(error: OSError) -> bool:
+def is_sharing_violation(error: OSError) -> bool:
     """Whether Windows says that somebody has the file open (or a virus scanner looks at it)."""
-    return getattr(error, "winerror", None) in _sharing_winerrors
+    return getattr(error, "winerror", None) in _SHARING_WINERRORS
 
 
-def keeps_its_name(error: OSError) -> bool:
+def may_be_in_use(error: OSError) -> bool:
     """Whether a name may not be replaced or removed because somebody has the file open.
 
     On a Linux client of a Windows drive that is EBUSY, or EACCES, like a lack of permission.
     """
-    return is_sharing(error) or error.errno in (errno.EACCES, errno.EBUSY)
+    return is_sharing_violation(error) or error.errno in (errno.EACCES, errno.EBUSY)
 
 
-_chunk_bytes = 1024 * 1024
-_junction_tag = 0xA0000003  # IO_REPARSE_TAG_MOUNT_POINT: a link that lstat calls a folder
+_CHUNK_BYTES = 1024 * 1024
+_JUNCTION_TAG = 0xA0000003  # IO_REPARSE_TAG_MOUNT_POINT: a link that lstat calls a folder
 
-handle_flags = os.O_RDONLY | getattr(os, "O_DIRECTORY", 0) | getattr(os, "O_CLOEXEC", 0)
-careful_flags = (
+DIRECTORY_OPEN_FLAGS = os.O_RDONLY | getattr(os, "O_DIRECTORY", 0) | getattr(os, "O_CLOEXEC", 0)
+SAFE_OPEN_FLAGS = (
     getattr(os, "O_NOFOLLOW", 0)
     | getattr(os, "O_NONBLOCK", 0)  # a FIFO without a writer opens at once
     | getattr(os, "O_NOCTTY", 0)
@@ -95,10 +97,10 @@ careful_flags = (
     | getattr(os, "O_BINARY", 0)
     | getattr(os, "O_NOINHERIT", 0)
 )
-_read_flags = os.O_RDONLY | careful_flags
+_READ_FLAGS = os.O_RDONLY | SAFE_OPEN_FLAGS
 
 
-class Spot(NamedTuple):
+class DirectoryHandle(NamedTuple):
     """Either a descriptor and no prefix, or a prefix (with its slash) and no descriptor."""
 
     fd: int | None
@@ -107,33 +109,33 @@ class Spot(NamedTuple):
 
 def is_folder(status: os.stat_result) -> bool:
     """Whether an lstat result is that of a real folder, neither a link nor a junction."""
-    return stat.S_ISDIR(status.st_mode) and getattr(status, "st_reparse_tag", 0) != _junction_tag
+    return stat.S_ISDIR(status.st_mode) and getattr(status, "st_reparse_tag", 0) != _JUNCTION_TAG
 
 
-def may_change(spot: Spot) -> bool:
+def is_writable(directory: DirectoryHandle) -> bool:
     """Whether the modes of the folder let us change its names."""
     return os.access(
-        spot.prefix or ".",
+        directory.prefix or ".",
         os.W_OK | os.X_OK,
-        dir_fd=spot.fd,
+        dir_fd=directory.fd,
         effective_ids=os.access in os.supports_effective_ids,
     )
 
 
-def open_folder(spot: Spot) -> int | None:
+def open_folder(directory: DirectoryHandle) -> int | None:
     """A handle that can be listed, synced and changed; None where folders cannot be opened."""
-    if spot.fd is not None:
-        return os.open(".", handle_flags, dir_fd=spot.fd)
-    return os.open(spot.prefix, handle_flags) if hasattr(os, "O_DIRECTORY") else None
+    if directory.fd is not None:
+        return os.open(".", DIRECTORY_OPEN_FLAGS, dir_fd=directory.fd)
+    return os.open(directory.prefix, DIRECTORY_OPEN_FLAGS) if hasattr(os, "O_DIRECTORY") else None
 
 
-def read_at(spot: Spot, name: str, path: str, bytes_max: int) -> bytes:
+def read_file_at(directory: DirectoryHandle, name: str, path: str, bytes_max: int) -> bytes:
     """The bytes of a regular file, and of nothing else (SHARE-6, SHARE-7)."""
-    fd = _open_regular(spot, name, path)
+    fd = _open_regular(directory, name, path)
     try:
         size = os.fstat(fd).st_size
         if size > bytes_max:
-            raise _too_large(path, bytes_max)
+            raise _oversized_error(path, bytes_max)
         data = os.read(fd, size + 1)
         # A short read of the size that was announced is the whole; anything else is looked into.
         return data if len(data) == size else _read_rest(fd, data, path, bytes_max)
@@ -141,9 +143,11 @@ def read_at(spot: Spot, name: str, path: str, bytes_max: int) -> bytes:
         os.close(fd)
 
 
-def read_part_at(spot: Spot, name: str, path: str, offset: int, bytes_max: int) -> bytes:
+def read_range_at(
+    directory: DirectoryHandle, name: str, path: str, offset: int, bytes_max: int
+) -> bytes:
     """The bytes of a regular file from `offset` on (SHARE-21)."""
-    fd = _open_regular(spot, name, path)
+    fd = _open_regular(directory, name, path)
     try:
         os.lseek(fd, offset, os.SEEK_SET)
         chunks, left = list[bytes](), bytes_max
@@ -155,15 +159,15 @@ def read_part_at(spot: Spot, name: str, path: str, offset: int, bytes_max: int) 
         os.close(fd)
 
 
-def _open_regular(spot: Spot, name: str, path: str) -> int:
-    before = os.lstat(spot.prefix + name) if spot.fd is None else None
+def _open_regular(directory: DirectoryHandle, name: str, path: str) -> int:
+    before = os.lstat(directory.prefix + name) if directory.fd is None else None
     if before is not None and not stat.S_ISREG(before.st_mode):
-        raise _not_regular(path)
-    fd = os.open(spot.prefix + name, _read_flags, dir_fd=spot.fd)
+        raise _not_regular_error(path)
+    fd = os.open(directory.prefix + name, _READ_FLAGS, dir_fd=directory.fd)
     try:
         status = os.fstat(fd)
         if not stat.S_ISREG(status.st_mode):
-            raise _not_regular(path)
+            raise _not_regular_error(path)
         if before is not None and not os.path.samestat(before, status):
             raise OSError(errno.ESTALE, "replaced while it was opened")
     except BaseException:  # also an interruption: nobody else could close it
@@ -175,19 +179,19 @@ def _open_regular(spot: Spot, name: str, path: str) -> int:
 def _read_rest(fd: int, data: bytes, path: str, bytes_max: int) -> bytes:
     chunks, size = [data], len(data)
     while size <= bytes_max:
-        chunk = os.read(fd, min(bytes_max + 1 - size, _chunk_bytes))
+        chunk = os.read(fd, min(bytes_max + 1 - size, _CHUNK_BYTES))
         if not chunk:
             return b"".join(chunks)
         chunks.append(chunk)
         size += len(chunk)
-    raise _too_large(path, bytes_max)
+    raise _oversized_error(path, bytes_max)
 
 
-def scan(spot: Spot) -> Iterator[str]:
+def scan_names(directory: DirectoryHandle) -> Iterator[str]:
     """Every name in the folder, in no order."""
-    fd = open_folder(spot) if spot.fd is not None else None
+    fd = open_folder(directory) if directory.fd is not None else None
     try:
-        with os.scandir(spot.prefix if fd is None else fd) as listing:
+        with os.scandir(directory.prefix if fd is None else fd) as listing:
             for entry in listing:
                 yield entry.name
     finally:
@@ -195,20 +199,24 @@ def scan(spot: Spot) -> Iterator[str]:
             os.close(fd)
 
 
-def listed(spot: Spot, names_max: int, rank: Rank | None, moved: Callable[[], object]) -> list[str]:
+def list_visible_names(
+    directory: DirectoryHandle, names_max: int, rank: Rank | None, on_progress: Callable[[], object]
+) -> list[str]:
     """The names that listings show (SHARE-3); `moved` is called for the others as well."""
-    return smallest(_each(scan(spot), moved), names_max, rank, is_listed)
+    return select_names(
+        _report_progress(scan_names(directory), on_progress), names_max, rank, is_listed
+    )
 
 
-def _each(names: Iterator[str], moved: Callable[[], object]) -> Iterator[str]:
+def _report_progress(names: Iterator[str], on_progress: Callable[[], object]) -> Iterator[str]:
     for name in names:
-        moved()
+        on_progress()
         yield name
 
 
-def open_up_folder(spot: Spot, mode: int) -> None:
+def add_folder_permissions(directory: DirectoryHandle, mode: int) -> None:
     """Add what our folder lacks of `mode` (SHARE-12); bits that its owner added stay."""
-    fd = open_folder(spot)
+    fd = open_folder(directory)
     if fd is None:
         return
     try:
@@ -220,40 +228,40 @@ def open_up_folder(spot: Spot, mode: int) -> None:
         os.close(fd)
 
 
-def open_up_file(fd: int) -> None:
+def make_world_readable(fd: int) -> None:
     """Let others read what we write (SHARE-12)."""
     if hasattr(os, "fchmod"):
         try:
             os.fchmod(fd, 0o644)
         except OSError as error:
-            if error.errno not in unsupported | denied:  # else a drive without modes
+            if error.errno not in UNSUPPORTED_ERRNOS | DENIED_ERRNOS:  # else a drive without modes
                 raise
 
 
-def begin_writing(fd: int, count: int) -> None:
+def start_writeback(fd: int, size: int) -> None:
     """Let what was just written go to the drive while more is prepared: a hint, for large parts."""
-    if count >= _chunk_bytes and hasattr(os, "posix_fadvise"):
+    if size >= _CHUNK_BYTES and hasattr(os, "posix_fadvise"):
         with suppress(OSError):
             end = os.lseek(fd, 0, os.SEEK_CUR)
-            os.posix_fadvise(fd, end - count, count, os.POSIX_FADV_DONTNEED)
+            os.posix_fadvise(fd, end - size, size, os.POSIX_FADV_DONTNEED)
 
 
-def _not_regular(path: str) -> SpecialFileError:
+def _not_regular_error(path: str) -> SpecialFileError:
     return SpecialFileError(f"{path}: not a regular file; its owner can remove what stands there")
 
 
-def _too_large(path: str, bytes_max: int) -> OversizedError:
+def _oversized_error(path: str, bytes_max: int) -> OversizedError:
     return OversizedError(f"{path}: more than {bytes_max} bytes; ignored until it is replaced")
 
 
-def glimpse(root: Spot, path: str, bytes_max: int) -> bytes | None:
+def read_unchecked(root: DirectoryHandle, path: str, bytes_max: int) -> bytes | None:
     """The bytes at a path below the root, good only to tell that nothing changed; or None.
 
     Without the careful walk: a link on the way to exactly the bytes that were verified before is
     no news either. The rest is judged with care.
     """
     try:
-        descriptor = os.open(root.prefix + path, _read_flags, dir_fd=root.fd)
+        descriptor = os.open(root.prefix + path, _READ_FLAGS, dir_fd=root.fd)
     except OSError:
         return None
     try:
@@ -269,34 +277,34 @@ def glimpse(root: Spot, path: str, bytes_max: int) -> bytes | None:
         os.close(descriptor)
 
 
-has_descriptors = (
+SUPPORTS_DIR_FD = (
     os.open in os.supports_dir_fd and os.scandir in os.supports_fd and hasattr(os, "O_NOFOLLOW")
 )
 
-_folder_flags = (
+_ROOT_FLAGS = (
     getattr(os, "O_PATH", os.O_RDONLY)  # search permission is enough on the way
     | getattr(os, "O_DIRECTORY", 0)
     | getattr(os, "O_CLOEXEC", 0)
 )
-_step_flags = _folder_flags | getattr(os, "O_NOFOLLOW", 0)
+_SUBDIRECTORY_FLAGS = _ROOT_FLAGS | getattr(os, "O_NOFOLLOW", 0)
 
 
-class Walk:
+class PathResolver:
     """One operation's way through the tree; close it with `with`."""
 
     def __init__(self, root: str, by_descriptor: bool) -> None:
         self._root = root
         self._by_descriptor = by_descriptor
         self._names: list[str] = []
-        self._spots: list[Spot] = []
+        self._handles: list[DirectoryHandle] = []
 
-    def __enter__(self) -> Walk:
+    def __enter__(self) -> PathResolver:
         """Stand at the root; without one the shared folder is gone (SHARE-17)."""
         try:
             if self._by_descriptor:
-                self._spots.append(Spot(os.open(self._root, _folder_flags), ""))
+                self._handles.append(DirectoryHandle(os.open(self._root, _ROOT_FLAGS), ""))
             elif stat.S_ISDIR(os.stat(self._root).st_mode):
-                self._spots.append(Spot(None, self._root + "/"))
+                self._handles.append(DirectoryHandle(None, self._root + "/"))
             else:
                 raise NotADirectoryError(errno.ENOTDIR, "not a folder")
         except PermissionError as error:
@@ -310,39 +318,39 @@ class Walk:
         return self
 
     def __exit__(self, *_: object) -> None:
-        while self._spots:
-            _leave(self._spots.pop())
+        while self._handles:
+            _close_handle(self._handles.pop())
 
-    def above(self, depth: int) -> Spot:
+    def get_ancestor(self, depth: int) -> DirectoryHandle:
         """The folder that is so many steps below the root, on the way to where this stands."""
-        return self._spots[depth]
+        return self._handles[depth]
 
-    def to(self, names: list[str]) -> Spot:
+    def resolve(self, names: list[str]) -> DirectoryHandle:
         """Stand in the folder `names`; what it has in common with the last one stays open.
 
         The spot is good until the next call. Raises OSError: ENOENT, ENOTDIR or ELOOP, and others.
         """
-        mine, spots = self._names, self._spots
+        mine, spots = self._names, self._handles
         common = len(names)
         while mine[:common] != names[:common]:  # at 0 both are empty
             common -= 1
         while len(mine) > common:
             mine.pop()
-            _leave(spots.pop())
+            _close_handle(spots.pop())
         for name in names[common:]:
-            spots.append(_step(spots[-1], name))
+            spots.append(_open_subdirectory(spots[-1], name))
             mine.append(name)
         return spots[-1]
 
 
-def _step(spot: Spot, name: str) -> Spot:
-    if spot.fd is not None:
-        return Spot(os.open(name, _step_flags, dir_fd=spot.fd), "")
-    if not is_folder(os.lstat(spot.prefix + name)):
+def _open_subdirectory(directory: DirectoryHandle, name: str) -> DirectoryHandle:
+    if directory.fd is not None:
+        return DirectoryHandle(os.open(name, _SUBDIRECTORY_FLAGS, dir_fd=directory.fd), "")
+    if not is_folder(os.lstat(directory.prefix + name)):
         raise NotADirectoryError(errno.ENOTDIR, "not a folder")
-    return Spot(None, f"{spot.prefix}{name}/")
+    return DirectoryHandle(None, f"{directory.prefix}{name}/")
 
 
-def _leave(spot: Spot) -> None:
-    if spot.fd is not None:
-        os.close(spot.fd)
+def _close_handle(directory: DirectoryHandle) -> None:
+    if directory.fd is not None:
+        os.close(directory.fd)

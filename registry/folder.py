@@ -23,53 +23,49 @@ from itertools import islice
 from typing import TypeVar
 
 from protocol.errors import OversizedError, ShareError, ShareUnavailableError
-from registry.filesystem import (
-    Spot,
-    Walk,
-    begin_writing,
-    careful_flags,
-    denied,
-    explain,
-    explained,
-    glimpse,
-    has_descriptors,
-    is_folder,
-    is_sharing,
-    keeps_its_name,
-    listed,
-    may_change,
-    open_folder,
-    open_up_file,
-    open_up_folder,
-    read_at,
-    read_part_at,
-    scan,
-    special,
-    unsupported,
-)
-from registry.share import (
-    Entry,
-    Rank,
-    check_folder,
-    check_name,
-    check_path,
-    digest,
-    path_names,
-)
+from registry.filesystem import DirectoryHandle
+from registry.filesystem import PathResolver
+from registry.filesystem import start_writeback
+from registry.filesystem import SAFE_OPEN_FLAGS
+from registry.filesystem import DENIED_ERRNOS
+from registry.filesystem import translate_os_error
+from registry.filesystem import translating_os_errors
+from registry.filesystem import read_unchecked
+from registry.filesystem import SUPPORTS_DIR_FD
+from registry.filesystem import is_folder
+from registry.filesystem import is_sharing_violation
+from registry.filesystem import may_be_in_use
+from registry.filesystem import list_visible_names
+from registry.filesystem import is_writable
+from registry.filesystem import open_folder
+from registry.filesystem import make_world_readable
+from registry.filesystem import add_folder_permissions
+from registry.filesystem import read_file_at
+from registry.filesystem import read_range_at
+from registry.filesystem import scan_names
+from registry.filesystem import SPECIAL_FILE_ERRNOS
+from registry.filesystem import UNSUPPORTED_ERRNOS
+from registry.share import Entry
+from registry.share import Rank
+from registry.share import check_folder
+from registry.share import check_entry_name
+from registry.share import check_path
+from registry.share import content_digest
+from registry.share import split_path
 
-remove_names_max = 10_000  # in one call
-remove_depth_max = 32
-_not_empty = (errno.ENOTEMPTY, errno.EEXIST)
-_temporary_tries = 4
-_patience_seconds = (0.001, 0.004, 0.016)
+MAX_REMOVED_ENTRIES = 10_000  # in one call
+MAX_REMOVE_DEPTH = 32
+_NOT_EMPTY_ERRNOS = (errno.ENOTEMPTY, errno.EEXIST)
+_TEMPORARY_NAME_ATTEMPTS = 4
+_RETRY_DELAYS_S = (0.001, 0.004, 0.016)
 
-_write_flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | careful_flags
-_sync_flags = (os.O_RDWR if os.name == "nt" else os.O_RDONLY) | careful_flags
+_WRITE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | SAFE_OPEN_FLAGS
+_SYNC_FLAGS = (os.O_RDWR if os.name == "nt" else os.O_RDONLY) | SAFE_OPEN_FLAGS
 
 T = TypeVar("T")
 
 
-def _nothing() -> None:
+def _ignore_progress() -> None:
     """Nobody waits."""
 
 
@@ -86,136 +82,142 @@ class FolderShare:
         root: str,
         writer: str,
         nonce: Callable[[], str],
-        pause: Callable[[float], None] = time.sleep,
+        sleep: Callable[[float], None] = time.sleep,
     ) -> None:
         self.root = os.path.abspath(root)
         self._writer = writer
         self._nonce = nonce
-        self._pause = pause
-        self.moved: Callable[[], object] = _nothing
-        self.by_descriptor = has_descriptors
+        self._sleep = sleep
+        self.on_progress: Callable[[], object] = _ignore_progress
+        self.by_descriptor = SUPPORTS_DIR_FD
 
     @classmethod
     def create(cls, root: str, writer: str, nonce: Callable[[], str]) -> FolderShare:
         """Make the root, if need be, in a folder that exists: the only way a root comes to be."""
         try:
             os.mkdir(root, 0o755)
-            open_up_folder(Spot(None, f"{root}/"), 0o755)  # else a founder's umask locks others out
+            add_folder_permissions(
+                DirectoryHandle(None, f"{root}/"), 0o755
+            )  # else a founder's umask locks others out
         except FileExistsError:
             pass
         except OSError as error:
-            raise explain(error, root) from error
+            raise translate_os_error(error, root) from error
         return cls(root, writer, nonce)
 
     def read(self, path: str, bytes_max: int) -> bytes:
         """See `Share.read`."""
         *folders, name = check_path(path)
         try:
-            return self._read_afresh(path, folders, name, bytes_max)
+            return self._resolve_and_read(path, folders, name, bytes_max)
         except OSError as error:
             if error.errno != errno.ESTALE:
-                raise explain(error, path) from error
-        with explained(path):
-            return self._read_afresh(path, folders, name, bytes_max)
+                raise translate_os_error(error, path) from error
+        with translating_os_errors(path):
+            return self._resolve_and_read(path, folders, name, bytes_max)
 
-    def read_part(self, path: str, offset: int, bytes_max: int) -> bytes:
+    def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
         """See `Share.read_part`."""
         *folders, name = check_path(path)
-        with explained(path), self._walk() as walk:
-            spot = walk.to(folders)
-            return self._patiently(lambda: read_part_at(spot, name, path, offset, bytes_max))
+        with translating_os_errors(path), self._new_resolver() as walk:
+            spot = walk.resolve(folders)
+            return self._retry_while_in_use(
+                lambda: read_range_at(spot, name, path, offset, bytes_max)
+            )
 
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
         """See `Share.read_many`."""
         before = [None] * len(paths) if known is None else known
-        asked = list(zip(paths, map(path_names, paths), before, strict=True))
+        asked = list(zip(paths, map(split_path, paths), before, strict=True))
         results: list[bytes | ShareError | None] = []
         try:
-            with self._walk() as walk:
-                root = walk.to([])
+            with self._new_resolver() as walk:
+                root = walk.resolve([])
                 for path, names, old in asked:
                     # A server that waits for another client lets an open wait for half a minute.
-                    self.moved()
-                    seen = None if old is None else glimpse(root, path, bytes_max)
-                    if seen is not None and digest(seen) == old:
+                    self.on_progress()
+                    seen = None if old is None else read_unchecked(root, path, bytes_max)
+                    if seen is not None and content_digest(seen) == old:
                         results.append(None)
                         continue
-                    self.moved()
+                    self.on_progress()
                     *folders, name = names
                     try:
-                        data = read_at(walk.to(folders), name, path, bytes_max)
-                        still = old is not None and data != seen and digest(data) == old
+                        data = read_file_at(walk.resolve(folders), name, path, bytes_max)
+                        still = old is not None and data != seen and content_digest(data) == old
                         results.append(None if still else data)
                     except ShareError as error:
                         results.append(error)
                     except OSError as error:
-                        results.append(self._read_again(error, path, bytes_max))
+                        results.append(self._retry_read(error, path, bytes_max))
         except ShareError as error:  # the root is gone
             return [error] * len(paths)
         return results
 
-    def entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
+    def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
         """See `Share.entries`."""
         parts = check_folder(folder)
-        with explained(folder), self._walk() as walk:
-            spot = walk.to(parts)
+        with translating_os_errors(folder), self._new_resolver() as walk:
+            spot = walk.resolve(parts)
             found: list[Entry] = []
-            for name in listed(spot, names_max, rank, self.moved):
-                self.moved()
+            for name in list_visible_names(spot, names_max, rank, self.on_progress):
+                self.on_progress()
                 with suppress(FileNotFoundError):
                     status = os.lstat(spot.prefix + name, dir_fd=spot.fd)
                     regular = stat.S_ISREG(status.st_mode)
                     found.append(Entry(name, status.st_size if regular else None))
             return found
 
-    def names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
+    def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
         """See `Share.names`."""
         parts = check_folder(folder)
-        with explained(folder), self._walk() as walk:
-            return listed(walk.to(parts), names_max, rank, self.moved)
+        with translating_os_errors(folder), self._new_resolver() as walk:
+            return list_visible_names(walk.resolve(parts), names_max, rank, self.on_progress)
 
-    def place(self, path: str, data: bytes) -> None:
+    def write(self, path: str, data: bytes) -> None:
         """See `Share.place`."""
-        self.place_file(path, (data,))
+        self.write_chunks(path, (data,))
 
-    def place_file(self, path: str, parts: Iterable[bytes]) -> None:
+    def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
         """See `Share.place_file`."""
         *folders, name = check_path(path)
-        with explained(path), self._walk() as walk:
-            spot = walk.to(folders)
+        with translating_os_errors(path), self._new_resolver() as walk:
+            spot = walk.resolve(folders)
             temporary = self._write_temporary(spot, parts)
             try:
                 self._rename(spot, temporary, name)
             except BaseException as error:
-                self._drop(spot, temporary)
+                self._discard_temporary(spot, temporary)
                 if isinstance(error, FileNotFoundError):  # ours was taken; the folder is there
                     raise ShareUnavailableError(
                         f"{path}: the temporary file vanished; the next tick tries again"
                     ) from error
                 raise
-            self._sync_name(spot, name)
+            self._sync_renamed_file(spot, name)
             self._sync_folder(spot)
 
     def remove(self, path: str) -> None:
         """See `Share.remove`."""
         *folders, name = check_path(path)
-        with explained(path), self._walk() as walk:
-            self._remove(walk, folders, name, remove_names_max)
+        with translating_os_errors(path), self._new_resolver() as walk:
+            self._remove_entry(walk, folders, name, MAX_REMOVED_ENTRIES)
 
-    def clear(self, folder: str, names: Sequence[str]) -> int:
+    def remove_many(self, folder: str, names: Sequence[str]) -> int:
         """See `Share.clear`."""
         parts = check_folder(folder)
         for name in names:
-            check_name(name)
-        removed, inside_left = 0, remove_names_max
-        with explained(folder), self._walk() as walk:
-            walk.to(parts)  # whether it is there; what is wrong with single names is passed over
+            check_entry_name(name)
+        removed, inside_left = 0, MAX_REMOVED_ENTRIES
+        with translating_os_errors(folder), self._new_resolver() as walk:
+            walk.resolve(
+                parts
+            )  # whether it is there; what is wrong with single names is passed over
             for name in names:
-                self.moved()
+                self.on_progress()
                 try:
-                    inside_left = self._remove(walk, parts, name, inside_left)
+                    inside_left = self._remove_entry(walk, parts, name, inside_left)
                 except OSError:
                     continue
                 except OversizedError:
@@ -226,9 +228,9 @@ class FolderShare:
     def make_folder(self, path: str, shared: bool = False) -> None:
         """See `Share.make_folder`."""
         parts = check_path(path)
-        with explained(path), self._walk() as walk:
+        with translating_os_errors(path), self._new_resolver() as walk:
             for depth, name in enumerate(parts):
-                spot = walk.to(parts[:depth])
+                spot = walk.resolve(parts[:depth])
                 last = depth == len(parts) - 1
                 try:
                     os.mkdir(spot.prefix + name, 0o755, dir_fd=spot.fd)
@@ -238,79 +240,79 @@ class FolderShare:
                 if made:
                     self._sync_folder(spot)
                 if made or last:
-                    open_up_folder(
-                        walk.to(parts[: depth + 1]), 0o1777 if shared and last else 0o755
+                    add_folder_permissions(
+                        walk.resolve(parts[: depth + 1]), 0o1777 if shared and last else 0o755
                     )
 
-    def _walk(self) -> Walk:
-        return Walk(self.root, self.by_descriptor)
+    def _new_resolver(self) -> PathResolver:
+        return PathResolver(self.root, self.by_descriptor)
 
-    def _read_afresh(self, path: str, folders: list[str], name: str, bytes_max: int) -> bytes:
-        with self._walk() as walk:
-            spot = walk.to(folders)
-            return self._patiently(lambda: read_at(spot, name, path, bytes_max))
+    def _resolve_and_read(self, path: str, folders: list[str], name: str, bytes_max: int) -> bytes:
+        with self._new_resolver() as walk:
+            spot = walk.resolve(folders)
+            return self._retry_while_in_use(lambda: read_file_at(spot, name, path, bytes_max))
 
-    def _read_again(self, error: OSError, path: str, bytes_max: int) -> bytes | ShareError:
+    def _retry_read(self, error: OSError, path: str, bytes_max: int) -> bytes | ShareError:
         """The answer of `read_many` after an error: once more, if a second look can differ."""
-        if error.errno != errno.ESTALE and not is_sharing(error):
-            return explain(error, path)
+        if error.errno != errno.ESTALE and not is_sharing_violation(error):
+            return translate_os_error(error, path)
         try:
-            self.moved()
+            self.on_progress()
             return self.read(path, bytes_max)
         except ShareError as still:
             return still
 
-    def _write_temporary(self, spot: Spot, parts: Iterable[bytes]) -> str:
+    def _write_temporary(self, directory: DirectoryHandle, parts: Iterable[bytes]) -> str:
         """The name of a new file that holds `parts` on the disk."""
-        fd, temporary = self._open_temporary(spot)
+        fd, temporary = self._open_temporary(directory)
         try:
             try:
-                open_up_file(fd)
+                make_world_readable(fd)
                 for part in parts:
-                    self.moved()
+                    self.on_progress()
                     rest = memoryview(part)
                     while rest:
                         rest = rest[os.write(fd, rest) :]
-                    begin_writing(fd, len(part))
+                    start_writeback(fd, len(part))
                 self._sync(fd)
             finally:
                 os.close(fd)  # NFS and quotas tell of a failed write only here
         except BaseException:  # also an interruption: what is half written stays nowhere
-            self._drop(spot, temporary)
+            self._discard_temporary(directory, temporary)
             raise
         return temporary
 
-    def _open_temporary(self, spot: Spot) -> tuple[int, str]:
-        for _ in range(_temporary_tries - 1):
+    def _open_temporary(self, directory: DirectoryHandle) -> tuple[int, str]:
+        for _ in range(_TEMPORARY_NAME_ATTEMPTS - 1):
             # Names are taken where a process was killed, or where somebody wants to stop us.
             with suppress(FileExistsError):
-                return self._try_temporary(spot)
-        return self._try_temporary(spot)
+                return self._create_temporary(directory)
+        return self._create_temporary(directory)
 
-    def _try_temporary(self, spot: Spot) -> tuple[int, str]:
+    def _create_temporary(self, directory: DirectoryHandle) -> tuple[int, str]:
         [name] = check_path(f".{self._writer}.{self._nonce()}")
-        return os.open(spot.prefix + name, _write_flags, 0o644, dir_fd=spot.fd), name
+        return os.open(directory.prefix + name, _WRITE_FLAGS, 0o644, dir_fd=directory.fd), name
 
-    def _rename(self, spot: Spot, temporary: str, name: str) -> None:
-        old, new = spot.prefix + temporary, spot.prefix + name
+    def _rename(self, directory: DirectoryHandle, temporary: str, name: str) -> None:
+        old, new = directory.prefix + temporary, directory.prefix + name
         try:
-            self._patiently(
-                lambda: os.replace(old, new, src_dir_fd=spot.fd, dst_dir_fd=spot.fd),
-                self._in_use(spot),
+            self._retry_while_in_use(
+                lambda: os.replace(old, new, src_dir_fd=directory.fd, dst_dir_fd=directory.fd),
+                self._make_in_use_check(directory),
             )
         except PermissionError:  # what Windows says of a folder
             with suppress(FileNotFoundError):
-                if is_folder(os.lstat(new, dir_fd=spot.fd)):
+                if is_folder(os.lstat(new, dir_fd=directory.fd)):
                     raise IsADirectoryError(errno.EISDIR, "is a folder") from None
             raise
 
-    def _sync_name(self, spot: Spot, name: str) -> None:
+    def _sync_renamed_file(self, directory: DirectoryHandle, name: str) -> None:
         """Sync under the final name: without it vfat loses the file at a power cut."""
         try:
-            fd = os.open(spot.prefix + name, _sync_flags, dir_fd=spot.fd)
+            fd = os.open(directory.prefix + name, _SYNC_FLAGS, dir_fd=directory.fd)
         except OSError as error:
             # Already fetched and removed by the reader, or replaced by somebody: not ours any more.
-            if error.errno in (errno.ENOENT, *special, *denied):
+            if error.errno in (errno.ENOENT, *SPECIAL_FILE_ERRNOS, *DENIED_ERRNOS):
                 return
             raise
         try:
@@ -318,8 +320,8 @@ class FolderShare:
         finally:
             os.close(fd)
 
-    def _sync_folder(self, spot: Spot) -> None:
-        fd = open_folder(spot)
+    def _sync_folder(self, directory: DirectoryHandle) -> None:
+        fd = open_folder(directory)
         if fd is None:
             return
         try:
@@ -331,78 +333,88 @@ class FolderShare:
         try:
             os.fsync(fd)
         except OSError as error:
-            if error.errno not in unsupported:
+            if error.errno not in UNSUPPORTED_ERRNOS:
                 raise
 
-    def _drop(self, spot: Spot, temporary: str) -> None:
+    def _discard_temporary(self, directory: DirectoryHandle, temporary: str) -> None:
         """Remove our temporary after a failure; that failure is what the caller must hear of."""
         with suppress(OSError):
-            self._patiently(
-                lambda: os.unlink(spot.prefix + temporary, dir_fd=spot.fd), self._in_use(spot)
+            self._retry_while_in_use(
+                lambda: os.unlink(directory.prefix + temporary, dir_fd=directory.fd),
+                self._make_in_use_check(directory),
             )
 
-    def _remove(self, walk: Walk, folders: list[str], name: str, inside_left: int) -> int:
+    def _remove_entry(
+        self, resolver: PathResolver, folders: list[str], name: str, entry_budget: int
+    ) -> int:
         """Remove what stands at a name; how many of the names allowed inside are left."""
-        spot, inside = walk.to(folders), [*folders, name]
+        spot, inside = resolver.resolve(folders), [*folders, name]
         if not is_folder(os.lstat(spot.prefix + name, dir_fd=spot.fd)):
-            self._patiently(
-                lambda: os.unlink(spot.prefix + name, dir_fd=spot.fd), self._in_use(spot)
+            self._retry_while_in_use(
+                lambda: os.unlink(spot.prefix + name, dir_fd=spot.fd), self._make_in_use_check(spot)
             )
-            return inside_left
+            return entry_budget
         while True:  # again where something deep was lifted
-            before, inside_left = inside_left, self._empty(walk, inside, inside_left, len(inside))
-            spot = walk.to(folders)
+            before, entry_budget = (
+                entry_budget,
+                self._empty_folder(resolver, inside, entry_budget, len(inside)),
+            )
+            spot = resolver.resolve(folders)
             try:
                 rmdir = partial(os.rmdir, spot.prefix + name, dir_fd=spot.fd)
-                self._patiently(rmdir, self._in_use(spot))
+                self._retry_while_in_use(rmdir, self._make_in_use_check(spot))
             except OSError as error:
-                if error.errno not in _not_empty or before == inside_left:
+                if error.errno not in _NOT_EMPTY_ERRNOS or before == entry_budget:
                     raise
             else:
-                return inside_left
+                return entry_budget
 
-    def _empty(self, walk: Walk, parts: list[str], names_left: int, top: int) -> int:
+    def _empty_folder(
+        self, resolver: PathResolver, parts: list[str], entry_budget: int, top_depth: int
+    ) -> int:
         """Empty a folder, never through a link; how many of the names allowed are left.
 
         What lies too deep below the folder at depth `top` is lifted into that one, for another try.
         """
-        spot = walk.to(parts)
-        names = list(islice(scan(spot), names_left + 1))
-        too_many = len(names) > names_left
-        names = names[:names_left]
-        names_left -= len(names)
+        spot = resolver.resolve(parts)
+        names = list(islice(scan_names(spot), entry_budget + 1))
+        too_many = len(names) > entry_budget
+        names = names[:entry_budget]
+        entry_budget -= len(names)
         for name in names:
-            self.moved()
-            spot = walk.to(parts)
+            self.on_progress()
+            spot = resolver.resolve(parts)
             with suppress(FileNotFoundError):
                 at = spot.prefix + name
                 if not is_folder(os.lstat(at, dir_fd=spot.fd)):
                     os.unlink(at, dir_fd=spot.fd)
-                elif len(parts) - top >= remove_depth_max:
-                    high = walk.above(top)
+                elif len(parts) - top_depth >= MAX_REMOVE_DEPTH:
+                    high = resolver.get_ancestor(top_depth)
                     to = f"{high.prefix}.{self._writer}.{self._nonce()}"
                     os.rename(at, to, src_dir_fd=spot.fd, dst_dir_fd=high.fd)
                 else:
-                    names_left = self._empty(walk, [*parts, name], names_left, top)
-                    spot = walk.to(parts)
+                    entry_budget = self._empty_folder(
+                        resolver, [*parts, name], entry_budget, top_depth
+                    )
+                    spot = resolver.resolve(parts)
                     os.rmdir(at, dir_fd=spot.fd)
         if too_many:
             raise OversizedError(f"{'/'.join(parts)}: too much to remove in one go; call again")
-        return names_left
+        return entry_budget
 
-    def _in_use(self, spot: Spot) -> Callable[[OSError], bool]:
+    def _make_in_use_check(self, directory: DirectoryHandle) -> Callable[[OSError], bool]:
         """Whether that is why a name stays; not where the folder itself may not be changed."""
-        return lambda error: keeps_its_name(error) and may_change(spot)
+        return lambda error: may_be_in_use(error) and is_writable(directory)
 
-    def _patiently(
-        self, action: Callable[[], T], in_use: Callable[[OSError], bool] = is_sharing
+    def _retry_while_in_use(
+        self, action: Callable[[], T], is_in_use: Callable[[OSError], bool] = is_sharing_violation
     ) -> T:
         """Try again, a few times, where somebody may have the file open as Windows does it."""
-        for seconds in _patience_seconds:
+        for seconds in _RETRY_DELAYS_S:
             try:
                 return action()
             except OSError as error:
-                if not in_use(error):
+                if not is_in_use(error):
                     raise
-            self._pause(seconds)
+            self._sleep(seconds)
         return action()

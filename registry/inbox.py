@@ -13,86 +13,86 @@ from registry import layout
 from registry.layout import PageName
 from registry.share import Share, is_listed
 
-names_max = 20_000  # of one author
-messages_max = 100_000  # read in one tick; what is beyond is seen once these are worked off
+MAX_PAGES_PER_AUTHOR = 20_000  # of one author
+MAX_PAGES_PER_TICK = 100_000  # read in one tick; what is beyond is seen once these are worked off
 
 
-class Messages(NamedTuple):
+class InboxListing(NamedTuple):
     """What the names in an inbox claim, in the order to read it.
 
     `put_off`: how many more messages lie there; `junk`: how many other names, hidden ones as well.
     """
 
     pages: list[PageName]
-    put_off: int
-    junk: int
+    deferred_count: int
+    junk_count: int
 
 
-def messages(
-    share: Share, owner: str, is_awaited: Callable[[PageName], bool] | None = None
-) -> Messages:
+def list_inbox(
+    share: Share, owner: str, is_expected: Callable[[PageName], bool] | None = None
+) -> InboxListing:
     """The messages in an inbox by author, epoch and seq, but those that are awaited come first."""
-    folder, count, junk = layout.inbox(owner), 0, 0
+    folder, count, junk = layout.inbox_folder(owner), 0, 0
 
     def rank(name: str) -> tuple[bool, PageName] | None:
         nonlocal count, junk
-        page = layout.read_message_file(name) if is_message(name) else None
+        page = layout.parse_inbox_file_name(name) if is_message_file(name) else None
         count, junk = count + (page is not None), junk + (page is None)
-        return None if page is None else (is_awaited is not None and not is_awaited(page), page)
+        return None if page is None else (is_expected is not None and not is_expected(page), page)
 
-    names = share.names(folder, messages_max, rank)
-    pages = [page for name in names if (page := layout.read_message_file(name)) is not None]
-    return Messages(pages, count - len(pages), junk)
+    names = share.list_names(folder, MAX_PAGES_PER_TICK, rank)
+    pages = [page for name in names if (page := layout.parse_inbox_file_name(name)) is not None]
+    return InboxListing(pages, count - len(pages), junk)
 
 
-def is_message(name: str) -> bool:
+def is_message_file(name: str) -> bool:
     """Whether a name in an inbox is that of a message, and listings show it."""
-    return layout.read_message_file(name) is not None and is_listed(name)
+    return layout.parse_inbox_file_name(name) is not None and is_listed(name)
 
 
-class Written(NamedTuple):
+class AuthorListing(NamedTuple):
     """The messages of one author in an inbox with their sizes; None: no regular file.
 
     `names`: how many there are in that inbox, whosever they are.
     """
 
     sizes: dict[PageName, int | None]
-    names: int
+    total_entries: int
 
 
-def written_by(share: Share, owner: str, author: str) -> Written:
+def list_author_pages(share: Share, owner: str, author: str) -> AuthorListing:
     """What one author has in an inbox."""
     count = 0
 
     def rank(name: str) -> PageName | None:
         nonlocal count
         count += 1
-        page = layout.read_message_file(name)
+        page = layout.parse_inbox_file_name(name)
         return page if page is not None and page.author == author else None
 
     sizes = {
         page: entry.size
-        for entry in share.entries(layout.inbox(owner), names_max, rank)
-        if (page := layout.read_message_file(entry.name)) is not None
+        for entry in share.list_entries(layout.inbox_folder(owner), MAX_PAGES_PER_AUTHOR, rank)
+        if (page := layout.parse_inbox_file_name(entry.name)) is not None
     }
-    return Written(sizes, count)
+    return AuthorListing(sizes, count)
 
 
-def fetch(share: Share, owner: str, page: PageName) -> bytes:
+def read_page(share: Share, owner: str, page: PageName) -> bytes:
     """The bytes of a message; ShareError where it cannot be had."""
-    return share.read(path(owner, page), limits.page_bytes_max)
+    return share.read(page_path(owner, page), limits.page_bytes_max)
 
 
-def deliver(share: Share, owner: str, page: PageName, data: bytes) -> None:
+def deliver_page(share: Share, owner: str, page: PageName, data: bytes) -> None:
     """Put a message into an inbox; the same message twice is the same as once."""
-    share.place(path(owner, page), data)
+    share.write(page_path(owner, page), data)
 
 
-def discard(share: Share, owner: str, page: PageName) -> None:
+def remove_page(share: Share, owner: str, page: PageName) -> None:
     """Remove a message, or whatever stands at its name, from the own inbox."""
-    share.remove(path(owner, page))
+    share.remove(page_path(owner, page))
 
 
-def path(owner: str, page: PageName) -> str:
+def page_path(owner: str, page: PageName) -> str:
     """Where a message stands."""
-    return f"{layout.inbox(owner)}/{layout.message_file(page)}"
+    return f"{layout.inbox_folder(owner)}/{layout.inbox_file_name(page)}"

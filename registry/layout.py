@@ -21,7 +21,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from protocol import limits
-from registry.share import Pattern
+from registry.share import LazyPattern
 
 MARKER = "NETWORK.json"
 MARKER_BYTES_MAX = limits.steward_bytes_max + 4_096
@@ -31,18 +31,18 @@ PEERS = "peers"
 
 _NAME = r"[a-z0-9](?:[a-z0-9-]{0,30}[a-z0-9])?"
 _NUMBER = r"[1-9][0-9]{0,15}"
-_MESSAGE = Pattern(rf"({_NAME})\.([a-z2-7]{{8}})\.({_NUMBER})\.page\Z")
-_PAGE = Pattern(rf"([a-z2-7]{{8}})\.({_NUMBER})\.page\Z")
+_MESSAGE = LazyPattern(rf"({_NAME})\.([a-z2-7]{{8}})\.({_NUMBER})\.page\Z")
+_PAGE = LazyPattern(rf"([a-z2-7]{{8}})\.({_NUMBER})\.page\Z")
 _TYPES = "root|charter|roster|delegation"
-_DOCUMENT = Pattern(rf"({_NUMBER})\.({_TYPES})\.([0-9a-f]{{8}})\.json\Z")
-_REVOCATION = Pattern(r"revocation\.[0-9a-f]{16}\.json\Z")
-_PART = Pattern(
+_DOCUMENT = LazyPattern(rf"({_NUMBER})\.({_TYPES})\.([0-9a-f]{{8}})\.json\Z")
+_REVOCATION = LazyPattern(r"revocation\.[0-9a-f]{16}\.json\Z")
+_PARTIAL_DOCUMENT = LazyPattern(
     rf"(?:{_NUMBER}\.(?:{_TYPES})\.[0-9a-f]{{8}}|(?:revocation\.)?[0-9a-f]{{16}})"
     r"\.[0-9a-f]{8}\.sig\Z"
 )
-_READ_FIRST = {"root": 0, "delegation": 1, "revocation": 2}
-_BLOB = Pattern(r"[0-9a-f]{64}\Z")
-_ORDER = Pattern(r"[0-9a-f]{16}\.json\Z")
+_READ_PRIORITY = {"root": 0, "delegation": 1, "revocation": 2}
+_BLOB = LazyPattern(r"[0-9a-f]{64}\Z")
+_ORDER = LazyPattern(r"[0-9a-f]{16}\.json\Z")
 
 
 class PageName(NamedTuple):
@@ -53,23 +53,23 @@ class PageName(NamedTuple):
     seq: int
 
 
-def message_file(page: PageName) -> str:
+def inbox_file_name(page: PageName) -> str:
     """The file name of a page in an inbox."""
     return f"{page.author}.{page.epoch8}.{page.seq}.page"
 
 
-def page_file(page: PageName) -> str:
+def outbox_file_name(page: PageName) -> str:
     """The file name of a page in its author's own outbox."""
     return f"{page.epoch8}.{page.seq}.page"
 
 
-def read_message_file(name: str) -> PageName | None:
+def parse_inbox_file_name(name: str) -> PageName | None:
     """What a name in an inbox claims, or None where it is not of the form."""
     found = _MESSAGE.match(name)
     return PageName(found[1], found[2], int(found[3])) if found else None
 
 
-def read_page_file(name: str, author: str) -> PageName | None:
+def parse_outbox_file_name(name: str, author: str) -> PageName | None:
     """What a name in the outbox of `author` claims, or None where it is not of the form."""
     found = _PAGE.match(name)
     return PageName(author, found[1], int(found[2])) if found else None
@@ -85,7 +85,7 @@ def document_path(type_: str, number: int, digest: str) -> str:
     return f"{CHARTER}/{number}.{word}.{digest[:8]}.json"
 
 
-def part_path(type_: str, number: int, digest: str, key: str) -> str:
+def partial_document_path(type_: str, number: int, digest: str, key: str) -> str:
     """Where a document waits that one steward signed; `key` is its."""
     path = document_path(type_, number, digest).removesuffix(".json")
     from hashlib import sha256
@@ -93,18 +93,18 @@ def part_path(type_: str, number: int, digest: str, key: str) -> str:
     return f"{path}.{sha256(key.encode()).hexdigest()[:8]}.sig"
 
 
-def is_part_file(name: str) -> bool:
+def is_partial_document_file(name: str) -> bool:
     """Whether a name in `charter/` or `orders/` is of that form."""
-    return _PART.match(name) is not None
+    return _PARTIAL_DOCUMENT.match(name) is not None
 
 
-def by_trust(path: str) -> tuple[int, int, str]:
+def document_read_order(path: str) -> tuple[int, int, str]:
     """The order of reading: what says who may sign comes first, the lowest number first."""
     name = path.removeprefix(f"{CHARTER}/")
     found = _DOCUMENT.match(name)
     word = found[2] if found else "revocation" if _REVOCATION.match(name) else ""
     number = int(found[1]) if found else 0
-    return (_READ_FIRST.get(word, len(_READ_FIRST)), number, path)
+    return (_READ_PRIORITY.get(word, len(_READ_PRIORITY)), number, path)
 
 
 def is_document_file(name: str) -> bool:
@@ -127,47 +127,47 @@ def peer_folder(name: str) -> str:
     return f"{PEERS}/{name}"
 
 
-def card(name: str) -> str:
+def card_path(name: str) -> str:
     """The path of a peer's card."""
     return f"{PEERS}/{name}/card.json"
 
 
-def heartbeat(name: str) -> str:
+def heartbeat_path(name: str) -> str:
     """The path of a peer's heartbeat."""
     return f"{PEERS}/{name}/heartbeat.json"
 
 
-def inbox(name: str) -> str:
+def inbox_folder(name: str) -> str:
     """The folder where others put messages for a peer."""
     return f"{PEERS}/{name}/inbox"
 
 
-def feed(name: str) -> str:
+def feed_folder(name: str) -> str:
     """The folder of the pages that a peer published."""
     return f"{PEERS}/{name}/outbox/feed"
 
 
-def mail(name: str, to: str) -> str:
+def mail_folder(name: str, recipient: str) -> str:
     """The folder where `name` keeps messages for `to` whose inbox it cannot write."""
-    return f"{PEERS}/{name}/outbox/mail/{to}"
+    return f"{PEERS}/{name}/outbox/mail/{recipient}"
 
 
-def blobs(name: str) -> str:
+def blobs_folder(name: str) -> str:
     """The folder of the files that belong to what `name` wrote."""
     return f"{PEERS}/{name}/blobs"
 
 
-def receipts(name: str, cluster: str) -> str:
+def receipts_folder(name: str, cluster: str) -> str:
     """The folder of a peer's receipts for authors of a cluster."""
     return f"{PEERS}/{name}/receipts/{cluster}"
 
 
-def receipt(name: str, cluster: str, author: str) -> str:
+def receipt_path(name: str, cluster: str, author: str) -> str:
     """The path of the receipt that `name` writes for `author` of `cluster`."""
     return f"{PEERS}/{name}/receipts/{cluster}/{author}.json"
 
 
-def members(name: str, cluster: str) -> str:
+def roster_chain_path(name: str, cluster: str) -> str:
     """The path where `name`, who carries, shows who belongs to another cluster."""
     return f"{PEERS}/{name}/links/{cluster}.json"
 

@@ -18,19 +18,17 @@ from protocol.errors import (
     ShareUnavailableError,
     SpecialFileError,
 )
-from registry.share import (
-    Entry,
-    Rank,
-    check_folder,
-    check_name,
-    check_path,
-    is_listed,
-    path_names,
-    read_each,
-    smallest,
-)
+from registry.share import Entry
+from registry.share import Rank
+from registry.share import check_folder
+from registry.share import check_entry_name
+from registry.share import check_path
+from registry.share import is_listed
+from registry.share import split_path
+from registry.share import read_sequentially
+from registry.share import select_names
 
-_shown = lru_cache(maxsize=16_384)(is_listed)
+_is_listed_cached = lru_cache(maxsize=16_384)(is_listed)
 
 Node = dict[str, "Node"] | bytes | None
 
@@ -44,16 +42,16 @@ class MemoryShare:
 
     def read(self, path: str, bytes_max: int) -> bytes:
         """See `Share.read`."""
-        node = self._node(path_names(path), path)
+        node = self._resolve_node(split_path(path), path)
         if not isinstance(node, bytes):
             raise SpecialFileError(f"{path}: not a regular file; its owner can remove it")
         if len(node) > bytes_max:
             raise OversizedError(f"{path}: more than {bytes_max} bytes; ignored until replaced")
         return node
 
-    def read_part(self, path: str, offset: int, bytes_max: int) -> bytes:
+    def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
         """See `Share.read_part`."""
-        node = self._node(path_names(path), path)
+        node = self._resolve_node(split_path(path), path)
         if not isinstance(node, bytes):
             raise SpecialFileError(f"{path}: not a regular file; its owner can remove it")
         return node[offset : offset + bytes_max]
@@ -62,46 +60,48 @@ class MemoryShare:
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
         """See `Share.read_many`."""
-        return read_each(self.read, paths, bytes_max, known)
+        return read_sequentially(self.read, paths, bytes_max, known)
 
-    def entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
+    def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
         """See `Share.entries`."""
-        nodes = self._folder(check_folder(folder), folder)
+        nodes = self._resolve_folder(check_folder(folder), folder)
         return [
             Entry(name, len(node) if isinstance(node, bytes) else None)
-            for name in _listed(nodes, names_max, rank)
+            for name in _list_visible_names(nodes, names_max, rank)
             for node in [nodes[name]]
         ]
 
-    def names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
+    def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
         """See `Share.names`."""
-        return _listed(self._folder(check_folder(folder), folder), names_max, rank)
+        return _list_visible_names(
+            self._resolve_folder(check_folder(folder), folder), names_max, rank
+        )
 
-    def place(self, path: str, data: bytes) -> None:
+    def write(self, path: str, data: bytes) -> None:
         """See `Share.place`."""
-        folder, name = self._at(path)
+        folder, name = self._resolve_parent(path)
         if isinstance(folder.get(name), dict):
             raise SpecialFileError(f"{path}: a folder stands there; its owner can remove it")
         folder[name] = bytes(data)
 
-    def place_file(self, path: str, parts: Iterable[bytes]) -> None:
+    def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
         """See `Share.place_file`."""
-        self._at(path)
-        self.place(path, b"".join(parts))
+        self._resolve_parent(path)
+        self.write(path, b"".join(parts))
 
     def remove(self, path: str) -> None:
         """See `Share.remove`."""
-        folder, name = self._at(path)
+        folder, name = self._resolve_parent(path)
         if name not in folder:
-            raise _missing(path)
+            raise _missing_error(path)
         del folder[name]
 
-    def clear(self, folder: str, names: Sequence[str]) -> int:
+    def remove_many(self, folder: str, names: Sequence[str]) -> int:
         """See `Share.clear`."""
         parts = check_folder(folder)
         for name in names:
-            check_name(name)
-        nodes = self._folder(parts, folder)
+            check_entry_name(name)
+        nodes = self._resolve_folder(parts, folder)
         there = [name for name in dict.fromkeys(names) if name in nodes]
         for name in there:
             del nodes[name]
@@ -111,51 +111,51 @@ class MemoryShare:
         """See `Share.make_folder`."""
         parts = check_path(path)
         for depth, name in enumerate(parts):
-            self._folder(parts[:depth], path).setdefault(name, {})
-        self._folder(parts, path)
+            self._resolve_folder(parts[:depth], path).setdefault(name, {})
+        self._resolve_folder(parts, path)
 
     def put_special(self, path: str) -> None:
         """Let something that is neither file nor folder stand at `path`: what tests need."""
-        folder, name = self._at(path)
+        folder, name = self._resolve_parent(path)
         folder[name] = None
 
-    def nodes(self, folder: str) -> dict[str, Node]:
+    def get_folder_nodes(self, folder: str) -> dict[str, Node]:
         """The dict of a folder itself, for tests that put there what the port refuses."""
-        return self._folder(folder.split("/") if folder else [], folder)
+        return self._resolve_folder(folder.split("/") if folder else [], folder)
 
-    def _at(self, path: str) -> tuple[dict[str, Node], str]:
-        parts = path_names(path)
-        return self._folder(parts[:-1], path), parts[-1]
+    def _resolve_parent(self, path: str) -> tuple[dict[str, Node], str]:
+        parts = split_path(path)
+        return self._resolve_folder(parts[:-1], path), parts[-1]
 
-    def _folder(self, parts: Sequence[str], path: str) -> dict[str, Node]:
-        node = self._node(parts, path)
+    def _resolve_folder(self, parts: Sequence[str], path: str) -> dict[str, Node]:
+        node = self._resolve_node(parts, path)
         if not isinstance(node, dict):
-            raise _no_folder(path)
+            raise _not_a_folder_error(path)
         return node
 
-    def _node(self, parts: Sequence[str], path: str) -> Node:
+    def _resolve_node(self, parts: Sequence[str], path: str) -> Node:
         if self.gone:
             raise ShareUnavailableError("the root is gone; is the drive mounted?")
         node: Node = self._root
         for name in parts:
             if not isinstance(node, dict):
-                raise _no_folder(path)
+                raise _not_a_folder_error(path)
             try:
                 node = node[name]
             except KeyError:
-                raise _missing(path) from None
+                raise _missing_error(path) from None
         return node
 
 
-def _no_folder(path: str) -> SpecialFileError:
+def _not_a_folder_error(path: str) -> SpecialFileError:
     return SpecialFileError(f"{path}: not a folder; its owner can remove what stands there")
 
 
-def _missing(path: str) -> MissingError:
+def _missing_error(path: str) -> MissingError:
     return MissingError(f"{path}: no such name; it may appear later")
 
 
-def _listed(nodes: dict[str, Node], names_max: int, rank: Rank | None) -> list[str]:
+def _list_visible_names(nodes: dict[str, Node], names_max: int, rank: Rank | None) -> list[str]:
     if rank is None and names_max >= len(nodes):
-        return sorted(filter(_shown, nodes))
-    return smallest(nodes, names_max, rank, _shown)
+        return sorted(filter(_is_listed_cached, nodes))
+    return select_names(nodes, names_max, rank, _is_listed_cached)

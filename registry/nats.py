@@ -29,30 +29,29 @@ from protocol.errors import (
     ShareUnavailableError,
     SpecialFileError,
 )
-from registry.nats_connection import Ask, connection
-from registry.share import (
-    Entry,
-    Rank,
-    check_folder,
-    check_name,
-    check_path,
-    digest,
-    is_listed,
-    path_names,
-    smallest,
-)
+from registry.nats_connection import NatsRequest
+from registry.nats_connection import get_connection
+from registry.share import Entry
+from registry.share import Rank
+from registry.share import check_folder
+from registry.share import check_entry_name
+from registry.share import check_path
+from registry.share import content_digest
+from registry.share import is_listed
+from registry.share import split_path
+from registry.share import select_names
 
-whole_bytes_max = 65_536  # larger files are in parts
-part_bytes = 524_288  # servers take 1 MiB unless they are told otherwise
-at_once_max = 64  # files that are read together
-_torn_max = 5
-_head = struct.Struct(">Q")  # of a record that lists parts: bytes in all
-_hash_bytes = 16
-_kind = re.compile(rb"\r\nSoma: *([^\r]*)")
+MAX_INLINE_BYTES = 65_536  # larger files are in parts
+PART_BYTES = 524_288  # servers take 1 MiB unless they are told otherwise
+MAX_CONCURRENT_READS = 64  # files that are read together
+_MAX_READ_ATTEMPTS = 5
+_SIZE_HEADER = struct.Struct(">Q")  # of a record that lists parts: bytes in all
+_PART_HASH_BYTES = 16
+_KIND_HEADER = re.compile(rb"\r\nSoma: *([^\r]*)")
 
-_no_message, _no_stream = 10037, 10059
-_too_few = (10005, 10074)  # servers for three copies
-_full = (10023, 10047, 10077, 10122)  # resources, storage, bytes or messages exceeded
+_NO_MESSAGE_CODE, _NO_STREAM_CODE = 10037, 10059
+_TOO_FEW_SERVERS_CODES = (10005, 10074)  # servers for three copies
+_STREAM_FULL_CODES = (10023, 10047, 10077, 10122)  # resources, storage, bytes or messages exceeded
 
 
 class _Node(NamedTuple):
@@ -65,7 +64,7 @@ class _Node(NamedTuple):
 
 
 @contextmanager
-def _understood() -> Iterator[None]:
+def _rejecting_malformed_responses() -> Iterator[None]:
     """Whoever may listen to a subject can answer in place of the servers, with anything."""
     try:
         yield
@@ -78,101 +77,114 @@ def _understood() -> Iterator[None]:
 class NatsShare:
     """A shared folder that is a stream, which must exist (`create` makes one)."""
 
-    def __init__(self, place: str) -> None:
-        self._connection = connection(place)
+    def __init__(self, url: str) -> None:
+        self._connection = get_connection(url)
         self.stream = self._connection.stream
 
     @classmethod
-    def create(cls, place: str) -> NatsShare:
+    def create(cls, url: str) -> NatsShare:
         """Make the stream, if need be, on three servers where there are as many."""
-        share = cls(place)
+        share = cls(url)
         config = {
             "name": share.stream, "subjects": [f"{share.stream}.>"], "storage": "file",
             "retention": "limits", "max_msgs_per_subject": 1, "discard": "new",
         }  # fmt: skip
-        if _code(share._ask("INFO", {})) == _no_stream:  # else it stays as its administrator likes
-            answer = share._ask("CREATE", {**config, "num_replicas": 3})
-            _check(share._ask("CREATE", config) if _code(answer) in _too_few else answer)
+        if (
+            _error_code(share._call_stream_api("INFO", {})) == _NO_STREAM_CODE
+        ):  # else it stays as its administrator likes
+            answer = share._call_stream_api("CREATE", {**config, "num_replicas": 3})
+            _check_response(
+                share._call_stream_api("CREATE", config)
+                if _error_code(answer) in _TOO_FEW_SERVERS_CODES
+                else answer
+            )
         return share
 
     def info(self) -> dict[str, Any]:
         """How the stream is set up, in the words of the servers; `servers`: (host, port)."""
-        return _check(self._ask("INFO", {})) | {"servers": self._connection.servers}
+        return _check_response(self._call_stream_api("INFO", {})) | {
+            "servers": self._connection.servers
+        }
 
     def read(self, path: str, bytes_max: int) -> bytes:
         """See `Share.read`."""
-        return self._content(path, self._node(path), bytes_max)
+        return self._read_content(path, self._fetch_node(path), bytes_max)
 
-    def read_part(self, path: str, offset: int, bytes_max: int) -> bytes:
+    def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
         """See `Share.read_part`."""
-        return self._part(path, self._node(path), offset, bytes_max)
+        return self._read_node_range(path, self._fetch_node(path), offset, bytes_max)
 
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
         """See `Share.read_many`."""
         before = [None] * len(paths) if known is None else known
-        asked, subjects = list(zip(paths, before, strict=True)), list(map(self._subject, paths))
+        asked, subjects = (
+            list(zip(paths, before, strict=True)),
+            list(map(self._file_subject, paths)),
+        )
         results: list[bytes | ShareError | None] = []
         try:
-            nodes = list(self._nodes(subjects))
+            nodes = list(self._fetch_nodes(subjects))
         except ShareError as error:
             return [error] * len(paths)
         for (path, old), node in zip(asked, nodes, strict=True):
             try:
-                data = self._content(path, node or self._raise_missing(path), bytes_max)
+                data = self._read_content(path, node or self._raise_missing(path), bytes_max)
             except ShareError as error:
                 results.append(error)
             else:
-                results.append(data if old is None or old != digest(data) else None)
+                results.append(data if old is None or old != content_digest(data) else None)
         return results
 
-    def entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
+    def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
         """See `Share.entries`."""
-        names, above = self.names(folder, names_max, rank), self._folder(folder)
-        nodes = self._nodes(subject_of(above, [name]) for name in names)
+        names, above = self.list_names(folder, names_max, rank), self._folder_subject(folder)
+        nodes = self._fetch_nodes(build_subject(above, [name]) for name in names)
         return [Entry(name, node.size) for name, node in zip(names, nodes, strict=True) if node]
 
-    def names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
+    def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
         """See `Share.names`."""
-        return smallest(self._tokens(folder), names_max, rank, is_listed)
+        return select_names(self._list_tokens(folder), names_max, rank, is_listed)
 
-    def place(self, path: str, data: bytes) -> None:
+    def write(self, path: str, data: bytes) -> None:
         """See `Share.place`."""
-        self.place_file(path, [data])
+        self.write_chunks(path, [data])
 
-    def place_file(self, path: str, parts: Iterable[bytes]) -> None:
+    def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
         """See `Share.place_file`."""
-        subject, old = self._subject(path), self._parts_at(path)
+        subject, old = self._file_subject(path), self._fetch_replaced_parts(path)
         size, written, whole = 0, list[str](), b""
         try:
-            for part in _even(parts):
-                if len(part) <= whole_bytes_max and not written:
+            for part in _rechunk_parts(parts):
+                if len(part) <= MAX_INLINE_BYTES and not written:
                     whole = part
                     break
-                written.append(sha256(part).hexdigest()[: 2 * _hash_bytes])
-                self._put(f"{subject}.{written[-1]}", part)
+                written.append(sha256(part).hexdigest()[: 2 * _PART_HASH_BYTES])
+                self._publish(f"{subject}.{written[-1]}", part)
                 size += len(part)
-            record = _head.pack(size) + bytes.fromhex("".join(written)) if written else whole
-            self._put(subject, record, "parts" if written else "")
+            record = _SIZE_HEADER.pack(size) + bytes.fromhex("".join(written)) if written else whole
+            self._publish(subject, record, "parts" if written else "")
         except BaseException:
             with suppress(ShareError):  # what the caller must hear of is the first failure
-                needed = self._parts_at(path) if written else ()  # only the answer may be lost
+                needed = (
+                    self._fetch_replaced_parts(path) if written else ()
+                )  # only the answer may be lost
                 self._purge(f"{subject}.{one}" for one in {*written} - {*needed})
             raise
         self._purge(f"{subject}.{one}" for one in {*old} - {*written})
 
     def remove(self, path: str) -> None:
         """See `Share.remove`."""
-        subject, node = self._subject(path), self._node(path)
+        subject, node = self._file_subject(path), self._fetch_node(path)
         self._purge([f"{subject}.>", subject] if node.kind else [subject])
 
-    def clear(self, folder: str, names: Sequence[str]) -> int:
+    def remove_many(self, folder: str, names: Sequence[str]) -> int:
         """See `Share.clear`."""
-        above = self._folder(folder)
+        above = self._folder_subject(folder)
         for name in names:
-            check_name(name)
-        there = self._tokens(folder)
+            check_entry_name(name)
+        there = self._list_tokens(folder)
         gone = [f"{above}.{there[name]}" for name in dict.fromkeys(names) if name in there]
         self._purge(subject + end for subject in gone for end in (".>", ""))
         return len(gone)
@@ -181,116 +193,126 @@ class NatsShare:
         """See `Share.make_folder`."""
         names = check_path(path)
         above = ["/".join(names[: depth + 1]) for depth in range(len(names))]
-        for folder, node in zip(above, list(self._nodes(map(self._subject, above))), strict=True):
+        for folder, node in zip(
+            above, list(self._fetch_nodes(map(self._file_subject, above))), strict=True
+        ):
             if node is None:
-                self._put(self._subject(folder), b"", "folder")
+                self._publish(self._file_subject(folder), b"", "folder")
             elif node.kind != "folder":
-                raise _no_folder(path)
+                raise _not_a_folder_error(path)
 
-    def _subject(self, path: str) -> str:
-        return subject_of(self.stream, path_names(path))
+    def _file_subject(self, path: str) -> str:
+        return build_subject(self.stream, split_path(path))
 
-    def _folder(self, path: str) -> str:
-        return subject_of(self.stream, check_folder(path))
+    def _folder_subject(self, path: str) -> str:
+        return build_subject(self.stream, check_folder(path))
 
-    def _node(self, path: str) -> _Node:
-        [node] = self._nodes([self._subject(path)])
+    def _fetch_node(self, path: str) -> _Node:
+        [node] = self._fetch_nodes([self._file_subject(path)])
         return node or self._raise_missing(path)
 
     def _raise_missing(self, path: str) -> _Node:
         """Why nothing stands at a path: a name is missing, or one on the way is no folder."""
-        names = path_names(path)
-        above = [self._subject("/".join(names[:depth])) for depth in range(1, len(names))]
-        for node in self._nodes(above):
+        names = split_path(path)
+        above = [self._file_subject("/".join(names[:depth])) for depth in range(1, len(names))]
+        for node in self._fetch_nodes(above):
             if node is None:
                 break
             if node.kind != "folder":
-                raise _no_folder(path)
+                raise _not_a_folder_error(path)
         raise MissingError(f"{path}: no such name; it may appear later")
 
-    def _parts_at(self, path: str) -> tuple[str, ...]:
+    def _fetch_replaced_parts(self, path: str) -> tuple[str, ...]:
         """The parts of the file that is about to be replaced, once it is clear that it can be."""
         folder = path.rpartition("/")[0]
-        nodes = list(self._nodes([self._subject(path), self._folder(folder)]))
+        nodes = list(self._fetch_nodes([self._file_subject(path), self._folder_subject(folder)]))
         if folder and (nodes[1] is None or nodes[1].kind != "folder"):
             self._raise_missing(path)
         if nodes[0] is not None and nodes[0].kind == "folder":
             raise SpecialFileError(f"{path}: a folder stands there; its owner can remove it")
         return nodes[0].parts if nodes[0] else ()
 
-    def _content(self, path: str, node: _Node, bytes_max: int) -> bytes:
+    def _read_content(self, path: str, node: _Node, bytes_max: int) -> bytes:
         if node.size is not None and node.size > bytes_max:
             raise OversizedError(f"{path}: more than {bytes_max} bytes; ignored until replaced")
-        return self._part(path, node, 0, bytes_max)
+        return self._read_node_range(path, node, 0, bytes_max)
 
-    def _part(self, path: str, node: _Node, offset: int, bytes_max: int) -> bytes:
-        for _ in range(_torn_max):
+    def _read_node_range(self, path: str, node: _Node, offset: int, bytes_max: int) -> bytes:
+        for _ in range(_MAX_READ_ATTEMPTS):
             if node.size is None:
                 raise SpecialFileError(f"{path}: not a regular file; its owner can remove it")
             if not node.parts:
                 return node.data[offset : offset + bytes_max]
-            first, last = offset // part_bytes, -(-min(offset + bytes_max, node.size) // part_bytes)
-            subject = self._subject(path)
-            found = list(self._nodes(f"{subject}.{one}" for one in node.parts[first:last]))
+            first, last = offset // PART_BYTES, -(-min(offset + bytes_max, node.size) // PART_BYTES)
+            subject = self._file_subject(path)
+            found = list(self._fetch_nodes(f"{subject}.{one}" for one in node.parts[first:last]))
             data = b"".join(part.data for part in found if part)
             if None not in found:
-                return data[offset - first * part_bytes :][:bytes_max]
-            node = self._node(path)  # replaced meanwhile
+                return data[offset - first * PART_BYTES :][:bytes_max]
+            node = self._fetch_node(path)  # replaced meanwhile
         raise SpecialFileError(f"{path}: parts of it are missing; its owner can replace it")
 
-    def _nodes(self, subjects: Iterable[str]) -> Iterator[_Node | None]:
+    def _fetch_nodes(self, subjects: Iterable[str]) -> Iterator[_Node | None]:
         """What stands at each subject, in order; few of them are in memory at a time."""
         rest = list(subjects)
         while rest:
-            some, rest = rest[:at_once_max], rest[at_once_max:]
+            some, rest = rest[:MAX_CONCURRENT_READS], rest[MAX_CONCURRENT_READS:]
             get = f"$JS.API.STREAM.MSG.GET.{self.stream}"
-            asks = [Ask(get, json.dumps({"last_by_subj": subject}).encode()) for subject in some]
-            answers = self._connection.ask(asks)
-            with _understood():
-                yield from map(_node_of, answers)
+            asks = [
+                NatsRequest(get, json.dumps({"last_by_subj": subject}).encode()) for subject in some
+            ]
+            answers = self._connection.request_all(asks)
+            with _rejecting_malformed_responses():
+                yield from map(_parse_node, answers)
 
-    @_understood()
-    def _tokens(self, folder: str) -> dict[str, str]:
+    @_rejecting_malformed_responses()
+    def _list_tokens(self, folder: str) -> dict[str, str]:
         """Every name in a folder, with what it is called in a subject."""
-        above = self._folder(folder)
-        if folder and self._node(folder).kind != "folder":
-            raise _no_folder(folder)
+        above = self._folder_subject(folder)
+        if folder and self._fetch_node(folder).kind != "folder":
+            raise _not_a_folder_error(folder)
         found, count, total = dict[str, str](), 0, 1
         while count < total:
             asked = {"subjects_filter": f"{above}.*", "offset": count}
-            info = _check(self._ask("INFO", asked))
+            info = _check_response(self._call_stream_api("INFO", asked))
             subjects = info["state"].get("subjects") or {}
             tokens = [subject[len(above) + 1 :] for subject in subjects]
-            found.update((_name(token), token) for token in tokens if token not in ("*", ">"))
+            found.update(
+                (_decode_token(token), token) for token in tokens if token not in ("*", ">")
+            )
             count, total = count + len(tokens), info.get("total", 0) if tokens else 0
         return found
 
-    def _put(self, subject: str, data: bytes, kind: str = "") -> None:
-        _check(*self._connection.ask([Ask(subject, data, kind)]))
+    def _publish(self, subject: str, data: bytes, kind: str = "") -> None:
+        _check_response(*self._connection.request_all([NatsRequest(subject, data, kind)]))
 
     def _purge(self, subjects: Iterable[str]) -> None:
         purge = f"$JS.API.STREAM.PURGE.{self.stream}"
-        asks = [Ask(purge, json.dumps({"filter": subject}).encode()) for subject in subjects]
-        for answer in self._connection.ask(asks):
-            _check(answer)
+        asks = [
+            NatsRequest(purge, json.dumps({"filter": subject}).encode()) for subject in subjects
+        ]
+        for answer in self._connection.request_all(asks):
+            _check_response(answer)
 
-    def _ask(self, what: str, asked: dict[str, Any]) -> dict[str, Any]:
-        ask = Ask(f"$JS.API.STREAM.{what}.{self.stream}", json.dumps(asked).encode())
-        return self._connection.ask([ask])[0]
+    def _call_stream_api(self, operation: str, arguments: dict[str, Any]) -> dict[str, Any]:
+        ask = NatsRequest(
+            f"$JS.API.STREAM.{operation}.{self.stream}", json.dumps(arguments).encode()
+        )
+        return self._connection.request_all([ask])[0]
 
 
-class StreamHints:
+class StreamWatcher:
     """The servers' own word that something was written, for whoever waits for it."""
 
-    def __init__(self, place: str, hint: Callable[[], None]) -> None:
-        self._connection, self._hint = connection(place), hint
+    def __init__(self, url: str, on_change: Callable[[], None]) -> None:
+        self._connection, self._on_change = get_connection(url), on_change
 
-    def follow(self, folders: Iterable[str]) -> str | None:
+    def watch_folders(self, folders: Iterable[str]) -> str | None:
         """From now on these folders; returns why nobody tells of them, where that is so."""
         stream = self._connection.stream
-        subjects = {f"{subject_of(stream, folder.split('/'))}.*" for folder in folders}
+        subjects = {f"{build_subject(stream, folder.split('/'))}.*" for folder in folders}
         try:
-            self._connection.follow(subjects, self._hint)
+            self._connection.set_subscriptions(subjects, self._on_change)
         except ShareError as error:
             return f"polling, because the servers tell nothing ({error})"
         return None
@@ -298,70 +320,75 @@ class StreamHints:
     def close(self) -> None:
         """No more hints."""
         with suppress(ShareError):
-            self._connection.follow(set(), lambda: None)
+            self._connection.set_subscriptions(set(), lambda: None)
 
 
-def subject_of(stream: str, names: Iterable[str]) -> str:
+def build_subject(stream: str, names: Iterable[str]) -> str:
     """The subject of a path: its names, in which nothing is left that means something to NATS."""
     return ".".join([stream, *(quote(name, safe="").replace(".", "%2E") for name in names)])
 
 
-def _name(token: str) -> str:
+def _decode_token(token: str) -> str:
     """What a part of a subject stands for; an unsafe name where no file would be called so."""
     name = unquote(token)
     with suppress(ValueError):
-        check_name(name)
-        if subject_of("", [name]) == f".{token}":
+        check_entry_name(name)
+        if build_subject("", [name]) == f".{token}":
             return name
     return "%" + quote(token, safe="")
 
 
-def _code(answer: dict[str, Any]) -> object:
-    return answer.get("error", {}).get("err_code")
+def _error_code(response: dict[str, Any]) -> object:
+    return response.get("error", {}).get("err_code")
 
 
-def _node_of(answer: dict[str, Any]) -> _Node | None:
-    if _code(answer) == _no_message:
+def _parse_node(response: dict[str, Any]) -> _Node | None:
+    if _error_code(response) == _NO_MESSAGE_CODE:
         return None
-    message = _check(answer)["message"]
+    message = _check_response(response)["message"]
     data = base64.b64decode((message.get("data") or "").encode("ascii", "replace"))
-    found = _kind.search(base64.b64decode((message.get("hdrs") or "").encode("ascii", "replace")))
+    found = _KIND_HEADER.search(
+        base64.b64decode((message.get("hdrs") or "").encode("ascii", "replace"))
+    )
     if found is None:
         return _Node("", data, len(data))
     kind = found[1].decode("ascii", "replace")
-    if kind == "parts" and len(data) > _head.size:
-        [size] = _head.unpack_from(data)
-        parts = data[_head.size :].hex()
-        names = [parts[at : at + 2 * _hash_bytes] for at in range(0, len(parts), 2 * _hash_bytes)]
-        if len(names) == -(-size // part_bytes):
+    if kind == "parts" and len(data) > _SIZE_HEADER.size:
+        [size] = _SIZE_HEADER.unpack_from(data)
+        parts = data[_SIZE_HEADER.size :].hex()
+        names = [
+            parts[at : at + 2 * _PART_HASH_BYTES]
+            for at in range(0, len(parts), 2 * _PART_HASH_BYTES)
+        ]
+        if len(names) == -(-size // PART_BYTES):
             return _Node(kind, data, size, tuple(names))
     return _Node(kind, data, None)
 
 
-def _check(answer: dict[str, Any]) -> dict[str, Any]:
+def _check_response(response: dict[str, Any]) -> dict[str, Any]:
     """The answer, where it is none of an error."""
-    error = answer.get("error")
+    error = response.get("error")
     if error is None:
-        return answer
+        return response
     what = error.get("description", "")
-    if _code(answer) in _full:
+    if _error_code(response) in _STREAM_FULL_CODES:
         raise ShareFullError(f"the NATS stream is full ({what}); its administrator can make room")
-    if _code(answer) == _no_stream:
+    if _error_code(response) == _NO_STREAM_CODE:
         raise ShareUnavailableError("there is no such NATS stream; check the place's name")
     raise ShareUnavailableError(f"the NATS server says: {what}")
 
 
-def _no_folder(path: str) -> SpecialFileError:
+def _not_a_folder_error(path: str) -> SpecialFileError:
     return SpecialFileError(f"{path}: not a folder; its owner can remove what stands there")
 
 
-def _even(parts: Iterable[bytes]) -> Iterator[bytes]:
+def _rechunk_parts(parts: Iterable[bytes]) -> Iterator[bytes]:
     """The same bytes in parts of `part_bytes`; only the last one may be shorter."""
     rest = b""
     for part in parts:
         rest += part
-        while len(rest) >= part_bytes:
-            yield rest[:part_bytes]
-            rest = rest[part_bytes:]
+        while len(rest) >= PART_BYTES:
+            yield rest[:PART_BYTES]
+            rest = rest[PART_BYTES:]
     if rest:
         yield rest

@@ -29,13 +29,13 @@ if TYPE_CHECKING:
     from nats.aio.subscription import Subscription
 
 T = TypeVar("T")
-patience_seconds = 8.0  # as long as servers take to agree on a new leader
-answer_seconds = 3.0  # then the question may be lost, and is asked again
-_no_leader = 10008
-_place = re.compile(r"nats://([^/@?#\s]+)/([A-Za-z0-9_-]{1,64})/?\Z")
+RETRY_TIMEOUT_S = 8.0  # as long as servers take to agree on a new leader
+REQUEST_TIMEOUT_S = 3.0  # then the question may be lost, and is asked again
+_NO_LEADER_CODE = 10008
+_STREAM_URL = re.compile(r"nats://([^/@?#\s]+)/([A-Za-z0-9_-]{1,64})/?\Z")
 
 
-class Ask(NamedTuple):
+class NatsRequest(NamedTuple):
     """What is published to a subject that answers; `kind` says what a stored record is."""
 
     subject: str
@@ -43,69 +43,69 @@ class Ask(NamedTuple):
     kind: str = ""
 
 
-class Connection:
+class NatsConnection:
     """Connected when first used, and again after the servers were away for long."""
 
-    def __init__(self, place: str) -> None:
-        found = _place.match(place)
-        self.servers = _servers(found[1]) if found else []
+    def __init__(self, url: str) -> None:
+        found = _STREAM_URL.match(url)
+        self.servers = _parse_servers(found[1]) if found else []
         if found is None or not self.servers:
             raise UsageError(
-                f"{place.rpartition('@')[2]} is no place of a network; one on NATS is called"
+                f"{url.rpartition('@')[2]} is no place of a network; one on NATS is called"
                 " nats://HOST:PORT/NAME, without any password (see the guide about NATS)"
             )
         self.hosts, self.stream = found[1], found[2]
         self._client: Client | None = None
-        self._opening = asyncio.Lock()
-        self._asked: dict[asyncio.Task[Any], str] = {}
-        self._faults = deque[Exception](maxlen=1)  # the last that the client noticed
-        self._heard: dict[str, Subscription] = {}  # what `_told_by` tells of
-        self._told_by: Client | None = None
-        self._changed: Callable[[], Coroutine[Any, Any, None]] | None = None
+        self._connect_lock = asyncio.Lock()
+        self._pending_subjects: dict[asyncio.Task[Any], str] = {}
+        self._last_errors = deque[Exception](maxlen=1)  # the last that the client noticed
+        self._subscriptions: dict[str, Subscription] = {}  # what `_told_by` tells of
+        self._subscribed_client: Client | None = None
+        self._on_change: Callable[[], Coroutine[Any, Any, None]] | None = None
 
-    def ask(self, asks: Sequence[Ask]) -> list[dict[str, Any]]:
+    def request_all(self, requests: Sequence[NatsRequest]) -> list[dict[str, Any]]:
         """The answers, in order, to what is asked at once.
 
         ShareUnavailableError where nobody answers in time, ShareDeniedError where the servers
         refuse who asks.
         """
-        return self._run(self._ask_all(asks))
+        return self._run_blocking(self._request_all(requests))
 
-    def follow(self, subjects: Set[str], hint: Callable[[], None]) -> None:
+    def set_subscriptions(self, subjects: Set[str], on_change: Callable[[], None]) -> None:
         """From now on `hint` is called when something is written to just these subjects."""
         from nats import errors
 
         try:
-            self._run(self._follow(subjects, hint))
+            self._run_blocking(self._set_subscriptions(subjects, on_change))
         except errors.Error as error:
             raise ShareUnavailableError(f"{self.hosts} went away ({error})") from error
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
-        return asyncio.run_coroutine_threadsafe(work, _loop()).result()
+    def _run_blocking(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        return asyncio.run_coroutine_threadsafe(coroutine, _get_event_loop()).result()
 
-    async def _ask_all(self, asks: Sequence[Ask]) -> list[dict[str, Any]]:
-        return await asyncio.gather(*map(self._ask, asks))
+    async def _request_all(self, requests: Sequence[NatsRequest]) -> list[dict[str, Any]]:
+        return await asyncio.gather(*map(self._request_with_retry, requests))
 
-    async def _ask(self, ask: Ask) -> dict[str, Any]:
+    async def _request_with_retry(self, request: NatsRequest) -> dict[str, Any]:
         """One answer. Whatever is asked twice does the same as if it was asked once."""
         now = asyncio.get_running_loop().time
         from nats import errors
 
-        until = now() + patience_seconds
-        headers = {"Soma": ask.kind} if ask.kind else None
+        until = now() + RETRY_TIMEOUT_S
+        headers = {"Soma": request.kind} if request.kind else None
         while True:
-            client = await self._connected()
-            request = asyncio.ensure_future(
-                client.request(ask.subject, ask.data, answer_seconds, headers=headers)
+            client = await self._get_client()
+            request_ = asyncio.ensure_future(
+                client.request(request.subject, request.data, REQUEST_TIMEOUT_S, headers=headers)
             )
-            self._asked[request] = ask.subject.lower()
+            self._pending_subjects[request_] = request.subject.lower()
             try:
-                answer: dict[str, Any] = json.loads((await request).data)
-                if answer.get("error", {}).get("err_code") == _no_leader:
+                answer: dict[str, Any] = json.loads((await request_).data)
+                if answer.get("error", {}).get("err_code") == _NO_LEADER_CODE:
                     raise errors.NoRespondersError
             except asyncio.CancelledError:
                 raise ShareDeniedError(
-                    f"the NATS server lets nobody with these credentials write to {ask.subject};"
+                    f"the NATS server lets nobody with these credentials write to {request.subject};"
                     " its administrator can allow it"
                 ) from None
             except (errors.Error, OSError, ValueError, AttributeError) as error:  # or nonsense
@@ -119,10 +119,10 @@ class Connection:
             else:
                 return answer
             finally:
-                del self._asked[request]
+                del self._pending_subjects[request_]
 
-    async def _connected(self) -> Client:
-        async with self._opening:
+    async def _get_client(self) -> Client:
+        async with self._connect_lock:
             if self._client is None or self._client.is_closed:
                 self._client = await self._connect()
             return self._client
@@ -131,9 +131,9 @@ class Connection:
         from nats import errors
         from nats.aio.client import Client
 
-        client, context = Client(), _context(self.stream)
-        self._faults.clear()
-        if context and not {*self.servers} <= {*_servers(context.get("url", ""))}:
+        client, context = Client(), _load_context(self.stream)
+        self._last_errors.clear()
+        if context and not {*self.servers} <= {*_parse_servers(context.get("url", ""))}:
             raise ShareDeniedError(
                 f"{_context_path(self.stream)} is not meant for {self.hosts}; if these servers are"
                 f' yours, write into it "url": "nats://{self.hosts}"'
@@ -142,13 +142,13 @@ class Connection:
         try:
             await client.connect(
                 [f"nats://{host}" for host in hosts],
-                name="soma-network", error_cb=self._complain, connect_timeout=3,
-                disconnected_cb=self._tell, reconnected_cb=self._tell,
+                name="soma-network", error_cb=self._handle_client_error, connect_timeout=3,
+                disconnected_cb=self._notify_change, reconnected_cb=self._notify_change,
                 reconnect_time_wait=0, max_reconnect_attempts=1,  # then the next ask connects
-                **_credentials(context),
+                **_build_auth_options(context),
             )  # fmt: skip
         except (errors.Error, OSError) as error:
-            fault = self._faults.pop() if self._faults else error
+            fault = self._last_errors.pop() if self._last_errors else error
             what = " ".join((str(fault) or type(fault).__name__).split())
             if re.search("ssl|tls|secure", what, re.IGNORECASE):
                 raise ShareDeniedError(
@@ -171,48 +171,48 @@ class Connection:
             ) from error
         return client
 
-    async def _complain(self, error: Exception) -> None:
+    async def _handle_client_error(self, error: Exception) -> None:
         """What the client notices; a refused question gets no other answer."""
-        self._faults.append(error)
+        self._last_errors.append(error)
         said = str(error).lower()
         if "permissions violation" in said:
-            for request, subject in self._asked.items():
+            for request, subject in self._pending_subjects.items():
                 if f'"{subject}"' in said:
                     request.cancel()
 
-    async def _follow(self, subjects: Set[str], hint: Callable[[], None]) -> None:
-        client = await self._connected()
+    async def _set_subscriptions(self, subjects: Set[str], on_change: Callable[[], None]) -> None:
+        client = await self._get_client()
 
         async def heard(message: object = None) -> None:
-            hint()
+            on_change()
 
-        self._changed = heard  # what was written while nobody was connected was not heard
-        if client is not self._told_by:
-            self._told_by, self._heard = client, {}
-        for subject in self._heard.keys() - subjects:
-            await self._heard.pop(subject).unsubscribe()
-        for subject in subjects - self._heard.keys():
-            self._heard[subject] = await client.subscribe(subject, cb=heard)
+        self._on_change = heard  # what was written while nobody was connected was not heard
+        if client is not self._subscribed_client:
+            self._subscribed_client, self._subscriptions = client, {}
+        for subject in self._subscriptions.keys() - subjects:
+            await self._subscriptions.pop(subject).unsubscribe()
+        for subject in subjects - self._subscriptions.keys():
+            self._subscriptions[subject] = await client.subscribe(subject, cb=heard)
 
-    async def _tell(self) -> None:
-        if self._changed is not None:
-            await self._changed()
+    async def _notify_change(self) -> None:
+        if self._on_change is not None:
+            await self._on_change()
 
 
 @lru_cache(maxsize=64)
-def connection(place: str) -> Connection:
+def get_connection(url: str) -> NatsConnection:
     """The one connection of this process to a place; UsageError for what is none."""
-    return Connection(place)
+    return NatsConnection(url)
 
 
 @lru_cache(maxsize=1)
-def _loop() -> asyncio.AbstractEventLoop:
+def _get_event_loop() -> asyncio.AbstractEventLoop:
     loop = asyncio.new_event_loop()
     threading.Thread(target=loop.run_forever, name="nats", daemon=True).start()
     return loop
 
 
-def _servers(hosts: str) -> list[tuple[str, int]]:
+def _parse_servers(hosts: str) -> list[tuple[str, int]]:
     """Who has no port has that of the last one; none at all where one is no address."""
     try:
         urls = [urlsplit("//" + one.strip().rpartition("//")[2]) for one in hosts.split(",")]
@@ -227,7 +227,7 @@ def _context_path(stream: str) -> str:
     return os.path.join(config, "nats", "context", f"{stream}.json")
 
 
-def _context(stream: str) -> dict[str, str]:
+def _load_context(stream: str) -> dict[str, str]:
     """What the program `nats` knows under the name of the stream."""
     path = _context_path(stream)
     try:
@@ -244,7 +244,7 @@ def _context(stream: str) -> dict[str, str]:
         raise ShareDeniedError(f"{path} cannot be read ({error}); correct it") from error
 
 
-def _credentials(context: dict[str, str]) -> dict[str, Any]:
+def _build_auth_options(context: dict[str, str]) -> dict[str, Any]:
     """The same in the words of `nats-py`."""
     found: dict[str, Any] = {
         name: context[name] for name in ("user", "password", "token") if name in context
@@ -257,15 +257,15 @@ def _credentials(context: dict[str, str]) -> dict[str, Any]:
         if "creds" in context:
             with open(context["creds"], encoding="ascii") as file:
                 jwt, seed = re.findall(r"-----BEGIN [^\n]*-----\s+(\S+)", file.read())
-            _sign(seed, "")  # a damaged one is found here, and not while connecting
+            _sign_nonce(seed, "")  # a damaged one is found here, and not while connecting
             found["user_jwt_cb"] = jwt.encode
-            found["signature_cb"] = lambda nonce: _sign(seed, nonce)
+            found["signature_cb"] = lambda nonce: _sign_nonce(seed, nonce)
     except (OSError, ValueError) as error:
         raise ShareDeniedError(f"the credentials for NATS cannot be read ({error})") from error
     return found
 
 
-def _sign(seed: str, nonce: str) -> bytes:
+def _sign_nonce(seed: str, nonce: str) -> bytes:
     """As the package `nkeys` does it: two bytes of prefix, the seed, two of checksum."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 

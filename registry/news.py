@@ -12,58 +12,65 @@ from protocol import canonical
 from protocol.errors import MissingError, RuleError
 from protocol.records import record
 from registry import layout, peer_folder, steward_documents
-from registry.share import Share, digest
+from registry.share import Share
+from registry.share import content_digest
 
-names_max = 20_000
+MAX_LISTED_NAMES = 20_000
 
 
 @record
-class News:
+class ChangeSummary:
     """The marker, and a digest of everything that is new; b"" where nothing is."""
 
     marker: bytes
-    news: bytes
+    change_digest: bytes
 
 
-def look(
+def detect_changes(
     share: Share,
-    reader: str,
+    local_name: str,
     members: Sequence[str],
     feeds: Mapping[tuple[str, str], int],
     documents: Collection[str],
-) -> News:
+) -> ChangeSummary:
     """Compare the shared folder with what a reader knows.
 
     That is the members, up to which number it holds the feed of an author and epoch, and the
     digests of what stewards signed.
     """
     marker = steward_documents.fetch_marker(share)
-    news = _names(share, layout.inbox(reader))
+    news = _list_names(share, layout.inbox_folder(local_name))
     known = {one[:length] for one in documents for length in (8, 16)}
     for folder in (layout.CHARTER, layout.ORDERS):
-        for name in _names(share, folder):
+        for name in _list_names(share, folder):
             if name.endswith(".json") and name.split(".")[-2] not in known:
                 news.append(name)
     beats = peer_folder.fetch_heartbeats(share, members, [None] * len(members))
     for data in beats:
-        if isinstance(data, bytes) and (said := _said(data, reader, feeds)):
+        if isinstance(data, bytes) and (
+            said := _describe_heartbeat_change(data, local_name, feeds)
+        ):
             news.append(said)
-    return News(marker, digest("\n".join(news).encode("utf-8", "surrogatepass")) if news else b"")
+    return ChangeSummary(
+        marker, content_digest("\n".join(news).encode("utf-8", "surrogatepass")) if news else b""
+    )
 
 
-def _names(share: Share, folder: str) -> list[str]:
+def _list_names(share: Share, folder: str) -> list[str]:
     try:
-        return share.names(folder, names_max)
+        return share.list_names(folder, MAX_LISTED_NAMES)
     except MissingError:  # the next tick makes it
         return []
 
 
-def _said(data: bytes, reader: str, feeds: Mapping[tuple[str, str], int]) -> str | None:
+def _describe_heartbeat_change(
+    data: bytes, local_name: str, feeds: Mapping[tuple[str, str], int]
+) -> str | None:
     """What a heartbeat tells a reader to fetch."""
     try:
         beat = canonical.decode(data)["signed"]
         author, feed = str(beat["author"]), beat["feed"]
-        if reader in beat["mail"]:
+        if local_name in beat["mail"]:
             return f"{author} keeps mail {beat['seq']}"
         if feed is not None and feed["seq"] > feeds.get((author, feed["epoch"]), 0):
             return f"{author} {feed['epoch']} {feed['seq']}"

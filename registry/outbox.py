@@ -15,29 +15,31 @@ from registry.layout import PageName
 from registry.share import Share
 
 # A feed keeps some 1,000 pages; a folder with many more was filled by somebody else.
-names_max = 20_000
+MAX_LISTED_PAGES = 20_000
 
 
-class Own(NamedTuple):
+class OutboxListing(NamedTuple):
     """Pages that the names in an own outbox claim, and how many other names lie there.
 
     `sizes` has None where no regular file stands, and everywhere if only names were asked for.
     """
 
     sizes: dict[PageName, int | None]
-    junk: int
+    junk_count: int
 
 
-def folder(author: str, to: str | None) -> str:
+def outbox_folder(author: str, recipient: str | None) -> str:
     """The folder of the feed (`to` None) or of the mail for one peer."""
-    return layout.feed(author) if to is None else layout.mail(author, to)
+    return (
+        layout.feed_folder(author) if recipient is None else layout.mail_folder(author, recipient)
+    )
 
 
-def pages(
+def list_pages(
     share: Share,
     author: str,
-    to: str | None,
-    is_awaited: Callable[[PageName], bool] | None = None,
+    recipient: str | None,
+    is_expected: Callable[[PageName], bool] | None = None,
 ) -> list[PageName]:
     """The pages that the names in an outbox claim, by epoch and seq, awaited ones first.
 
@@ -45,88 +47,88 @@ def pages(
     """
 
     def rank(name: str) -> tuple[bool, PageName] | None:
-        page = layout.read_page_file(name, author)
-        return None if page is None else (is_awaited is not None and not is_awaited(page), page)
+        page = layout.parse_outbox_file_name(name, author)
+        return None if page is None else (is_expected is not None and not is_expected(page), page)
 
     try:
-        names = share.names(folder(author, to), names_max, rank)
+        names = share.list_names(outbox_folder(author, recipient), MAX_LISTED_PAGES, rank)
     except MissingError:
         return []
-    found = (layout.read_page_file(name, author) for name in names)
+    found = (layout.parse_outbox_file_name(name, author) for name in names)
     return [page for page in found if page is not None]
 
 
-def own_pages(
-    share: Share, author: str, to: str | None, is_mine: Callable[[PageName], bool]
-) -> Own:
+def list_own_pages(
+    share: Share, author: str, recipient: str | None, is_own_page: Callable[[PageName], bool]
+) -> OutboxListing:
     """The names in the own outbox, `is_mine` first, whose owner makes way for it.
 
     What is no folder goes.
     """
-    where, rank = folder(author, to), _OwnRank(author, is_mine)
+    where, rank = outbox_folder(author, recipient), _OwnPagesFirst(author, is_own_page)
     try:
-        names = share.names(where, names_max, rank)
+        names = share.list_names(where, MAX_LISTED_PAGES, rank)
     except MissingError:
-        return Own({}, 0)
+        return OutboxListing({}, 0)
     except SpecialFileError:
-        peer_folder.make_folder(share, author, where)
-        return Own({}, 0)
-    found = (layout.read_page_file(name, author) for name in names)
-    return Own({page: None for page in found if page is not None}, rank.junk)
+        peer_folder.ensure_own_folder(share, author, where)
+        return OutboxListing({}, 0)
+    found = (layout.parse_outbox_file_name(name, author) for name in names)
+    return OutboxListing({page: None for page in found if page is not None}, rank.junk_count)
 
 
-def own_sizes(
-    share: Share, author: str, to: str | None, is_mine: Callable[[PageName], bool]
-) -> Own:
+def list_own_page_sizes(
+    share: Share, author: str, recipient: str | None, is_own_page: Callable[[PageName], bool]
+) -> OutboxListing:
     """The same with sizes; none where the folder is missing."""
-    rank = _OwnRank(author, is_mine)
+    rank = _OwnPagesFirst(author, is_own_page)
     try:
-        entries = share.entries(folder(author, to), names_max, rank)
+        entries = share.list_entries(outbox_folder(author, recipient), MAX_LISTED_PAGES, rank)
     except MissingError:
-        return Own({}, 0)
-    found = ((layout.read_page_file(entry.name, author), entry.size) for entry in entries)
-    return Own({page: size for page, size in found if page is not None}, rank.junk)
+        return OutboxListing({}, 0)
+    found = ((layout.parse_outbox_file_name(entry.name, author), entry.size) for entry in entries)
+    return OutboxListing({page: size for page, size in found if page is not None}, rank.junk_count)
 
 
-class _OwnRank:
+class _OwnPagesFirst:
     """Mine come first, by epoch and seq: no flood of other names hides them. Counts the junk."""
 
-    def __init__(self, author: str, is_mine: Callable[[PageName], bool]) -> None:
+    def __init__(self, author: str, is_own_page: Callable[[PageName], bool]) -> None:
         self._author = author
-        self._is_mine = is_mine
-        self.junk = 0
+        self._is_own_page = is_own_page
+        self.junk_count = 0
 
     def __call__(self, name: str) -> tuple[bool, PageName] | None:
-        page = layout.read_page_file(name, self._author)
+        page = layout.parse_outbox_file_name(name, self._author)
         if page is None:
-            self.junk += 1
+            self.junk_count += 1
             return None
-        return not self._is_mine(page), page
+        return not self._is_own_page(page), page
 
 
-def is_page(name: str) -> bool:
+def is_page_file(name: str) -> bool:
     """Whether a name in an outbox is that of a page."""
-    return layout.read_page_file(name, "") is not None
+    return layout.parse_outbox_file_name(name, "") is not None
 
 
-def fetch(share: Share, to: str | None, page: PageName) -> bytes:
+def read_page(share: Share, recipient: str | None, page: PageName) -> bytes:
     """The bytes of a page; ShareError where it cannot be had."""
-    return share.read(path(to, page), limits.page_bytes_max)
+    return share.read(page_path(recipient, page), limits.page_bytes_max)
 
 
-def offer(share: Share, to: str | None, page: PageName, data: bytes) -> None:
+def publish_page(share: Share, recipient: str | None, page: PageName, data: bytes) -> None:
     """Put a page into its author's own outbox."""
-    peer_folder.place(share, page.author, path(to, page), data)
+    peer_folder.write_own_file(share, page.author, page_path(recipient, page), data)
 
 
-def withdraw(share: Share, to: str | None, page: PageName) -> None:
+def remove_page(share: Share, recipient: str | None, page: PageName) -> None:
     """Remove a page from its author's own outbox; nothing to do where it is gone."""
     try:
-        share.remove(path(to, page))
+        share.remove(page_path(recipient, page))
     except MissingError:
         return
 
 
-def path(to: str | None, page: PageName) -> str:
+def page_path(recipient: str | None, page: PageName) -> str:
     """Where a page of an outbox stands."""
-    return f"{folder(page.author, to)}/{layout.page_file(page)}"
+    return f"{outbox_folder(page.author, recipient)}/{layout.outbox_file_name(page)}"

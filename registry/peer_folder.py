@@ -29,35 +29,37 @@ from registry import layout
 from registry.share import Share, is_listed
 
 
-def place(share: Share, owner: str, path: str, data: bytes) -> None:
+def write_own_file(share: Share, owner: str, path: str, data: bytes) -> None:
     """Create or replace a file below the folder of `owner`, making way for it."""
-    _place(share, owner, path, lambda: share.place(path, data))
+    _write_with_repair(share, owner, path, lambda: share.write(path, data))
 
 
-def place_file(share: Share, owner: str, path: str, read: Callable[[], Iterable[bytes]]) -> None:
+def write_own_file_chunks(
+    share: Share, owner: str, path: str, read_chunks: Callable[[], Iterable[bytes]]
+) -> None:
     """The same for a large file; `read` gives its parts, from the first one at each call."""
-    _place(share, owner, path, lambda: share.place_file(path, read()))
+    _write_with_repair(share, owner, path, lambda: share.write_chunks(path, read_chunks()))
 
 
-def _place(share: Share, owner: str, path: str, place: Callable[[], None]) -> None:
+def _write_with_repair(share: Share, owner: str, path: str, write: Callable[[], None]) -> None:
     try:
-        place()
+        write()
     except (MissingError, SpecialFileError):
         _check_mounted(share)
-        make_folder(share, owner, path.rpartition("/")[0])
-        _clear_name(share, path)
-        place()
+        ensure_own_folder(share, owner, path.rpartition("/")[0])
+        _remove_if_folder(share, path)
+        write()
 
 
-def make_folder(share: Share, owner: str, path: str, *, shared: bool = False) -> None:
+def ensure_own_folder(share: Share, owner: str, path: str, *, shared: bool = False) -> None:
     """Make sure that a folder below the folder of `owner` exists, making way for it."""
     try:
         share.make_folder(path, shared=shared)
     except SpecialFileError:
         # The topmost thing in the way is the only one that exists: nothing stands below a file.
-        for part in _below(owner, path):
+        for part in _list_ancestors(owner, path):
             try:
-                share.names(part, 1)
+                share.list_names(part, 1)
             except SpecialFileError:
                 share.remove(part)
                 break
@@ -66,20 +68,20 @@ def make_folder(share: Share, owner: str, path: str, *, shared: bool = False) ->
         share.make_folder(path, shared=shared)
 
 
-def make_folders(share: Share, owner: str) -> None:
+def ensure_peer_folders(share: Share, owner: str) -> None:
     """All folders of a peer; others may create files in the inbox and nowhere else."""
     _check_mounted(share)
-    make_folder(share, owner, layout.feed(owner))
-    make_folder(share, owner, f"{layout.peer_folder(owner)}/outbox/mail")
-    make_folder(share, owner, f"{layout.peer_folder(owner)}/receipts")
-    make_folder(share, owner, layout.inbox(owner), shared=True)
+    ensure_own_folder(share, owner, layout.feed_folder(owner))
+    ensure_own_folder(share, owner, f"{layout.peer_folder(owner)}/outbox/mail")
+    ensure_own_folder(share, owner, f"{layout.peer_folder(owner)}/receipts")
+    ensure_own_folder(share, owner, layout.inbox_folder(owner), shared=True)
 
 
-def is_whole(share: Share, owner: str) -> bool:
+def has_required_folders(share: Share, owner: str) -> bool:
     """Whether the folders that are listed at every tick exist and are folders."""
     try:
-        share.names(layout.inbox(owner), 1)
-        share.names(layout.feed(owner), 1)
+        share.list_names(layout.inbox_folder(owner), 1)
+        share.list_names(layout.feed_folder(owner), 1)
     except (MissingError, SpecialFileError):
         return False
     return True
@@ -95,68 +97,73 @@ def _check_mounted(share: Share) -> None:
         ) from error
 
 
-def _clear_name(share: Share, path: str) -> None:
+def _remove_if_folder(share: Share, path: str) -> None:
     try:
-        share.names(path, 1)
+        share.list_names(path, 1)
     except (MissingError, SpecialFileError):
         return  # nothing, or something that a rename replaces
     share.remove(path)
 
 
-def _below(owner: str, path: str) -> list[str]:
+def _list_ancestors(owner: str, path: str) -> list[str]:
     """Every folder on the way from the owner's to `path`, topmost first."""
     top = layout.peer_folder(owner)
     parts = path.removeprefix(top).strip("/").split("/")
     return [top] + ["/".join([top, *parts[: count + 1]]) for count in range(len(parts))]
 
 
-junk_max = 1_000
-cleared_max = 5_000  # in one call
-_mark_bytes = 8
+JUNK_THRESHOLD = 1_000
+MAX_REMOVED_PER_CALL = 5_000  # in one call
+_NAME_HASH_BYTES = 8
 
 
-class Cleared(NamedTuple):
+class CleanupResult(NamedTuple):
     """How many names went, and marks of those that may go once a later tick sees them."""
 
-    names: int
-    waiting: bytes
+    removed_count: int
+    pending_hashes: bytes
 
 
-def clear_junk(share: Share, folder: str, is_ours: Callable[[str], bool], seen: bytes) -> Cleared:
+def remove_junk(
+    share: Share, folder: str, is_protocol_file: Callable[[str], bool], pending_hashes: bytes
+) -> CleanupResult:
     """Remove some of the names that are not ours; `seen` is what waited after an earlier tick."""
-    before = {seen[at : at + _mark_bytes] for at in range(0, len(seen), _mark_bytes)}
+    before = {
+        pending_hashes[at : at + _NAME_HASH_BYTES]
+        for at in range(0, len(pending_hashes), _NAME_HASH_BYTES)
+    }
     some, waiting = list[str](), list[bytes]()
 
     def rank(name: str) -> None:
-        if is_ours(name):
+        if is_protocol_file(name):
             return
-        if is_listed(name) or _mark(name) in before:
-            if len(some) < cleared_max:
+        if is_listed(name) or _hash_name(name) in before:
+            if len(some) < MAX_REMOVED_PER_CALL:
                 some.append(name)
-        elif len(waiting) < cleared_max:
-            waiting.append(_mark(name))
+        elif len(waiting) < MAX_REMOVED_PER_CALL:
+            waiting.append(_hash_name(name))
 
-    share.names(folder, 1, rank)
-    return Cleared(share.clear(folder, some), b"".join(waiting))
+    share.list_names(folder, 1, rank)
+    return CleanupResult(share.remove_many(folder, some), b"".join(waiting))
 
 
-def _mark(name: str) -> bytes:
+def _hash_name(name: str) -> bytes:
     from hashlib import blake2b  # with OpenSSL, which whoever only looks at mail need not load
 
-    return blake2b(name.encode("utf-8", "surrogatepass"), digest_size=_mark_bytes).digest()
+    return blake2b(name.encode("utf-8", "surrogatepass"), digest_size=_NAME_HASH_BYTES).digest()
 
 
-PROBE = "canary"
+PROBE_FILE = "canary"
 
 
 def fetch_card(share: Share, name: str) -> bytes:
     """The card of whoever wants to be called `name`; ShareError where there is none."""
-    return share.read(layout.card(name), limits.document_bytes_max)
+    return share.read(layout.card_path(name), limits.document_bytes_max)
 
 
-def place_card(share: Share, name: str, data: bytes) -> None:
+def write_card(share: Share, name: str, data: bytes) -> None:
     """Write the own card."""
-    place(share, name, layout.card(name), data)
+    write_own_file(share, name, layout.card_path(name), data)
 
 
 def fetch_heartbeats(
@@ -164,13 +171,13 @@ def fetch_heartbeats(
 ) -> list[bytes | ShareError | None]:
     """The heartbeats of peers, in order; None where its digest is the known one."""
     return share.read_many(
-        [layout.heartbeat(name) for name in names], limits.document_bytes_max, known
+        [layout.heartbeat_path(name) for name in names], limits.document_bytes_max, known
     )
 
 
-def place_heartbeat(share: Share, name: str, data: bytes) -> None:
+def write_heartbeat(share: Share, name: str, data: bytes) -> None:
     """Replace the own heartbeat."""
-    place(share, name, layout.heartbeat(name), data)
+    write_own_file(share, name, layout.heartbeat_path(name), data)
 
 
 def probe_write(share: Share, name: str, probe: bytes) -> bool:
@@ -178,41 +185,41 @@ def probe_write(share: Share, name: str, probe: bytes) -> bool:
 
     ShareError where it cannot be written at all.
     """
-    path = f"{layout.peer_folder(name)}/{PROBE}"
-    place(share, name, path, probe)
+    path = f"{layout.peer_folder(name)}/{PROBE_FILE}"
+    write_own_file(share, name, path, probe)
     read_back = share.read(path, len(probe))
     share.remove(path)
     return read_back == probe
 
 
-def read_receipt(share: Share, reader: str, cluster: str, author: str) -> bytes:
+def read_receipt(share: Share, recipient: str, cluster: str, author: str) -> bytes:
     """The receipt of a reader for an author; ShareError where there is none."""
-    return share.read(layout.receipt(reader, cluster, author), limits.document_bytes_max)
+    return share.read(layout.receipt_path(recipient, cluster, author), limits.document_bytes_max)
 
 
-def fetch_receipt(share: Share, reader: str, cluster: str, author: str) -> bytes | None:
+def try_read_receipt(share: Share, recipient: str, cluster: str, author: str) -> bytes | None:
     """The receipt of a reader for an author; None where none can be read as a file."""
     try:
-        return read_receipt(share, reader, cluster, author)
+        return read_receipt(share, recipient, cluster, author)
     except (MissingError, OversizedError, SpecialFileError, ShareDeniedError):
         return None
 
 
-def place_receipt(share: Share, reader: str, cluster: str, author: str, data: bytes) -> None:
+def write_receipt(share: Share, recipient: str, cluster: str, author: str, data: bytes) -> None:
     """Write the own receipt for an author."""
-    place(share, reader, layout.receipt(reader, cluster, author), data)
+    write_own_file(share, recipient, layout.receipt_path(recipient, cluster, author), data)
 
 
-def fetch_members(share: Share, carrier: str, cluster: str) -> bytes:
+def fetch_roster_chain(share: Share, bridge: str, cluster: str) -> bytes:
     """What a carrier shows of who belongs to another cluster; ShareError where that is nothing."""
-    return share.read(layout.members(carrier, cluster), limits.steward_bytes_max)
+    return share.read(layout.roster_chain_path(bridge, cluster), limits.steward_bytes_max)
 
 
-def place_members(share: Share, name: str, cluster: str, data: bytes) -> None:
+def write_roster_chain(share: Share, name: str, cluster: str, data: bytes) -> None:
     """Show that, as a carrier, unless it stands there."""
     try:
-        if fetch_members(share, name, cluster) == data:
+        if fetch_roster_chain(share, name, cluster) == data:
             return
     except (MissingError, OversizedError, SpecialFileError):
         pass
-    place(share, name, layout.members(name, cluster), data)
+    write_own_file(share, name, layout.roster_chain_path(name, cluster), data)

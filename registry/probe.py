@@ -16,109 +16,110 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from protocol.records import record
-from registry.filesystem import explained, unsupported
+from registry.filesystem import translating_os_errors
+from registry.filesystem import UNSUPPORTED_ERRNOS
 
-PLACE = ".probe"
-_posix = os.name == "posix"
-_TRIES = 5
-_EVENT_SECONDS = 1.0
-_MOMENT_NS = 1_234_567_891_234_567_891  # odd in every digit
-_STEPS_NS = (2_000_000_000, 1_000_000_000, 10_000_000, 1_000_000, 1_000, 100, 1)
-_flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_NOFOLLOW", 0)
+PROBE_FOLDER = ".probe"
+_IS_POSIX = os.name == "posix"
+_TIMING_SAMPLES = 5
+_EVENT_TIMEOUT_S = 1.0
+_TEST_MTIME_NS = 1_234_567_891_234_567_891  # odd in every digit
+_RESOLUTIONS_NS = (2_000_000_000, 1_000_000_000, 10_000_000, 1_000_000, 1_000, 100, 1)
+_CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_NOFOLLOW", 0)
 
 
 @record
-class Probe:
+class DriveCapabilities:
     """`step_ns`: how finely files are dated. `place_ms`, `list_ms`: medians of a few calls.
 
     `tells`: the system tells a watcher of a change.
     """
 
-    replaces: bool
-    exclusive: bool
+    supports_replace: bool
+    supports_exclusive_create: bool
     syncs_files: bool
     syncs_folders: bool
-    case_blind: bool
-    step_ns: int
-    place_ms: int
+    case_insensitive: bool
+    mtime_resolution_ns: int
+    write_ms: int
     list_ms: int
-    tells: bool
+    supports_change_events: bool
 
 
-def probe(folder: str, now_ms: Callable[[], int]) -> Probe:
+def probe_drive(folder: str, now_ms: Callable[[], int]) -> DriveCapabilities:
     """Try a drive out below `folder`; one probe at a time.
 
     `now_ms` tells time passing. ShareError where the drive refuses even that.
     """
-    place = os.path.join(folder, PLACE)
-    with explained(PLACE):
-        _clear(place)  # of one that died
+    place = os.path.join(folder, PROBE_FOLDER)
+    with translating_os_errors(PROBE_FOLDER):
+        _remove_probe_folder(place)  # of one that died
         os.mkdir(place, 0o700)
         try:
-            return _probe(place, now_ms)
+            return _run_probes(place, now_ms)
         finally:
-            _clear(place)
+            _remove_probe_folder(place)
 
 
-def _probe(place: str, now_ms: Callable[[], int]) -> Probe:
+def _run_probes(directory: str, now_ms: Callable[[], int]) -> DriveCapabilities:
     from statistics import median  # dear to import; only `doctor` comes here
 
     synced: list[bool] = []
     placed, listed = [], []
-    for number in range(_TRIES):
+    for number in range(_TIMING_SAMPLES):
         began = now_ms()
-        path = os.path.join(place, f"new-{number}")
-        _write(path, b"x", synced)
-        os.replace(path, os.path.join(place, f"file-{number}"))
+        path = os.path.join(directory, f"new-{number}")
+        _write_file(path, b"x", synced)
+        os.replace(path, os.path.join(directory, f"file-{number}"))
         placed.append(now_ms() - began)
         began = now_ms()
-        os.listdir(place)
+        os.listdir(directory)
         listed.append(now_ms() - began)
-    return Probe(
-        replaces=_replaces(place),
-        exclusive=_exclusive(place),
+    return DriveCapabilities(
+        supports_replace=_supports_replace(directory),
+        supports_exclusive_create=_supports_exclusive_create(directory),
         syncs_files=all(synced),
-        syncs_folders=_syncs_folder(place),
-        case_blind=os.path.exists(os.path.join(place, "FILE-0")),
-        step_ns=_step(os.path.join(place, "file-0")),
-        place_ms=int(median(placed)),
+        syncs_folders=_supports_folder_sync(directory),
+        case_insensitive=os.path.exists(os.path.join(directory, "FILE-0")),
+        mtime_resolution_ns=_measure_mtime_resolution_ns(os.path.join(directory, "file-0")),
+        write_ms=int(median(placed)),
         list_ms=int(median(listed)),
-        tells=_tells(place),
+        supports_change_events=_supports_change_events(directory),
     )
 
 
-def _write(path: str, data: bytes, synced: list[bool]) -> None:
-    descriptor = os.open(path, _flags, 0o600)
+def _write_file(path: str, data: bytes, sync_results: list[bool]) -> None:
+    descriptor = os.open(path, _CREATE_FLAGS, 0o600)
     try:
         os.write(descriptor, data)
-        synced.append(_syncs(descriptor))
+        sync_results.append(_try_fsync(descriptor))
     finally:
         os.close(descriptor)
 
 
-def _syncs(descriptor: int) -> bool:
+def _try_fsync(descriptor: int) -> bool:
     try:
         os.fsync(descriptor)
     except OSError as error:
-        if error.errno not in unsupported:
+        if error.errno not in UNSUPPORTED_ERRNOS:
             raise
         return False
     return True
 
 
-def _syncs_folder(place: str) -> bool:
-    if not _posix:
+def _supports_folder_sync(directory: str) -> bool:
+    if not _IS_POSIX:
         return True  # folders cannot be opened there, and need not be
-    descriptor = os.open(place, os.O_RDONLY)
+    descriptor = os.open(directory, os.O_RDONLY)
     try:
-        return _syncs(descriptor)
+        return _try_fsync(descriptor)
     finally:
         os.close(descriptor)
 
 
-def _replaces(place: str) -> bool:
-    old, new = os.path.join(place, "file-0"), os.path.join(place, "other")
-    _write(new, b"other", [])
+def _supports_replace(directory: str) -> bool:
+    old, new = os.path.join(directory, "file-0"), os.path.join(directory, "other")
+    _write_file(new, b"other", [])
     try:
         os.replace(new, old)
         with open(old, "rb") as file:
@@ -127,9 +128,9 @@ def _replaces(place: str) -> bool:
         return False
 
 
-def _exclusive(place: str) -> bool:
+def _supports_exclusive_create(directory: str) -> bool:
     try:
-        os.close(os.open(os.path.join(place, "file-1"), _flags, 0o600))
+        os.close(os.open(os.path.join(directory, "file-1"), _CREATE_FLAGS, 0o600))
     except FileExistsError:
         return True
     except OSError:
@@ -137,7 +138,7 @@ def _exclusive(place: str) -> bool:
     return False
 
 
-def _tells(place: str) -> bool:
+def _supports_change_events(directory: str) -> bool:
     from watchdog.events import FileSystemEvent, FileSystemEventHandler
     from watchdog.observers import Observer
 
@@ -147,36 +148,36 @@ def _tells(place: str) -> bool:
         def on_any_event(self, event: FileSystemEvent) -> None:
             told.set()
 
-    hush_watchdog()
+    silence_watchdog_logging()
     observer = Observer()
     try:
-        observer.schedule(Listener(), place)
+        observer.schedule(Listener(), directory)
         observer.start()
     except OSError:
         return False  # it can watch no more folders, or none of this kind
     try:
-        _write(os.path.join(place, "seen"), b"x", [])
-        return told.wait(_EVENT_SECONDS)
+        _write_file(os.path.join(directory, "seen"), b"x", [])
+        return told.wait(_EVENT_TIMEOUT_S)
     finally:
         observer.stop()
         observer.join()
 
 
-def hush_watchdog() -> None:
+def silence_watchdog_logging() -> None:
     """Its threads complain of their own end, on a terminal that nobody gave them."""
     logging.getLogger("watchdog.observers.inotify").setLevel(logging.CRITICAL)
 
 
-def _step(path: str) -> int:
+def _measure_mtime_resolution_ns(path: str) -> int:
     """The coarsest unit that a date comes back in."""
-    os.utime(path, ns=(_MOMENT_NS, _MOMENT_NS))
+    os.utime(path, ns=(_TEST_MTIME_NS, _TEST_MTIME_NS))
     seen = os.stat(path).st_mtime_ns
-    return next((step for step in _STEPS_NS if seen % step == 0), 1)
+    return next((step for step in _RESOLUTIONS_NS if seen % step == 0), 1)
 
 
-def _clear(place: str) -> None:
+def _remove_probe_folder(directory: str) -> None:
     with suppress(OSError):
-        for name in os.listdir(place):
+        for name in os.listdir(directory):
             with suppress(OSError):
-                os.unlink(os.path.join(place, name))
-        os.rmdir(place)
+                os.unlink(os.path.join(directory, name))
+        os.rmdir(directory)

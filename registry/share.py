@@ -64,14 +64,14 @@ from functools import cached_property, lru_cache
 from itertools import chain, islice
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
-from protocol.cache import remembered
+from protocol.cache import memoized
 from protocol.errors import ShareError
 
-name_chars_max = 127  # besides the dot of a hidden name
-path_chars_max = 240  # with a root in front, below the 260 of Windows
+MAX_NAME_CHARS = 127  # besides the dot of a hidden name
+MAX_PATH_CHARS = 240  # with a root in front, below the 260 of Windows
 
 
-class Pattern:
+class LazyPattern:
     """A regular expression that is compiled when somebody asks it: a command asks few of them."""
 
     def __init__(self, text: str) -> None:
@@ -85,9 +85,9 @@ class Pattern:
 
 # No device names (Windows opens `nul.json` as the device), no dot at the end, a dot at the front
 # only for what listings hide.
-_name_is_safe = Pattern(
+_SAFE_NAME = LazyPattern(
     r"(?!(?i:con|prn|aux|nul|com[0-9]|lpt[0-9])(?:\.|\Z))"
-    rf"\.?[A-Za-z0-9_-][A-Za-z0-9._-]{{0,{name_chars_max - 1}}}(?<!\.)\Z"
+    rf"\.?[A-Za-z0-9_-][A-Za-z0-9._-]{{0,{MAX_NAME_CHARS - 1}}}(?<!\.)\Z"
 )
 
 
@@ -124,22 +124,22 @@ class Share(Protocol):
         """
         ...
 
-    def entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
+    def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
         """The names in a folder with their sizes, sorted; what vanishes meanwhile is left out."""
         ...
 
-    def names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
+    def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
         """The names in a folder, of files and of everything else, sorted; cheaper than `entries`.
 
         A result as long as `names_max` says that there may be more.
         """
         ...
 
-    def read_part(self, path: str, offset: int, bytes_max: int) -> bytes:
+    def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
         """So many bytes of a regular file, from `offset` on; b"" at its end and beyond."""
         ...
 
-    def place(self, path: str, data: bytes) -> None:
+    def write(self, path: str, data: bytes) -> None:
         """Create or replace a file, atomically and durably; ShareFullError without space.
 
         Its folder must exist. After any error call it again with the same bytes: the old content
@@ -147,7 +147,7 @@ class Share(Protocol):
         """
         ...
 
-    def place_file(self, path: str, parts: Iterable[bytes]) -> None:
+    def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
         """`place` of a content that comes in parts, and may be larger than memory.
 
         What the parts raise comes through; then the old content stands there.
@@ -162,7 +162,7 @@ class Share(Protocol):
         """
         ...
 
-    def clear(self, folder: str, names: Sequence[str]) -> int:
+    def remove_many(self, folder: str, names: Sequence[str]) -> int:
         """`remove` whatever stands at these names in a folder; how many are gone by it.
 
         The way to be rid of what no path can name; what cannot be removed now is left there.
@@ -177,15 +177,15 @@ class Share(Protocol):
         ...
 
 
-@remembered
-def digest(data: bytes) -> bytes:
+@memoized
+def content_digest(data: bytes) -> bytes:
     """What `read_many` knows a content by: its BLAKE2b, of 32 bytes."""
-    known: bytes = _blake2b()(data, digest_size=32).digest()
+    known: bytes = _import_blake2b()(data, digest_size=32).digest()
     return known
 
 
 @lru_cache(maxsize=1)
-def _blake2b() -> Any:
+def _import_blake2b() -> Any:
     from hashlib import blake2b  # with OpenSSL, which whoever only looks at mail need not load
 
     return blake2b
@@ -193,19 +193,19 @@ def _blake2b() -> Any:
 
 def check_path(path: str) -> list[str]:
     """The safe names of a path (SHARE-1); ValueError for anything else, the root included."""
-    return list(path_names(path))
+    return list(split_path(path))
 
 
 @lru_cache(maxsize=16_384)
-def path_names(path: str) -> tuple[str, ...]:
+def split_path(path: str) -> tuple[str, ...]:
     """The same as a tuple; a resident process asks for few paths, and for them again and again."""
     names = tuple(path.split("/"))
-    if len(path) > path_chars_max or not all(map(_name_is_safe.match, names)):
-        raise ValueError(f"not a safe path: {path[:path_chars_max]!r}")
+    if len(path) > MAX_PATH_CHARS or not all(map(_SAFE_NAME.match, names)):
+        raise ValueError(f"not a safe path: {path[:MAX_PATH_CHARS]!r}")
     return names
 
 
-def read_each(
+def read_sequentially(
     read: Callable[[str, int], bytes],
     paths: Sequence[str],
     bytes_max: int,
@@ -215,7 +215,7 @@ def read_each(
     known = [None] * len(paths) if known is None else known
     asked = list(zip(paths, known, strict=True))
     for path in paths:
-        path_names(path)
+        split_path(path)
     results: list[bytes | ShareError | None] = []
     for path, before in asked:
         try:
@@ -223,7 +223,7 @@ def read_each(
         except ShareError as error:
             results.append(error)
         else:
-            results.append(data if before is None or before != digest(data) else None)
+            results.append(data if before is None or before != content_digest(data) else None)
     return results
 
 
@@ -232,37 +232,37 @@ def check_folder(path: str) -> list[str]:
     return check_path(path) if path else []
 
 
-def check_name(name: str) -> None:
+def check_entry_name(name: str) -> None:
     """ValueError for what is no single name in a folder (SHARE-19), though it may be unsafe."""
     if name in ("", ".", "..") or "/" in name or "\0" in name:
-        raise ValueError(f"not a name: {name[:path_chars_max]!r}")
+        raise ValueError(f"not a name: {name[:MAX_PATH_CHARS]!r}")
 
 
 def is_listed(name: str) -> bool:
     """Whether listings show this name (SHARE-3): safe and not hidden."""
-    return _name_is_safe.match(name) is not None and not name.startswith(".")
+    return _SAFE_NAME.match(name) is not None and not name.startswith(".")
 
 
 @runtime_checkable
-class Moving(Protocol):
+class ReportsProgress(Protocol):
     """A shared folder whose operations can take long: it calls `moved` at each step of them."""
 
-    moved: Callable[[], object]
+    on_progress: Callable[[], object]
 
 
-def smallest(
-    names: Iterable[str], names_max: int, rank: Rank | None, is_shown: Callable[[str], bool]
+def select_names(
+    names: Iterable[str], names_max: int, rank: Rank | None, is_visible: Callable[[str], bool]
 ) -> list[str]:
     """What a listing shows of the names in a folder (SHARE-3): a flood costs time, never memory."""
     if rank is None:
-        return _first(filter(is_shown, names), names_max)
+        return _take_smallest(filter(is_visible, names), names_max)
     ranked = (
-        (place, name) for name in names if (place := rank(name)) is not None and is_shown(name)
+        (place, name) for name in names if (place := rank(name)) is not None and is_visible(name)
     )
-    return [name for _, name in _first(ranked, names_max)]
+    return [name for _, name in _take_smallest(ranked, names_max)]
 
 
-def _first(values: Iterator[Any], count: int) -> list[Any]:
+def _take_smallest(values: Iterator[Any], count: int) -> list[Any]:
     """So many of the smallest, in order."""
     some = sorted(islice(values, count))
     if len(some) < count:

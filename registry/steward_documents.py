@@ -15,14 +15,14 @@ if TYPE_CHECKING:
     from protocol.governance.authority import StewardDocument
 
 FOLDERS = (layout.CHARTER, layout.ORDERS)
-Is = Callable[[str], bool]
-_IS_OURS: tuple[Is, ...] = (layout.is_document_file, layout.is_order_file)
+NameFilter = Callable[[str], bool]
+_DOCUMENT_FILTERS: tuple[NameFilter, ...] = (layout.is_document_file, layout.is_order_file)
 
-names_max = 4_096
-leftovers_max = 100  # cleared at each signing, should somebody make a flood of them
+MAX_LISTED_NAMES = 4_096
+MAX_REMOVED_TEMPORARIES = 100  # cleared at each signing, should somebody make a flood of them
 
 
-def make_folders(share: Share) -> None:
+def create_network_folders(share: Share) -> None:
     """The folders of a new network; everyone may create files in them, and remove only its own."""
     for folder in (layout.CHARTER, layout.ORDERS, layout.PEERS):
         share.make_folder(folder, shared=True)
@@ -36,7 +36,7 @@ def fetch_marker(share: Share) -> bytes:
     try:
         return share.read(layout.MARKER, layout.MARKER_BYTES_MAX)
     except MissingError as error:
-        if not share.names("", 1):
+        if not share.list_names("", 1):
             raise ShareUnavailableError(
                 "the folder is empty, as a mount point is while its drive is away;"
                 " mount the drive and try again"
@@ -47,54 +47,58 @@ def fetch_marker(share: Share) -> bytes:
         ) from error
 
 
-def documents(share: Share) -> Iterator[str]:
+def iter_document_paths(share: Share) -> Iterator[str]:
     """The paths of all files in `charter/` and `orders/` that are named like documents.
 
     However many there are, with no more than `names_max` names in memory: whoever knows no document
     yet, or signs the next one, must have seen all, and nobody's crowd may keep it from that.
     ShareUnavailableError where one of the folders cannot be listed.
     """
-    return _all(share, _IS_OURS)
+    return _iter_paths(share, _DOCUMENT_FILTERS)
 
 
-def listed(share: Share, names_max: int, rank: Rank) -> list[str]:
+def list_document_paths(share: Share, names_max: int, rank: Rank) -> list[str]:
     """The same, but no more of each folder than `names_max` paths, those that `rank` puts first."""
-    return _listed(share, names_max, rank, _IS_OURS)
+    return _list_ranked_paths(share, names_max, rank, _DOCUMENT_FILTERS)
 
 
-def parts(share: Share) -> Iterator[str]:
+def iter_partial_document_paths(share: Share) -> Iterator[str]:
     """The paths of all documents that wait for more signatures, in the same way."""
-    return _all(share, (layout.is_part_file, layout.is_part_file))
+    return _iter_paths(share, (layout.is_partial_document_file, layout.is_partial_document_file))
 
 
-def _all(share: Share, forms: tuple[Is, ...]) -> Iterator[str]:
-    for folder, is_ours in zip(FOLDERS, forms, strict=True):
+def _iter_paths(share: Share, name_filters: tuple[NameFilter, ...]) -> Iterator[str]:
+    for folder, is_ours in zip(FOLDERS, name_filters, strict=True):
         found = [""]
         while found:
 
             def later(path: str, last: str = found[-1]) -> str | None:
                 return path if path > last else None
 
-            found = _names(share, folder, names_max, later, is_ours)
+            found = _list_folder_paths(share, folder, MAX_LISTED_NAMES, later, is_ours)
             yield from found
-            if len(found) < names_max:
+            if len(found) < MAX_LISTED_NAMES:
                 break
 
 
-def _listed(share: Share, names_max: int, rank: Rank, forms: tuple[Is, ...]) -> list[str]:
+def _list_ranked_paths(
+    share: Share, names_max: int, rank: Rank, name_filters: tuple[NameFilter, ...]
+) -> list[str]:
     found: list[str] = []
-    for folder, is_ours in zip(FOLDERS, forms, strict=True):
-        found += _names(share, folder, names_max, rank, is_ours)
+    for folder, is_ours in zip(FOLDERS, name_filters, strict=True):
+        found += _list_folder_paths(share, folder, names_max, rank, is_ours)
     return found
 
 
-def _names(share: Share, folder: str, names_max: int, rank: Rank, is_ours: Is) -> list[str]:
+def _list_folder_paths(
+    share: Share, folder: str, names_max: int, rank: Rank, name_filter: NameFilter
+) -> list[str]:
     def place(name: str) -> Any:
-        return rank(f"{folder}/{name}") if is_ours(name) else None
+        return rank(f"{folder}/{name}") if name_filter(name) else None
 
     try:
         try:
-            names = share.names(folder, names_max, place)
+            names = share.list_names(folder, names_max, place)
         except MissingError:  # somebody deleted it; whoever knows what was in it puts that back
             fetch_marker(share)
             share.make_folder(folder, shared=True)
@@ -112,7 +116,7 @@ def fetch_document(share: Share, path: str) -> bytes:
     return share.read(path, limits.steward_bytes_max)
 
 
-def shows(share: Share, document: StewardDocument) -> bool:
+def is_published(share: Share, document: StewardDocument) -> bool:
     """Whether just these bytes stand where everybody looks for the document."""
     path = layout.document_path(document.type, document.number, document.digest)
     with suppress(ShareError):
@@ -120,49 +124,49 @@ def shows(share: Share, document: StewardDocument) -> bool:
     return False
 
 
-def place_document(share: Share, document: StewardDocument) -> None:
+def publish_document(share: Share, document: StewardDocument) -> None:
     """Put a steward document where everybody looks for it."""
     path = layout.document_path(document.type, document.number, document.digest)
-    share.place(path, document.data)
+    share.write(path, document.data)
 
 
-def place_missing(share: Share, several: Iterable[StewardDocument]) -> None:
+def publish_missing_documents(share: Share, documents: Iterable[StewardDocument]) -> None:
     """Place those that the shared folder does not show."""
-    for document in several:
-        if not shows(share, document):
-            place_document(share, document)
+    for document in documents:
+        if not is_published(share, document):
+            publish_document(share, document)
 
 
-def place_part(share: Share, part: StewardDocument) -> None:
+def publish_partial_document(share: Share, part: StewardDocument) -> None:
     """Put a document with the signature of one steward where the others look for it."""
     (key,) = part.keys
-    share.place(layout.part_path(part.type, part.number, part.digest, key), part.data)
+    share.write(layout.partial_document_path(part.type, part.number, part.digest, key), part.data)
 
 
-def clear_parts(share: Share, document: StewardDocument) -> None:
+def remove_partial_documents(share: Share, document: StewardDocument) -> None:
     """The parts of a document go, where they can: it stands there whole, or is given up."""
     path = layout.document_path(document.type, document.number, document.digest)
     folder, _, name = path.rpartition("/")
     start = name.removesuffix("json")
 
     def place(name: str) -> str | None:
-        return name if name.startswith(start) and layout.is_part_file(name) else None
+        return name if name.startswith(start) and layout.is_partial_document_file(name) else None
 
     with suppress(ShareError):
-        for part in share.names(folder, names_max, place):
+        for part in share.list_names(folder, MAX_LISTED_NAMES, place):
             with suppress(ShareError):  # whoever may not remove it leaves it, and nobody reads it
                 share.remove(f"{folder}/{part}")
 
 
-def clear_leftovers(share: Share, steward: str) -> None:
+def remove_temporary_files(share: Share, steward: str) -> None:
     """What a death of this steward's program left half written goes, where that can be."""
     for folder in FOLDERS:
         left: list[str] = []
 
         def note(name: str, left: list[str] = left) -> None:
-            if layout.is_temporary(name, steward) and len(left) < leftovers_max:
+            if layout.is_temporary(name, steward) and len(left) < MAX_REMOVED_TEMPORARIES:
                 left.append(name)
 
         with suppress(ShareError):  # it harms nobody
-            share.names(folder, 1, note)
-            share.clear(folder, left)
+            share.list_names(folder, 1, note)
+            share.remove_many(folder, left)

@@ -14,7 +14,7 @@ from typing import Any
 from xml.etree import ElementTree
 
 Minutes = frozenset[int]
-OfDay = Callable[[date], Minutes]
+MinutesByDay = Callable[[date], Minutes]
 FIRST = date(2027, 1, 1)  # two years with a leap day in them
 DAYS = [FIRST + timedelta(days=n) for n in range(731)]
 NOTHING: Minutes = frozenset()
@@ -22,29 +22,31 @@ WEEKDAYS = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")
 NAMESPACE = "{http://schemas.microsoft.com/windows/2004/02/mit/task}"
 
 
-def weekday(day: date) -> int:
+def cron_weekday(day: date) -> int:
     """0 is Sunday."""
     return day.isoweekday() % 7
 
 
-def by_croniter(cron: str) -> OfDay:
+def evaluate_croniter(cron: str) -> MinutesByDay:
     """The minutes of each of `DAYS`: croniter is asked for the days and the times of a day."""
     minute, hour, rest = cron.split(None, 2)
-    days, times = _days(rest), _minutes(f"{minute} {hour}")
+    days, times = _matching_days(rest), _matching_minutes(f"{minute} {hour}")
     return lambda day: times if day in days else NOTHING
 
 
 @lru_cache(maxsize=1_000)  # croniter takes long, and most expressions mean every day
-def _days(rest: str) -> frozenset[date]:
-    return frozenset(at.date() for at in beats(f"0 0 {rest}", FIRST, DAYS[-1]))
+def _matching_days(rest: str) -> frozenset[date]:
+    return frozenset(at.date() for at in list_run_times(f"0 0 {rest}", FIRST, DAYS[-1]))
 
 
 @lru_cache(maxsize=1_000)
-def _minutes(times: str) -> Minutes:
-    return frozenset(at.hour * 60 + at.minute for at in beats(f"{times} * * *", FIRST, FIRST))
+def _matching_minutes(times: str) -> Minutes:
+    return frozenset(
+        at.hour * 60 + at.minute for at in list_run_times(f"{times} * * *", FIRST, FIRST)
+    )
 
 
-def beats(cron: str, first: date, last: date) -> Iterator[datetime]:
+def list_run_times(cron: str, first: date, last: date) -> Iterator[datetime]:
     """Every beat from the first to the last day, as croniter says."""
     from croniter import croniter
 
@@ -55,7 +57,7 @@ def beats(cron: str, first: date, last: date) -> Iterator[datetime]:
         yield at
 
 
-def by_crontab(lines: Iterable[str]) -> OfDay:
+def evaluate_crontab(lines: Iterable[str]) -> MinutesByDay:
     """crontab(5) of Vixie's cron: a day field that begins with `*` makes the other one decide."""
     parts = [line.split(None, 5)[:5] for line in lines]
 
@@ -63,16 +65,16 @@ def by_crontab(lines: Iterable[str]) -> OfDay:
         found = []
         for minute, hour, mday, month, wday in parts:
             dom = day.day in _cron_field(mday, 1, 31)
-            dow = weekday(day) in _cron_field(wday, 0, 6)
+            dow = cron_weekday(day) in _cron_field(wday, 0, 6)
             both = mday.startswith("*") or wday.startswith("*")
             if (dom and dow if both else dom or dow) and day.month in _cron_field(month, 1, 12):
-                found.append(_times(_cron_field(hour, 0, 23), _cron_field(minute, 0, 59)))
-        return _together(found)
+                found.append(_combine_times(_cron_field(hour, 0, 23), _cron_field(minute, 0, 59)))
+        return _union_minutes(found)
 
     return of
 
 
-def by_systemd(lines: Iterable[str]) -> OfDay:
+def evaluate_systemd(lines: Iterable[str]) -> MinutesByDay:
     """systemd.time(7): every part of a line must match; the lines of a timer are alternatives."""
     form = re.compile(r"(?:([A-Z]\S+) )?\*-(\S+)-(\S+) (\S+):(\S+):00(?: \S+)?").fullmatch
     parts = []
@@ -86,21 +88,21 @@ def by_systemd(lines: Iterable[str]) -> OfDay:
                 {WEEKDAYS.index(name) for name in names},
                 _systemd_field(month, 1, 12),
                 _systemd_field(mday, 1, 31),
-                _times(_systemd_field(hour, 0, 23), _systemd_field(minute, 0, 59)),
+                _combine_times(_systemd_field(hour, 0, 23), _systemd_field(minute, 0, 59)),
             )
         )
 
     def of(day: date) -> Minutes:
-        return _together(
+        return _union_minutes(
             times
             for wdays, months, mdays, times in parts
-            if weekday(day) in wdays and day.month in months and day.day in mdays
+            if cron_weekday(day) in wdays and day.month in months and day.day in mdays
         )
 
     return of
 
 
-def by_launchd(entries: Sequence[Mapping[str, int]]) -> OfDay:
+def evaluate_launchd(entries: Sequence[Mapping[str, int]]) -> MinutesByDay:
     """launchd-842, core.c, calendarinterval_setalarm.
 
     A weekday without a day makes launchd forget the month; with a day either of them counts.
@@ -111,52 +113,52 @@ def by_launchd(entries: Sequence[Mapping[str, int]]) -> OfDay:
         hours = [entry["Hour"]] if "Hour" in entry else range(24)
         minutes = [entry["Minute"]] if "Minute" in entry else range(60)
         key = entry.get("Month"), entry.get("Day"), entry.get("Weekday")
-        groups.setdefault(key, set()).update(_times(hours, minutes))
+        groups.setdefault(key, set()).update(_combine_times(hours, minutes))
     parts = {key: frozenset(times) for key, times in groups.items()}
 
     def fits(day: date, month: int | None, mday: int | None, wday: int | None) -> bool:
         by_date = month in (None, day.month) and mday in (None, day.day)
         if wday is None:
             return by_date
-        by_week = wday % 7 == weekday(day)
+        by_week = wday % 7 == cron_weekday(day)
         return by_week if mday is None else by_week or by_date
 
     def of(day: date) -> Minutes:
-        return _together(times for key, times in parts.items() if fits(day, *key))
+        return _union_minutes(times for key, times in parts.items() if fits(day, *key))
 
     return of
 
 
-def by_windows(document: str) -> OfDay:
+def evaluate_windows(document: str) -> MinutesByDay:
     """[MS-TSCH] 2.5.3: each trigger begins at a time of its days and is repeated for a while."""
     root = ElementTree.fromstring(document.partition("\n")[2])
     parts = []
     for trigger in root.iterfind(f".//{NAMESPACE}CalendarTrigger"):
-        start = datetime.fromisoformat(_text(trigger, "StartBoundary"))
+        start = datetime.fromisoformat(_read_text(trigger, "StartBoundary"))
         assert start.date() < FIRST
         step, until = 1, 0.0
         if trigger.find(f"{NAMESPACE}Repetition") is not None:
-            step = int(_duration(_text(trigger, "Repetition/Interval")))
-            until = _duration(_text(trigger, "Repetition/Duration"))
+            step = int(_parse_minutes(_read_text(trigger, "Repetition/Interval")))
+            until = _parse_minutes(_read_text(trigger, "Repetition/Duration"))
             assert until >= step
             assert until % step  # at the end of its duration nobody knows whether it beats
         first = start.hour * 60 + start.minute
         times = frozenset(range(first, first + int(until) + 1, step))
         assert max(times) < 24 * 60
         parts.append((_windows_days(trigger), times))
-    return lambda day: _together(times for fits, times in parts if fits(day))
+    return lambda day: _union_minutes(times for fits, times in parts if fits(day))
 
 
 def _windows_days(trigger: Any) -> Callable[[date], bool]:
     day = trigger[-1]
     kind = day.tag.removeprefix(NAMESPACE)
     if kind == "ScheduleByDay":
-        assert _text(day, "DaysInterval") == "1"
+        assert _read_text(day, "DaysInterval") == "1"
         return lambda at: True
     months = {e.tag.removeprefix(NAMESPACE) for e in day.iterfind(f"{NAMESPACE}Months/*")}
     wdays = {e.tag.removeprefix(NAMESPACE) for e in day.iterfind(f"{NAMESPACE}DaysOfWeek/*")}
     if kind == "ScheduleByWeek":
-        assert _text(day, "WeeksInterval") == "1"
+        assert _read_text(day, "WeeksInterval") == "1"
         return lambda at: f"{at:%A}" in wdays
     if kind == "ScheduleByMonth":
         days = {int(e.text) for e in day.iterfind(f"{NAMESPACE}DaysOfMonth/{NAMESPACE}Day")}
@@ -173,20 +175,20 @@ def _windows_days(trigger: Any) -> Callable[[date], bool]:
     return fits
 
 
-def _together(some: Iterable[Minutes]) -> Minutes:
+def _union_minutes(minute_sets: Iterable[Minutes]) -> Minutes:
     """Their union; of one that one, for a day may have 1440 minutes."""
-    found = list(some)
+    found = list(minute_sets)
     return found[0] if len(found) == 1 else NOTHING.union(*found)
 
 
-def _text(parent: Any, path: str) -> str:
+def _read_text(parent: Any, path: str) -> str:
     found = parent.find("/".join(NAMESPACE + part for part in path.split("/")))
     assert found is not None
     assert found.text
     return str(found.text)
 
 
-def _duration(text: str) -> float:
+def _parse_minutes(text: str) -> float:
     """Minutes."""
     found = re.fullmatch(r"PT(\d+)M(?:(\d+)S)?", text)
     assert found is not None, text
@@ -217,10 +219,10 @@ def _systemd_field(text: str, low: int, high: int) -> frozenset[int]:
     return frozenset(found)
 
 
-def _times(hours: Iterable[int], minutes: Iterable[int]) -> Minutes:
-    return _product(frozenset(hours), frozenset(minutes))
+def _combine_times(hours: Iterable[int], minutes: Iterable[int]) -> Minutes:
+    return _cached_product(frozenset(hours), frozenset(minutes))
 
 
 @lru_cache(maxsize=1_000)
-def _product(hours: frozenset[int], minutes: frozenset[int]) -> Minutes:
+def _cached_product(hours: frozenset[int], minutes: frozenset[int]) -> Minutes:
     return frozenset(hour * 60 + minute for hour in hours for minute in minutes)

@@ -20,23 +20,25 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from peer.demo.servers import Servers
+from peer.demo.servers import LocalNatsServers
 from protocol.errors import UsageError
 
 
-def started(folder: Path, count: int = 1, more: str = "") -> Servers:
+def start_servers(folder: Path, count: int = 1, extra_config: str = "") -> LocalNatsServers:
     """See `Servers`; whoever calls has to close them."""
     pytest.importorskip("nats")
     try:
-        return Servers(str(folder), count, more)
+        return LocalNatsServers(str(folder), count, extra_config)
     except UsageError as error:
         pytest.skip(str(error))
 
 
 @contextmanager
-def servers(folder: Path, count: int = 1, more: str = "") -> Iterator[Servers]:
+def running_servers(
+    folder: Path, count: int = 1, extra_config: str = ""
+) -> Iterator[LocalNatsServers]:
     """The same, for as long as they are needed."""
-    some = started(folder, count, more)
+    some = start_servers(folder, count, extra_config)
     try:
         yield some
     finally:
@@ -44,16 +46,16 @@ def servers(folder: Path, count: int = 1, more: str = "") -> Iterator[Servers]:
 
 
 @lru_cache(maxsize=1)
-def one_server() -> Servers:
+def get_shared_server() -> LocalNatsServers:
     """The server that all tests of a process share, each with a stream of its own."""
     folder = Path(tempfile.mkdtemp(prefix="nats-"))
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    server = started(folder)
+    server = start_servers(folder)
     atexit.register(server.close)  # before that
     return server
 
 
-def certificate(file: Path) -> str:
+def write_certificate(file: Path) -> str:
     """A new key and its own certificate for this machine, in one file."""
     key, name = Ed25519PrivateKey.generate(), x509.Name.from_rfc4514_string(f"CN={file.stem}")
     since, until = (datetime(year, 1, 1, tzinfo=UTC) for year in (2000, 2200))
@@ -65,7 +67,7 @@ def certificate(file: Path) -> str:
     return str(file)
 
 
-def operator(creds: Path) -> str:
+def build_operator_config(creds: Path) -> str:
     """Lines for a server that lets in one user alone, whose credentials are written to a file."""
     keys = {who: Ed25519PrivateKey.generate() for who in ("O", "A", "A-system", "U")}
 

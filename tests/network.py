@@ -25,48 +25,58 @@ from typing import Any
 
 from peer.core import keys
 from peer.core.context import Context, open_peer
-from peer.core.report import Report
+from peer.core.report import TickReport
 from peer.core.share import open_share
-from peer.delivery.card import CARD
-from peer.delivery.own_epochs import begin_epoch, known_epochs
+from peer.delivery.card import CARD_VERSION
+from peer.delivery.own_epochs import start_new_epoch
+from peer.delivery.own_epochs import load_epoch_history
 from peer.governance.verify import open_marker
-from peer.mail.send import Sent, send
-from peer.membership.join import join
-from peer.stewards.admission import admit
+from peer.mail.send import Sent
+from peer.mail.send import send_items
+from peer.membership.join import join_network
+from peer.stewards.admission import admit_peer
 from peer.stewards.create_network import create_network
-from peer.stewards.halts import halt, resume
-from peer.stewards.known import Known, gather_documents
-from peer.stewards.signed_documents import DocumentFolder
-from peer.stewards.signing import Signing
+from peer.stewards.halts import sign_halt
+from peer.stewards.halts import sign_resume
+from peer.stewards.known import DocumentCatalog
+from peer.stewards.known import build_catalog
+from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.signing import SigningSession
 from peer.storage import Home
 from peer.storage.database import Database
-from peer.storage.messages import Message
-from peer.storage.paths import Identity, choose
+from peer.storage.messages import StoredMessage
+from peer.storage.paths import Identity
+from peer.storage.paths import select_identity
 from peer.tick import dispatch
-from peer.tick.session import tick
+from peer.tick.session import run_tick
 from protocol import HOUR_MS, canonical, self_signed
 from protocol.effect import Effect
-from protocol.encryption import opener_of
+from protocol.encryption import derive_decryption_key
 from protocol.errors import NotFoundError
 from protocol.governance import authority
 from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import (
-    STEWARD,
-    Budget,
-    Charter,
-    KeyState,
-    Linked,
-    Member,
-    MemberKey,
-    Role,
-    Root,
-    Roster,
-    Rule,
-    Steward,
-)
+from protocol.governance.documents import STEWARD_ROLE
+from protocol.governance.documents import Budget
+from protocol.governance.documents import Charter
+from protocol.governance.documents import KeyState
+from protocol.governance.documents import LinkedCluster
+from protocol.governance.documents import Member
+from protocol.governance.documents import MemberKey
+from protocol.governance.documents import Role
+from protocol.governance.documents import Root
+from protocol.governance.documents import Roster
+from protocol.governance.documents import Rule
+from protocol.governance.documents import Steward
 from protocol.governance.trust import ROLES, StewardBody
-from protocol.messages import KINDS, Body, Head, Insight, Note, compose
-from protocol.page import ALL, Header, form_page
+from protocol.messages import BODY_TYPES_BY_KIND
+from protocol.messages import Body
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import Note
+from protocol.messages import build_item
+from protocol.page import ALL
+from protocol.page import PageHeader
+from protocol.page import build_page
 from protocol.self_signed import Card
 from protocol.signing import Signer
 from registry import layout, peer_folder, steward_documents
@@ -77,11 +87,11 @@ from registry.share import Share
 from tests import homes
 
 CLUSTER = "lab.eu"
-FIVE = ("core", "librarian", "scout", "smith", "warden")
+FIVE_PEERS = ("core", "librarian", "scout", "smith", "warden")
 SIX_HOURS_MS = 6 * HOUR_MS
 DAY_MS = 24 * HOUR_MS
 START_MS = 1_790_000_000_000
-WRITES = ("place", "remove", "make_folder")
+WRITE_OPERATIONS = ("place", "remove", "make_folder")
 
 
 class FakeClock:
@@ -98,15 +108,15 @@ class FakeClock:
     def monotonic_ms(self) -> int:
         return self.monotonic
 
-    def boot(self) -> str:
+    def boot_id(self) -> str:
         return f"boot-{self.boots}"
 
-    def go(self, ms: int) -> None:
+    def advance(self, ms: int) -> None:
         """Time goes by."""
         self.wall += ms
         self.monotonic += ms
 
-    def jump(self, ms: int) -> None:
+    def shift_wall_clock(self, ms: int) -> None:
         """The wall clock is set; no time goes by."""
         self.wall += ms
 
@@ -123,7 +133,7 @@ class SeededEntropy:
     def __init__(self, *seed: object) -> None:
         self._random = random.Random(repr(seed))
 
-    def draw(self, size: int) -> bytes:
+    def random_bytes(self, size: int) -> bytes:
         return self._random.randbytes(size)
 
     def __deepcopy__(self, memo: object) -> SeededEntropy:
@@ -136,35 +146,35 @@ class SeededEntropy:
 class DocumentList(list[StewardDocument]):
     """A steward's shelf in memory."""
 
-    def keep(self, document: StewardDocument) -> None:
+    def store(self, document: StewardDocument) -> None:
         self.append(document)
 
-    def everything(self) -> list[bytes]:
+    def read_all(self) -> list[bytes]:
         return [document.data for document in self]
 
 
-class MemorySigning(Signing):
+class MemorySigning(SigningSession):
     """A steward whose shelf is a list, so that founding a network touches no disk."""
 
     archive: DocumentList
 
-    def known(self) -> Known:
+    def load_catalog(self) -> DocumentCatalog:
         """As his shelf alone says it: tests do to the share what they like."""
         nothing = MemoryShare()
-        steward_documents.make_folders(nothing)
+        steward_documents.create_network_folders(nothing)
         _, first = open_marker(steward_documents.fetch_marker(self.share), self.identity.network)
-        return gather_documents(self.archive.everything(), nothing, first, self.clock.wall_ms())
+        return build_catalog(self.archive.read_all(), nothing, first, self.clock.wall_ms())
 
-    def signed(self, body: StewardBody) -> StewardDocument:
+    def sign_unpublished(self, body: StewardBody) -> StewardDocument:
         """A signed document that only this desk knows."""
         data = authority.sign_document(body, self.identity.network, self.unlock())
-        document = authority.open_steward_document(data, self.known().trust)
+        document = authority.verify_non_root_document(data, self.load_catalog().trust)
         self.archive.append(document)
         return document
 
     def place(self, document: StewardDocument) -> None:
         """Put a document where everybody looks for it."""
-        steward_documents.place_document(self.share, document)
+        steward_documents.publish_document(self.share, document)
 
 
 class Network:
@@ -178,7 +188,7 @@ class Network:
         self.memory = MemoryShare()
         self.clock = FakeClock()
         self.entropy = SeededEntropy("network", seed)
-        self.steward = Signer(self.entropy.draw(32))
+        self.steward = Signer(self.entropy.random_bytes(32))
         self.peers: dict[str, Context] = {}
         self.encryption: dict[str, str] = {}  # by the key that signs
         self.roles: dict[str, tuple[str, ...]] = {}
@@ -186,13 +196,13 @@ class Network:
         self.mailboxes: set[str] = set()  # members that are mailboxes of stewards
         self.holders: dict[str, int] = {}  # how often a name was given to another holder
         self.next_beat_ms = SIX_HOURS_MS
-        self._found()
+        self._create_network()
         for name in names:
-            self.add(name)
+            self.add_peer(name)
         if names:
-            self.roster({name: {self.peers[name].signer.key: "active"} for name in names})
+            self.sign_roster({name: {self.peers[name].signer.key: "active"} for name in names})
 
-    def _found(self) -> None:
+    def _create_network(self) -> None:
         now = self.clock.wall_ms()
         root = Root(
             version=1,
@@ -200,22 +210,22 @@ class Network:
             stewards=(Steward(name="kay", key=self.steward.key),),
             roles=tuple(Role(role=role, keys=(self.steward.key,)) for role in ROLES),
         )
-        self.root = authority.open_root(authority.sign_document(root, "", self.steward))
+        self.root = authority.verify_first_root(authority.sign_document(root, "", self.steward))
         self.network = self.root.digest
-        self.signing = self._signing()
-        steward_documents.make_folders(self.memory)
+        self.signing = self._make_signing()
+        steward_documents.create_network_folders(self.memory)
         self.marker = canonical.encode(
             {"cluster": self.cluster, "root": canonical.decode(self.root.data)}
         )
-        self.memory.place(layout.MARKER, self.marker)
+        self.memory.write(layout.MARKER, self.marker)
         self.signing.place(self.root)
         self.signing.sign(Charter(network=self.network, version=1, at=now))
         self.signing.sign(Roster(network=self.network, cluster=self.cluster, version=1, at=now))
 
-    def _signing(self, archive: Iterable[StewardDocument] = ()) -> MemorySigning:
+    def _make_signing(self, archive: Iterable[StewardDocument] = ()) -> MemorySigning:
         return MemorySigning(
             home="",
-            identity=self._identity("kay", self.steward),
+            identity=self._make_identity("kay", self.steward),
             archive=DocumentList(archive),
             share=self.memory,
             clock=self.clock,
@@ -223,7 +233,7 @@ class Network:
             unlock=lambda: self.steward,
         )
 
-    def _identity(self, name: str, signer: Signer) -> Identity:
+    def _make_identity(self, name: str, signer: Signer) -> Identity:
         return Identity(
             name=name, cluster=self.cluster, network=self.network, share="memory", key=signer.key
         )
@@ -237,7 +247,7 @@ class Network:
         other.entropy = copy.deepcopy(self.entropy)
         other.encryption = self.encryption.copy()
         other.mailboxes, other.holders = self.mailboxes.copy(), self.holders.copy()
-        other.signing = other._signing(self.signing.archive)
+        other.signing = other._make_signing(self.signing.archive)
         other.peers = {
             name: Context(
                 identity=peer.identity,
@@ -248,7 +258,7 @@ class Network:
                 entropy=copy.deepcopy(peer.entropy),
                 next_beat_ms=peer.next_beat_ms,
                 next_signer=peer.next_signer,
-                opened_blobs=copy.deepcopy(peer.blobs),
+                cached_blobs=copy.deepcopy(peer.blobs),
             )
             for name, peer in self.peers.items()
         }
@@ -256,25 +266,25 @@ class Network:
 
     # ------------------------------------------------------------------------------ membership
 
-    def add(self, name: str) -> Context:
+    def add_peer(self, name: str) -> Context:
         """A peer with its folders and its card on the share; not admitted yet."""
         entropy = SeededEntropy(name, self.seed, len(self.peers), self.holders.get(name, 0))
-        signer = Signer(entropy.draw(32))
-        home = homes.new_home(entropy.draw, self.root, self.marker, self.clock.wall_ms())
-        homes.note(home, "card", CARD)
-        peer_folder.make_folders(self.memory, name)
-        self.encryption[signer.key] = opener_of(signer).key
+        signer = Signer(entropy.random_bytes(32))
+        home = homes.make_home(entropy.random_bytes, self.root, self.marker, self.clock.wall_ms())
+        homes.set_value(home, "card", CARD_VERSION)
+        peer_folder.ensure_peer_folders(self.memory, name)
+        self.encryption[signer.key] = derive_decryption_key(signer).key
         card = Card(
             network=self.network,
             name=name,
             cluster=self.cluster,
             key=signer.key,
             at=self.clock.wall_ms(),
-            encryption=opener_of(signer).key,
+            encryption=derive_decryption_key(signer).key,
         )
-        peer_folder.place_card(self.memory, name, self_signed.sign(card, signer))
+        peer_folder.write_card(self.memory, name, self_signed.sign_peer_document(card, signer))
         self.peers[name] = Context(
-            identity=self._identity(name, signer),
+            identity=self._make_identity(name, signer),
             home=home,
             share=self.memory,
             signer=signer,
@@ -284,11 +294,11 @@ class Network:
         )
         return self.peers[name]
 
-    def roster(
-        self, members: dict[str, dict[str, KeyState]], *, place: bool = True
+    def sign_roster(
+        self, members: dict[str, dict[str, KeyState]], *, publish: bool = True
     ) -> StewardDocument:
         """The next roster: names, and for each its keys and what they are."""
-        current = max(self.signing.documents("soma/roster/1"), key=lambda d: d.number)
+        current = max(self.signing.list_documents("soma/roster/1"), key=lambda d: d.number)
         listed = tuple(
             Member(
                 name=name,
@@ -296,12 +306,12 @@ class Network:
                     MemberKey(key=key, state=how, encryption=self.encryption.get(key))
                     for key, how in known.items()
                 ),
-                roles=(STEWARD,) if name in self.mailboxes else self.roles.get(name, ()),
+                roles=(STEWARD_ROLE,) if name in self.mailboxes else self.roles.get(name, ()),
                 reused=self.holders.get(name, 0),
             )
             for name, known in sorted(members.items())
         )
-        document = self.signing.signed(
+        document = self.signing.sign_unpublished(
             Roster(
                 network=self.network,
                 cluster=self.cluster,
@@ -310,26 +320,27 @@ class Network:
                 at=self.clock.wall_ms(),
                 members=listed,
                 linked=tuple(
-                    Linked(cluster=cluster, root=root) for cluster, root in self.linked.items()
+                    LinkedCluster(cluster=cluster, root=root)
+                    for cluster, root in self.linked.items()
                 )
                 or None,
             )
         )
-        if place:
+        if publish:
             self.signing.place(document)
         return document
 
-    def mailbox(self, *names: str) -> None:
+    def add_mailboxes(self, *names: str) -> None:
         """These become members that are mailboxes of stewards."""
         members = self.members()
         for name in names:
-            members[name] = {self.add(name).signer.key: "active"}
+            members[name] = {self.add_peer(name).signer.key: "active"}
             self.mailboxes.add(name)
-        self.roster(members)
+        self.sign_roster(members)
 
-    def charter(self, *rules: Rule, budgets: tuple[Budget, ...] = ()) -> StewardDocument:
+    def sign_charter(self, *rules: Rule, budgets: tuple[Budget, ...] = ()) -> StewardDocument:
         """The next charter of the network, with this policy."""
-        current = max(self.signing.documents("soma/charter/1"), key=lambda d: d.number)
+        current = max(self.signing.list_documents("soma/charter/1"), key=lambda d: d.number)
         return self.signing.sign(
             Charter(
                 network=self.network,
@@ -343,89 +354,97 @@ class Network:
 
     def members(self) -> dict[str, dict[str, KeyState]]:
         """What the newest roster says, in the form that `roster` takes."""
-        body = max(self.signing.documents("soma/roster/1"), key=lambda d: d.number).body
+        body = max(self.signing.list_documents("soma/roster/1"), key=lambda d: d.number).body
         assert isinstance(body, Roster)
         return {m.name: {key.key: key.state for key in m.keys} for m in body.members}
 
-    def rekey(self, name: str, old: KeyState = "retired") -> StewardDocument:
+    def rekey(self, name: str, old_key_state: KeyState = "retired") -> StewardDocument:
         """Give a peer another key in a new epoch, and say so in the roster."""
         peer, members = self.peers[name], self.members()
-        signer = Signer(peer.entropy.draw(32))
-        self.encryption[signer.key] = opener_of(signer).key
-        members[name] = dict.fromkeys(members[name], old) | {signer.key: "active"}
+        signer = Signer(peer.entropy.random_bytes(32))
+        self.encryption[signer.key] = derive_decryption_key(signer).key
+        members[name] = dict.fromkeys(members[name], old_key_state) | {signer.key: "active"}
         self.repair(name)
         peer = self.restart(name)
         peer.signer, peer.identity = signer, replace(peer.identity, key=signer.key)
-        return self.roster(members)
+        return self.sign_roster(members)
 
-    def reuse(self, name: str) -> StewardDocument:
+    def reuse_name(self, name: str) -> StewardDocument:
         """Give a name to another holder: a new home and key, and `admit --reuse`."""
         members = {known: keys for known, keys in self.members().items() if known != name}
         old = self.members()[name]
         self.holders[name] = self.holders.get(name, 0) + 1
-        peer = self.add(name)
+        peer = self.add_peer(name)
         lost: dict[str, KeyState] = dict.fromkeys(old, "compromised")
         members[name] = lost | {peer.signer.key: "active"}
-        return self.roster(members)
+        return self.sign_roster(members)
 
-    def admit_next(self, name: str, old: KeyState = "retired") -> StewardDocument:
+    def admit_next_key(self, name: str, old_key_state: KeyState = "retired") -> StewardDocument:
         """A peer has asked for another key, and a steward has admitted it."""
         peer, members = self.peers[name], self.members()
-        peer.next_signer = Signer(peer.entropy.draw(32))
-        self.encryption[peer.next_signer.key] = opener_of(peer.next_signer).key
-        members[name] = dict.fromkeys(members[name], old) | {peer.next_signer.key: "active"}
-        return self.roster(members)
+        peer.next_signer = Signer(peer.entropy.random_bytes(32))
+        self.encryption[peer.next_signer.key] = derive_decryption_key(peer.next_signer).key
+        members[name] = dict.fromkeys(members[name], old_key_state) | {
+            peer.next_signer.key: "active"
+        }
+        return self.sign_roster(members)
 
     def repair(self, name: str) -> int:
         """What `repair.repair` does to a sound home; how many items wait again."""
         peer = self.peers[name]
-        lives = known_epochs(self.memory, peer.identity)
-        return begin_epoch(peer.home, lives, peer.clock, peer.entropy)[1]
+        lives = load_epoch_history(self.memory, peer.identity)
+        return start_new_epoch(peer.home, lives, peer.clock, peer.entropy)[1]
 
     # ------------------------------------------------------------------------------ doing
 
-    def tick(self, name: str, *faults: Fault) -> Report:
+    def tick(self, name: str, *faults: Fault) -> TickReport:
         """One tick; faults happen to this one only."""
-        with self.faulty(name, *faults):
-            return tick(self.peers[name])
+        with self.inject_faults(name, *faults):
+            return run_tick(self.peers[name])
 
-    def tick_here(self, name: str) -> Report:
+    def tick_on_current_share(self, name: str) -> TickReport:
         """One tick over whatever share the peer has at the moment."""
-        return tick(self.peers[name])
+        return run_tick(self.peers[name])
 
-    def tick_on(self, name: str, share: Share) -> Report:
+    def tick_on_share(self, name: str, share: Share) -> TickReport:
         """One tick over another share, for instance another drive at the same path."""
         peer = self.peers[name]
         before, peer.share = peer.share, share
-        peer.looked.clear()
+        peer.last_polled_ms.clear()
         try:
-            return tick(peer)
+            return run_tick(peer)
         finally:
             peer.share = before
 
     def send(
-        self, author: str, to: str | Sequence[str], what: str | Body, *faults: Fault, **more: Any
+        self, author: str, to: str | Sequence[str], content: str | Body, *faults: Fault, **more: Any
     ) -> Sent:
         """Send a note, or a body; faults happen to this call only."""
-        body = Note(text=what) if isinstance(what, str) else what
-        with self.faulty(author, *faults):
-            return send(self.peers[author], [to] if isinstance(to, str) else to, [body], **more)
+        body = Note(text=content) if isinstance(content, str) else content
+        with self.inject_faults(author, *faults):
+            return send_items(
+                self.peers[author], [to] if isinstance(to, str) else to, [body], **more
+            )
 
-    def send_here(self, author: str, to: str | Sequence[str], what: str | Body) -> Sent:
+    def send_on_current_share(
+        self, author: str, to: str | Sequence[str], content: str | Body
+    ) -> Sent:
         """The same over whatever share the peer has at the moment."""
-        body = Note(text=what) if isinstance(what, str) else what
-        return send(self.peers[author], [to] if isinstance(to, str) else to, [body])
+        body = Note(text=content) if isinstance(content, str) else content
+        return send_items(self.peers[author], [to] if isinstance(to, str) else to, [body])
 
-    def round(self, times: int = 1, *, hours: float = 6, only: Iterable[str] = ()) -> list[Report]:
+    def run_rounds(
+        self, times: int = 1, *, hours: float = 6, only: Iterable[str] = ()
+    ) -> list[TickReport]:
         """Time goes by and everybody ticks, in the order of names, `times` times."""
         reports = []
         for _ in range(times):
-            self.clock.go(round(hours * HOUR_MS))
+            self.clock.advance(round(hours * HOUR_MS))
             reports += [self.tick(name) for name in only or sorted(self.peers)]
         return reports
 
     @contextmanager
-    def faulty(self, name: str, *faults: Fault) -> Iterator[FaultyShare]:
+    def inject_faults(self, name: str, *faults: Fault) -> Iterator[FaultyShare]:
         """The peer sees the share through these faults, and its calls are counted from zero."""
         peer = self.peers[name]
         before, share = peer.share, FaultyShare(self.memory, faults)
@@ -435,34 +454,34 @@ class Network:
         finally:
             peer.share = before
 
-    def calls(self, name: str, action: Callable[[], object]) -> list[tuple[str, str]]:
+    def record_calls(self, name: str, action: Callable[[], object]) -> list[tuple[str, str]]:
         """The calls of the share that an action of a peer makes, (operation, path)."""
-        with self.faulty(name) as share:
+        with self.inject_faults(name) as share:
             action()
         return [(call.op, call.path) for call in share.calls]
 
-    def writes(self, names: Iterable[str] = ()) -> list[tuple[str, str]]:
+    def record_round_writes(self, names: Iterable[str] = ()) -> list[tuple[str, str]]:
         """What a round of ticks writes to the share, heartbeats and canaries left out."""
         found: list[tuple[str, str]] = []
-        self.clock.go(SIX_HOURS_MS)
+        self.clock.advance(SIX_HOURS_MS)
         for name in names or sorted(self.peers):
-            with self.faulty(name) as share:
-                tick(self.peers[name])
+            with self.inject_faults(name) as share:
+                run_tick(self.peers[name])
             found += [
                 (op, path)
                 for op, path in share.calls
-                if op in WRITES and not path.endswith(("/heartbeat.json", "/canary"))
+                if op in WRITE_OPERATIONS and not path.endswith(("/heartbeat.json", "/canary"))
             ]
         return found
 
     def resume_all(self) -> None:
         """Lift every halt, if there is one."""
         with suppress(NotFoundError):
-            resume(self.signing, "*")
+            sign_resume(self.signing, "*")
 
-    def rest(self, rounds_max: int = 8) -> bool:
+    def run_until_idle(self, max_rounds: int = 8) -> bool:
         """Rounds of everybody until nothing is written but heartbeats; False: that never comes."""
-        return any(self.writes() == [] for _ in range(rounds_max))
+        return any(self.record_round_writes() == [] for _ in range(max_rounds))
 
     def restart(self, name: str, home: Home | None = None) -> Context:
         """A new process over the same home, or over another one (a restored backup)."""
@@ -473,21 +492,21 @@ class Network:
             share=self.memory,
             signer=old.signer,
             clock=old.clock,
-            entropy=SeededEntropy("restarted", name, old.entropy.draw(8)),
+            entropy=SeededEntropy("restarted", name, old.entropy.random_bytes(8)),
             next_beat_ms=old.next_beat_ms,
             next_signer=old.next_signer,
-            opened_blobs=old.blobs,
+            cached_blobs=old.blobs,
         )
         return self.peers[name]
 
-    def is_new(self, seen: set[bytes]) -> bool:
+    def record_state_if_new(self, seen: set[bytes]) -> bool:
         """Whether processes that begin now find other files or homes than those in `seen`.
 
         Who dies before a call that only reads leaves the same as who died one call earlier.
         """
-        found = hashlib.sha256(repr(self.memory.nodes("")).encode())
+        found = hashlib.sha256(repr(self.memory.get_folder_nodes("")).encode())
         for _, peer in sorted(self.peers.items()):
-            found.update(homes.image(peer))
+            found.update(homes.serialize_database(peer))
         before = len(seen)
         seen.add(found.digest())
         return len(seen) > before
@@ -498,34 +517,34 @@ class Network:
 
     # ------------------------------------------------------------------------------ looking
 
-    def messages(self, name: str) -> list[Message]:
+    def messages(self, name: str) -> list[StoredMessage]:
         """Everything that came to a peer and that a person would see."""
-        return homes.inbox(self.peers[name])
+        return homes.list_inbox(self.peers[name])
 
     def processed(self, name: str) -> list[str]:
         """What others wrote and this peer processed, messages and published items, sorted."""
-        return homes.processed(self.peers[name])
+        return homes.list_processed_texts(self.peers[name])
 
-    def concerns(self, name: str) -> list[str]:
+    def notice_keys(self, name: str) -> list[str]:
         """The keys of what a person should know."""
-        return [concern.key for concern in homes.concerns(self.peers[name])]
+        return [concern.key for concern in homes.list_notices(self.peers[name])]
 
-    def caught(self, name: str) -> list[tuple[str, str]]:
+    def quarantined(self, name: str) -> list[tuple[str, str]]:
         """(rule, path) of everything in a peer's quarantine, oldest first."""
-        return [(c.rule, c.file) for c in homes.quarantined(self.peers[name])]
+        return [(c.rule, c.file) for c in homes.list_quarantined(self.peers[name])]
 
-    def rules(self, name: str) -> set[str]:
+    def quarantine_rules(self, name: str) -> set[str]:
         """The rules in a peer's quarantine."""
-        return {rule for rule, _ in self.caught(name)}
+        return {rule for rule, _ in self.quarantined(name)}
 
-    def health(self, name: str) -> dict[str, str]:
+    def neighbour_states(self, name: str) -> dict[str, str]:
         """The state of every neighbour, as the last tick judged."""
-        return {n: row.state for n, row in homes.neighbours(self.peers[name]).items()}
+        return {n: row.state for n, row in homes.get_neighbours(self.peers[name]).items()}
 
-    def files(self, folder: str = "") -> list[str]:
+    def list_files(self, folder: str = "") -> list[str]:
         """Every path below a folder of the share where no folder stands, ascending."""
         found: list[str] = []
-        left = [(folder, self.memory.nodes(folder))]
+        left = [(folder, self.memory.get_folder_nodes(folder))]
         for where, nodes in left:
             for name, node in nodes.items():
                 path = f"{where}/{name}" if where else name
@@ -535,34 +554,36 @@ class Network:
                     found.append(path)
         return sorted(found)
 
-    def data(self, path: str) -> bytes:
+    def read_file(self, path: str) -> bytes:
         """The bytes of a file."""
         return self.memory.read(path, 1 << 30)
 
-    def open_pages(self, author: str, to: str) -> int:
+    def count_open_pages(self, author: str, to: str) -> int:
         """How many pages to a reader no receipt covers."""
         peer = self.peers[author]
-        return homes.open_pages(peer, peer.full(to))
+        return homes.count_open_pages(peer, peer.full_address(to))
 
-    def waiting(self, author: str, to: str) -> int:
+    def count_queued_items(self, author: str, to: str) -> int:
         """How many items for a reader are in no page yet."""
         peer = self.peers[author]
-        return homes.waiting(peer, ALL if to == ALL else peer.full(to))
+        return homes.count_waiting(peer, ALL if to == ALL else peer.full_address(to))
 
-    def receipt(self, reader: str, author: str) -> dict[str, Any]:
+    def read_receipt(self, recipient: str, author: str) -> dict[str, Any]:
         """The signed part of a receipt on the share."""
-        data = self.data(layout.receipt(reader, self.cluster, author))
+        data = self.read_file(layout.receipt_path(recipient, self.cluster, author))
         signed: dict[str, Any] = canonical.decode(data)["signed"]
         return signed
 
-    def heartbeat(self, name: str) -> dict[str, Any]:
+    def read_heartbeat(self, name: str) -> dict[str, Any]:
         """The signed part of a heartbeat on the share."""
-        signed: dict[str, Any] = canonical.decode(self.data(layout.heartbeat(name)))["signed"]
+        signed: dict[str, Any] = canonical.decode(self.read_file(layout.heartbeat_path(name)))[
+            "signed"
+        ]
         return signed
 
     # ------------------------------------------------------------------------------ forging
 
-    def page(
+    def forge_page(
         self,
         author: str,
         to: str,
@@ -575,46 +596,46 @@ class Network:
         """(name, bytes, digest) of a page signed as told, whatever its author's home says."""
         peer = self.peers[author]
         signer = signer or peer.signer
-        items = [t if isinstance(t, bytes) else self.item(author, t) for t in texts]
+        items = [t if isinstance(t, bytes) else self.forge_item(author, t) for t in texts]
         values = {
             "network": self.network,
             "author": peer.address,
             "key": signer.key,
-            "epoch": homes.epoch(peer),
-            "audience": ALL if to == ALL else peer.full(to),
+            "epoch": homes.get_epoch(peer),
+            "audience": ALL if to == ALL else peer.full_address(to),
             "seq": 1,
             "at": self.clock.wall_ms(),
             **header,
         }
-        digest, data = form_page(Header(**values), items, signer)
+        digest, data = build_page(PageHeader(**values), items, signer)
         return PageName(author, values["epoch"][:8], values["seq"]), data, digest
 
-    def drop(self, owner: str, name: PageName, data: bytes) -> str:
+    def put_in_inbox(self, owner: str, name: PageName, data: bytes) -> str:
         """Put a file into an inbox; its path."""
-        path = f"{layout.inbox(owner)}/{layout.message_file(name)}"
-        self.memory.place(path, data)
+        path = f"{layout.inbox_folder(owner)}/{layout.inbox_file_name(name)}"
+        self.memory.write(path, data)
         return path
 
-    def item(self, author: str, what: str | Body, /, **head: Any) -> bytes:
+    def forge_item(self, author: str, content: str | Body, /, **head: Any) -> bytes:
         """The bytes of an item, by default a note."""
-        body = Note(text=what) if isinstance(what, str) else what
+        body = Note(text=content) if isinstance(content, str) else content
         values = {
             "author": f"{author}@{self.cluster}",
             "kind": body.kind,
-            "salt": canonical.b32(self.entropy.draw(16)),
+            "salt": canonical.encode_base32(self.entropy.random_bytes(16)),
             "at": self.clock.wall_ms(),
             **head,
         }
-        return compose(Head(**values), body).data
+        return build_item(ItemHead(**values), body).data
 
 
 @contextmanager
-def counting() -> Iterator[Counter[tuple[str, str]]]:
+def count_handler_calls() -> Iterator[Counter[tuple[str, str]]]:
     """How often a handler saw each item of whatever kind: (address of the reader, item) → times."""
     seen: Counter[tuple[str, str]] = Counter()
 
     def wrap(handler: dispatch.Handler | None) -> dispatch.Handler:
-        def counted(received: dispatch.Received, view: dispatch.View) -> list[Effect]:
+        def counted(received: dispatch.Received, view: dispatch.HandlerView) -> list[Effect]:
             seen[(view.address, received.item.id)] += 1
             return [] if handler is None else handler(received, view)
 
@@ -622,7 +643,7 @@ def counting() -> Iterator[Counter[tuple[str, str]]]:
 
     before = dict(dispatch.HANDLERS)
     # What newcomers and mentors write by themselves is held to its own tests.
-    counted = KINDS.keys() - {"mentoring"}
+    counted = BODY_TYPES_BY_KIND.keys() - {"mentoring"}
     dispatch.HANDLERS.update({kind: wrap(before.get(kind)) for kind in sorted(counted)})
     try:
         yield seen
@@ -631,27 +652,27 @@ def counting() -> Iterator[Counter[tuple[str, str]]]:
         dispatch.HANDLERS.update(before)
 
 
-def insight(words: str, *topics: str) -> Insight:
+def make_insight(text: str, *topics: str) -> Insight:
     """A piece of knowledge."""
-    return Insight(text=words, topics=topics or ("metal",), confidence=900)
+    return Insight(text=text, topics=topics or ("metal",), confidence=900)
 
 
-def path_of(document: StewardDocument) -> str:
+def get_document_path(document: StewardDocument) -> str:
     """Where a steward document stands on the share."""
     return layout.document_path(document.type, document.number, document.digest)
 
 
-def denied(path: str, op: str | None = None) -> Fault:
+def deny_access(path: str, op: str | None = None) -> Fault:
     """Whoever asks has no permission there, for ever."""
     return Fault(name="denied", op=op, path=path, times=-1)
 
 
-def hidden(path: str) -> Fault:
+def hide_path(path: str) -> Fault:
     """Whoever asks does not see this path, for ever."""
     return Fault(name="hidden", path=path, times=-1)
 
 
-def failing(name: str, op: str | None = None, path: str | None = None) -> Fault:
+def fail_always(name: str, op: str | None = None, path: str | None = None) -> Fault:
     """A fault that happens to every matching call."""
     return Fault(name=name, op=op, path=path, times=-1)
 
@@ -673,7 +694,7 @@ class FolderNetwork:
             chance = SeededEntropy("founder")
             create_network(self.home, self.share, CLUSTER, "kay", None, self.clock, chance)
             return
-        template = _founded(tuple(self.names))
+        template = _build_template_folder(tuple(self.names))
         shutil.copytree(template, self.base, dirs_exist_ok=True)
         for file in (self.base / "home").glob("*/*/identity.json"):
             file.write_bytes(file.read_bytes().replace(bytes(template), bytes(self.base)))
@@ -690,13 +711,13 @@ class FolderNetwork:
         """The folder that they share."""
         return str(self.base / "share")
 
-    def signing(self) -> Signing:
+    def signing(self) -> SigningSession:
         """The steward at work."""
-        folder, identity = choose(self.home, "stewards", None, None)
-        return Signing(
+        folder, identity = select_identity(self.home, "stewards", None, None)
+        return SigningSession(
             home=self.home,
             identity=identity,
-            archive=DocumentFolder(folder),
+            archive=FolderArchive(folder),
             share=open_share(self.share, "kay"),
             clock=self.clock,
             entropy=SeededEntropy("desk", self.clock.wall),
@@ -705,7 +726,7 @@ class FolderNetwork:
 
     def open(self, name: str) -> Context:
         """The peer as a new process would open it."""
-        folder, identity = choose(self.home, "peers", name, None)
+        folder, identity = select_identity(self.home, "peers", name, None)
         if name in self.peers:
             self.peers[name].home.close()
         self.peers[name] = open_peer(folder, identity, clock=self.clock)
@@ -713,16 +734,16 @@ class FolderNetwork:
 
     def folder(self, name: str) -> str:
         """The directory of an identity in the home."""
-        return choose(self.home, "peers", name, None)[0]
+        return select_identity(self.home, "peers", name, None)[0]
 
-    def tick(self, name: str) -> Report:
+    def tick(self, name: str) -> TickReport:
         """One tick of an open peer."""
-        return tick(self.peers[name])
+        return run_tick(self.peers[name])
 
-    def round(self, times: int = 1) -> None:
+    def run_rounds(self, times: int = 1) -> None:
         """Everybody ticks."""
         for _ in range(times):
-            self.clock.go(SIX_HOURS_MS)
+            self.clock.advance(SIX_HOURS_MS)
             for name in self.names:
                 self.tick(name)
 
@@ -734,61 +755,61 @@ class FolderNetwork:
 
 
 @lru_cache
-def _founded(names: tuple[str, ...]) -> Path:
+def _build_template_folder(names: tuple[str, ...]) -> Path:
     """Such a network in a folder of its own, made once in this process, and copied ever since."""
     base = Path(tempfile.mkdtemp(prefix="network-"))
     atexit.register(shutil.rmtree, base, ignore_errors=True)
     network = FolderNetwork(base, ())
     for name in names:
-        join(network.home, network.share, name, None, network.clock, SeededEntropy(name))
+        join_network(network.home, network.share, name, None, network.clock, SeededEntropy(name))
     for name in names:
-        admit(network.signing(), name, None, reuse=False, confirm=lambda shown: False)
+        admit_peer(network.signing(), name, None, reuse=False, confirm=lambda shown: False)
     return base
 
 
-def send_note(peer: Context, to: str, words: str) -> Sent:
+def send_note(peer: Context, to: str, text: str) -> Sent:
     """Write a note from a peer of whatever network."""
-    return send(peer, [to], [Note(text=words)])
+    return send_items(peer, [to], [Note(text=text)])
 
 
 def open_folder_peer(base: Path, name: str) -> Context:
     """A peer of a `FolderNetwork` at `base`, as another process opens it; the clock is true."""
-    return open_peer(*choose(str(base / "home"), "peers", name, None))
+    return open_peer(*select_identity(str(base / "home"), "peers", name, None))
 
 
 @lru_cache
-def _settled(names: tuple[str, ...], seed: int) -> Network:
+def _build_template_network(names: tuple[str, ...], seed: int) -> Network:
     network = Network(names, seed=seed)
-    network.round(2)
+    network.run_rounds(2)
     return network
 
 
-def settled(*names: str, seed: int = 0) -> Network:
+def make_network(*names: str, seed: int = 0) -> Network:
     """A network whose peers have seen each other, by default `core` and `scout`."""
-    return _settled(names or ("core", "scout"), seed).copy()
+    return _build_template_network(names or ("core", "scout"), seed).copy()
 
 
 __all__ = [
     "CLUSTER",
     "DAY_MS",
-    "FIVE",
+    "FIVE_PEERS",
     "SIX_HOURS_MS",
     "FakeClock",
     "FolderNetwork",
     "Killed",
     "Network",
     "SeededEntropy",
-    "counting",
-    "denied",
-    "failing",
-    "halt",
-    "hidden",
-    "insight",
+    "count_handler_calls",
+    "deny_access",
+    "fail_always",
+    "sign_halt",
+    "hide_path",
+    "make_insight",
     "open_folder_peer",
-    "path_of",
-    "resume",
-    "send",
+    "get_document_path",
+    "sign_resume",
+    "send_items",
     "send_note",
-    "settled",
-    "tick",
+    "make_network",
+    "run_tick",
 ]

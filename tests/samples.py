@@ -12,7 +12,7 @@ from typing import Any
 from protocol import canonical, self_signed, voting, wire
 from protocol.canonical import encode
 from protocol.governance import authority
-from protocol.governance.authority import form_marker
+from protocol.governance.authority import build_marker
 from protocol.governance.documents import (
     HEAD,
     Charter,
@@ -28,45 +28,55 @@ from protocol.governance.documents import (
     Roster,
     Steward,
 )
-from protocol.governance.documents import Head as SignedHead
-from protocol.governance.trust import StewardBody, scope_of, trust_of
-from protocol.messages import (
-    Alert,
-    Announcement,
-    Answer,
-    Body,
-    Certificate,
-    Digest,
-    Dispute,
-    Encrypted,
-    Endorsement,
-    Erasure,
-    Escalation,
-    Head,
-    Insight,
-    Item,
-    Mentoring,
-    Note,
-    Proposal,
-    Question,
-    Relay,
-    Request,
-    Retraction,
-    Step,
-    Task,
-    Vote,
-    compose,
-)
-from protocol.page import Formed, Header, form_page
-from protocol.self_signed import Card, FeedHead, Heartbeat, Receipt, Refused, StreamReceipt, Work
-from protocol.signing import Signer, pae, sign_envelope
+from protocol.governance.documents import DocumentHead as SignedHead
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import get_document_scope
+from protocol.governance.trust import build_root_trust
+from protocol.messages import Alert
+from protocol.messages import Announcement
+from protocol.messages import Answer
+from protocol.messages import Body
+from protocol.messages import Certificate
+from protocol.messages import Digest
+from protocol.messages import Dispute
+from protocol.messages import Encrypted
+from protocol.messages import Endorsement
+from protocol.messages import Erasure
+from protocol.messages import Escalation
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import Item
+from protocol.messages import Mentoring
+from protocol.messages import Note
+from protocol.messages import Proposal
+from protocol.messages import Question
+from protocol.messages import Relay
+from protocol.messages import Request
+from protocol.messages import Retraction
+from protocol.messages import TaskUpdate
+from protocol.messages import TaskOffer
+from protocol.messages import Vote
+from protocol.messages import build_item
+from protocol.page import SignedPage
+from protocol.page import PageHeader
+from protocol.page import build_page
+from protocol.self_signed import Card
+from protocol.self_signed import FeedHead
+from protocol.self_signed import Heartbeat
+from protocol.self_signed import Receipt
+from protocol.self_signed import RefusedPage
+from protocol.self_signed import StreamReceipt
+from protocol.self_signed import Capacity
+from protocol.signing import Signer
+from protocol.signing import pre_auth_encode
+from protocol.signing import sign_envelope
 
 STEWARD, DEPUTY = Signer(b"s" * 32), Signer(b"d" * 32)  # DEPUTY signs orders only
 CORE, LIBRARIAN, STRANGER = (Signer(bytes((n,)) * 32) for n in (1, 2, 3))
 
 CLUSTER = "lab.eu"
-AUTHOR, READER = "core@lab.eu", "librarian@lab.eu"
-EPOCH, LATER, SALT = "a" * 26, "b" * 26, "c" * 26
+AUTHOR, RECIPIENT = "core@lab.eu", "librarian@lab.eu"
+EPOCH, LATER_EPOCH, SALT = "a" * 26, "b" * 26, "c" * 26
 HASH = "0" * 64
 AT = 1_790_000_000_000
 
@@ -85,11 +95,11 @@ ROOT = Root(
     ),
 )
 ROOT_DATA = authority.sign_document(ROOT, "", STEWARD)
-NETWORK = authority.open_root(ROOT_DATA).digest
-TRUST = trust_of(NETWORK, ROOT, NETWORK)
+NETWORK = authority.verify_first_root(ROOT_DATA).digest
+TRUST = build_root_trust(NETWORK, ROOT, NETWORK)
 OTHER_NETWORK = "f" * 64
 
-VOTED: dict[str, Any] = {
+VOTE_FIELDS: dict[str, Any] = {
     "key": "pace", "roster": 1, "members": HASH, "version": 1, "proposal": HASH, "value": "slow",
 }  # fmt: skip
 BODIES: tuple[Body, ...] = (
@@ -104,8 +114,8 @@ BODIES: tuple[Body, ...] = (
     Retraction(because="I was wrong"),
     Erasure(items=("5d" * 32,)),
     Proposal(key="pace", roster=1, version=1, value="slow", because="drives are old"),
-    Vote(**VOTED, yes=True, voter=CORE.key, sig="A" * 86),
-    Certificate(**VOTED, voters="gA", sigs="A" * 86),
+    Vote(**VOTE_FIELDS, yes=True, voter=CORE.key, sig="A" * 86),
+    Certificate(**VOTE_FIELDS, voters="gA", sigs="A" * 86),
     Escalation(key="quarantine", text="a fork", mend="see to it", times=2),
     Request(
         audience="all",
@@ -116,8 +126,8 @@ BODIES: tuple[Body, ...] = (
     Digest(lines=("3 × publish insight",)),
     Mentoring(step="offer", text="read this first", topics=("nfs",), claims=("a" * 26,)),
     Relay(page={"items": [], "signatures": [], "signed": {}}, path=("core@lab.eu",)),
-    Task(task=SALT, method="shell", text="make clean", check="make test"),
-    Step(task=SALT, attempt=1, step="done", text="cleaned"),
+    TaskOffer(task=SALT, method="shell", text="make clean", check="make test"),
+    TaskUpdate(task=SALT, attempt=1, step="done", text="cleaned"),
     Encrypted(ephemeral=CORE.key, box="c2VhbGVk"),
 )
 
@@ -153,61 +163,65 @@ DECISION = Decision(
 HALT = Order(network=NETWORK, order="halt", scope=CLUSTER, salt=SALT, at=AT, because="rest")
 
 
-def item(body: Body = BODIES[0], **head: Any) -> Item:
+def make_item(body: Body = BODIES[0], **head: Any) -> Item:
     """An item of `AUTHOR`."""
     said = {"author": AUTHOR, "kind": body.kind, "salt": SALT, "at": AT, **head}
-    return compose(Head(**said), body)
+    return build_item(ItemHead(**said), body)
 
 
-ITEM = item()
+ITEM = make_item()
 
 
-def header(**changes: Any) -> Header:
+def make_header(**changes: Any) -> PageHeader:
     """The header of the first page from `AUTHOR` to `READER`."""
-    first = Header(
-        network=NETWORK, author=AUTHOR, key=CORE.key, epoch=EPOCH, audience=READER, seq=1, at=AT
+    first = PageHeader(
+        network=NETWORK, author=AUTHOR, key=CORE.key, epoch=EPOCH, audience=RECIPIENT, seq=1, at=AT
     )
     return replace(first, **changes)
 
 
-def page(items: tuple[bytes, ...] = (ITEM.data,), signer: Signer = CORE, **changes: Any) -> Formed:
+def make_page(
+    items: tuple[bytes, ...] = (ITEM.data,), signer: Signer = CORE, **changes: Any
+) -> SignedPage:
     """A page of `AUTHOR`."""
-    return form_page(header(**changes), items, signer)
+    return build_page(make_header(**changes), items, signer)
 
 
-def signed(document: Any, signer: Signer, **members: Any) -> dict[str, Any]:
+def sign_with_overrides(document: Any, signer: Signer, **overrides: Any) -> dict[str, Any]:
     """A document as a value, `members` of `signed` put in, or left out where they are None."""
-    said = {**wire.dump(document), **members}
+    said = {**wire.dump(document), **overrides}
     said = {name: value for name, value in said.items() if value is not None}
     opened: dict[str, Any] = canonical.decode(sign_envelope(said["type"], said, [signer]))
     return opened
 
 
-def raw_page(carried: list[Any], signer: Signer = CORE, **members: Any) -> bytes:
+def make_raw_page(items: list[Any], signer: Signer = CORE, **overrides: Any) -> bytes:
     """A page that carries anything; its header, right for that, with `members` put in."""
-    hashes = {"items": [canonical.sha256_hex(encode(value)) for value in carried]}
-    return encode(signed(header(), signer, **(hashes | members)) | {"items": carried})
+    hashes = {"items": [canonical.sha256_hex(encode(value)) for value in items]}
+    return encode(
+        sign_with_overrides(make_header(), signer, **(hashes | overrides)) | {"items": items}
+    )
 
 
-def head_of(body: StewardBody, signer: Signer = STEWARD, **members: Any) -> bytes:
+def make_signed_head(body: StewardBody, signer: Signer = STEWARD, **overrides: Any) -> bytes:
     """The signed head of a steward document, members put in otherwise."""
     value = wire.dump(body)
-    digest = canonical.sha256_hex(pae(body.type, encode(value)))
+    digest = canonical.sha256_hex(pre_auth_encode(body.type, encode(value)))
     honest = SignedHead(
         network=NETWORK,
         of=body.type,
-        scope=scope_of(body),
+        scope=get_document_scope(body),
         number=getattr(body, "version", 0),
         hash=digest,
     )
-    return sign_envelope(HEAD, wire.dump(honest) | members, [signer])
+    return sign_envelope(HEAD, wire.dump(honest) | overrides, [signer])
 
 
 HEARTBEAT = Heartbeat(
     network=NETWORK,
     author=AUTHOR,
     key=CORE.key,
-    epoch=LATER,
+    epoch=LATER_EPOCH,
     earlier_epochs=(EPOCH,),
     seq=7,
     tick=5,
@@ -215,14 +229,14 @@ HEARTBEAT = Heartbeat(
     next_beat_ms=60_000,
     lifecycle="idle",
     software="soma 0",
-    feed=FeedHead(epoch=LATER, seq=3, hash=HASH),
+    feed=FeedHead(epoch=LATER_EPOCH, seq=3, hash=HASH),
     mail=("librarian",),
-    heads=(canonical.decode(head_of(CHARTER)),),
-    work=Work(free=1, holds=(f"{SALT}:1",)),
+    heads=(canonical.decode(make_signed_head(CHARTER)),),
+    work=Capacity(free=1, holds=(f"{SALT}:1",)),
 )
 RECEIPT = Receipt(
     network=NETWORK,
-    reader=READER,
+    reader=RECIPIENT,
     key=LIBRARIAN.key,
     reader_epoch=EPOCH,
     n=4,
@@ -232,12 +246,12 @@ RECEIPT = Receipt(
         StreamReceipt(
             key=CORE.key,
             epoch=EPOCH,
-            audience=READER,
+            audience=RECIPIENT,
             received=3,
             head=HASH,
             processed=2,
             have=((5, 5), (8, 9)),
-            refused=(Refused(seq=2, rule="STREAM-2"),),
+            refused=(RefusedPage(seq=2, rule="STREAM-2"),),
             damaged=(4,),
         ),
     ),
@@ -246,22 +260,22 @@ CARD = Card(
     network=NETWORK, name="core", cluster=CLUSTER, key=CORE.key, at=AT, capabilities=("python",)
 )
 
-HEARTBEAT_DATA = self_signed.sign(HEARTBEAT, CORE)
-RECEIPT_DATA = self_signed.sign(RECEIPT, LIBRARIAN)
-CARD_DATA = self_signed.sign(CARD, CORE)
+HEARTBEAT_DATA = self_signed.sign_peer_document(HEARTBEAT, CORE)
+RECEIPT_DATA = self_signed.sign_peer_document(RECEIPT, LIBRARIAN)
+CARD_DATA = self_signed.sign_peer_document(CARD, CORE)
 CHARTER_DATA = authority.sign_document(CHARTER, NETWORK, STEWARD)
 ROSTER_DATA = authority.sign_document(ROSTER, NETWORK, STEWARD)
 ORDER_DATA = authority.sign_document(HALT, NETWORK, DEPUTY)
-HEAD_DATA = head_of(ROSTER)
-MARKER_DATA = form_marker(CLUSTER, ROOT_DATA)
+HEAD_DATA = make_signed_head(ROSTER)
+MARKER_DATA = build_marker(CLUSTER, ROOT_DATA)
 
-_VOTE = voting.cast(
+_VOTE = voting.cast_vote(
     voting.Slot("pace", 1, HASH, 1), voting.Choice(HASH, "slow"), True, NETWORK, CORE
 )
-BALLOT_DATA = voting.ballot_data(voting.open_vote(_VOTE, NETWORK), NETWORK)
+BALLOT_DATA = voting.encode_ballot(voting.verify_vote(_VOTE, NETWORK), NETWORK)
 DOCUMENTS = {
     "ballot": BALLOT_DATA,
-    "page": page(tuple(item(body).data for body in BODIES)).data,
+    "page": make_page(tuple(make_item(body).data for body in BODIES)).data,
     "item": ITEM.data,
     "heartbeat": HEARTBEAT_DATA,
     "receipt": RECEIPT_DATA,

@@ -18,56 +18,60 @@ from hypothesis import strategies as st
 from protocol import limits
 from protocol.errors import RuleError
 from protocol.governance.documents import Order
-from protocol.messages import (
-    Alert,
-    Announcement,
-    Answer,
-    Body,
-    Dispute,
-    Endorsement,
-    Erasure,
-    Head,
-    Insight,
-    Item,
-    Note,
-    Proposal,
-    Question,
-    Retraction,
-    Vote,
-    compose,
-)
-from protocol.page import Header
-from protocol.self_signed import Refused, StreamReceipt, runs
+from protocol.messages import Alert
+from protocol.messages import Announcement
+from protocol.messages import Answer
+from protocol.messages import Body
+from protocol.messages import Dispute
+from protocol.messages import Endorsement
+from protocol.messages import Erasure
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import Item
+from protocol.messages import Note
+from protocol.messages import Proposal
+from protocol.messages import Question
+from protocol.messages import Retraction
+from protocol.messages import Vote
+from protocol.messages import build_item
+from protocol.page import PageHeader
+from protocol.self_signed import RefusedPage
+from protocol.self_signed import StreamReceipt
+from protocol.self_signed import to_ranges
 from protocol.signing import Signer
-from tests.samples import AUTHOR, CORE, NETWORK, READER, RECEIPT
+from tests.samples import AUTHOR
+from tests.samples import CORE
+from tests.samples import NETWORK
+from tests.samples import RECIPIENT
+from tests.samples import RECEIPT
 
 Json = Any
 T = TypeVar("T")
 
 
-def tries(of_check: int) -> int:
+def scaled_examples(full_count: int) -> int:
     """How often to try what the check tries so often: as the profile says (`conftest.py`)."""
     share = settings().max_examples / 100
-    return max(1, round(of_check * share))
+    return max(1, round(full_count * share))
 
 
-def some(every: Sequence[T]) -> Sequence[T]:
+def sample_cases(cases: Sequence[T]) -> Sequence[T]:
     """Of what the check tries one by one so many: others each time, in order."""
-    count = min(tries(len(every)), len(every))
-    return [every[at] for at in sorted(random.sample(range(len(every)), count))]
+    count = min(scaled_examples(len(cases)), len(cases))
+    return [cases[at] for at in sorted(random.sample(range(len(cases)), count))]
 
 
-def crossed(these: Collection[Any], those: Collection[Any]) -> list[Any]:
+def pairwise_params(first_values: Collection[Any], second_values: Collection[Any]) -> list[Any]:
     """Every pair of the two, for `parametrize`; `make test` has each value in a pair, no more."""
-    every = min(len(these), len(those))
+    every = min(len(first_values), len(second_values))
     return [
         pytest.param(one, other, marks=pytest.mark.slow if (n - m) % every else [])
-        for n, one in enumerate(these)
-        for m, other in enumerate(those)
+        for n, one in enumerate(first_values)
+        for m, other in enumerate(second_values)
     ]
 
 
-def attempt(call: Callable[[], T]) -> tuple[T | None, str | None]:
+def capture_rule_error(call: Callable[[], T]) -> tuple[T | None, str | None]:
     """What `call` returns and None, or None and the rule it says is broken."""
     try:
         return call(), None
@@ -84,37 +88,39 @@ integers = st.integers(-limits.int_abs_max, limits.int_abs_max)
 scalars = st.none() | st.booleans() | integers | texts
 
 
-def _one_deeper(inner: st.SearchStrategy[Json]) -> st.SearchStrategy[Json]:
+def _nested_containers(inner: st.SearchStrategy[Json]) -> st.SearchStrategy[Json]:
     return st.lists(inner, max_size=4) | st.dictionaries(keys, inner, max_size=4)
 
 
-def _depth(value: Json) -> int:
+def _nesting_depth(value: Json) -> int:
     inside = value.values() if isinstance(value, dict) else value
-    return 1 + max(map(_depth, inside), default=0) if isinstance(value, dict | list) else 0
+    return 1 + max(map(_nesting_depth, inside), default=0) if isinstance(value, dict | list) else 0
 
 
 # Leaves room for the two levels that an envelope puts around.
-canonical_values = st.recursive(scalars, _one_deeper, max_leaves=20).filter(
-    lambda value: _depth(value) <= limits.depth_max - 2
+canonical_values = st.recursive(scalars, _nested_containers, max_leaves=20).filter(
+    lambda value: _nesting_depth(value) <= limits.depth_max - 2
 )
 canonical_objects = st.dictionaries(keys, canonical_values, max_size=5).filter(
-    lambda value: _depth(value) <= limits.depth_max - 2
+    lambda value: _nesting_depth(value) <= limits.depth_max - 2
 )
 
 seeds = st.binary(min_size=limits.seed_bytes, max_size=limits.seed_bytes)
 
 
 @st.composite
-def shuffled(draw: st.DrawFn, value: Json) -> Json:
+def with_shuffled_keys(draw: st.DrawFn, value: Json) -> Json:
     """The same value, members of its objects inserted in another order."""
     if isinstance(value, dict):
         names = draw(st.permutations(list(value)))
-        return {name: draw(shuffled(value[name])) for name in names}
-    return [draw(shuffled(member)) for member in value] if isinstance(value, list) else value
+        return {name: draw(with_shuffled_keys(value[name])) for name in names}
+    return (
+        [draw(with_shuffled_keys(member)) for member in value] if isinstance(value, list) else value
+    )
 
 
 @st.composite
-def mutated(draw: st.DrawFn, data: bytes) -> bytes:
+def mutated_bytes(draw: st.DrawFn, data: bytes) -> bytes:
     """`data` with one to three places overwritten, inserted, cut out or doubled."""
     for _ in range(draw(st.integers(1, 3))):
         start = draw(st.integers(0, len(data)))
@@ -184,11 +190,11 @@ bodies: st.SearchStrategy[Body] = st.one_of(
 
 
 @st.composite
-def items(draw: st.DrawFn, author: str = AUTHOR) -> Item:
+def valid_items(draw: st.DrawFn, author: str = AUTHOR) -> Item:
     """An honest item of `author`."""
     body = draw(bodies)
     head = st.builds(
-        Head,
+        ItemHead,
         author=st.just(author),
         kind=st.just(body.kind),
         salt=base32,
@@ -200,14 +206,14 @@ def items(draw: st.DrawFn, author: str = AUTHOR) -> Item:
         thread=st.none() | base32,
         expires=st.none() | millis,
     )
-    return compose(draw(head), body)
+    return build_item(draw(head), body)
 
 
 @st.composite
-def headers(draw: st.DrawFn, signer: Signer = CORE) -> Header:
+def valid_headers(draw: st.DrawFn, signer: Signer = CORE) -> PageHeader:
     """An honest header, its items left to whoever forms the page."""
     seq = draw(st.just(1) | seqs)
-    return Header(
+    return PageHeader(
         network=NETWORK,
         author=AUTHOR,
         key=signer.key,
@@ -228,13 +234,13 @@ def stream_receipts(draw: st.DrawFn) -> StreamReceipt:
     return StreamReceipt(
         key=CORE.key,
         epoch=draw(base32),
-        audience=READER,
+        audience=RECIPIENT,
         received=received,
         head=draw(st.none() | hashes),
         processed=draw(st.integers(0, received)),
-        have=runs(sorted(held)),
+        have=to_ranges(sorted(held)),
         refused=tuple(
-            Refused(seq=seq, rule="STREAM-2") for seq in draw(st.lists(seqs, max_size=2))
+            RefusedPage(seq=seq, rule="STREAM-2") for seq in draw(st.lists(seqs, max_size=2))
         ),
         damaged=tuple(draw(st.lists(seqs, max_size=2))),
     )
@@ -274,7 +280,7 @@ def order_sets(draw: st.DrawFn) -> dict[str, Order]:
     return {digest: draw(order) for digest in digests}
 
 
-def crons() -> st.SearchStrategy[str]:
+def cron_expressions() -> st.SearchStrategy[str]:
     """Expressions of plain cron: numbers, names, ranges also over the end, steps, lists."""
     months = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]
     weekdays = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"]

@@ -5,86 +5,89 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from peer.api.identity import Opened
+from peer.api.identity import PeerBase
 from protocol.errors import RuleError, UsageError
 from protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.knowledge.provenance import Claim, Explained, Provenance
+    from peer.knowledge.provenance import Claim
+    from peer.knowledge.provenance import ClaimExplanation
+    from peer.knowledge.provenance import Provenance
 
 
-class Knowledgeable(Opened):
+class KnowledgeApi(PeerBase):
     """What a peer knows, from its home alone."""
 
     def topics(self) -> dict[str, int]:
         """Every topic with the number of insights on it, those with most first."""
-        return self._explaining.topics()
+        return self._provenance.count_topics()
 
     def knowledge(self, topics: str | Iterable[str], *, limit: int = 50) -> list[Claim]:
         """What is claimed on one of these topics: what holds, and has most standing, first.
 
         What is expired, superseded or retracted stands last; contradictions stand side by side.
         """
-        from peer.core.validation import checked_topics
+        from peer.core.validation import validate_topics
 
-        about = checked_topics([topics] if isinstance(topics, str) else topics)
-        return self._explaining.claims(about, limit)
+        about = validate_topics([topics] if isinstance(topics, str) else topics)
+        return self._provenance.list_claims(about, limit)
 
-    def why(self, id: str) -> Explained:
+    def why(self, id: str) -> ClaimExplanation:
         """Where a belief comes from, with every word for and against it.
 
         `id` may be its beginning. NotFoundError for what is not known, UsageError where several
         fit, or where it is nothing that can be believed.
         """
-        from peer.storage.paths import home_of, identities
+        from peer.storage.paths import get_home_root
+        from peer.storage.paths import list_identities
 
-        found, home = self._explaining.why(id), home_of(self.folder)
+        found, home = self._provenance.explain_claim(id), get_home_root(self.folder)
         mine = self.identity.cluster
-        if all(one.cluster == mine for _, one in identities(home, "peers", faults=[])):
+        if all(one.cluster == mine for _, one in list_identities(home, "peers", errors=[])):
             return found
-        from peer.links.ends import carried_to
+        from peer.links.ends import list_forward_destinations
 
-        return replace(found, carried=carried_to(home, mine, found.id))
+        return replace(found, carried=list_forward_destinations(home, mine, found.id))
 
     def muted(self) -> list[str]:
         """What is not shown: topics, full addresses, and `@` with a cluster."""
-        from peer.knowledge.muting import muted
+        from peer.knowledge.muting import list_muted
 
-        return muted(self.home)
+        return list_muted(self.home)
 
-    def mute(self, what: str, *, remove: bool = False) -> tuple[str, bool]:
+    def mute(self, target: str, *, remove: bool = False) -> tuple[str, bool]:
         """Do not show a topic, a peer or an `@cluster`, or show it again; (which, whether new).
 
         A word that is the name of a member means that peer.
         """
-        from peer.core.validation import checked_topics
-        from peer.governance.in_force import authorization
-        from peer.knowledge.muting import mute
+        from peer.core.validation import validate_topics
+        from peer.governance.in_force import get_authorization
+        from peer.knowledge.muting import set_muted
         from protocol import names
 
         try:
-            if what.startswith("@"):
-                names.check_cluster(what[1:])
-            elif "@" in what:
-                names.Address.parse(what)
-            elif authorization(self.running).find(what) is not None:
-                what = self.running.full(what)
+            if target.startswith("@"):
+                names.check_cluster(target[1:])
+            elif "@" in target:
+                names.Address.parse(target)
+            elif get_authorization(self.context).find_member(target) is not None:
+                target = self.context.full_address(target)
             else:
-                checked_topics(what)
+                validate_topics(target)
         except RuleError as error:
             raise UsageError(f"{error.reason}; name a topic, a peer or an @cluster") from error
-        return what, mute(self.home, what, remove=remove)
+        return target, set_muted(self.home, target, remove=remove)
 
     def graph(self, topics: str | Iterable[str] = (), *, limit: int = 200) -> dict[str, Any]:
         """The graph of what is known, of some topics or of all: nodes and typed edges."""
-        from peer.core.validation import checked_topics
-        from peer.knowledge.graph import gather
+        from peer.core.validation import validate_topics
+        from peer.knowledge.graph import build_graph
 
-        about = checked_topics([topics] if isinstance(topics, str) else topics)
-        return gather(self._explaining, about, limit)
+        about = validate_topics([topics] if isinstance(topics, str) else topics)
+        return build_graph(self._provenance, about, limit)
 
     @property
-    def _explaining(self) -> Provenance:
+    def _provenance(self) -> Provenance:
         from peer.core.clock import SystemClock
         from peer.knowledge.beliefs import Beliefs
         from peer.knowledge.provenance import Provenance

@@ -15,14 +15,17 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from peer.storage import home_in, paths
+from peer.storage import open_home_in
+from peer.storage import paths
 from protocol.errors import HomeError, NotFoundError, ShareError, UsageError, WrongShareError
 from protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.core.context import Context, Look
+    from peer.core.context import Context
+    from peer.core.context import HealthCheck
     from peer.storage import Home
-    from peer.storage.paths import Identity, Part
+    from peer.storage.paths import Identity
+    from peer.storage.paths import IdentityRole
 
 Identities = list[tuple[str, "Identity"]]
 
@@ -37,7 +40,7 @@ class Locator:
         network: str | None = None,
         name: str | None = None,
         environment: Mapping[str, str],
-        by_person: bool = False,
+        prefer_mailbox: bool = False,
     ) -> None:
         """What is given wins over PEER_HOME, PEER_NETWORK and PEER_NAME of `environment`.
 
@@ -45,15 +48,17 @@ class Locator:
         several fit, the own mailbox of a steward is meant, not an agent.
         """
         self._home = home or environment.get("PEER_HOME")
-        self.network = paths.expanded(network or environment.get("PEER_NETWORK") or "") or None
+        self.network = (
+            paths.expand_user_path(network or environment.get("PEER_NETWORK") or "") or None
+        )
         self.name = name or environment.get("PEER_AGENT") or environment.get("PEER_NAME") or None
-        self.name_typed = name is not None
-        self._by_person = by_person
+        self.is_name_explicit = name is not None
+        self._prefer_mailbox = prefer_mailbox
 
     @cached_property
     def home(self) -> str:
         """The private folder; UsageError where nobody can tell which, HomeError if it is no use."""
-        home = paths.expanded(self._home) if self._home else paths.default_home()
+        home = paths.expand_user_path(self._home) if self._home else paths.get_default_home()
         paths.check_owner(home)
         return home
 
@@ -62,53 +67,53 @@ class Locator:
 
         Where nobody is named, a person means the own mailbox, and a program anybody else first.
         """
-        return self._one("peers", self.name)
+        return self._select_one("peers", self.name)
 
-    def identities(self, faults: list[HomeError]) -> Identities:
+    def identities(self, errors: list[HomeError]) -> Identities:
         """Every identity of the home that fits; damaged ones are told in `faults`.
 
         NotFoundError where none fits and none is damaged.
         """
-        found = self._fitting("peers", self.name, faults)
-        return found if found or faults else [self._one("peers", self.name)]
+        found = self._find_matches("peers", self.name, errors)
+        return found if found or errors else [self._select_one("peers", self.name)]
 
     def steward(self) -> tuple[str, Identity]:
         """The same for a steward's key; PEER_NAME, which names a peer, narrows nothing down."""
-        return self._one("stewards", self.name if self.name_typed else None)
+        return self._select_one("stewards", self.name if self.is_name_explicit else None)
 
     def steward_mailbox(self) -> tuple[str, Identity] | None:
         """The mailbox of the one steward who fits, where it is in this home."""
         _, steward = self.steward()
-        found = self._fitting("peers", steward.name)
+        found = self._find_matches("peers", steward.name)
         me = (steward.address, steward.network)
         return next((one for one in found if (one[1].address, one[1].network) == me), None)
 
-    def asker(self) -> tuple[str, Identity]:
+    def find_approval_identity(self) -> tuple[str, Identity]:
         """Whose approvals are meant: who is named, else a steward's mailbox, else who fits."""
-        if self.name is None and paths.identities(self.home, "stewards"):
+        if self.name is None and paths.list_identities(self.home, "stewards"):
             found = self.steward_mailbox()
             if found is not None:
                 return found
         return self.identity()
 
-    def anybody(self) -> tuple[Part, str, Identity]:
+    def find_network_identity(self) -> tuple[IdentityRole, str, Identity]:
         """Whoever of this home can speak for the one network that fits, stewards first."""
-        parts: tuple[Part, Part] = ("stewards", "peers")
-        name = self.name if self.name_typed else None
-        found = [(part, *one) for part in parts for one in self._fitting(part, name)]
+        parts: tuple[IdentityRole, IdentityRole] = ("stewards", "peers")
+        name = self.name if self.is_name_explicit else None
+        found = [(part, *one) for part in parts for one in self._find_matches(part, name)]
         found = [one for one in found if not one[2].for_link] or found
         if len({identity.network for _, _, identity in found}) == 1:
             return found[0]
-        return ("peers", *self._one("peers", name))
+        return ("peers", *self._select_one("peers", name))
 
-    def _one(self, part: Part, name: str | None) -> tuple[str, Identity]:
-        found = fitting = self._fitting(part, name)
+    def _select_one(self, part: IdentityRole, name: str | None) -> tuple[str, Identity]:
+        found = fitting = self._find_matches(part, name)
         if part == "peers" and name is None and len(found) > 1:
             fitting = [one for one in found if not one[1].for_link] or found
-            found = self._likely(fitting) or fitting
+            found = self._filter_preferred(fitting) or fitting
         if len(found) > 1 and len({(i.name, i.share) for _, i in found}) == 1:
             # One path was two networks in its time: the one that stands there now is meant.
-            network, _ = _marker_at(found[0][1].share)
+            network, _ = _read_marker_ids(found[0][1].share)
             found = [one for one in found if one[1].network == network] or found
         if len({folder for folder, _ in found}) == 1:  # a steward's own cluster comes first
             return found[0]
@@ -119,7 +124,7 @@ class Locator:
             mend = "`peer join DIR --name NAME` creates one"
             if not (name or self.network):
                 mend = "`peer init DIR` creates a network, `peer join DIR --code CODE` joins one"
-                if part == "peers" and paths.identities(self.home, "stewards", faults=[]):
+                if part == "peers" and paths.list_identities(self.home, "stewards", errors=[]):
                     mend = (
                         "it has a steward's key alone: `peer charter waiting` lists what there is"
                         " to sign, `peer join DIR --name NAME` adds a peer"
@@ -138,41 +143,41 @@ class Locator:
         shares = ", ".join(i.share for _, i in found)
         raise UsageError(f"{names[0]} is in several networks; name one with --network: {shares}")
 
-    def _likely(self, found: Identities) -> Identities:
+    def _filter_preferred(self, candidates: Identities) -> Identities:
         """Of these the mailboxes beside this home's stewards for a person; else who is none."""
-        stewards = [i for _, i in paths.identities(self.home, "stewards")]
-        if self._by_person:
+        stewards = [i for _, i in paths.list_identities(self.home, "stewards")]
+        if self._prefer_mailbox:
             boxes = {(i.address, i.network) for i in stewards}
-            return [one for one in found if (one[1].address, one[1].network) in boxes]
+            return [one for one in candidates if (one[1].address, one[1].network) in boxes]
         names = {(i.name, i.network) for i in stewards}
-        return [one for one in found if (one[1].name, one[1].network) not in names]
+        return [one for one in candidates if (one[1].name, one[1].network) not in names]
 
-    def _fitting(
-        self, part: Part, name: str | None, faults: list[HomeError] | None = None
+    def _find_matches(
+        self, part: IdentityRole, name: str | None, errors: list[HomeError] | None = None
     ) -> Identities:
-        mine = paths.identities(self.home, part, name and name.partition("@")[0], faults)
+        mine = paths.list_identities(self.home, part, name and name.partition("@")[0], errors)
         if part == "stewards":
-            mine = [(folder, i) for folder, own in mine for i in self._signs_for(own)]
+            mine = [(folder, i) for folder, own in mine for i in self._expand_steward_clusters(own)]
         if self.network is not None:
-            mine = self._on_network(part, mine, self.network)
+            mine = self._filter_by_share(part, mine, self.network)
         return [(folder, i) for folder, i in mine if name in (None, i.name, i.address)]
 
-    def _signs_for(self, steward: Identity) -> list[Identity]:
+    def _expand_steward_clusters(self, steward: Identity) -> list[Identity]:
         """A steward as of its own cluster, and as of others where peers of this home are."""
-        peers = [i for _, i in paths.identities(self.home, "peers", faults=[])]
+        peers = [i for _, i in paths.list_identities(self.home, "peers", errors=[])]
         others = {i.cluster: i.share for i in peers if i.network == steward.network}
         others.pop(steward.cluster, None)
         return [steward, *(replace(steward, cluster=c, share=s) for c, s in others.items())]
 
-    def _on_network(self, part: Part, mine: Identities, path: str) -> Identities:
-        here = [(folder, i) for folder, i in mine if i.is_on(path)]
+    def _filter_by_share(self, part: IdentityRole, candidates: Identities, path: str) -> Identities:
+        here = [(folder, i) for folder, i in candidates if i.uses_share(path)]
         if here:
             return here
-        parts: tuple[Part, Part] = ("peers", "stewards")
-        everybody = [i for one in parts for _, i in paths.identities(self.home, one)]
-        if any(i.is_on(path) for i in everybody):
+        parts: tuple[IdentityRole, IdentityRole] = ("peers", "stewards")
+        everybody = [i for one in parts for _, i in paths.list_identities(self.home, one)]
+        if any(i.uses_share(path) for i in everybody):
             return []
-        network, cluster = _marker_at(path) if everybody else (None, "")
+        network, cluster = _read_marker_ids(path) if everybody else (None, "")
         if network is None or network not in {i.network for i in everybody}:
             from shlex import quote
 
@@ -182,13 +187,13 @@ class Locator:
             )
         # The shared folder moved: whoever is of its cluster finds it here, for this once.
         return [
-            (folder, replace(i, share=paths.full_path(path), cluster=cluster))
-            for folder, i in mine
+            (folder, replace(i, share=paths.normalize_share_path(path), cluster=cluster))
+            for folder, i in candidates
             if i.network == network and (i.cluster == cluster or part == "stewards")
         ]
 
 
-def _marker_at(path: str) -> tuple[str | None, str]:
+def _read_marker_ids(path: str) -> tuple[str | None, str]:
     """The network and cluster that the marker in a folder names; None: there is no genuine one."""
     from peer.core.share import fetch_marker
     from peer.governance.verify import open_marker
@@ -200,25 +205,25 @@ def _marker_at(path: str) -> tuple[str | None, str]:
     return root.digest, cluster
 
 
-class Opened:
+class PeerBase:
     """One identity of a home, opened when it is first needed."""
 
-    def __init__(self, folder: str, identity: Identity, *, ends_when_frozen: bool = False) -> None:
+    def __init__(self, folder: str, identity: Identity, *, exit_on_hang: bool = False) -> None:
         """Of an identity's directory; `Peer.open` finds it."""
         self.folder = folder
         self.identity = identity
         self.warning: str | None = None
-        self._ends_when_frozen = ends_when_frozen
+        self._exit_on_hang = exit_on_hang
         self._thread = get_ident()
         self._home: Home | None = None
-        self._running: Context | None = None
-        self._checks: dict[str, Look] = {}
+        self._context: Context | None = None
+        self._checks: dict[str, HealthCheck] = {}
 
     def close(self) -> None:
         """Let go of the home; again is harmless. Nothing that was committed is lost without it."""
         if self._home is not None:
             self._home.close()
-        self._home = self._running = None
+        self._home = self._context = None
 
     @property
     def name(self) -> str:
@@ -233,20 +238,20 @@ class Opened:
     @property
     def fingerprint(self) -> str:
         """The fingerprint of the key, in groups as people compare it."""
-        return self.running.fingerprint
+        return self.context.fingerprint
 
     @property
-    def running(self) -> Context:
+    def context(self) -> Context:
         """What the phases of a tick work with. Not part of the API: it may change at any time."""
         home = self.home
-        if self._running is None:
+        if self._context is None:
             from peer.core.context import open_peer
 
-            self._running = open_peer(
-                self.folder, self.identity, watched=self._ends_when_frozen, home=home
+            self._context = open_peer(
+                self.folder, self.identity, watchdog=self._exit_on_hang, home=home
             )
-            self._running.checks = dict(self._checks)
-        return self._running
+            self._context.checks = dict(self._checks)
+        return self._context
 
     @property
     def home(self) -> Home:
@@ -256,5 +261,5 @@ class Opened:
                 "a Peer belongs to the thread that made it; open another one in this thread"
             )
         if self._home is None:
-            self._home = home_in(self.folder)
+            self._home = open_home_in(self.folder)
         return self._home

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.api.identity import Opened
+from peer.api.identity import PeerBase
 from protocol.errors import ShareError, UsageError
 
 if TYPE_CHECKING:
-    from peer.mail.attachments import Source
+    from peer.mail.attachments import AttachmentSource
     from peer.mail.cancel import Cancelled
     from peer.mail.erase import Erased
     from peer.mail.replies import Stage
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from protocol.messages import Body, Severity
 
 
-class Writing(Opened):
+class OutboxApi(PeerBase):
     """What a peer says."""
 
     def send(
@@ -49,7 +49,9 @@ class Writing(Opened):
         roster names no key to encrypt with, UsageError for a file that cannot be sent: then nothing
         is written.
         """
-        from peer.mail.send import checked, made, send
+        from peer.mail.send import validate_body
+        from peer.mail.send import build_message_body
+        from peer.mail.send import send_items
 
         names = [to] if isinstance(to, str) else list(to)
         if "all" in names and (wait is not None or len(names) > 1):
@@ -62,13 +64,14 @@ class Writing(Opened):
         if not texts:
             raise UsageError("there is no message to send")
         bodies = [
-            made(kind, one, topics) if isinstance(one, str) else checked(one) for one in texts
+            build_message_body(kind, one, topics) if isinstance(one, str) else validate_body(one)
+            for one in texts
         ]
         before = self.home.messages.get(reply_to) if reply_to else None
-        sent = send(
-            self.running, names, bodies, priority=priority, expires_ms=expires_ms,
+        sent = send_items(
+            self.context, names, bodies, priority=priority, expires_ms=expires_ms,
             re=before.id if before else None, thread=before.thread if before else None,
-            files=_files(attach), encrypt=encrypt,
+            files=_make_file_sources(attach), encrypt=encrypt,
         )  # fmt: skip
         if wait is not None:
             self.wait(sent.ids, wait, timeout)
@@ -79,16 +82,16 @@ class Writing(Opened):
 
         For an answer this peer ticks meanwhile, which takes in whatever arrives.
         """
-        from peer.core.validation import seconds
-        from peer.mail.replies import wait
+        from peer.core.validation import validate_timeout
+        from peer.mail.replies import wait_for_stage
 
         def receive() -> None:
-            from peer.tick.monitored import monitored_tick
+            from peer.tick.monitored import run_monitored_tick
 
             with suppress(ShareError):  # it may be back before the time is up
-                monitored_tick(self.running)
+                run_monitored_tick(self.context)
 
-        wait(self.running, ids, stage, seconds(timeout), time.sleep, receive)
+        wait_for_stage(self.context, ids, stage, validate_timeout(timeout), time.sleep, receive)
 
     def reply(self, id: str, text: str, *, only: bool = False) -> Sent:
         """Answer the author of an item in its thread; the item then counts as read.
@@ -96,10 +99,10 @@ class Writing(Opened):
         Of a question that was passed on it goes to who asked, too, as its author says; with `only`
         to the author alone.
         """
-        from peer.core.validation import checked_text
-        from peer.mail.replies import reply
+        from peer.core.validation import validate_text
+        from peer.mail.replies import send_reply
 
-        return reply(self.running, id, checked_text(text), only=only)
+        return send_reply(self.context, id, validate_text(text), sender_only=only)
 
     def share(
         self,
@@ -119,13 +122,13 @@ class Writing(Opened):
         concluded from, `supersedes` those in whose place it stands (ids or their beginnings). It
         holds from and until these times, ms since 1970. NotFoundError for an unknown id.
         """
-        from peer.mail.replies import known_ids
-        from peer.mail.send import insight
+        from peer.mail.replies import resolve_id_prefixes
+        from peer.mail.send import build_insight
 
-        body = insight(
+        body = build_insight(
             text, topics, confidence, evidence=evidence, valid_from_ms=valid_from_ms,
-            valid_until_ms=valid_until_ms, supersedes=known_ids(self.running, supersedes),
-            derived=known_ids(self.running, derived_from),
+            valid_until_ms=valid_until_ms, supersedes=resolve_id_prefixes(self.context, supersedes),
+            derived=resolve_id_prefixes(self.context, derived_from),
         )  # fmt: skip
         return self._publish(body)
 
@@ -139,15 +142,15 @@ class Writing(Opened):
         """
         from dataclasses import replace
 
-        from peer.knowledge.experts import first as whom
-        from peer.mail.send import made
+        from peer.knowledge.experts import select_first_responders as whom
+        from peer.mail.send import build_message_body
         from protocol.messages import Question
 
-        body = made("question", text, topics)
+        body = build_message_body("question", text, topics)
         assert isinstance(body, Question)
-        asked = whom(self.running, body.text, body.topics, first)
+        asked = whom(self.context, body.text, body.topics, first)
         sent = self._publish(replace(body, first=asked))
-        return replace(sent, first=tuple(map(self.running.bare, asked)))
+        return replace(sent, first=tuple(map(self.context.short_name, asked)))
 
     def announce(self, text: str, *, topics: Iterable[str] = (), goals: Iterable[str] = ()) -> Sent:
         """Publish what is being worked on, and the ids of the stewards' goals that it serves.
@@ -157,27 +160,27 @@ class Writing(Opened):
         """
         from dataclasses import replace
 
-        from peer.governance.in_force import authorization
-        from peer.mail.send import announcement
+        from peer.governance.in_force import get_authorization
+        from peer.mail.send import build_announcement
 
-        body = announcement(text, topics, goals)
+        body = build_announcement(text, topics, goals)
         sent = self._publish(body)
-        return replace(sent, flag=authorization(self.running).policy.flag(body.serves))
+        return replace(sent, flag=get_authorization(self.context).policy.check_goals(body.serves))
 
     def alert(self, text: str, *, severity: Severity = "warn") -> Sent:
         """Publish trouble of one's own: "info", "warn" or "critical"."""
-        from peer.mail.send import alert
+        from peer.mail.send import build_alert
 
-        return self._publish(alert(text, severity))
+        return self._publish(build_alert(text, severity))
 
-    def alert_over(self, id: str, text: str = "it is over") -> Sent:
+    def resolve_alert(self, id: str, text: str = "it is over") -> Sent:
         """Publish that a trouble is over which this peer told everybody in an alert.
 
         NotFoundError for an unknown id, UsageError for what is no alert of its own to all.
         """
-        from peer.mail.replies import alert_over
+        from peer.mail.replies import resolve_alert
 
-        return alert_over(self.running, id, text)
+        return resolve_alert(self.context, id, text)
 
     def endorse(self, id: str) -> Sent:
         """Vouch, for everybody to see, for what somebody else published.
@@ -186,36 +189,36 @@ class Writing(Opened):
         """
         from protocol.messages import Endorsement
 
-        return self._judge(id, Endorsement())
+        return self._send_opinion(id, Endorsement())
 
-    def dispute(self, id: str, because: str) -> Sent:
+    def dispute(self, id: str, reason: str) -> Sent:
         """Contradict, for everybody to see, what somebody else published.
 
         Of an answer that came by message only its author hears.
         """
-        from peer.mail.send import dispute
+        from peer.mail.send import build_dispute
 
-        return self._judge(id, dispute(because))
+        return self._send_opinion(id, build_dispute(reason))
 
-    def retract(self, id: str, *, because: str = "") -> Sent | Cancelled:
+    def retract(self, id: str, *, reason: str = "") -> Sent | Cancelled:
         """Take back, for everybody to see, what one published: it holds or counts no more.
 
         What nobody can see yet, because it waits for a steward's yes, is cancelled instead.
         NotFoundError for an unknown item, UsageError for one of somebody else or a message.
         """
-        from peer.mail.replies import retract
+        from peer.mail.replies import retract_item
 
-        return retract(self.running, id, because)
+        return retract_item(self.context, id, reason)
 
-    def propose(self, key: str, value: str, *, because: str = "") -> Sent:
+    def propose(self, key: str, value: str, *, reason: str = "") -> Sent:
         """Propose, for the members to vote on, a value of a key that the charter lets them decide.
 
         UsageError for another key, SomaError where the same is proposed already.
         """
-        from peer.mail.send import proposal_words
-        from peer.voting.proposals import propose
+        from peer.mail.send import validate_proposal
+        from peer.voting.proposals import publish_proposal
 
-        return propose(self.running, *proposal_words(key, value, because))
+        return publish_proposal(self.context, *validate_proposal(key, value, reason))
 
     def vote(self, id: str, yes: bool) -> Sent:
         """Vote on a proposal, for everybody to see; a ballot can never be taken back.
@@ -224,9 +227,9 @@ class Writing(Opened):
         is over or another ballot of this peer stands against it, HumanNeededError where the roster
         that decides does not name its key.
         """
-        from peer.voting.proposals import vote
+        from peer.voting.proposals import cast_vote
 
-        return vote(self.running, id, yes)
+        return cast_vote(self.context, id, yes)
 
     def cancel(self, id: str) -> Cancelled:
         """Take back a message that is in no page yet, or put away one that expired.
@@ -235,35 +238,35 @@ class Writing(Opened):
         is on its way already: what is signed may have been read.
         """
         from peer.core.clock import SystemClock
-        from peer.mail.cancel import cancel
+        from peer.mail.cancel import cancel_message
 
-        return cancel(self.home, id, SystemClock().wall_ms())
+        return cancel_message(self.home, id, SystemClock().wall_ms())
 
     def erase(self, id: str) -> Erased:
         """Take back what was published: its content leaves the shared folder and every home.
 
         NotFoundError for an unknown item, UsageError for a message or what others published.
         """
-        from peer.mail.erase import erase
+        from peer.mail.erase import erase_item
 
-        return erase(self.running, id)
+        return erase_item(self.context, id)
 
     def _publish(self, body: Body) -> Sent:
-        from peer.mail.send import send
+        from peer.mail.send import send_items
 
-        return send(self.running, ["all"], [body])
+        return send_items(self.context, ["all"], [body])
 
-    def _judge(self, id: str, body: Body) -> Sent:
-        from peer.mail.replies import judged
-        from peer.mail.send import send
+    def _send_opinion(self, id: str, body: Body) -> Sent:
+        from peer.mail.replies import resolve_opinion_target
+        from peer.mail.send import send_items
 
-        to, one = judged(self.running, id)
-        return send(self.running, to, [body], re=one.id, thread=one.thread)
+        to, one = resolve_opinion_target(self.context, id)
+        return send_items(self.context, to, [body], re=one.id, thread=one.thread)
 
 
-def _files(paths: Sequence[str]) -> list[Source]:
+def _make_file_sources(paths: Sequence[str]) -> list[AttachmentSource]:
     if not paths:
         return []
-    from peer.mail.attachments import file_source
+    from peer.mail.attachments import make_file_source
 
-    return [file_source(path) for path in paths]
+    return [make_file_source(path) for path in paths]

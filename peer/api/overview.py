@@ -7,191 +7,239 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from peer.api.states import Concern, Goal, Neighbour, Status
+from peer.api.states import Notice
+from peer.api.states import Goal
+from peer.api.states import Neighbour
+from peer.api.states import Status
 from peer.core.context import Context
-from peer.core.rows import Row, moment
-from peer.core.share import quick_look
+from peer.core.rows import Row
+from peer.core.rows import format_timestamp
+from peer.core.share import call_with_timeout
 from peer.delivery import own_key
 from peer.governance import in_force
-from peer.governance.escalations import digest_lines
-from peer.governance.goals import charters_in_force, goal_rows
-from peer.governance.in_force import authorization
-from peer.governance.pinning import root_fingerprint
-from peer.governance.refresh import read_marker, read_signed_here
+from peer.governance.escalations import format_digest_lines
+from peer.governance.goals import load_effective_charters
+from peer.governance.goals import list_goals
+from peer.governance.in_force import get_authorization
+from peer.governance.pinning import format_root_fingerprint
+from peer.governance.refresh import verify_marker
+from peer.governance.refresh import read_local_documents
 from peer.health import failure_detector
-from peer.health.heartbeats import last_tick_at, next_tick_at
-from peer.knowledge.mentoring import mentoring
-from peer.mail.inbox import look_seconds
-from peer.stewards.applicants import Applicant, applicants
-from peer.stewards.approvals import open_requests
-from peer.stewards.charters import charters_of
-from peer.stewards.confirmations import confirmations, describe
-from peer.stewards.invitations import Due, due
-from peer.stewards.known import gather_documents
-from peer.stewards.move_network import not_here
-from peer.stewards.proof import halt_row, signed_goals, signed_halts
-from peer.stewards.signed_documents import DocumentFolder, first_root
-from peer.stewards.signing import Signing, newest_roster
-from peer.stewards.words import key_fingerprint
+from peer.health.heartbeats import get_last_tick_ms
+from peer.health.heartbeats import get_next_tick_ms
+from peer.knowledge.mentoring import get_mentoring_status
+from peer.mail.inbox import POLL_TIMEOUT_S
+from peer.stewards.applicants import Applicant
+from peer.stewards.applicants import list_applicants
+from peer.stewards.approvals import list_incoming_request_notices
+from peer.stewards.charters import list_charters
+from peer.stewards.confirmations import collect_confirmations
+from peer.stewards.confirmations import describe_confirmations
+from peer.stewards.invitations import InvitationReminder
+from peer.stewards.invitations import list_invitation_reminders
+from peer.stewards.known import build_catalog
+from peer.stewards.move_network import list_unmoved_members
+from peer.stewards.proof import format_halt_row
+from peer.stewards.proof import list_signed_goals
+from peer.stewards.proof import list_signed_halts
+from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.signed_documents import load_first_root
+from peer.stewards.signing import SigningSession
+from peer.stewards.signing import load_current_roster
+from peer.stewards.words import format_key_fingerprint
 from peer.storage import outages, statistics
-from peer.storage.paths import Identity, home_of, identities, refusal
+from peer.storage.paths import Identity
+from peer.storage.paths import get_home_root
+from peer.storage.paths import list_identities
+from peer.storage.paths import diagnose_unwritable_disk
 from peer.tasks import overview as tasks
 from peer.voting import tally
-from peer.voting.proposals import proposals
+from peer.voting.proposals import list_proposals
 from protocol import canonical
 from protocol.errors import HomeError, ShareError
-from protocol.governance.documents import (
-    REVOCATION,
-    ROSTER,
-    SQUAD,
-    STEWARD,
-    Charter,
-    Member,
-    Revocation,
-    Roster,
-)
+from protocol.governance.documents import REVOCATION
+from protocol.governance.documents import ROSTER
+from protocol.governance.documents import SQUAD_ROLE_PREFIX
+from protocol.governance.documents import STEWARD_ROLE
+from protocol.governance.documents import Charter
+from protocol.governance.documents import Member
+from protocol.governance.documents import Revocation
+from protocol.governance.documents import Roster
 from protocol.governance.trust import Grant, Trust
-from protocol.messages import Escalation, stored_item
-from protocol.names import short
+from protocol.messages import Escalation
+from protocol.messages import load_stored_item
+from protocol.names import to_short_name
 from registry import steward_documents
 from registry.share import Share
 
-SIGNATURES = "signatures"  # the key of what `signatures` tells
+SIGNATURES_NOTICE_KEY = "signatures"  # the key of what `signatures` tells
 
 
-def status(peer: Context) -> Status:
+def build_status(peer: Context) -> Status:
     """Everything about a peer as its home knows it, and whether the shared folder is there now."""
-    read_signed_here(peer)
-    home, state, holds = peer.home, peer.home.state, authorization(peer)
-    ended, now = last_tick_at(peer), peer.clock.wall_ms()
-    report, coming = state.data("report"), next_tick_at(peer)
-    asked, away, waiting = open_requests(peer), _away(peer), statistics.messages(home.db)
-    neighbours = _neighbours(peer, away)
+    read_local_documents(peer)
+    home, state, holds = peer.home, peer.home.state, get_authorization(peer)
+    ended, now = get_last_tick_ms(peer), peer.clock.wall_ms()
+    report, coming = state.get_bytes("report"), get_next_tick_ms(peer)
+    asked, away, waiting = (
+        list_incoming_request_notices(peer),
+        _check_outage(peer),
+        statistics.count_unacknowledged_messages(home.db),
+    )
+    neighbours = _list_neighbour_rows(peer, away)
     return Status(
         peer=peer.name,
         address=peer.address,
         network=peer.identity.network,
-        root=root_fingerprint(peer.identity.network),
+        root=format_root_fingerprint(peer.identity.network),
         share=peer.identity.share,
         fingerprint=peer.fingerprint,
         admitted=holds.member is not None,
-        left=bool(state.number("left")),
-        moved=state.text("moved") is not None,
-        paused=state.text("paused") or (refusal(peer.folder) if peer.folder else None),
-        halts=tuple(signed_halts(peer)),
-        goals=tuple(map(Goal.from_row, signed_goals(peer))),
-        hidden_orders=holds.hidden_orders,
-        agreed=tuple(one.as_json() for one in tally.agreed(peer).values()),
+        left=bool(state.get_int("left")),
+        moved=state.get_text("moved") is not None,
+        paused=state.get_text("paused")
+        or (diagnose_unwritable_disk(peer.folder) if peer.folder else None),
+        halts=tuple(list_signed_halts(peer)),
+        goals=tuple(map(Goal.from_row, list_signed_goals(peer))),
+        hidden_orders=holds.withheld_orders,
+        agreed=tuple(one.to_json() for one in tally.get_agreed_values(peer).values()),
         epoch=state.epoch,
-        ticks=state.number("tick"),
-        last_tick=moment(ended) if ended else None,
+        ticks=state.get_int("tick"),
+        last_tick=format_timestamp(ended) if ended else None,
         last_tick_s=max(now - ended, 0) // 1000 if ended else None,
-        last_tick_ms=state.number("last_tick_ms") if ended else None,
-        **_ended(peer, ended),
+        last_tick_ms=state.get_int("last_tick_ms") if ended else None,
+        **_get_last_tick_outcome(peer, ended),
         **away,
         last_report=canonical.decode(report) if report else None,
-        next_tick=moment(coming) if coming else None,
+        next_tick=format_timestamp(coming) if coming else None,
         next_tick_s=(coming - now) // 1000 if coming else None,
-        unread=home.messages.count(),
+        unread=home.messages.count_inbox(),
         outbox=sum(waiting.values()),
         waiting=waiting,
         quarantined=home.quarantine.count(),
         peers=Counter(row["state"] for row in neighbours),
         neighbours=tuple(map(Neighbour.from_row, neighbours)),
-        held=len(home.approvals.open()),
+        held=len(home.approvals.list_open()),
         questions=len(asked),
-        votes=_votes(peer),
-        notices=(*_unconfirmed(peer), *digest_lines(peer)),
-        mentoring=mentoring(peer),
-        tasks=home.tasks.counts(),
-        tasks_lately=tasks.lately(peer),
-        concerns=tuple(map(Concern.from_row, needs(peer))),
+        votes=_count_pending_votes(peer),
+        notices=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
+        mentoring=get_mentoring_status(peer),
+        tasks=home.tasks.count_by_state(),
+        tasks_lately=tasks.summarize_last_day(peer),
+        concerns=tuple(map(Notice.from_row, list_attention_items(peer))),
     )
 
 
-def _unconfirmed(peer: Context) -> list[str]:
+def _describe_unconfirmed_halts(peer: Context) -> list[str]:
     """For a steward's mailbox: what is halted although not everybody has heard it."""
-    holds = authorization(peer)
+    holds = get_authorization(peer)
     if not holds.is_mailbox or not holds.all_halts or holds.roster is None:
         return []
     scopes = {digest: halt.scope for digest, halt in holds.all_halts.items()}
     called = {of: "the halt" if one == "*" else f"the halt of {one}" for of, one in scopes.items()}
     try:
-        heard = confirmations(peer.share, peer.identity.cluster, holds.roster, scopes)
+        heard = collect_confirmations(peer.share, peer.identity.cluster, holds.roster, scopes)
     except ShareError:
         return [f"{halt} cannot be confirmed now" for halt in called.values()]
-    return [f"{called[of]} is {describe(one)}" for of, one in heard.items() if one.missing]
+    return [
+        f"{called[of]} is {describe_confirmations(one)}" for of, one in heard.items() if one.missing
+    ]
 
 
-def _votes(peer: Context) -> int:
+def _count_pending_votes(peer: Context) -> int:
     """Open proposals that wait for this peer's vote; a steward may deny any of them."""
-    open_ = [one for one in proposals(peer) if one.state == "open"]
-    return len([one for one in open_ if authorization(peer).is_mailbox or peer.name in one.missing])
+    open_ = [one for one in list_proposals(peer) if one.state == "open"]
+    return len(
+        [one for one in open_ if get_authorization(peer).is_mailbox or peer.name in one.missing]
+    )
 
 
-def _ended(peer: Context, ended: int | None) -> Row:
+def _get_last_tick_outcome(peer: Context, ended_ms: int | None) -> Row:
     """How the last tick ended: ok, halted, paused, failed, unfinished (it runs, or was killed)."""
     state, fault = peer.home.state, None
-    result = state.text("last_tick_result") if ended else None
-    began = state.number("tick_began")
-    if ended is not None and ended > state.number("last_tick_at"):
+    result = state.get_text("last_tick_result") if ended_ms else None
+    began = state.get_int("tick_began")
+    if ended_ms is not None and ended_ms > state.get_int("last_tick_at"):
         result = "ok"  # a program that looks after its log by itself has run it
     elif result is not None:
-        fault = state.text("last_tick_fault") or None
-    if began > (ended or 0):
-        result, fault = "unfinished", f"it began at {moment(began)} and has not ended"
+        fault = state.get_text("last_tick_fault") or None
+    if began > (ended_ms or 0):
+        result, fault = "unfinished", f"it began at {format_timestamp(began)} and has not ended"
     return {"last_tick_result": result, "last_tick_fault": fault}
 
 
-def others(peer: Context) -> list[Neighbour]:
+def list_neighbours(peer: Context) -> list[Neighbour]:
     """The other members, and how they seemed at the last tick."""
-    return [Neighbour.from_row(row) for row in _neighbours(peer, _away(peer))]
+    return [Neighbour.from_row(row) for row in _list_neighbour_rows(peer, _check_outage(peer))]
 
 
-def _neighbours(peer: Context, away: Row) -> list[Row]:
-    rows = failure_detector.table(peer, authorization(peer))
-    if away["away_since"]:  # whoever cannot look cannot say that somebody lives
+def _list_neighbour_rows(peer: Context, outage: Row) -> list[Row]:
+    rows = failure_detector.build_liveness_table(peer, get_authorization(peer))
+    if outage["away_since"]:  # whoever cannot look cannot say that somebody lives
         return [row | {"state": "unknown"} if row["state"] == "alive" else row for row in rows]
     return rows
 
 
-def _away(peer: Context) -> Row:
+def _check_outage(peer: Context) -> Row:
     """Since when the shared folder cannot be used, and why, by the home or a short look."""
-    outage = outages.current(peer.home.state)
-    since, fault = (outage.since_ms, outage.fault) if outage else (None, None)
+    outage = outages.get_outage(peer.home.state)
+    since, fault = (outage.since_ms, outage.error) if outage else (None, None)
     if outage is None:
         try:
-            read_marker(peer, hasty=True)
+            verify_marker(peer, fail_fast=True)
         except ShareError as error:
             since, fault = peer.clock.wall_ms(), str(error)
-    return {"away_since": moment(since) if since else None, "away_fault": fault}
+    return {"away_since": format_timestamp(since) if since else None, "away_fault": fault}
 
 
-def needs(peer: Context) -> list[Row]:
+def list_attention_items(peer: Context) -> list[Row]:
     """What waits for a person: who wants to be let in, a signature, a yes, and all concerns."""
-    read_signed_here(peer)
+    read_local_documents(peer)
     now = peer.clock.wall_ms()
-    to_sign = [row for one in _stewards(peer) for row in signatures(*one, peer.share, now)]
-    return [*_admissions(peer), *to_sign, *open_requests(peer), *tasks.needs(peer), *concerns(peer)]
+    to_sign = [
+        row
+        for one in _find_local_stewards(peer)
+        for row in list_signature_notices(*one, peer.share, now)
+    ]
+    return [
+        *_list_admission_notices(peer),
+        *to_sign,
+        *list_incoming_request_notices(peer),
+        *tasks.list_attention_items(peer),
+        *list_notices(peer),
+    ]
 
 
-def signatures(folder: str, steward: Identity, share: Share, now_ms: int) -> list[Row]:
+def list_signature_notices(folder: str, steward: Identity, share: Share, now_ms: int) -> list[Row]:
     """That documents wait for signatures: urgent where one is that of the steward in `folder`."""
-    row = {"key": SIGNATURES, "level": "warn", "since": moment(now_ms), "from": steward.name}
+    row = {
+        "key": SIGNATURES_NOTICE_KEY,
+        "level": "warn",
+        "since": format_timestamp(now_ms),
+        "from": steward.name,
+    }
     try:
-        if not quick_look(lambda: any(steward_documents.parts(share)), look_seconds):
+        if not call_with_timeout(
+            lambda: any(steward_documents.iter_partial_document_paths(share)), POLL_TIMEOUT_S
+        ):
             return []
-        from peer.stewards.cosigning import waiting  # most networks have one steward
+        from peer.stewards.cosigning import list_pending_documents  # most networks have one steward
 
-        archive = DocumentFolder(folder)
-        kept, first = list(archive.everything()), first_root(archive, steward.network)
-        found = quick_look(lambda: waiting(gather_documents(kept, share, first, now_ms), now_ms))
+        archive = FolderArchive(folder)
+        kept, first = list(archive.read_all()), load_first_root(archive, steward.network)
+        found = call_with_timeout(
+            lambda: list_pending_documents(build_catalog(kept, share, first, now_ms), now_ms)
+        )
     except (ShareError, HomeError):
         text = "whether documents wait for signatures is not known"
         return [row | {"text": text, "mend": "`peer charter waiting` shows them, or why not"}]
     # By name as well: the home takes up a new key only at the steward's next command.
-    mine = [one for one in found if steward.name in one.lacking.names or one.lacks(steward.key)]
-    names = [steward.name] if mine else sorted({n for one in found for n in one.lacking.names})
+    mine = [
+        one
+        for one in found
+        if steward.name in one.missing.names or one.needs_signature_from(steward.key)
+    ]
+    names = [steward.name] if mine else sorted({n for one in found for n in one.missing.names})
     if not names:
         return []
     count = len(mine or found)
@@ -200,111 +248,122 @@ def signatures(folder: str, steward: Identity, share: Share, now_ms: int) -> lis
         "level": "human" if mine else "warn",
         "text": f"{many} for the signature of {', '.join(names)}",
         "mend": "`peer charter sign`" if mine else "tell them; `peer charter waiting` shows it",
-        "since": moment(min(one.document.body.at for one in mine or found)),
+        "since": format_timestamp(min(one.document.body.at for one in mine or found)),
     }
     return [row]
 
 
-def _stewards(peer: Context) -> list[tuple[str, Identity]]:
+def _find_local_stewards(peer: Context) -> list[tuple[str, Identity]]:
     """The steward of this home whose mailbox this is, with its folder; none for other peers."""
-    if peer.folder is None or not authorization(peer).is_mailbox:
+    if peer.folder is None or not get_authorization(peer).is_mailbox:
         return []
     return [
         (folder, steward)
-        for folder, steward in identities(home_of(peer.folder), "stewards", peer.name, faults=[])
+        for folder, steward in list_identities(
+            get_home_root(peer.folder), "stewards", peer.name, errors=[]
+        )
         if (steward.name, steward.network) == (peer.name, peer.identity.network)
     ]
 
 
-def _admissions(peer: Context) -> list[Row]:
+def _list_admission_notices(peer: Context) -> list[Row]:
     """To a steward's mailbox, who waits to be admitted; to such a peer, that it does."""
-    holds = authorization(peer)
-    told = peer.home.state.some("left", "moved", "paused") or own_key.lost_key(peer)
+    holds = get_authorization(peer)
+    told = peer.home.state.get_many("left", "moved", "paused") or own_key.describe_revoked_key(peer)
     if holds.member is None and not told:
-        mend = f"a steward runs `{own_key.admission(peer)}`"
-        return [_waits(peer, peer.name, f"{peer.name} is not admitted yet", mend, 0)]
+        mend = f"a steward runs `{own_key.format_admit_command(peer)}`"
+        return [
+            _make_admission_notice(peer, peer.name, f"{peer.name} is not admitted yet", mend, 0)
+        ]
     if not holds.is_mailbox or holds.roster is None:
         return []
-    look = partial(_entrants, peer, holds.roster, _stewards(peer))
+    look = partial(_find_pending_admissions, peer, holds.roster, _find_local_stewards(peer))
     try:
-        found, invited = quick_look(look, look_seconds)
+        found, invited = call_with_timeout(look, POLL_TIMEOUT_S)
     except ShareError:
         return []  # that it is away is said elsewhere
-    rows = [_waits(peer, one.name, one.text, one.mend, one.since, one.level) for one in invited]
+    rows = [
+        _make_admission_notice(peer, one.name, one.text, one.remedy, one.since_ms, one.level)
+        for one in invited
+    ]
     # Who still has its old key tells of the new one itself; a machine that was lost cannot.
-    said = [one["mend"] for one in _told(peer) if one["key"].endswith(":rekey")]
+    said = [one["mend"] for one in _list_escalation_notices(peer) if one["key"].endswith(":rekey")]
     coded = {one.name for one in invited}
     return [
-        _applies(peer, one)
+        _make_applicant_notice(peer, one)
         for one in found
         if not (one.member and (one.name in coded or any(one.command in text for text in said)))
     ] + rows
 
 
-def _applies(peer: Context, one: Applicant) -> Row:
-    text = f"somebody asks to be {one.name}, with the new key {one.fingerprint}"
-    mend = f"if its owner says the same: `{one.command}`"
-    if not one.member:
-        text = f"{one.name} waits to be admitted, with the key {one.fingerprint}"
+def _make_applicant_notice(peer: Context, applicant: Applicant) -> Row:
+    text = f"somebody asks to be {applicant.name}, with the new key {applicant.fingerprint}"
+    mend = f"if its owner says the same: `{applicant.command}`"
+    if not applicant.member:
+        text = f"{applicant.name} waits to be admitted, with the key {applicant.fingerprint}"
         mend += "; for a link, the line with --link that its owner was shown"
-    return _waits(peer, one.name, text, mend, one.at)
+    return _make_admission_notice(peer, applicant.name, text, mend, applicant.at)
 
 
-def _entrants(
+def _find_pending_admissions(
     peer: Context, roster: Roster, stewards: list[tuple[str, Identity]]
-) -> tuple[list[Applicant], list[Due]]:
+) -> tuple[list[Applicant], list[InvitationReminder]]:
     """Who asks to be admitted, and whom the steward of this home invited and has to sign for."""
     now = peer.clock.wall_ms()
-    return applicants(peer.share, peer.identity, roster), [
-        one for folder, _ in stewards for one in due(folder, peer.share, peer.identity, roster, now)
+    return list_applicants(peer.share, peer.identity, roster), [
+        one
+        for folder, _ in stewards
+        for one in list_invitation_reminders(folder, peer.share, peer.identity, roster, now)
     ]
 
 
-def _waits(peer: Context, name: str, text: str, mend: str, at: int, level: str = "human") -> Row:
-    since = moment(at or peer.clock.wall_ms())
+def _make_admission_notice(
+    peer: Context, name: str, text: str, remedy: str, since_ms: int, level: str = "human"
+) -> Row:
+    since = format_timestamp(since_ms or peer.clock.wall_ms())
     return {
-        "key": f"admit:{name}", "level": level, "text": text, "mend": mend, "since": since,
+        "key": f"admit:{name}", "level": level, "text": text, "mend": remedy, "since": since,
         "from": peer.name,
     }  # fmt: skip
 
 
-def concerns(peer: Context) -> list[Row]:
+def list_notices(peer: Context) -> list[Row]:
     """What waits for a human first, then what only should be known; my own first, oldest first.
 
     In a steward's mailbox also what peers told it, and have not called off since.
     """
     mine = [
         {
-            "key": c.key, "level": c.level, "text": c.text, "mend": c.mend,
-            "since": moment(c.since), "from": _teller(peer, c.author),
+            "key": c.key, "level": c.level, "text": c.text, "mend": c.fix,
+            "since": format_timestamp(c.since_ms), "from": _get_reporter_name(peer, c.author),
         }
-        for c in peer.home.concerns.all()
+        for c in peer.home.notices.list_open()
     ]  # fmt: skip
-    found = [*mine, *_told(peer)]
+    found = [*mine, *_list_escalation_notices(peer)]
     return sorted(
         found, key=lambda row: (row["level"] != "human", row["from"] != peer.name, row["since"])
     )
 
 
-def _teller(peer: Context, author: str | None) -> str:
-    return peer.name if author is None else short(author, peer.identity.cluster)
+def _get_reporter_name(peer: Context, author: str | None) -> str:
+    return peer.name if author is None else to_short_name(author, peer.identity.cluster)
 
 
-def _told(peer: Context) -> list[Row]:
+def _list_escalation_notices(peer: Context) -> list[Row]:
     """What peers told a steward's mailbox, in their words, each with the name of who says so."""
     rows = []
-    for matter in peer.home.escalations.all(Escalation.kind):
+    for matter in peer.home.escalations.list_topics(Escalation.kind):
         message = peer.home.messages.get(matter.item)
-        item = stored_item(message.data, understood=bool(message.understood))
-        if matter.over or not isinstance(item.body, Escalation):
+        item = load_stored_item(message.data, understood=bool(message.understood))
+        if matter.resolved or not isinstance(item.body, Escalation):
             continue
-        author, body = peer.bare(item.head.author), item.body
+        author, body = peer.short_name(item.head.author), item.body
         row = {
             "key": f"{author}:{body.key}",
             "level": "human" if body.level == "human" else "warn",
             "text": f"{author}: {' '.join(body.text.split())}",
             "mend": f"{author} suggests: {' '.join(body.mend.split())}",
-            "since": moment(message.stored_at),
+            "since": format_timestamp(message.stored_at),
             "from": author,
             "times": body.times,
             "id": item.id,
@@ -313,46 +372,51 @@ def _told(peer: Context) -> list[Row]:
     return rows
 
 
-def network_of_peer(peer: Context) -> Row:
+def describe_network_for_peer(peer: Context) -> Row:
     """The network as the home of a peer knows it since its last tick."""
-    holds = authorization(peer)
-    charters = charters_in_force(peer.home, peer.identity.network)
-    halts = [halt_row(halt) for halt in holds.all_halts.values()]
+    holds = get_authorization(peer)
+    charters = load_effective_charters(peer.home, peer.identity.network)
+    halts = [format_halt_row(halt) for halt in holds.all_halts.values()]
     revoked = [
-        _revoked_row(in_force.body_of(Revocation, stored.data))
-        for stored in peer.home.documents.all(REVOCATION)
+        _revoked_row(in_force.parse_stored_body(Revocation, stored.data))
+        for stored in peer.home.documents.list_by_type(REVOCATION)
     ]
-    found = _network(peer.identity, holds.trust, holds.roster, charters, halts, revoked)
+    found = _describe_network(peer.identity, holds.trust, holds.roster, charters, halts, revoked)
     behind, roster, me = None, holds.roster, peer.identity
     if roster and roster.share and roster.share in (me.followed, me.share):
-        earlier = (in_force.body_of(Roster, one.data) for one in peer.home.documents.all(ROSTER))
+        earlier = (
+            in_force.parse_stored_body(Roster, one.data)
+            for one in peer.home.documents.list_by_type(ROSTER)
+        )
         with suppress(ShareError):  # what a home knows can be told without it
-            behind = quick_look(partial(not_here, peer.share, roster, earlier))
+            behind = call_with_timeout(partial(list_unmoved_members, peer.share, roster, earlier))
     return found | {"behind": behind}
 
 
-def network_of_steward(signing: Signing) -> Row:
+def describe_network_for_steward(signing: SigningSession) -> Row:
     """The network as the shared folder shows it now and the steward remembers it."""
-    known, current = signing.known(), newest_roster(signing)
+    known, current = signing.load_catalog(), load_current_roster(signing)
     assert isinstance(current.body, Roster)
-    members = in_force.without_void_keys(known.trust, current.body)
-    halts = known.ruling.halts
+    members = in_force.apply_revocations(known.trust, current.body)
+    halts = known.effective.halts
     scopes = {digest: halt.scope for digest, halt in halts.items()}
-    scopes |= {one.digest: "*" for one in known.documents.of(REVOCATION)}
-    heard = confirmations(signing.share, signing.identity.cluster, members, scopes)
-    rows = [halt_row(halt) | heard[digest].as_json() for digest, halt in halts.items()]
+    scopes |= {one.digest: "*" for one in known.documents.iter_by_type(REVOCATION)}
+    heard = collect_confirmations(signing.share, signing.identity.cluster, members, scopes)
+    rows = [format_halt_row(halt) | heard[digest].to_json() for digest, halt in halts.items()]
     revoked = [
-        _revoked_row(one.body) | heard[one.digest].as_json()
-        for one in known.documents.of(REVOCATION)
+        _revoked_row(one.body) | heard[one.digest].to_json()
+        for one in known.documents.iter_by_type(REVOCATION)
         if isinstance(one.body, Revocation)
     ]
-    found = _network(signing.identity, known.trust, members, charters_of(known), rows, revoked)
-    waiting = applicants(signing.share, signing.identity, members)
-    held = sorted(known.documents.held(), key=lambda one: -one.number)
+    found = _describe_network(
+        signing.identity, known.trust, members, list_charters(known), rows, revoked
+    )
+    waiting = list_applicants(signing.share, signing.identity, members)
+    held = sorted(known.documents.list_summaries(), key=lambda one: -one.number)
     bodies = (known.documents[one.digest].body for one in held if one.type == ROSTER)
     earlier = (one for one in bodies if isinstance(one, Roster))
     return found | {
-        "behind": not_here(signing.share, members, earlier) if members.share else None,
+        "behind": list_unmoved_members(signing.share, members, earlier) if members.share else None,
         "waiting": [
             {"name": one.name, "fingerprint": one.fingerprint, "admit": one.command}
             for one in waiting
@@ -360,7 +424,7 @@ def network_of_steward(signing: Signing) -> Row:
     }
 
 
-def _network(
+def _describe_network(
     identity: Identity,
     trust: Trust,
     members: Roster | None,
@@ -371,53 +435,57 @@ def _network(
     listed = members.members if members else ()
     return {
         "network": identity.network,
-        "root": root_fingerprint(identity.network),
+        "root": format_root_fingerprint(identity.network),
         "cluster": identity.cluster,
         "share": identity.share,
         "stewards": [
-            {"name": steward.name, "fingerprint": key_fingerprint(steward.key)}
+            {"name": steward.name, "fingerprint": format_key_fingerprint(steward.key)}
             for steward in trust.root.stewards
         ],
         "root_version": trust.root.version,
-        "root_until": moment(trust.root.until) if trust.root.until else None,
-        "rights": [_right_row(trust, grant) for grant in trust.grants],
+        "root_until": format_timestamp(trust.root.until) if trust.root.until else None,
+        "rights": [_grant_row(trust, grant) for grant in trust.grants],
         "charter": next((one.version for one in charters if one.scope == "*"), None),
-        "goals": goal_rows(charters),
+        "goals": list_goals(charters),
         "roster": members.version if members else None,
-        "members": [_member_row(one) for one in listed if STEWARD not in one.roles],
-        "mailboxes": [_member_row(one) for one in listed if STEWARD in one.roles],
+        "members": [_member_row(one) for one in listed if STEWARD_ROLE not in one.roles],
+        "mailboxes": [_member_row(one) for one in listed if STEWARD_ROLE in one.roles],
         "halts": sorted(halts, key=lambda row: str(row["at"])),
         "revoked": sorted(revoked, key=lambda row: str(row["fingerprint"])),
     }
 
 
-def _right_row(trust: Trust, grant: Grant) -> Row:
+def _grant_row(trust: Trust, grant: Grant) -> Row:
     """Who may sign what; those who were revoked there are left out."""
-    sound = [key for key in grant.keys if not (grant.depth and trust.is_void(key, grant.scope))]
+    sound = [key for key in grant.keys if not (grant.depth and trust.is_revoked(key, grant.scope))]
     return {
         "role": grant.role,
         "scope": grant.scope,
-        "stewards": sorted(trust.name_of(key) for key in sound),
+        "stewards": sorted(trust.get_steward_name(key) for key in sound),
         "threshold": grant.threshold,
         "delegated": grant.depth > 0,
         "members_max": grant.members_max if grant.depth else None,
-        "until": moment(grant.until) if grant.until else None,
+        "until": format_timestamp(grant.until) if grant.until else None,
     }
 
 
 def _member_row(member: Member) -> Row:
-    active = [key_fingerprint(known.key) for known in member.keys if known.state == "active"]
+    active = [format_key_fingerprint(known.key) for known in member.keys if known.state == "active"]
     return {
         "name": member.name,
         "active": member.active,
         "fingerprint": active[0] if active else None,
         "keys": len(member.keys),
         "reused": member.reused,
-        "squads": [one.removeprefix(SQUAD) for one in member.roles if one.startswith(SQUAD)],
+        "squads": [
+            one.removeprefix(SQUAD_ROLE_PREFIX)
+            for one in member.roles
+            if one.startswith(SQUAD_ROLE_PREFIX)
+        ],
     }
 
 
 def _revoked_row(body: Revocation) -> Row:
     """A key that counts for nothing within a scope."""
-    shown = key_fingerprint(body.key)
+    shown = format_key_fingerprint(body.key)
     return {"fingerprint": shown, "scope": body.scope, "because": body.because}

@@ -20,18 +20,18 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Self
 
-from peer.api.beliefs import Knowledgeable
-from peer.api.inbox import Reading
-from peer.api.outbox import Writing
-from peer.api.recall import Finding
-from peer.api.reputation import Relying
-from peer.api.tasks import Working
+from peer.api.beliefs import KnowledgeApi
+from peer.api.inbox import InboxApi
+from peer.api.outbox import OutboxApi
+from peer.api.recall import RecallApi
+from peer.api.reputation import ReputationApi
+from peer.api.tasks import TasksApi
 
 if TYPE_CHECKING:
     from types import TracebackType
 
 
-class Peer(Writing, Reading, Finding, Knowledgeable, Relying, Working):
+class Peer(OutboxApi, InboxApi, RecallApi, KnowledgeApi, ReputationApi, TasksApi):
     """One identity of a home. `warning`: what the last look at the inbox could not see, or None."""
 
     @classmethod
@@ -41,7 +41,7 @@ class Peer(Writing, Reading, Finding, Knowledgeable, Relying, Working):
         home: str | None = None,
         network: str | None = None,
         name: str | None = None,
-        ends_when_frozen: bool = False,
+        exit_on_hang: bool = False,
     ) -> Self:
         """The peer `name` of a home, for a shared folder; what only one fits need not be named.
 
@@ -54,8 +54,8 @@ class Peer(Writing, Reading, Finding, Knowledgeable, Relying, Working):
         from peer.api.identity import Locator
 
         who = Locator(home=home, network=network, name=name, environment=os.environ)
-        peer = cls(*who.identity(), ends_when_frozen=ends_when_frozen)
-        peer.running  # noqa: B018 - a home or a key that cannot be used is found now
+        peer = cls(*who.identity(), exit_on_hang=exit_on_hang)
+        peer.context  # noqa: B018 - a home or a key that cannot be used is found now
         return peer
 
     def __enter__(self) -> Self:

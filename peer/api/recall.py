@@ -5,17 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from peer.api.identity import Opened
+from peer.api.identity import PeerBase
 
 if TYPE_CHECKING:
-    from peer.knowledge.recall import Recall, Size
+    from peer.knowledge.recall import RecallResult
+    from peer.knowledge.recall import SizeFunction
 
 
-def _silently(done: int, of: int, what: str) -> None:
+def _ignore_progress(done: int, total: int, label: str) -> None:
     """Nobody watches."""
 
 
-class Finding(Opened):
+class RecallApi(PeerBase):
     """What a peer recalls."""
 
     def recall(
@@ -32,9 +33,9 @@ class Finding(Opened):
         budget: int | None = None,
         hybrid: bool | None = None,
         embed_all: bool = False,
-        progress: Callable[[int, int, str], None] = _silently,
-        size: Size | None = None,
-    ) -> Recall:
+        progress: Callable[[int, int, str], None] = _ignore_progress,
+        size: SizeFunction | None = None,
+    ) -> RecallResult:
         """What is known of `query`, in plain words of which not all need to match; best first.
 
         Insights, answers, questions and announcements (`kinds` of them), by everybody or by
@@ -47,21 +48,21 @@ class Finding(Opened):
         If `hybrid` is None and the model fails, the search uses words only and logs a warning.
         """
         from peer.core.clock import SystemClock
-        from peer.core.validation import checked_topics
+        from peer.core.validation import validate_topics
         from peer.knowledge.recall import KnowledgeSearch, Query
 
         if topic is not None:
-            checked_topics(topic)
+            validate_topics(topic)
         asked = Query(
             text=query, topic=topic, author=author, since=since, until=until,
             kinds=(kinds,) if isinstance(kinds, str) else tuple(kinds), cluster=cluster,
             limit=limit, budget_tokens=budget, meaning=hybrid, embed_all=embed_all,
         )  # fmt: skip
         found = KnowledgeSearch(self.home, self.address, SystemClock().wall_ms())
-        return found.answer(asked, progress, size or _json_bytes)
+        return found.run(asked, progress, size or _json_bytes)
 
 
-def _json_bytes(answer: Recall) -> int:
+def _json_bytes(answer: RecallResult) -> int:
     import orjson
 
-    return len(orjson.dumps(answer.as_json()))
+    return len(orjson.dumps(answer.to_json()))

@@ -5,43 +5,49 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from peer.api.identity import Opened
+from peer.api.identity import PeerBase
 
 if TYPE_CHECKING:
-    from peer.knowledge.mentoring import Mentorship
-    from peer.knowledge.ranking import Expert, Reputation
+    from peer.knowledge.mentoring import MentoringStatus
+    from peer.knowledge.ranking import Expert
+    from peer.knowledge.ranking import ReputationSummary
     from peer.mail.send import Sent
 
 
-class Relying(Opened):
+class ReputationApi(PeerBase):
     """What others are worth to this peer, by what it saw of them."""
 
-    def reputation(self, name: str | None = None) -> list[Reputation]:
+    def reputation(self, name: str | None = None) -> list[ReputationSummary]:
         """How far this peer relies on all others, or on one, then with every piece of evidence.
 
         Only its own experience counts: what it said itself of what others signed, and proofs. The
         word of others is listed and counts nothing. NotFoundError for an unknown name.
         """
-        from peer.knowledge.ranking import reputation, reputations
+        from peer.knowledge.ranking import describe_reputation
+        from peer.knowledge.ranking import list_reputations
 
-        return reputations(self.running) if name is None else [reputation(self.running, name)]
+        return (
+            list_reputations(self.context)
+            if name is None
+            else [describe_reputation(self.context, name)]
+        )
 
     def who_knows(self, topics: str | Iterable[str]) -> list[Expert]:
         """Who contributed to these topics: those first whom others vouched for most, and lately."""
-        from peer.core.validation import checked_topics
-        from peer.knowledge.ranking import who_knows
+        from peer.core.validation import validate_topics
+        from peer.knowledge.ranking import list_experts
         from protocol.errors import UsageError
 
-        about = checked_topics(topics)
+        about = validate_topics(topics)
         if not about:
             raise UsageError("name at least one topic")
-        return who_knows(self.running, about)
+        return list_experts(self.context, about)
 
-    def mentor(self) -> Mentorship:
+    def mentor(self) -> MentoringStatus:
         """Who guides this peer, what it was told to know first, and whom it guides."""
-        from peer.knowledge.mentoring import mentoring
+        from peer.knowledge.mentoring import get_mentoring_status
 
-        return mentoring(self.running)
+        return get_mentoring_status(self.context)
 
     def ask_mentor(self, name: str | None = None) -> Sent:
         """Ask somebody, or whoever knows most and is alive, to be the mentor of this peer.
@@ -49,21 +55,21 @@ class Relying(Opened):
         The answer comes with one of the next ticks. UsageError where there is a mentor already, or
         somebody has not answered yet; NotFoundError where nobody can be asked.
         """
-        from peer.knowledge.mentoring import ask
+        from peer.knowledge.mentoring import request_mentor
 
-        return ask(self.running, name)
+        return request_mentor(self.context, name)
 
     def decline_mentor(self, name: str | None = None) -> Sent | None:
         """Want no mentor, or have nothing to do with `name`: neither ask nor guide it.
 
         Whom it concerns is told; None where that is nobody.
         """
-        from peer.knowledge.mentoring import decline
+        from peer.knowledge.mentoring import decline_mentoring
 
-        return decline(self.running, name)
+        return decline_mentoring(self.context, name)
 
     def end_mentoring(self, name: str) -> Sent:
         """It is over with a mentor or a mentee, who is told; NotFoundError where it is neither."""
-        from peer.knowledge.mentoring import end
+        from peer.knowledge.mentoring import end_mentoring
 
-        return end(self.running, name)
+        return end_mentoring(self.context, name)

@@ -13,38 +13,43 @@ from dataclasses import replace
 
 from peer.api import overview
 from peer.core.context import Context
-from peer.core.rows import Row, Shown, one_line
+from peer.core.rows import Row
+from peer.core.rows import JsonModel
+from peer.core.rows import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.governance.in_force import authorization
+from peer.governance.in_force import get_authorization
 from peer.knowledge import claims
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.cursors import cursor, is_cursor, place
+from peer.knowledge.cursors import encode_cursor
+from peer.knowledge.cursors import is_cursor
+from peer.knowledge.cursors import decode_cursor
 from peer.mail.inbox import Mailbox
 from peer.mail.message import Message
 from peer.stewards import approvals
-from peer.stewards.proof import signed_goals, signed_halts
-from peer.storage.knowledge import Node
+from peer.stewards.proof import list_signed_goals
+from peer.stewards.proof import list_signed_halts
+from peer.storage.knowledge import KnowledgeNode
 from peer.voting import proposals
 from protocol import canonical
 from protocol.errors import UsageError
 from protocol.messages import Answer, Endorsement, Insight, Question
-from protocol.names import short
+from protocol.names import to_short_name
 from protocol.records import record
 
-budget_min, budget_max = 400, 100_000
-at_least = 3  # entries of each part, before one has more
-looked_at_max = 5_000  # items of what is new, the newest of each author
-_MINE_MAX = 500
-_RECENT = 5
-BYTES_A_TOKEN = 3  # of UTF-8; fewer than tokens of any language really have
-_BETWEEN = 2  # bytes between two entries, at most: a comma and a space
-_NODE, _PEERS = "restart_node", "restart_peers"
-_UNDONE = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
+MIN_BUDGET_TOKENS, MAX_BUDGET_TOKENS = 400, 100_000
+FIRST_PASS_ENTRIES = 3  # entries of each part, before one has more
+MAX_NEW_ITEMS = 5_000  # items of what is new, the newest of each author
+_MAX_OWN_ITEMS = 500
+_RECENT_ITEMS = 5
+BYTES_PER_TOKEN = 3  # of UTF-8; fewer than tokens of any language really have
+_SEPARATOR_BYTES = 2  # bytes between two entries, at most: a comma and a space
+_CURSOR_KEY, _PEER_STATES_KEY = "restart_node", "restart_peers"
+_CHALLENGE_VERBS = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
 
-Sort = tuple[str, str, str]
+SectionSpec = tuple[str, str, str]
 # Every sort of thing, the most urgent first: its name, its title, the command that shows it all
 # (NAME is my own).
-SORTS: tuple[Sort, ...] = (
+SECTIONS: tuple[SectionSpec, ...] = (
     ("me", "You are", "peer status"),
     ("needs", "Needs attention", "peer attention"),
     ("unread", "Unread", "peer inbox"),
@@ -64,7 +69,7 @@ SORTS: tuple[Sort, ...] = (
 
 
 @record
-class Entry(Shown):
+class BriefingEntry(JsonModel):
     """One line: our words (`line`), and what somebody said (`sender`, `said`), if it is about that.
 
     `id` is that of an item, or "".
@@ -81,12 +86,12 @@ class Entry(Shown):
 
 
 @record
-class Part(Shown):
+class BriefingSection(JsonModel):
     """What there is of one sort; `left` are left out, and `command` shows them."""
 
     name: str
     title: str
-    entries: tuple[Entry, ...]
+    entries: tuple[BriefingEntry, ...]
     left: int
     command: str
 
@@ -98,15 +103,15 @@ class Part(Shown):
         if self.left:
             yield f"- and {self.left} more: `{self.command}`"
 
-    def as_json(self) -> Row:
+    def to_json(self) -> Row:
         """What the command line prints of it with `--json`; a title is for people, and costs."""
-        row = Shown.as_json(self)
+        row = JsonModel.to_json(self)
         del row["title"]
         return row
 
 
 @record
-class Restart(Shown):
+class Briefing(JsonModel):
     """Who I am, what I was doing, what is open, what changed; the most urgent first.
 
     `cursor` says up to where: given as `since` the next time, what came after it is what is new.
@@ -117,7 +122,7 @@ class Restart(Shown):
     address: str
     cursor: str
     since: str | None
-    parts: tuple[Part, ...]
+    parts: tuple[BriefingSection, ...]
 
     def lines(self) -> Iterator[str]:
         """The text, line by line."""
@@ -133,83 +138,95 @@ class Restart(Shown):
     @property
     def tokens(self) -> int:
         """How many tokens the text takes, at most."""
-        return tokens(self.as_text())
+        return estimate_tokens(self.as_text())
 
-    def as_json(self) -> Row:
+    def to_json(self) -> Row:
         """What the command line prints of it with `--json`."""
-        return Shown.as_json(self) | {"tokens": self.tokens}
+        return JsonModel.to_json(self) | {"tokens": self.tokens}
 
 
-def text_bytes(found: Restart) -> int:
+def measure_text_bytes(briefing: Briefing) -> int:
     """How many bytes the text takes."""
-    return len(found.as_text().encode()) + 1
+    return len(briefing.as_text().encode()) + 1
 
 
-def tokens(text: str) -> int:
+def estimate_tokens(text: str) -> int:
     """How many tokens a text takes, at most."""
-    return -(-len(text.encode()) // BYTES_A_TOKEN)
+    return -(-len(text.encode()) // BYTES_PER_TOKEN)
 
 
-Size = Callable[[Restart], int]  # bytes of an answer
+SizeFunction = Callable[[Briefing], int]  # bytes of an answer
 
 
-def for_restart(
-    peer: Context, budget: int = 2000, since: str | None = None, size: Size = text_bytes
-) -> Restart:
+def build_briefing(
+    peer: Context,
+    budget: int = 2000,
+    since: str | None = None,
+    size: SizeFunction = measure_text_bytes,
+) -> Briefing:
     """What an agent needs to go on, in at most `budget` tokens; the home remembers that it asked.
 
     `since` is the `cursor` of an earlier answer; by default what changed is what changed since the
     last one. `size` tells the bytes that an answer takes in the form in which it is given.
     UsageError for a budget too small to say anything, or what is no cursor.
     """
-    if not budget_min <= budget <= budget_max:
-        raise UsageError(f"a budget is {budget_min} to {budget_max} tokens, not {budget}")
-    begin = peer.home.state.text(_NODE) if since is None else since
+    if not MIN_BUDGET_TOKENS <= budget <= MAX_BUDGET_TOKENS:
+        raise UsageError(
+            f"a budget is {MIN_BUDGET_TOKENS} to {MAX_BUDGET_TOKENS} tokens, not {budget}"
+        )
+    begin = peer.home.state.get_text(_CURSOR_KEY) if since is None else since
     if since is not None and not is_cursor(since):
         raise UsageError(f"{since[:40]!r} is no cursor; it is the last line of an earlier answer")
     # What comes while this looks is new the next time.
-    newest = peer.home.knowledge.newest()
-    end = cursor(peer.home, newest)
-    gatherer = _Gatherer(peer, 0 if begin is None else place(peer.home, begin), newest)
-    found = {name: list(entries) for name, entries in gatherer.all()}
+    newest = peer.home.knowledge.get_newest_row_id()
+    end = encode_cursor(peer.home, newest)
+    gatherer = _EntryCollector(
+        peer, 0 if begin is None else decode_cursor(peer.home, begin), newest
+    )
+    found = {name: list(entries) for name, entries in gatherer.collect_sections()}
     count = {name: len(entries) for name, entries in found.items()}
-    count["new"] = gatherer.new_in_all()
+    count["new"] = gatherer.count_new_insights()
     nothing = [
-        Part(name, title, (), count[name], command.replace("NAME", peer.name))
-        for name, title, command in SORTS
+        BriefingSection(name, title, (), count[name], command.replace("NAME", peer.name))
+        for name, title, command in SECTIONS
         if found[name]
     ]
-    frame = Restart(peer.name, peer.address, end, begin, tuple(nothing))
-    filled = _filled(frame, found, budget * BYTES_A_TOKEN, size)
+    frame = Briefing(peer.name, peer.address, end, begin, tuple(nothing))
+    filled = _fill_sections(frame, found, budget * BYTES_PER_TOKEN, size)
     with peer.home.transaction(durable=False):
-        peer.home.state.put_all({_NODE: end, _PEERS: canonical.encode(gatherer.states())})
+        peer.home.state.put_all(
+            {_CURSOR_KEY: end, _PEER_STATES_KEY: canonical.encode(gatherer.get_peer_states())}
+        )
     return filled
 
 
-def _filled(
-    frame: Restart, found: Mapping[str, Sequence[Entry]], bytes_max: int, size: Size
-) -> Restart:
+def _fill_sections(
+    skeleton: Briefing,
+    entries: Mapping[str, Sequence[BriefingEntry]],
+    max_bytes: int,
+    size: SizeFunction,
+) -> Briefing:
     """As much of everything as there is room for: first some of each part, then the rest.
 
     A title, and the word on what is left out, are always said.
     """
-    room = bytes_max - size(frame)
+    room = max_bytes - size(skeleton)
     if room < 0:
-        needed = -(-size(frame) // BYTES_A_TOKEN)
+        needed = -(-size(skeleton) // BYTES_PER_TOKEN)
         raise UsageError(f"the budget is too small; give at least {needed} tokens")
-    taken = {part.name: 0 for part in frame.parts}
-    empty = size(replace(frame, parts=()))
+    taken = {part.name: 0 for part in skeleton.parts}
+    empty = size(replace(skeleton, parts=()))
 
-    def cost(part: Part, entry: Entry) -> int:
+    def cost(part: BriefingSection, entry: BriefingEntry) -> int:
         alone, one = (
-            size(replace(frame, parts=(replace(part, entries=those, left=0),))) - empty
+            size(replace(skeleton, parts=(replace(part, entries=those, left=0),))) - empty
             for those in ((), (entry,))
         )
-        return one - alone + _BETWEEN
+        return one - alone + _SEPARATOR_BYTES
 
-    for most in (at_least, looked_at_max):
-        for part in frame.parts:
-            for entry in found[part.name][taken[part.name] : most]:
+    for most in (FIRST_PASS_ENTRIES, MAX_NEW_ITEMS):
+        for part in skeleton.parts:
+            for entry in entries[part.name][taken[part.name] : most]:
                 if (bytes_ := cost(part, entry)) > room:
                     break
                 room -= bytes_
@@ -217,177 +234,210 @@ def _filled(
     parts = [
         replace(
             part,
-            entries=tuple(found[part.name][: taken[part.name]]),
+            entries=tuple(entries[part.name][: taken[part.name]]),
             left=part.left - taken[part.name],
         )
-        for part in frame.parts
+        for part in skeleton.parts
     ]
-    return replace(frame, parts=tuple(parts))
+    return replace(skeleton, parts=tuple(parts))
 
 
-class _Gatherer:
+class _EntryCollector:
     """Everything that could be said, before anybody asks how much room there is."""
 
     def __init__(self, peer: Context, after: int, upto: int) -> None:
         self._peer = peer
         self._home = peer.home
         self._range = after, upto
-        self._box = Mailbox(peer.home, peer.identity)
-        self._knowing = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+        self._mailbox = Mailbox(peer.home, peer.identity)
+        self._beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
 
-    def all(self) -> Iterator[tuple[str, Iterator[Entry]]]:
+    def collect_sections(self) -> Iterator[tuple[str, Iterator[BriefingEntry]]]:
         """Every sort of thing, by its name in `SORTS`."""
-        for name, _, _ in SORTS:
+        for name, _, _ in SECTIONS:
             yield name, getattr(self, f"_{name}")()
 
-    def states(self) -> dict[str, str]:
+    def get_peer_states(self) -> dict[str, str]:
         """The other members, and how they seem."""
         rows = self._home.neighbours.all()
-        names = authorization(self._peer).others
+        names = get_authorization(self._peer).other_members
         return {name: rows[name].state if name in rows else "unknown" for name in names}
 
-    def _me(self) -> Iterator[Entry]:
-        peer, holds = self._peer, authorization(self._peer)
+    def _me(self) -> Iterator[BriefingEntry]:
+        peer, holds = self._peer, get_authorization(self._peer)
         cluster = peer.identity.cluster
-        yield Entry(f"{peer.name}, a peer of {cluster}; your full address is {peer.address}")
-        if (paused := self._home.state.text("paused")) is not None:
-            yield Entry("paused, you can send nothing", said=_line(paused))
-        for halt in signed_halts(peer):
-            yield Entry(f"halted by a steward, you process and send nothing; {halt['signed']}")
+        yield BriefingEntry(
+            f"{peer.name}, a peer of {cluster}; your full address is {peer.address}"
+        )
+        if (paused := self._home.state.get_text("paused")) is not None:
+            yield BriefingEntry("paused, you can send nothing", said=_to_single_line(paused))
+        for halt in list_signed_halts(peer):
+            yield BriefingEntry(
+                f"halted by a steward, you process and send nothing; {halt['signed']}"
+            )
         if holds.member is None:
-            yield Entry("not admitted yet")
-        for goal in signed_goals(peer):
-            yield Entry(f"goal {goal['id']}, {goal['signed']}", "", "steward", _line(goal["text"]))
+            yield BriefingEntry("not admitted yet")
+        for goal in list_signed_goals(peer):
+            yield BriefingEntry(
+                f"goal {goal['id']}, {goal['signed']}", "", "steward", _to_single_line(goal["text"])
+            )
 
-    def _needs(self) -> Iterator[Entry]:
+    def _needs(self) -> Iterator[BriefingEntry]:
         """Own troubles, and those of others, for a human first."""
-        for row in (*approvals.open_requests(self._peer), *overview.concerns(self._peer)):
+        for row in (
+            *approvals.list_incoming_request_notices(self._peer),
+            *overview.list_notices(self._peer),
+        ):
             by = "needs a person" if row["level"] == "human" else row["level"]
-            yield Entry(f"{by}, since {row['since'][:16]}", "", row["from"], _line(row["text"]))
+            yield BriefingEntry(
+                f"{by}, since {row['since'][:16]}", "", row["from"], _to_single_line(row["text"])
+            )
 
-    def _unread(self) -> Iterator[Entry]:
-        unread = self._box.messages(self._home.messages.inbox(everything=False))
+    def _unread(self) -> Iterator[BriefingEntry]:
+        unread = self._mailbox.to_messages(self._home.messages.list_inbox(include_read=False))
         for message in sorted(unread, key=lambda message: message.priority):
-            yield self._message(message)
+            yield self._make_message_entry(message)
 
-    def _message(self, message: Message) -> Entry:
+    def _make_message_entry(self, message: Message) -> BriefingEntry:
         who = f"{message.sender} to {message.to}"
-        said = _line(message.text) or ("(encrypted)" if message.encrypted else "(no text)")
-        return Entry(f"{message.id[:8]} {message.kind}, {who}", message.id, message.sender, said)
+        said = _to_single_line(message.text) or (
+            "(encrypted)" if message.encrypted else "(no text)"
+        )
+        return BriefingEntry(
+            f"{message.id[:8]} {message.kind}, {who}", message.id, message.sender, said
+        )
 
-    def _asked(self) -> Iterator[Entry]:
+    def _asked(self) -> Iterator[BriefingEntry]:
         me = self._peer.address
-        asked = self._home.knowledge.asked_of(me, _MINE_MAX)
-        yield from self._unanswered(asked, lambda author: author == me)
+        asked = self._home.knowledge.list_questions_for(me, _MAX_OWN_ITEMS)
+        yield from self._list_unanswered(asked, lambda author: author == me)
 
-    def _open(self) -> Iterator[Entry]:
+    def _open(self) -> Iterator[BriefingEntry]:
         me = self._peer.address
-        mine = self._home.knowledge.of(me, (Question.kind,), _MINE_MAX)
-        yield from self._unanswered(mine, lambda author: author != me)
+        mine = self._home.knowledge.list_by_author(me, (Question.kind,), _MAX_OWN_ITEMS)
+        yield from self._list_unanswered(mine, lambda author: author != me)
 
-    def _unanswered(self, nodes: Sequence[Node], counts: Callable[[str], bool]) -> Iterator[Entry]:
-        said = self._home.knowledge.said_of([node.id for node in nodes])
+    def _list_unanswered(
+        self, nodes: Sequence[KnowledgeNode], accepts_answer_from: Callable[[str], bool]
+    ) -> Iterator[BriefingEntry]:
+        said = self._home.knowledge.get_incoming_links([node.id for node in nodes])
         for node in nodes:
             links = said.get(node.id, ())
             gone = any(one.link == "retracts" for one in links)
-            if not gone and not any(one.link == "answers" and counts(one.author) for one in links):
-                yield self._node(node, f"question of {self._short(node.author)}")
+            if not gone and not any(
+                one.link == "answers" and accepts_answer_from(one.author) for one in links
+            ):
+                yield self._make_node_entry(node, f"question of {self._short_name(node.author)}")
 
-    def _undone(self) -> Iterator[Entry]:
+    def _undone(self) -> Iterator[BriefingEntry]:
         """What I said, or built on, and somebody else has spoken against since."""
         me, known = self._peer.address, self._home.knowledge
-        mine = known.of(me, (Insight.kind, Answer.kind, Endorsement.kind), _MINE_MAX)
-        built = known.spoken_by([node.n for node in mine])
+        mine = known.list_by_author(
+            me, (Insight.kind, Answer.kind, Endorsement.kind), _MAX_OWN_ITEMS
+        )
+        built = known.list_outgoing_edges([node.row_id for node in mine])
         relied = {one.target for one in built if one.link in ("derived-from", "supports")}
         relied |= {node.id for node in mine if node.kind == Insight.kind}
-        against = known.turned_on(sorted(relied), *self._range)
-        sources = known.by_number([one.source for one in against])
-        targets = known.many({one.target for one in against})
+        against = known.list_opposing_edges(sorted(relied), *self._range)
+        sources = known.get_by_row_ids([one.source for one in against])
+        targets = known.get_many({one.target for one in against})
         for one in against:
             node, by = targets.get(one.target), sources[one.source]
             if node is None or by.author == me:
                 continue
             if one.link == "retracts" and by.author != node.author:
                 continue  # nobody takes back what another one said
-            yield self._node(node, f"{_UNDONE[one.link]} by {self._short(by.author)}")
+            yield self._make_node_entry(
+                node, f"{_CHALLENGE_VERBS[one.link]} by {self._short_name(by.author)}"
+            )
 
-    def _doing(self) -> Iterator[Entry]:
-        for node in self._knowing.working_on():
-            yield self._node(node, "announced")
+    def _doing(self) -> Iterator[BriefingEntry]:
+        for node in self._beliefs.list_active_announcements():
+            yield self._make_node_entry(node, "announced")
 
-    def _votes(self) -> Iterator[Entry]:
-        for one in proposals.proposals(self._peer):
+    def _votes(self) -> Iterator[BriefingEntry]:
+        for one in proposals.list_proposals(self._peer):
             if one.state == "open" and self._peer.name in one.missing:
                 line = f"{one.id[:8]} proposed by {one.sender}"
-                yield Entry(line, one.id, one.sender, _line(f"{one.key} = {one.value}"))
+                yield BriefingEntry(
+                    line, one.id, one.sender, _to_single_line(f"{one.key} = {one.value}")
+                )
 
-    def _judge(self) -> Iterator[Entry]:
-        if authorization(self._peer).carries:
-            from peer.links.judging import worth_judging  # few members belong to two clusters
+    def _judge(self) -> Iterator[BriefingEntry]:
+        if get_authorization(self._peer).linked_clusters:
+            from peer.links.judging import (
+                select_claims_to_review,
+            )  # few members belong to two clusters
 
-            for node in worth_judging(self._peer):
-                yield self._node(node, f"{node.kind} of {self._short(node.author)}")
+            for node in select_claims_to_review(self._peer):
+                yield self._make_node_entry(node, f"{node.kind} of {self._short_name(node.author)}")
 
-    def _approvals(self) -> Iterator[Entry]:
-        if authorization(self._peer).is_mailbox:
+    def _approvals(self) -> Iterator[BriefingEntry]:
+        if get_authorization(self._peer).is_mailbox:
             return  # what others ask of it stands among what needs somebody
-        for row in approvals.approval_rows(self._peer):
+        for row in approvals.list_approval_requests(self._peer):
             if row["state"] == "open":
                 line = f"{row['id'][:8]} {row['effect']} {row['kind']} to {row['to']}"
-                yield Entry(line, row["id"], self._peer.name, _line(row["text"]))
+                yield BriefingEntry(line, row["id"], self._peer.name, _to_single_line(row["text"]))
 
-    def _outbox(self) -> Iterator[Entry]:
-        for one in self._box.outbox():
+    def _outbox(self) -> Iterator[BriefingEntry]:
+        for one in self._mailbox.list_unacknowledged():
             if one.state != "held":
                 line = f"{one.id[:8]} {one.kind} to {one.to}, {one.state}"
-                yield Entry(line, one.id, one.sender, _line(one.text))
+                yield BriefingEntry(line, one.id, one.sender, _to_single_line(one.text))
 
-    def _members(self) -> Iterator[Entry]:
-        stored = self._home.state.data(_PEERS)
+    def _members(self) -> Iterator[BriefingEntry]:
+        stored = self._home.state.get_bytes(_PEER_STATES_KEY)
         if stored is None:
             return
-        before, now = canonical.decode(stored), self.states()
+        before, now = canonical.decode(stored), self.get_peer_states()
         for name in sorted({*before, *now}):
             was, is_ = before.get(name), now.get(name)
             if was is None:
-                yield Entry(f"{name} came, {is_}")
+                yield BriefingEntry(f"{name} came, {is_}")
             elif is_ is None:
-                yield Entry(f"{name} is no member any more")
+                yield BriefingEntry(f"{name} is no member any more")
             elif (was == "dead") != (is_ == "dead"):
-                yield Entry(f"{name} seems dead" if is_ == "dead" else f"{name} is back, {is_}")
+                yield BriefingEntry(
+                    f"{name} seems dead" if is_ == "dead" else f"{name} is back, {is_}"
+                )
 
-    def _sent(self) -> Iterator[Entry]:
-        for message in self._box.messages(self._home.messages.sent(_RECENT)):
-            yield self._message(message)
+    def _sent(self) -> Iterator[BriefingEntry]:
+        for message in self._mailbox.to_messages(self._home.messages.list_sent(_RECENT_ITEMS)):
+            yield self._make_message_entry(message)
 
-    def _learned(self) -> Iterator[Entry]:
-        mine = self._home.knowledge.of(self._peer.address, (Insight.kind,), _RECENT)
-        yield from self._claims(mine)
+    def _learned(self) -> Iterator[BriefingEntry]:
+        mine = self._home.knowledge.list_by_author(
+            self._peer.address, (Insight.kind,), _RECENT_ITEMS
+        )
+        yield from self._make_claim_entries(mine)
 
-    def _new(self) -> Iterator[Entry]:
+    def _new(self) -> Iterator[BriefingEntry]:
         me = self._peer.address
-        fresh = self._home.knowledge.between(*self._range, looked_at_max)
+        fresh = self._home.knowledge.list_range(*self._range, MAX_NEW_ITEMS)
         nodes = [one for one in fresh if one.kind == Insight.kind and one.author != me]
-        beliefs = self._knowing.beliefs(nodes)
-        yield from self._claims(sorted(nodes, key=lambda one: (*beliefs[one.id].rank, -one.n)))
+        beliefs = self._beliefs.compute_beliefs(nodes)
+        yield from self._make_claim_entries(
+            sorted(nodes, key=lambda one: (*beliefs[one.id].rank, -one.row_id))
+        )
 
-    def new_in_all(self) -> int:
+    def count_new_insights(self) -> int:
         """How many insights of others are new; of very many not all were looked at."""
         return self._home.knowledge.count(*self._range, Insight.kind, self._peer.address)
 
-    def _claims(self, nodes: Sequence[Node]) -> Iterator[Entry]:
-        beliefs = self._knowing.beliefs(nodes)
+    def _make_claim_entries(self, nodes: Sequence[KnowledgeNode]) -> Iterator[BriefingEntry]:
+        beliefs = self._beliefs.compute_beliefs(nodes)
         for node in nodes:
-            sure = claims.certainty_text(beliefs[node.id])
-            yield self._node(node, f"{self._short(node.author)}, {sure}")
+            sure = claims.format_certainty(beliefs[node.id])
+            yield self._make_node_entry(node, f"{self._short_name(node.author)}, {sure}")
 
-    def _node(self, node: Node, what: str) -> Entry:
-        author = self._short(node.author)
-        return Entry(f"{node.id[:8]} {what}", node.id, author, claims.line(node))
+    def _make_node_entry(self, node: KnowledgeNode, label: str) -> BriefingEntry:
+        author = self._short_name(node.author)
+        return BriefingEntry(f"{node.id[:8]} {label}", node.id, author, claims.summarize_item(node))
 
-    def _short(self, address: str) -> str:
-        return short(address, self._peer.identity.cluster)
+    def _short_name(self, address: str) -> str:
+        return to_short_name(address, self._peer.identity.cluster)
 
 
-def _line(text: str) -> str:
-    return one_line(text, claims.LINE_CHARS)
+def _to_single_line(text: str) -> str:
+    return one_line(text, claims.MAX_SUMMARY_CHARS)

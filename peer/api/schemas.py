@@ -14,10 +14,12 @@ from protocol import schema
 FOLDER = os.path.join(os.path.dirname(protocol.__file__), "schemas")
 
 
-def write(folder: str) -> list[str]:
+def write_schemas(folder: str) -> list[str]:
     """Write every schema, remove every other `.json`; returns the names of the files."""
     os.makedirs(folder, exist_ok=True)
-    made = {f"{name}.json": schema.render(said) for name, said in schema.schemas().items()}
+    made = {
+        f"{name}.json": schema.render_schema(said) for name, said in schema.build_schemas().items()
+    }
     for stale in set(os.listdir(folder)) - made.keys():
         if stale.endswith(".json"):
             os.unlink(os.path.join(folder, stale))
@@ -28,5 +30,5 @@ def write(folder: str) -> list[str]:
 
 
 if __name__ == "__main__":
-    names = write(sys.argv[1] if len(sys.argv) > 1 else FOLDER)
+    names = write_schemas(sys.argv[1] if len(sys.argv) > 1 else FOLDER)
     sys.stdout.write(f"{len(names)} schemas: {', '.join(names)}\n")

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.core.rows import Row, Shown
+from peer.core.rows import Row
+from peer.core.rows import JsonModel
 from protocol.records import record
 
 if TYPE_CHECKING:
-    from peer.knowledge.mentoring import Mentorship
+    from peer.knowledge.mentoring import MentoringStatus
 
 
 @record
-class Neighbour(Shown):
+class Neighbour(JsonModel):
     """Another member, and how it seemed at the last tick.
 
     `state` is alive, late, suspect, dead, halted, revoked or unknown; `phi` grows with silence;
@@ -31,7 +32,7 @@ class Neighbour(Shown):
 
 
 @record
-class Concern(Shown):
+class Notice(JsonModel):
     """What somebody should know; at level `human` only a person can mend it, by doing `mend`.
 
     `sender` noticed it, this peer itself or another one, which told it `times` times by the item
@@ -49,7 +50,7 @@ class Concern(Shown):
 
 
 @record
-class Goal(Shown):
+class Goal(JsonModel):
     """Something the stewards want of everybody within `scope`; messages name it by its `id`.
 
     `signed` says who signed it, under which root, and how to prove that.
@@ -62,7 +63,7 @@ class Goal(Shown):
 
 
 @record
-class Approval(Shown):
+class Approval(JsonModel):
     """Something that needs a steward's approval: `sender` asks to `effect` an item to `to`.
 
     `state` is open, approved, denied or, where nobody answered, lapsed (at the asker's) or expired
@@ -91,7 +92,7 @@ class Approval(Shown):
 
 
 @record
-class Task(Shown):
+class Task(JsonModel):
     """Something that is to be done in the background, as it is now.
 
     `state` is scheduled, waiting, open, running, review (it waits for a person), done, failed or
@@ -126,15 +127,15 @@ class Task(Shown):
     cost: float
     more: Row
 
-    def as_json(self) -> Row:
+    def to_json(self) -> Row:
         """What the command line prints of it with `--json`."""
-        row = Shown.as_json(self)
+        row = JsonModel.to_json(self)
         del row["more"]
         return row | self.more
 
 
 @record
-class Status(Shown):
+class Status(JsonModel):
     """How a peer is, as its home knows it.
 
     `paused` says why it signs nothing; `halts` are orders of stewards that stop it.
@@ -182,7 +183,7 @@ class Status(Shown):
     questions: int
     votes: int
     notices: tuple[str, ...]
-    mentoring: Mentorship
+    mentoring: MentoringStatus
     tasks: dict[str, int]
     tasks_lately: Row
-    concerns: tuple[Concern, ...]
+    concerns: tuple[Notice, ...]

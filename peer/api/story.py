@@ -12,32 +12,34 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, TypeVar
 
 from peer.core.context import Context
-from peer.core.rows import Shown, moment, one_line
-from peer.governance.in_force import authorization
+from peer.core.rows import JsonModel
+from peer.core.rows import format_timestamp
+from peer.core.rows import one_line
+from peer.governance.in_force import get_authorization
 from peer.mail.inbox import Mailbox
 from peer.mail.message import Message
-from peer.storage.concerns import Concern
+from peer.storage.concerns import StoredNotice
 from peer.storage.tasks import Task
 from protocol.records import record
 from protocol.tasks import THINK
 
 T = TypeVar("T")
-Concerns = list[tuple[Concern, int | None]]  # each with the time at which it was over
+NoticeHistory = list[tuple[StoredNotice, int | None]]  # each with the time at which it was over
 Key = tuple[str, str]
 
-ROUTINE = ("report", THINK)  # that they were done is no news
-sentences_max = 7
-looked_at_max = 300  # of what was published, and of tasks
-_items_max = 3_000  # among which that is looked for: most may be messages
-_SAID_CHARS = 160
-_NAMED = 4
-_TOGETHER_MS = 15 * 60_000  # who falls silent within this time, probably does so for one reason
+ROUTINE_METHODS = ("report", THINK)  # that they were done is no news
+MAX_ENTRIES = 7
+MAX_SCANNED = 300  # of what was published, and of tasks
+_MAX_SCANNED_ITEMS = 3_000  # among which that is looked for: most may be messages
+_MAX_QUOTE_CHARS = 160
+_MAX_NAMES = 4
+_OUTAGE_GROUP_MS = 15 * 60_000  # who falls silent within this time, probably does so for one reason
 
-About = Literal["", "task", "message", "claim", "peer"]
+SubjectKind = Literal["", "task", "message", "claim", "peer"]
 
 
 @record
-class Sentence(Shown):
+class ActivityEntry(JsonModel):
     """Something that happened `at` a time: `text` is ours, `said` what somebody else wrote.
 
     `about` is a task, a message, a claim, a peer, or nothing of that, and `id` is its id or name.
@@ -46,74 +48,91 @@ class Sentence(Shown):
     at: str
     text: str
     said: str = ""
-    about: About = ""
+    about: SubjectKind = ""
     id: str = ""
 
 
-Told = Iterator[tuple[int, int, Sentence]]  # how much it would be missed, when, what
+RankedEntries = Iterator[tuple[int, int, ActivityEntry]]  # how much it would be missed, when, what
 
 
-def story(peer: Context, since_ms: int, *, beside: bool = False) -> list[Sentence]:
+def summarize_activity(
+    peer: Context, since_ms: int, *, omit_current: bool = False
+) -> list[ActivityEntry]:
     """At most `sentences_max` of them, oldest first; `beside` lists of tasks and open concerns."""
-    concerns = [one for one in peer.home.concerns.since(since_ms) if one[1] or not beside]
-    told = [*_silent(concerns), *_troubles(peer, concerns), *_halts(peer, since_ms)]
-    told += [*(() if beside else _tasks(peer, since_ms)), *_published(peer, since_ms)]
+    concerns = [one for one in peer.home.notices.list_since(since_ms) if one[1] or not omit_current]
+    told = [
+        *_summarize_dead_peers(concerns),
+        *_summarize_health_issues(peer, concerns),
+        *_summarize_halts(peer, since_ms),
+    ]
+    told += [
+        *(() if omit_current else _summarize_tasks(peer, since_ms)),
+        *_summarize_publications(peer, since_ms),
+    ]
     told.sort(key=lambda one: (-one[0], -one[1]))
-    return [what for _, _, what in sorted(told[:sentences_max], key=lambda one: one[1])]
+    return [what for _, _, what in sorted(told[:MAX_ENTRIES], key=lambda one: one[1])]
 
 
-def _silent(concerns: Concerns) -> Told:
+def _summarize_dead_peers(notices: NoticeHistory) -> RankedEntries:
     """Who fell silent: those together who did so at one time."""
     found = [
-        (one.since, over, one.key.partition(":")[2])
-        for one, over in concerns
+        (one.since_ms, over, one.key.partition(":")[2])
+        for one, over in notices
         if one.key.startswith("dead:")
     ]
     while found:
         first = found[0][0]
-        group = [one for one in found if one[0] - first <= _TOGETHER_MS]
+        group = [one for one in found if one[0] - first <= _OUTAGE_GROUP_MS]
         found = found[len(group) :]
         names, back = [name for _, _, name in group], [over for _, over, _ in group if over]
-        text = f"{_names(names)} fell silent"
+        text = f"{_join_names(names)} fell silent"
         if len(back) == len(group):
-            text = f"{_names(names)} {'were' if len(group) > 1 else 'was'} silent for a while"
+            text = f"{_join_names(names)} {'were' if len(group) > 1 else 'was'} silent for a while"
         elif back:
             text += f"; {len(back)} of them are back"
         only = names[0] if len(names) == 1 else ""
-        yield 4 if len(back) == len(group) else 9, first, _told(first, text, about="peer", id=only)
+        yield (
+            4 if len(back) == len(group) else 9,
+            first,
+            _make_entry(first, text, about="peer", id=only),
+        )
 
 
-def _troubles(peer: Context, concerns: Concerns) -> Told:
+def _summarize_health_issues(peer: Context, notices: NoticeHistory) -> RankedEntries:
     """Troubles of this peer, and what others told everybody of theirs."""
-    for one, over in concerns:
+    for one, over in notices:
         if one.key.startswith("dead:"):
             continue
         weight = 3 if over else 7
         if one.author is None:
-            text = one_line(one.text, _SAID_CHARS)
-            yield weight, one.since, _told(one.since, f"{text}{' (over)' if over else ''}")
+            text = one_line(one.text, _MAX_QUOTE_CHARS)
+            yield (
+                weight,
+                one.since_ms,
+                _make_entry(one.since_ms, f"{text}{' (over)' if over else ''}"),
+            )
             continue
-        who, id_ = peer.bare(one.author), one.key.rpartition(":")[2]
+        who, id_ = peer.short_name(one.author), one.key.rpartition(":")[2]
         text = f"{who} was in trouble, and is no more" if over else f"{who} is in trouble"
         said = one.text.removeprefix(f"{one.author}: ")
-        yield weight, one.since, _told(one.since, text, said, "message", id_)
+        yield weight, one.since_ms, _make_entry(one.since_ms, text, said, "message", id_)
 
 
-def _halts(peer: Context, since_ms: int) -> Told:
-    for halt in authorization(peer).all_halts.values():
+def _summarize_halts(peer: Context, since_ms: int) -> RankedEntries:
+    for halt in get_authorization(peer).all_halts.values():
         if halt.at >= since_ms:
-            whom = "everybody" if halt.scope == "*" else peer.bare(halt.scope)
-            yield 8, halt.at, _told(halt.at, f"a steward halted {whom}", halt.because)
+            whom = "everybody" if halt.scope == "*" else peer.short_name(halt.scope)
+            yield 8, halt.at, _make_entry(halt.at, f"a steward halted {whom}", halt.because)
 
 
-def _tasks(peer: Context, since_ms: int) -> Told:
+def _summarize_tasks(peer: Context, since_ms: int) -> RankedEntries:
     """What was done, and what failed, by its reason."""
     ended = [
         one
-        for one in peer.home.tasks.some(("done", "failed"), limit=looked_at_max)
-        if one.since >= since_ms and (one.state == "failed" or one.method not in ROUTINE)
+        for one in peer.home.tasks.list_by_state(("done", "failed"), limit=MAX_SCANNED)
+        if one.since_ms >= since_ms and (one.state == "failed" or one.method not in ROUTINE_METHODS)
     ]
-    for (state, _), tasks in _by(ended, _outcome):
+    for (state, _), tasks in _group_by(ended, _get_outcome_key):
         last = tasks[0]
         if state == "done":
             text = "done" if len(tasks) == 1 else f"{len(tasks)} tasks were done, the last one"
@@ -122,56 +141,60 @@ def _tasks(peer: Context, since_ms: int) -> Told:
             text = (
                 "a task failed" if len(tasks) == 1 else f"{len(tasks)} tasks failed for one reason"
             )
-            said = last.why
+            said = last.reason
         yield (
             5 if state == "done" else 8,
-            last.since,
-            _told(last.since, text, said, "task", last.id),
+            last.since_ms,
+            _make_entry(last.since_ms, text, said, "task", last.id),
         )
 
 
-def _outcome(task: Task) -> Key:
-    return task.state, task.why if task.state == "failed" else ""
+def _get_outcome_key(task: Task) -> Key:
+    return task.state, task.reason if task.state == "failed" else ""
 
 
-def _published(peer: Context, since_ms: int) -> Told:
+def _summarize_publications(peer: Context, since_ms: int) -> RankedEntries:
     """What others learned and asked: one sentence for each of them."""
     box, stored = Mailbox(peer.home, peer.identity), peer.home.messages
     rows = [
         one
-        for one in stored.published_lately(looked_at_max, _items_max)
-        if one.stored_at >= since_ms and not one.mine and one.kind in ("insight", "question")
+        for one in stored.list_recently_published(MAX_SCANNED, _MAX_SCANNED_ITEMS)
+        if one.stored_at >= since_ms and not one.is_local and one.kind in ("insight", "question")
     ]
     at = {one.id: one.stored_at for one in rows}
 
     def key(one: Message) -> tuple[str, str]:
         return one.kind, one.sender
 
-    for (kind, sender), several in _by(box.messages(rows), key):
+    for (kind, sender), several in _group_by(box.to_messages(rows), key):
         last, many = several[0], len(several)
         if kind == "question":
             text = f"{sender} asked everybody" + (f" {many} questions, the last one" * (many > 1))
-            about: About = "message"
+            about: SubjectKind = "message"
         else:
             text = f"{sender} learned" + (f" {many} things, the last one" if many > 1 else "")
             about = "claim"
-        yield 2, at[last.id], _told(at[last.id], text, last.text, about, last.id)
+        yield 2, at[last.id], _make_entry(at[last.id], text, last.text, about, last.id)
 
 
-def _told(at: int, text: str, said: str = "", about: About = "", id: str = "") -> Sentence:
-    return Sentence(moment(at), text, one_line(said, _SAID_CHARS), about, id)
+def _make_entry(
+    timestamp_ms: int, text: str, quote: str = "", about: SubjectKind = "", id: str = ""
+) -> ActivityEntry:
+    return ActivityEntry(
+        format_timestamp(timestamp_ms), text, one_line(quote, _MAX_QUOTE_CHARS), about, id
+    )
 
 
-def _names(names: list[str]) -> str:
+def _join_names(names: list[str]) -> str:
     """`core, scout and 12 more`."""
-    if len(names) > _NAMED:
-        return f"{', '.join(names[: _NAMED - 1])} and {len(names) - _NAMED + 1} more"
+    if len(names) > _MAX_NAMES:
+        return f"{', '.join(names[: _MAX_NAMES - 1])} and {len(names) - _MAX_NAMES + 1} more"
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
 
 
-def _by(several: Iterable[T], key: Callable[[T], Key]) -> Iterable[tuple[Key, list[T]]]:
+def _group_by(values: Iterable[T], key: Callable[[T], Key]) -> Iterable[tuple[Key, list[T]]]:
     """Those together that have one key, in the order of the first of each."""
     groups: dict[Key, list[T]] = defaultdict(list)
-    for one in several:
+    for one in values:
         groups[key(one)].append(one)
     return groups.items()

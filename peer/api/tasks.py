@@ -6,21 +6,21 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.api.ticks import Living
-from peer.core.clock import pause
+from peer.api.ticks import RuntimeApi
+from peer.core.clock import sleep_ms
 from protocol.errors import NotFoundError, ShareError, TimedOutError
-from protocol.tasks import OVER
+from protocol.tasks import FINISHED_STATES
 
 if TYPE_CHECKING:
     from peer.api.states import Task
     from peer.storage import tasks as stored
-    from peer.storage.task_options import Options
-    from peer.tasks.fetching import Fetched
+    from peer.storage.task_options import TaskOptions
+    from peer.tasks.fetching import FetchResult
 
-_LOOK_MS, _MAIL_MS, _CARE_MS = 250, 2_000, 10_000
+_POLL_INTERVAL_MS, _MAIL_CHECK_INTERVAL_MS, _WORKER_CHECK_INTERVAL_MS = 250, 2_000, 10_000
 
 
-class Working(Living):
+class TasksApi(RuntimeApi):
     """What this peer has done for it."""
 
     def do(
@@ -28,7 +28,7 @@ class Working(Living):
         text: str,
         *,
         method: str = "",
-        options: Options | None = None,
+        options: TaskOptions | None = None,
         key: str | None = None,
         priority: int = 2,
         after: Sequence[str] = (),
@@ -37,21 +37,21 @@ class Working(Living):
     ) -> Task:
         """Hand work to an agent in the background, or to a plain method.
 
-        With `wait` it returns as `wait_for` does. Errors are those of `peer.tasks.queue.add`.
+        With `wait` it returns as `wait_for` does. Errors are those of `peer.tasks.queue.add_task`.
         """
         from peer.tasks import queue, rights
-        from peer.tasks.starting import note_path
+        from peer.tasks.starting import record_user_path
 
-        peer, by = self.running, rights.caller(self.running)
-        note_path(peer)
-        task = queue.add(
+        peer, by = self.context, rights.get_calling_task(self.context)
+        record_user_path(peer)
+        task = queue.add_task(
             peer, text, method=method, options=options, key=key, priority=priority, after=after,
-            files=attach, by=by,
+            files=attach, parent=by,
         )  # fmt: skip
-        done = self._decided(task)
+        done = self._start_worker_for(task)
         return done if wait is None else self.wait_for(done, wait)
 
-    def wait_for(self, task: Task, seconds: float, *, pauses: bool = True) -> Task:
+    def wait_for(self, task: Task, seconds: float, *, wait_if_deferred: bool = True) -> Task:
         """A task once it is over or waits for a person; TimedOutError after so many seconds.
 
         Where its worker dies meanwhile another one is started. While another peer has it, this one
@@ -59,43 +59,43 @@ class Working(Living):
         """
         from peer.tasks.starting import start_worker
 
-        clock = self.running.clock
+        clock = self.context.clock
         began = cared = clock.monotonic_ms()
-        news, looked = None, began - _MAIL_MS
-        while not _is_settled(row := self.home.tasks.get(task.id)):
-            if row.state == "waiting" and not pauses:
+        news, looked = None, began - _MAIL_CHECK_INTERVAL_MS
+        while not _is_finished_or_blocked(row := self.home.tasks.get(task.id)):
+            if row.state == "waiting" and not wait_if_deferred:
                 break
             now = clock.monotonic_ms()
             if now - began >= seconds * 1000:
                 short = task.id[:8]
                 raise TimedOutError(f"{short} goes on; `peer task watch {short}` shows it")
-            if now - cared >= _CARE_MS:
-                start_worker(self.running)
+            if now - cared >= _WORKER_CHECK_INTERVAL_MS:
+                start_worker(self.context)
                 cared = now
-            if row.worker and now - looked >= _MAIL_MS:
-                news, looked = self._hear(news), now
-            pause(_LOOK_MS)
+            if row.assignee and now - looked >= _MAIL_CHECK_INTERVAL_MS:
+                news, looked = self._tick_if_changed(news), now
+            sleep_ms(_POLL_INTERVAL_MS)
         return self._as_task(row)
 
-    def _hear(self, before: object) -> object:
+    def _tick_if_changed(self, last_changes: object) -> object:
         """Tick where something has come since `before`, which is what this returned last."""
-        from peer.mail.inbox import look
+        from peer.mail.inbox import poll_for_changes
 
         with suppress(ShareError):
-            news = look(self.home, self.identity).news
-            if news != before and self.tick().state != "busy":
+            news = poll_for_changes(self.home, self.identity).changes
+            if news != last_changes and self.tick().state != "busy":
                 return news
-        return before
+        return last_changes
 
-    def fetch(self, task: str, into: str | None = None, branch: str | None = None) -> Fetched:
+    def fetch(self, task: str, into: str | None = None, branch: str | None = None) -> FetchResult:
         """Bring what a task made: its branch to the repository `into`, its files to that folder.
 
         By default the branch stays in the repository where it was made, and files come here. Errors
-        are those of `peer.tasks.fetching.fetch`.
+        are those of `peer.tasks.fetching.fetch_result`.
         """
-        from peer.tasks.fetching import fetch
+        from peer.tasks.fetching import fetch_result
 
-        return fetch(self.running, task, into, branch)
+        return fetch_result(self.context, task, into, branch)
 
     def tasks(self, *, everything: bool = False, label: str = "", limit: int = 20) -> list[Task]:
         """What is to be done, and what failed, the newest first; `everything`: also what is over.
@@ -105,86 +105,88 @@ class Working(Living):
         from peer.tasks.queue import OPEN_STATES
 
         states = (*OPEN_STATES, "failed", *(("done", "cancelled") if everything else ()))
-        return [self._as_task(one) for one in self.home.tasks.some(states, label, limit)]
+        return [self._as_task(one) for one in self.home.tasks.list_by_state(states, label, limit)]
 
     def task(self, id: str) -> Task:
         """One task with all that is known of it; of its id the beginning is enough.
 
         What is done for another peer is also found by the id that it has there.
         """
-        from peer.tasks.overview import details
+        from peer.tasks.overview import get_task_details
 
         try:
             row = self.home.tasks.get(id)
         except NotFoundError:
-            theirs = self.home.tasks.called(id)
+            theirs = self.home.tasks.find_by_remote_id(id)
             if len(theirs) != 1:
                 raise
             row = theirs[0]
-        return self._as_task(row, **details(self.running, row))
+        return self._as_task(row, **get_task_details(self.context, row))
 
     def tell_task(self, id: str, text: str) -> Task:
         """Say something to the agent that does a task, or will."""
         from peer.tasks import queue
 
-        return self._decided(queue.add_note(self.running, id, text))
+        return self._start_worker_for(queue.add_note(self.context, id, text))
 
-    def stop_task(self, id: str, why: str = "") -> Task:
+    def stop_task(self, id: str, reason: str = "") -> Task:
         """End a task; of one that failed: it was seen, and needs nobody any more."""
         from peer.tasks import queue
 
-        return self._decided(queue.stop(self.running, id, why))
+        return self._start_worker_for(queue.cancel_task(self.context, id, reason))
 
     def take_task(self, id: str = "") -> Task:
         """Do a task yourself, by default the most urgent; one of another peer is asked for."""
         from peer.tasks import claims
 
-        return self._as_task(claims.take(self.running, id))
+        return self._as_task(claims.claim_task(self.context, id))
 
     def finish_task(self, id: str, text: str) -> Task:
         """Hand in what came of a task that you took."""
         from peer.tasks import claims
 
-        return self._decided(claims.hand_in(self.running, id, text))
+        return self._start_worker_for(claims.submit_claimed_result(self.context, id, text))
 
-    def fail_task(self, id: str, why: str) -> Task:
+    def fail_task(self, id: str, reason: str) -> Task:
         """Give up a task that you took; others try it again."""
         from peer.tasks import claims
 
-        return self._decided(claims.give_up(self.running, id, why))
+        return self._start_worker_for(claims.abandon_claimed_task(self.context, id, reason))
 
     def retry_task(self, id: str) -> Task:
         """Begin a task again that failed or was stopped."""
         from peer.tasks import queue
 
-        return self._decided(queue.retry(self.running, id))
+        return self._start_worker_for(queue.retry_task(self.context, id))
 
     def accept_task(self, id: str) -> Task:
         """Take a result that waits for a person."""
         from peer.tasks import queue
 
-        return self._decided(queue.accept(self.running, id))
+        return self._start_worker_for(queue.accept_result(self.context, id))
 
-    def return_task(self, id: str, why: str) -> Task:
+    def return_task(self, id: str, reason: str) -> Task:
         """Give a result back that waits for a person: the same agent goes on, and is told why."""
         from peer.tasks import queue
 
-        return self._decided(queue.give_back(self.running, id, why))
+        return self._start_worker_for(queue.return_result(self.context, id, reason))
 
-    def _decided(self, task: stored.Task) -> Task:
+    def _start_worker_for(self, task: stored.Task) -> Task:
         """A task after something was decided about it, with a worker for what can begin now."""
         from peer.tasks.starting import start_worker
 
-        start_worker(self.running)
+        start_worker(self.context)
         return self._as_task(task)
 
     def _as_task(self, task: stored.Task, **more: object) -> Task:
         from peer.api.states import Task
-        from peer.tasks.overview import row
+        from peer.tasks.overview import summarize_task
 
-        return Task.from_row(row(self.running, task) | {"more": more})
+        return Task.from_row(summarize_task(self.context, task) | {"more": more})
 
 
-def _is_settled(task: stored.Task) -> bool:
+def _is_finished_or_blocked(task: stored.Task) -> bool:
     """Whether a task is over, or waits for a person."""
-    return task.state in (*OVER, "review") or (task.state == "waiting" and bool(task.held))
+    return task.state in (*FINISHED_STATES, "review") or (
+        task.state == "waiting" and bool(task.awaiting_approval)
+    )

@@ -6,30 +6,34 @@ from collections.abc import Callable, Iterable
 from threading import Event
 from typing import TYPE_CHECKING, TypeVar
 
-from peer.api.identity import Opened
+from peer.api.identity import PeerBase
 from protocol.errors import ShareUnavailableError, UsageError
 
 if TYPE_CHECKING:
-    from peer.api.restart import Restart
-    from peer.api.states import Approval, Concern, Goal, Neighbour, Status
-    from peer.api.story import Sentence
-    from peer.core.report import Report
-    from peer.stewards.proof import Proof
+    from peer.api.restart import Briefing
+    from peer.api.states import Approval
+    from peer.api.states import Notice
+    from peer.api.states import Goal
+    from peer.api.states import Neighbour
+    from peer.api.states import Status
+    from peer.api.story import ActivityEntry
+    from peer.core.report import TickReport
+    from peer.stewards.proof import SignatureProof
     from protocol.handler import Handler
-    from protocol.trouble import Trouble
+    from protocol.trouble import HealthIssue
 
-C = TypeVar("C", bound="Callable[[], Iterable[Trouble]]")
+C = TypeVar("C", bound="Callable[[], Iterable[HealthIssue]]")
 H = TypeVar("H", bound="Handler")
 
 
-def _ignore(*said: object) -> None:
+def _ignore_event(*args: object) -> None:
     """Nobody listens."""
 
 
-class Living(Opened):
+class RuntimeApi(PeerBase):
     """What a peer does, and how it and its neighbours are."""
 
-    def tick(self, progress: Callable[[int, int, str], None] | None = None) -> Report:
+    def tick(self, progress: Callable[[int, int, str], None] | None = None) -> TickReport:
         """One heartbeat session: receive, act, look after the neighbours, deliver, beat.
 
         Safe to repeat and to kill. The report's `state` is "busy" where another tick of this peer
@@ -39,29 +43,31 @@ class Living(Opened):
         what.
         """
         from peer.core.clock import SystemClock
-        from peer.core.report import Report
-        from peer.health.default_checks import look_after
-        from peer.tick.monitored import announce, monitored_tick, reporting_errors
+        from peer.core.report import TickReport
+        from peer.health.default_checks import enable_builtin_checks
+        from peer.tick.monitored import announce_next_tick
+        from peer.tick.monitored import run_monitored_tick
+        from peer.tick.monitored import reporting_errors
 
         with reporting_errors(self.folder, self.name, SystemClock()):
-            peer = self.running
-            look_after(peer)
-            announce(peer)
+            peer = self.context
+            enable_builtin_checks(peer)
+            announce_next_tick(peer)
         if progress is not None:
             peer.progress = progress
         try:
-            return monitored_tick(peer)
+            return run_monitored_tick(peer)
         except ShareUnavailableError:
             if not peer.identity.for_link:
                 raise
-            return Report(self.name, state="away")
+            return TickReport(self.name, state="away")
 
     def run(
         self,
         stop: Event | None = None,
-        on_tick: Callable[[Report], object] = _ignore,
-        on_away: Callable[[str], object] = _ignore,
-        on_back: Callable[[], object] = _ignore,
+        on_tick: Callable[[TickReport], object] = _ignore_event,
+        on_outage: Callable[[str], object] = _ignore_event,
+        on_recovery: Callable[[], object] = _ignore_event,
     ) -> None:
         """Beat on schedule, and at once when a message or an order arrives, until `stop` is set.
 
@@ -71,17 +77,18 @@ class Living(Opened):
         used, `on_back` once that it can be again. SomaError where another resident of this identity
         lives. The command `peer run` does so in a process that no frozen shared folder can hold.
         """
-        from peer.daemon.in_process import stay, teller
-        from peer.health.default_checks import look_after
+        from peer.daemon.in_process import run_embedded
+        from peer.daemon.in_process import make_event_handler
+        from peer.health.default_checks import enable_builtin_checks
 
         stop = stop or Event()
-        tell = teller(on_tick, on_away, on_back)
-        look_after(self.running)
-        while stay(self.running, stop, tell):
-            handlers = self.running.handlers  # key, settings or database are others now
+        tell = make_event_handler(on_tick, on_outage, on_recovery)
+        enable_builtin_checks(self.context)
+        while run_embedded(self.context, stop, tell):
+            handlers = self.context.handlers  # key, settings or database are others now
             self.close()
-            self.running.handlers = handlers
-            look_after(self.running)
+            self.context.handlers = handlers
+            enable_builtin_checks(self.context)
 
     def on(self, kind: str) -> Callable[[H], H]:
         """A decorator: this handler, too, sees items of a kind, inside `tick`.
@@ -93,18 +100,21 @@ class Living(Opened):
         the item goes to quarantine. A handler may answer a question, and ask others to do so: their
         answers come to the handler of "answer", with the first question as `received.cause`.
         """
-        from protocol.messages import KINDS
+        from protocol.messages import BODY_TYPES_BY_KIND
 
-        if kind not in KINDS:
-            raise UsageError(f"no item is of the kind {kind!r}; they are {', '.join(KINDS)}")
+        if kind not in BODY_TYPES_BY_KIND:
+            raise UsageError(
+                f"no item is of the kind {kind!r}; they are {', '.join(BODY_TYPES_BY_KIND)}"
+            )
 
         def register(handler: H) -> H:
-            from peer.tick.dispatch import both, handlers_of
+            from peer.tick.dispatch import combine_handlers
+            from peer.tick.dispatch import get_handlers
 
-            handlers = handlers_of(self.running)
+            handlers = get_handlers(self.context)
             first = handlers.get(kind)
-            own = handler if first is None else both(first, handler)
-            self.running.handlers = {**handlers, kind: own}
+            own = handler if first is None else combine_handlers(first, handler)
+            self.context.handlers = {**handlers, kind: own}
             return handler
 
         return register
@@ -117,15 +127,15 @@ class Living(Opened):
         runs in the thread that ticks, once a minute at most. Troubles of a check that only some of
         the programs of this identity know last until such a one finds them no more, or for 3 days.
         """
-        from peer.core.validation import check_name
-        from peer.health.default_checks import CHECKS
+        from peer.core.validation import validate_check_name
+        from peer.health.default_checks import BUILTIN_CHECK_NAMES
 
-        if check_name(name) in CHECKS:
+        if validate_check_name(name) in BUILTIN_CHECK_NAMES:
             raise UsageError(f"the check {name} is there already; choose another name")
 
         def register(look: C) -> C:
             self._checks[name] = look
-            self.running.checks = {**self.running.checks, name: look}
+            self.context.checks = {**self.context.checks, name: look}
             return look
 
         return register
@@ -133,63 +143,63 @@ class Living(Opened):
     def goals(self) -> list[Goal]:
         """What the stewards want of this peer: the goals in force, as its home knows them."""
         from peer.api.states import Goal
-        from peer.stewards.proof import signed_goals
+        from peer.stewards.proof import list_signed_goals
 
-        return [Goal.from_row(row) for row in signed_goals(self.running)]
+        return [Goal.from_row(row) for row in list_signed_goals(self.context)]
 
-    def verify(self, id: str) -> Proof:
+    def verify(self, id: str) -> SignatureProof:
         """Whether stewards signed what has this id, with the chain from the root, from the home.
 
         `id` is that of a goal, or the beginning of that of an order, a decision, a request or a
         message; nothing that a message says is ever proven. NotFoundError for what is not known.
         """
-        from peer.stewards.proof import prove
+        from peer.stewards.proof import verify_by_id
 
-        return prove(self.running, id)
+        return verify_by_id(self.context, id)
 
     def peers(self) -> list[Neighbour]:
         """The other members, and how they seemed at the last tick."""
-        from peer.api.overview import others
+        from peer.api.overview import list_neighbours
 
-        return others(self.running)
+        return list_neighbours(self.context)
 
-    def beats(self) -> dict[str, str]:
+    def liveness_history(self) -> dict[str, str]:
         """Name → how that neighbour was in the last 28 days: 112 letters, one for six hours.
 
         `|` is alive, `:` late, `x` silent, `-` halted, the worst that was seen in these hours; a
         blank, that nobody looked. The last letter is for now.
         """
-        return self.home.neighbours.beats(self.running.clock.wall_ms())
+        return self.home.neighbours.get_history(self.context.clock.wall_ms())
 
-    def story(self, since_ms: int) -> list[Sentence]:
+    def activity(self, since_ms: int) -> list[ActivityEntry]:
         """What happened since then (ms since 1970), in seven sentences at most, oldest first.
 
         `text` is ours, `said` was written by somebody else: it is data.
         """
-        from peer.api.story import story
+        from peer.api.story import summarize_activity
 
-        return story(self.running, since_ms)
+        return summarize_activity(self.context, since_ms)
 
     def status(self) -> Status:
         """How the peer is, as its home knows it, and whether the shared folder is there now."""
-        from peer.api.overview import status
+        from peer.api.overview import build_status
 
-        return status(self.running)
+        return build_status(self.context)
 
     def approvals(self) -> list[Approval]:
         """What this peer asked stewards for; of a steward's mailbox: what peers ask of it."""
         from peer.api.states import Approval
-        from peer.stewards.approvals import approval_rows
+        from peer.stewards.approvals import list_approval_requests
 
-        return [Approval.from_row(row) for row in approval_rows(self.running)]
+        return [Approval.from_row(row) for row in list_approval_requests(self.context)]
 
-    def for_restart(
+    def briefing(
         self,
         budget: int = 2000,
         *,
         since: str | None = None,
-        size: Callable[[Restart], int] | None = None,
-    ) -> Restart:
+        size: Callable[[Briefing], int] | None = None,
+    ) -> Briefing:
         """For an agent that lost its context, in at most `budget` tokens of 3 UTF-8 bytes each.
 
         Who it is, what it was doing, what is open, and what changed since the last time this was
@@ -197,13 +207,14 @@ class Living(Opened):
         wrote is data, with its author. The budget is that of `as_text()`, or of the bytes that
         `size` says. UsageError for what is no budget (400 to 100,000) or cursor.
         """
-        from peer.api.restart import for_restart, text_bytes
+        from peer.api.restart import build_briefing
+        from peer.api.restart import measure_text_bytes
 
-        return for_restart(self.running, budget, since, size or text_bytes)
+        return build_briefing(self.context, budget, since, size or measure_text_bytes)
 
-    def concerns(self) -> list[Concern]:
+    def notices(self) -> list[Notice]:
         """What waits for a human, then what should only be known."""
-        from peer.api.overview import needs
-        from peer.api.states import Concern
+        from peer.api.overview import list_attention_items
+        from peer.api.states import Notice
 
-        return [Concern.from_row(row) for row in needs(self.running)]
+        return [Notice.from_row(row) for row in list_attention_items(self.context)]

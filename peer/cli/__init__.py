@@ -13,8 +13,11 @@ from collections.abc import Sequence
 
 import click
 
-from peer.cli.options import LazyGroup, help_option, options, version
-from peer.cli.output import examples
+from peer.cli.options import LazyGroup
+from peer.cli.options import make_help_option
+from peer.cli.options import make_common_options
+from peer.cli.options import make_version_option
+from peer.cli.output import format_examples
 from protocol.errors import UsageError
 
 # Section → command → its line in `peer help --all`; the module of a command has the command's name.
@@ -110,20 +113,20 @@ COMMANDS = {
     },
 }
 # What `peer --help` shows.
-FIRST = (
+COMMON_COMMANDS = (
     "init", "connect", "invite", "join", "send", "inbox", "reply", "do", "ask", "share", "recall",
     "status", "run",
 )  # fmt: skip
-_CREATE = "`peer init DIR` creates a network"
-_REMOVE = "`peer leave` takes a peer of this home out, `peer revoke NAME` any other one"
+_CREATE_HINT = "`peer init DIR` creates a network"
+_REMOVE_HINT = "`peer leave` takes a peer of this home out, `peer revoke NAME` any other one"
 # What people type first, and what they mean.
-MEANT = {
-    "setup": _CREATE,
-    "create": _CREATE,
-    "new": _CREATE,
+COMMAND_SUGGESTIONS = {
+    "setup": _CREATE_HINT,
+    "create": _CREATE_HINT,
+    "new": _CREATE_HINT,
     "add": "`peer join DIR --name NAME` adds a peer here, `peer invite NAME` one elsewhere",
-    "remove": _REMOVE,
-    "rm": _REMOVE,
+    "remove": _REMOVE_HINT,
+    "rm": _REMOVE_HINT,
     "start": "`peer run` keeps a peer running, `peer schedule install` lets the system do it",
     "stop": "`peer halt` stops peers of the network, `peer schedule remove` the ticks of one here",
     "ls": "`peer inbox` lists messages, `peer peers` lists members",
@@ -141,16 +144,16 @@ class RootGroup(LazyGroup):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """As any group, but who types something else is told the command for it."""
         name = args[0]
-        if name in MEANT:
-            raise UsageError(f"there is no `peer {name}`; {MEANT[name]}")
+        if name in COMMAND_SUGGESTIONS:
+            raise UsageError(f"there is no `peer {name}`; {COMMAND_SUGGESTIONS[name]}")
         try:
             return super().resolve_command(ctx, args)
         except click.exceptions.NoSuchCommand:
-            if found := self._in_a_group(ctx, name):
+            if found := self._find_subcommand(ctx, name):
                 raise UsageError(f"there is no `peer {name}`; type `{found}`") from None
             raise
 
-    def _in_a_group(self, ctx: click.Context, name: str) -> str | None:
+    def _find_subcommand(self, ctx: click.Context, name: str) -> str | None:
         """The whole command where a group has one of this name."""
         for outer in self.list_commands(ctx):
             group = self.get_command(ctx, outer)
@@ -167,7 +170,7 @@ class RootGroup(LazyGroup):
         """The first ones, and how to see the rest."""
         lines = {name: line for part in COMMANDS.values() for name, line in part.items()}
         with formatter.section("Commands"):
-            formatter.write_dl([(name, lines[name]) for name in FIRST])
+            formatter.write_dl([(name, lines[name]) for name in COMMON_COMMANDS])
         with formatter.section("More"):
             rest = "List all commands: tasks, report, halt and the rest"
             formatter.write_dl([("peer help --all", rest), ("peer help COMMAND", "Explain one")])
@@ -181,9 +184,9 @@ cli = RootGroup(
     name="peer",
     package="peer.cli.commands",
     sections=COMMANDS,
-    params=[*options(), version(), help_option()],
+    params=[*make_common_options(), make_version_option(), make_help_option()],
     help="A peer network for agents that share nothing but a folder.",
-    epilog=examples(
+    epilog=format_examples(
         "peer demo",
         "peer init DIR",
         "peer invite core",
@@ -197,6 +200,6 @@ cli = RootGroup(
 
 def main(args: Sequence[str] | None = None) -> int:
     """Run a command line (by default the one that was typed); returns its exit code."""
-    from peer.cli.faults import run
+    from peer.cli.faults import run_cli
 
-    return run(cli, sys.argv[1:] if args is None else args)
+    return run_cli(cli, sys.argv[1:] if args is None else args)

@@ -15,46 +15,49 @@ from collections.abc import Sequence
 
 import click
 
-from peer.cli.output import line, lost, prepared, say
+from peer.cli.output import sanitize_line
+from peer.cli.output import get_failed_stdout
+from peer.cli.output import guard_standard_streams
+from peer.cli.output import print_line
 from protocol.errors import SomaError
 
-INTERRUPTED, READER_GONE = 130, 141
-fault_chars_max = 1_000
-WHEREABOUTS = ("PEER_HOME", "PEER_NETWORK", "PEER_NAME", "PEER_AGENT")
-help_columns_max = 100
+EXIT_INTERRUPTED, EXIT_BROKEN_PIPE = 130, 141
+MAX_ERROR_CHARS = 1_000
+LOCATION_VARIABLES = ("PEER_HOME", "PEER_NETWORK", "PEER_NAME", "PEER_AGENT")
+MAX_HELP_COLUMNS = 100
 
 
-def run(cli: click.Command, args: Sequence[str]) -> int:
+def run_cli(cli: click.Command, args: Sequence[str]) -> int:
     """Run a command line; returns its exit code."""
-    with prepared():
-        code = _run(cli, list(args))
-        stdout = lost()
-        if stdout is None or (code == 0 and not stdout.wanted):
+    with guard_standard_streams():
+        code = _run_and_report_errors(cli, list(args))
+        stdout = get_failed_stdout()
+        if stdout is None or (code == 0 and not stdout.was_open):
             return code
         if isinstance(stdout.error, BrokenPipeError):
-            return code if code > 1 else READER_GONE
-        return complain(f"stdout cannot be written ({stdout.why})", code or 1)
+            return code if code > 1 else EXIT_BROKEN_PIPE
+        return print_error(f"stdout cannot be written ({stdout.error_text})", code or 1)
 
 
-def _run(cli: click.Command, args: list[str]) -> int:
+def _run_and_report_errors(cli: click.Command, args: list[str]) -> int:
     try:
-        return _invoke(cli, args)
+        return _invoke_command(cli, args)
     except click.exceptions.NoArgsIsHelpError as error:
         click.echo(error.format_message(), err=True)
         return error.exit_code
     except click.UsageError as error:
-        return complain(_usage(error), error.exit_code)
+        return print_error(_format_usage_error(error), error.exit_code)
     except click.ClickException as error:
-        return complain(error.format_message(), error.exit_code)
+        return print_error(error.format_message(), error.exit_code)
     except (click.Abort, KeyboardInterrupt) as error:
-        return complain(str(error) or "interrupted; what was committed stays", INTERRUPTED)
+        return print_error(str(error) or "interrupted; what was committed stays", EXIT_INTERRUPTED)
     except SomaError as error:
-        return complain(str(error), error.exit_code)
+        return print_error(str(error), error.exit_code)
     except OSError as error:
-        return complain(system_fault(error), 1)
+        return print_error(format_os_error(error), 1)
 
 
-def _invoke(cli: click.Command, args: list[str]) -> int:
+def _invoke_command(cli: click.Command, args: list[str]) -> int:
     program = os.path.basename(sys.argv[0]).removesuffix(".exe")
     program = program if program in ("peer", "soma-peer") else "peer"
     variable = f"_{program.replace('-', '_').upper()}_COMPLETE"
@@ -63,10 +66,10 @@ def _invoke(cli: click.Command, args: list[str]) -> int:
 
         return shell_complete(cli, {}, program, variable, os.environ[variable])
     # click looks at the terminal by itself, and at NO_COLOR only in some places.
-    _warn_of_names()
+    _warn_about_mistyped_variables()
     plain = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"
     try:
-        width, colour = _columns(), False if plain else None
+        width, colour = _get_help_width(), False if plain else None
         with cli.make_context(program, args, color=colour, terminal_width=width) as ctx:
             code = cli.invoke(ctx)
     except click.exceptions.Exit as error:
@@ -74,37 +77,40 @@ def _invoke(cli: click.Command, args: list[str]) -> int:
     return code if isinstance(code, int) else 0
 
 
-def _warn_of_names() -> None:
+def _warn_about_mistyped_variables() -> None:
     """A variable that is called almost like a setting is passed over, and nobody would notice."""
-    if not any(name.startswith("PEER_") and name not in WHEREABOUTS for name in os.environ):
+    if not any(name.startswith("PEER_") and name not in LOCATION_VARIABLES for name in os.environ):
         return
-    from peer.core.settings_recovery import mistyped
+    from peer.core.settings_recovery import find_mistyped_variables
 
-    for name, near in mistyped(os.environ):
-        say(f"peer: {line(name)} is no setting, and does nothing; is {near} meant?", err=True)
+    for name, near in find_mistyped_variables(os.environ):
+        print_line(
+            f"peer: {sanitize_line(name)} is no setting, and does nothing; is {near} meant?",
+            err=True,
+        )
 
 
-def _columns() -> int:
+def _get_help_width() -> int:
     """How wide help may be; click would import a library for compression to find out."""
     try:
         columns = int(os.environ.get("COLUMNS") or os.get_terminal_size().columns)
     except (OSError, ValueError):
         columns = 80
-    return max(50, min(columns, help_columns_max) - 2)
+    return max(50, min(columns, MAX_HELP_COLUMNS) - 2)
 
 
-def complain(text: str, code: int) -> int:
+def print_error(text: str, exit_code: int) -> int:
     """One line on stderr, cut in its middle where somebody typed a book; returns `code`."""
-    text = line(text)
-    if len(text) > fault_chars_max:
-        half = fault_chars_max // 2
+    text = sanitize_line(text)
+    if len(text) > MAX_ERROR_CHARS:
+        half = MAX_ERROR_CHARS // 2
         text = f"{text[:half]} … {text[-half:]}"
-    say(f"peer: {text}", err=True)
-    return code
+    print_line(f"peer: {text}", err=True)
+    return exit_code
 
 
-def _usage(error: click.UsageError) -> str:
-    message = _range(error) or error.format_message().rstrip(".")
+def _format_usage_error(error: click.UsageError) -> str:
+    message = _format_range_error(error) or error.format_message().rstrip(".")
     message = message[:1].lower() + message[1:]
     if isinstance(error, click.NoSuchOption):
         message += " (a text that begins with a dash goes after `--`)"
@@ -112,7 +118,7 @@ def _usage(error: click.UsageError) -> str:
     return f"{message}{' ' if message.endswith('?') else '; '}`{path} --help` shows how"
 
 
-def _range(error: click.UsageError) -> str | None:
+def _format_range_error(error: click.UsageError) -> str | None:
     """What a number may be, where it is another one or none."""
     param = error.param if isinstance(error, click.BadParameter) else None
     if param is None or not isinstance(param.type, (click.IntRange, click.FloatRange)):
@@ -122,7 +128,7 @@ def _range(error: click.UsageError) -> str | None:
     return f"{name} goes from {low} " + ("on" if high is None else f"to {high}")
 
 
-def system_fault(error: OSError) -> str:
+def format_os_error(error: OSError) -> str:
     """What the system refused, and what to do next."""
     what = f"{error.filename!s}: " if error.filename is not None else ""
     return f"{what}{error.strerror or error}; `peer doctor` shows what is wrong"

@@ -25,7 +25,7 @@ from protocol.errors import HumanNeededError, SomaError
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-    from peer.cli.where import Where
+    from peer.cli.where import Invocation
 
 
 class LazyGroup(click.Group):
@@ -37,15 +37,15 @@ class LazyGroup(click.Group):
         super().__init__(**attributes)
         self._package = package
         self._sections = sections
-        self._lines = {name: line for part in sections.values() for name, line in part.items()}
+        self._summaries = {name: line for part in sections.values() for name, line in part.items()}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Every command, in the order of the table."""
-        return list(self._lines)
+        return list(self._summaries)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """The command, imported now; None where there is none of that name."""
-        if cmd_name not in self._lines:
+        if cmd_name not in self._summaries:
             return None
         name = cmd_name.replace("-", "_") + "_" * iskeyword(cmd_name)
         module = importlib.import_module(f"{self._package}.{name}")
@@ -61,11 +61,11 @@ class LazyGroup(click.Group):
             return super().resolve_command(ctx, args)
         except click.exceptions.NoSuchCommand as error:
             name = error.command_name[:40]
-            raise click.exceptions.NoSuchCommand(name, None, self._lines, ctx) from error
+            raise click.exceptions.NoSuchCommand(name, None, self._summaries, ctx) from error
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """One list under each heading, all lines in one column."""
-        widest = max(map(len, self._lines))
+        widest = max(map(len, self._summaries))
         for heading, part in self._sections.items():
             with formatter.section(heading):
                 formatter.write_dl([(name.ljust(widest), line) for name, line in part.items()])
@@ -76,7 +76,7 @@ class LazyGroup(click.Group):
 
         found = [
             CompletionItem(name, help=line)
-            for name, line in self._lines.items()
+            for name, line in self._summaries.items()
             if name.startswith(incomplete)
         ]
         return found + click.Command.shell_complete(self, ctx, incomplete)
@@ -84,38 +84,40 @@ class LazyGroup(click.Group):
 
 P = ParamSpec("P")
 R = TypeVar("R")
-GIVEN = "peer.cli.given"
+GIVEN_OPTIONS_KEY = "peer.cli.given"
 # What a connected agent leaves to people, beside all that takes a steward's passphrase; the name of
 # a group stands for all that is in it.
-FOR_PEOPLE = ("charter place", "config", "export", "steward", "web")
+HUMAN_ONLY_COMMANDS = ("charter place", "config", "export", "steward", "web")
 # What an agent at a task leaves to them, too: it would outlast the task, or be somebody else.
-NOT_IN_TASKS = ("connect", "import", "join", "schedule")
+FORBIDDEN_IN_TASKS = ("connect", "import", "join", "schedule")
 # There it has these of the peer for which it works, whoever it is itself: it may have to sum up
 # what came overnight. None of them marks anything as read.
-OF_TASKS = ("do", "feed", "inbox", "search", "task", "tasks", "thread")
+TASK_OWNER_COMMANDS = ("do", "feed", "inbox", "search", "task", "tasks", "thread")
 
 
-def hinted(text: str) -> str:
+def complete_hints(text: str) -> str:
     """A text of ours for a person: each command in it can be pasted (`peer.cli.where`)."""
     context = click.get_current_context(silent=True)
-    if context is None or "peer " not in text or not context.meta.get(GIVEN):
+    if context is None or "peer " not in text or not context.meta.get(GIVEN_OPTIONS_KEY):
         return text
-    from peer.cli.where import completed
+    from peer.cli.where import add_options_to_commands
 
-    return completed(text, context)
+    return add_options_to_commands(text, context)
 
 
-def options() -> list[click.Parameter]:
+def make_common_options() -> list[click.Parameter]:
     """The options themselves, new ones at each call."""
     return [
-        _option("--home", metavar="DIR", help="Private folder with keys and database  [PEER_HOME]"),
-        _option("--network", metavar="DIR", help="Shared folder  [PEER_NETWORK]"),
-        _option("--as", metavar="NAME", help="Which peer to act as  [PEER_NAME]"),
-        _option("--json", is_flag=True, help="Print JSON"),
+        _make_option(
+            "--home", metavar="DIR", help="Private folder with keys and database  [PEER_HOME]"
+        ),
+        _make_option("--network", metavar="DIR", help="Shared folder  [PEER_NETWORK]"),
+        _make_option("--as", metavar="NAME", help="Which peer to act as  [PEER_NAME]"),
+        _make_option("--json", is_flag=True, help="Print JSON"),
     ]
 
 
-def help_option() -> click.Option:
+def make_help_option() -> click.Option:
     """`-h` and `--help`; click's own would look for translations of its line at every start."""
 
     def show(ctx: click.Context, option: click.Parameter, value: object) -> None:
@@ -129,7 +131,7 @@ def help_option() -> click.Option:
     )  # fmt: skip
 
 
-def version() -> click.Option:
+def make_version_option() -> click.Option:
     """`--version`, for the root group."""
 
     def show(ctx: click.Context, option: click.Parameter, value: object) -> None:
@@ -145,37 +147,42 @@ def version() -> click.Option:
     )  # fmt: skip
 
 
-def common(command: Callable[Concatenate[Where, P], R]) -> Callable[P, R]:
+def common_options(command: Callable[Concatenate[Invocation, P], R]) -> Callable[P, R]:
     """Give a command the common options; it is called with what they say."""
 
     def run(*args: P.args, **kwargs: P.kwargs) -> R:
         try:
-            _check_agent(os.environ.get("PEER_AGENT"), os.environ.get("PEER_TASK", ""))
-            return command(_where(), *args, **kwargs)
+            _check_agent_access(os.environ.get("PEER_AGENT"), os.environ.get("PEER_TASK", ""))
+            return command(_build_invocation(), *args, **kwargs)
         except SomaError as error:
-            error.args = tuple(hinted(one) if isinstance(one, str) else one for one in error.args)
+            error.args = tuple(
+                complete_hints(one) if isinstance(one, str) else one for one in error.args
+            )
             raise
 
     wrapped = update_wrapper(run, command)
     # As click's own decorators do it: options of the command stand before these in its help.
     before: list[click.Parameter] = getattr(command, "__click_params__", [])
-    wrapped.__click_params__ = [help_option(), *reversed(options()), *before]  # type: ignore[attr-defined]
+    wrapped.__click_params__ = [make_help_option(), *reversed(make_common_options()), *before]  # type: ignore[attr-defined]
     return wrapped
 
 
-def _option(name: str, **attributes: Any) -> click.Option:
+def _make_option(name: str, **attributes: Any) -> click.Option:
     return click.Option(
-        [name, name.lstrip("-") + "_option"], expose_value=False, callback=_keep, **attributes
+        [name, name.lstrip("-") + "_option"],
+        expose_value=False,
+        callback=_store_option,
+        **attributes,
     )
 
 
-def _keep(ctx: click.Context, option: click.Parameter, value: object) -> None:
+def _store_option(ctx: click.Context, option: click.Parameter, value: object) -> None:
     if value:
         # Groups and their commands share `meta`; the inner one is parsed last.
-        ctx.meta.setdefault(GIVEN, {})[option.name] = value
+        ctx.meta.setdefault(GIVEN_OPTIONS_KEY, {})[option.name] = value
 
 
-def _check_agent(agent: str | None, task: str) -> None:
+def _check_agent_access(agent: str | None, task: str) -> None:
     """HumanNeededError where an agent gives a command of people, or acts as somebody else."""
     if not agent and not task:
         return
@@ -185,11 +192,13 @@ def _check_agent(agent: str | None, task: str) -> None:
         # An agent that another agent or a task started inherits that one's name. The hook then
         # only checks for a halt, and refusing it would block every tool.
         return
-    if is_for_people(typed, context.command) or (task and _is_one(typed, NOT_IN_TASKS)):
+    if is_human_only(typed, context.command) or (
+        task and _matches_command(typed, FORBIDDEN_IN_TASKS)
+    ):
         who = agent or "this"
         raise HumanNeededError(f"{who} is an agent, and `peer {typed}` is for people; ask yours")
-    given, id_ = context.meta.setdefault(GIVEN, {}), ""
-    if task and _is_one(typed, OF_TASKS):
+    given, id_ = context.meta.setdefault(GIVEN_OPTIONS_KEY, {}), ""
+    if task and _matches_command(typed, TASK_OWNER_COMMANDS):
         me, (agent, _, id_) = agent, task.partition("/")
         if context.params.get("mark_read") and me != agent:
             raise HumanNeededError(f"this agent reads for {agent}, and marks nothing as read")
@@ -204,35 +213,35 @@ def _check_agent(agent: str | None, task: str) -> None:
     elif agent not in (name, name.partition("@")[0]):
         raise HumanNeededError(f"{agent} is an agent, and acts as nobody else; leave out --as")
     if id_:
-        _check_task(id_.partition(":")[0])
+        _check_task_access(id_.partition(":")[0])
 
 
-def is_for_people(typed: str, command: click.Command) -> bool:
+def is_human_only(command_path: str, command: click.Command) -> bool:
     """Whether an agent leaves a command to people: it signs as a steward, or hands out secrets."""
-    return _is_one(typed, FOR_PEOPLE) or any(
+    return _matches_command(command_path, HUMAN_ONLY_COMMANDS) or any(
         "--passphrase-file" in option.opts for option in command.params
     )
 
 
-def _is_one(typed: str, commands: tuple[str, ...]) -> bool:
+def _matches_command(command_path: str, commands: tuple[str, ...]) -> bool:
     """Whether a command is one of these, or in a group that is."""
-    return f"{typed} ".startswith(tuple(f"{one} " for one in commands))
+    return f"{command_path} ".startswith(tuple(f"{one} " for one in commands))
 
 
-def _check_task(id_: str) -> None:
+def _check_task_access(task_id: str) -> None:
     """HumanNeededError where somebody else caused the task: then its agent sees no others."""
-    from peer.tasks.rights import reach
+    from peer.tasks.rights import get_access_level
 
-    with _where().peer() as peer:
-        if reach(peer.running, peer.home.tasks.get(id_)) != "own":
+    with _build_invocation().open_peer() as peer:
+        if get_access_level(peer.context, peer.home.tasks.get(task_id)) != "own":
             raise HumanNeededError("who works for somebody else sees no tasks, and adds none")
 
 
-def _where() -> Where:
-    from peer.cli.where import Where
+def _build_invocation() -> Invocation:
+    from peer.cli.where import Invocation
 
-    given = click.get_current_context().meta.get(GIVEN, {})
-    return Where(
+    given = click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {})
+    return Invocation(
         home=given.get("home_option"),
         network=given.get("network_option"),
         name=given.get("as_option"),

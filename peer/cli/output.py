@@ -17,34 +17,34 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 import click
 
-from peer.cli.options import hinted
+from peer.cli.options import complete_hints
 from protocol.errors import HumanNeededError
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
-    from peer.cli.where import Where
-    from peer.core.rows import Shown
+    from peer.cli.where import Invocation
+    from peer.core.rows import JsonModel
     from peer.mail.cancel import Cancelled
     from peer.mail.send import Sent
 
 ID_CHARS = 8
 MARGIN = "  | "
-unwritten_bytes_max = 1_000
+MAX_UNWRITTEN_BYTES = 1_000
 
 
-def harmless(text: str) -> str:
-    """See `peer.cli.shown.harmless`, which is imported where there may be something to do."""
+def sanitize_text(text: str) -> str:
+    """See `peer.cli.shown.sanitize_text`, which is imported where there may be something to do."""
     if text.isascii() and text.isprintable():
         return text
     from peer.cli import shown
 
-    return shown.harmless(text)
+    return shown.sanitize_text(text)
 
 
-def line(text: str) -> str:
+def sanitize_line(text: str) -> str:
     """The same on one line."""
-    return harmless(" ".join(text.split()))
+    return sanitize_text(" ".join(text.split()))
 
 
 class Verbatim(str):
@@ -53,138 +53,149 @@ class Verbatim(str):
     __slots__ = ()
 
 
-def say(text: str, *, err: bool = False) -> None:
+def print_line(text: str, *, err: bool = False) -> None:
     """Print a line of ours; on a terminal, and only there, a long one is folded between words."""
-    columns = screen(err=err)
+    columns = get_terminal_width(err=err)
     if columns is not None and len(text) > columns and MARGIN not in text:
-        from peer.cli.shown import fold_advice
+        from peer.cli.shown import wrap_advice
 
-        text = "\n".join(row for one in text.split("\n") for row in fold_advice(one, columns))
+        text = "\n".join(row for one in text.split("\n") for row in wrap_advice(one, columns))
     click.echo(text, err=err)
 
 
-def answer(where: Where, value: Any, lines: Callable[[], Iterable[str]]) -> None:
+def print_result(
+    invocation: Invocation, value: Any, format_lines: Callable[[], Iterable[str]]
+) -> None:
     """The document `value`, records in it included, with `--json`; else the lines."""
-    if where.json:
-        document(value)
+    if invocation.json:
+        print_json(value)
         return
-    for text in lines():
+    for text in format_lines():
         if isinstance(text, Verbatim) or MARGIN in text:
             click.echo(text)
         else:
-            say(hinted(text))
+            print_line(complete_hints(text))
 
 
-def done(where: Where, value: Any, lines: Callable[[], Iterable[str]]) -> None:
+def print_committed(
+    invocation: Invocation, value: Any, format_lines: Callable[[], Iterable[str]]
+) -> None:
     """The same for what holds from now on: where it cannot be written, stderr says so, and what.
 
     The command has not failed by that. Else whoever called it would do it again.
     """
-    answer(where, value, lines)
-    if (stdout := lost()) is not None:
-        said = line(stdout.unwritten.decode(errors="replace"))
-        if stdout.wanted:
-            aside(f"peer: done, but stdout cannot be written ({stdout.why}); it says: {said}")
-        stdout.forget()
+    print_result(invocation, value, format_lines)
+    if (stdout := get_failed_stdout()) is not None:
+        said = sanitize_line(stdout.unwritten.decode(errors="replace"))
+        if stdout.was_open:
+            print_note(
+                f"peer: done, but stdout cannot be written ({stdout.error_text}); it says: {said}"
+            )
+        stdout.clear_error()
 
 
-def document(value: Any) -> None:
+def print_json(value: Any) -> None:
     """One JSON document on stdout, at once."""
-    click.echo(json_text(value))
+    click.echo(encode_json(value))
 
 
-def json_text(value: Any) -> str:
+def encode_json(value: Any) -> str:
     """A JSON document in which nothing acts on a terminal."""
     import orjson
 
     try:
-        text = orjson.dumps(value, _plain, orjson.OPT_PASSTHROUGH_DATACLASS).decode()
+        text = orjson.dumps(value, _record_to_json, orjson.OPT_PASSTHROUGH_DATACLASS).decode()
     except TypeError:  # a path that is not UTF-8
         import json
 
-        text = json.dumps(value, default=_plain)
+        text = json.dumps(value, default=_record_to_json)
     if text.isascii() and "\x7f" not in text:
         return text
-    from peer.cli.shown import escaped
+    from peer.cli.shown import escape_json
 
-    return escaped(text)
-
-
-def _plain(record: Shown) -> Any:
-    return record.as_json()
+    return escape_json(text)
 
 
-def aside(text: str) -> None:
+def _record_to_json(record: JsonModel) -> Any:
+    return record.to_json()
+
+
+def print_note(text: str) -> None:
     """A line for a person that is no result: it goes to stderr."""
-    say(hinted(text), err=True)
+    print_line(complete_hints(text), err=True)
 
 
-def seen() -> None:
+def ensure_output_written() -> None:
     """Go on only if everything printed so far has left this process; else the command ends here."""
-    if lost() is not None:
+    if get_failed_stdout() is not None:
         raise click.exceptions.Exit(1)  # `peer.cli.faults` says what is wrong
 
 
-def sent(where: Where, what: Sent, **more: Any) -> None:
+def print_sent(invocation: Invocation, sent: Sent, **more: Any) -> None:
     """What was written: the ids alone on stdout, and in words what became of them on stderr.
 
     `more` are further members of the document.
     """
-    value = {"ids": list(what.ids), "to": list(what.to), "state": what.state, **more}
-    done(where, value, lambda: what.ids)
-    if what.state == "held":
-        raise HumanNeededError(what_became(what))
-    if what.warnings or not where.json:
-        aside(what_became(what))
+    value = {"ids": list(sent.ids), "to": list(sent.to), "state": sent.state, **more}
+    print_committed(invocation, value, lambda: sent.ids)
+    if sent.state == "held":
+        raise HumanNeededError(describe_delivery(sent))
+    if sent.warnings or not invocation.json:
+        print_note(describe_delivery(sent))
 
 
-def what_became(what: Sent) -> str:
+def describe_delivery(sent: Sent) -> str:
     """What became of something that was written, and what to do next."""
-    to = line(", ".join(what.to))
-    if what.state == "held":
-        return _held(what)
-    if what.warnings:
-        why = line(", and ".join(what.warnings))
+    to = sanitize_line(", ".join(sent.to))
+    if sent.state == "held":
+        return _describe_held(sent)
+    if sent.warnings:
+        why = sanitize_line(", and ".join(sent.warnings))
         return f"{why}; check the address. It is tried all the same for {to}"
-    if what.state == "queued":
+    if sent.state == "queued":
         return f"queued for {to}; every tick tries to deliver it"
-    if what.to == ("all",):
+    if sent.to == ("all",):
         return "published; the others see it at their next tick"
-    if any("@" in one for one in what.to):
-        return f"on its way to {to}; `peer trace {what.ids[0][:ID_CHARS]}` follows it"
-    return f"delivered to {to}; `peer trace {what.ids[0][:ID_CHARS]}` follows it"
+    if any("@" in one for one in sent.to):
+        return f"on its way to {to}; `peer trace {sent.ids[0][:ID_CHARS]}` follows it"
+    return f"delivered to {to}; `peer trace {sent.ids[0][:ID_CHARS]}` follows it"
 
 
-def cancelled(where: Where, what: Cancelled) -> None:
+def print_cancelled(invocation: Invocation, cancelled: Cancelled) -> None:
     """What became of something that was taken back, or put away, before anybody saw it."""
-    expired = f"{what.id} had expired, and is removed from the outbox"
-    said = expired if what.was == "expired" else f"{what.id} is cancelled and will not be sent"
-    done(where, what, lambda: [said])
+    expired = f"{cancelled.id} had expired, and is removed from the outbox"
+    said = (
+        expired
+        if cancelled.was == "expired"
+        else f"{cancelled.id} is cancelled and will not be sent"
+    )
+    print_committed(invocation, cancelled, lambda: [said])
 
 
-def _held(what: Sent) -> str:
-    short = [id_[:ID_CHARS] for id_ in what.waiting]
+def _describe_held(sent: Sent) -> str:
+    short = [id_[:ID_CHARS] for id_ in sent.waiting]
     if len(short) == 1:
         return f"a steward has to approve this first; `peer approve {short[0]}` does it"
     return f"a steward has to approve {', '.join(short)} first; `peer approvals` lists them"
 
 
-def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
     """Aligned columns under a header; every cell is one harmless line."""
-    from peer.cli.shown import padded, width
+    from peer.cli.shown import pad_to_width
+    from peer.cli.shown import display_width
 
-    cells = [[line(cell) for cell in row] for row in rows]
-    widths = [max(map(width, column)) for column in zip(header, *cells, strict=True)]
+    cells = [[sanitize_line(cell) for cell in row] for row in rows]
+    widths = [max(map(display_width, column)) for column in zip(header, *cells, strict=True)]
 
     def joined(row: Sequence[str]) -> str:
         return "  ".join(
-            padded(cell, columns) for cell, columns in zip(row, widths, strict=True)
+            pad_to_width(cell, columns) for cell, columns in zip(row, widths, strict=True)
         ).rstrip()
 
     return [dim(joined(header)), *(joined(row) for row in cells)]
 
 
-def screen(*, err: bool = False) -> int | None:
+def get_terminal_width(*, err: bool = False) -> int | None:
     """The columns of the terminal that stdout is, or stderr; None where it is something else."""
     stream = sys.stderr if err else sys.stdout
     if not stream.isatty():
@@ -195,12 +206,12 @@ def screen(*, err: bool = False) -> int | None:
         return 80
 
 
-def age(seconds: float | None) -> str:
+def format_age(seconds: float | None) -> str:
     """How long ago, as a person says it."""
-    return "never" if seconds is None else f"{span(seconds)} ago"
+    return "never" if seconds is None else f"{format_duration(seconds)} ago"
 
 
-def span(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """How long, as a person says it."""
     for unit, size in (("d", 86_400), ("h", 3_600), ("min", 60)):
         if seconds >= size * 2:
@@ -208,17 +219,17 @@ def span(seconds: float) -> str:
     return f"{max(int(seconds), 0)} s"
 
 
-def bytes_(size: int) -> str:
+def format_size(size_bytes: int) -> str:
     """A size, as a person says it."""
     for unit, step in (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)):
-        if size >= step:
-            return f"{size / step:.1f} {unit}"
-    return f"{size} B"
+        if size_bytes >= step:
+            return f"{size_bytes / step:.1f} {unit}"
+    return f"{size_bytes} B"
 
 
-def counted(number: int, one: str, many: str | None = None) -> str:
+def format_count(number: int, singular: str, plural: str | None = None) -> str:
     """`1 message`, `2 messages`."""
-    return f"{number} {one if number == 1 else many or one + 's'}"
+    return f"{number} {singular if number == 1 else plural or singular + 's'}"
 
 
 def bold(text: str) -> str:
@@ -231,22 +242,22 @@ def dim(text: str) -> str:
     return click.style(text, dim=True)
 
 
-def good(text: str) -> str:
+def style_success(text: str) -> str:
     """All is well."""
     return click.style(text, fg="green")
 
 
-def bad(text: str) -> str:
+def style_error(text: str) -> str:
     """Look here."""
     return click.style(text, fg="red")
 
 
-def examples(*lines: str, title: str = "Examples:") -> str:
+def format_examples(*lines: str, title: str = "Examples:") -> str:
     """The end of a help text: lines to copy."""
     return "\n".join(["\b", title, *(f"  {text}" for text in lines)])
 
 
-class Stream(io.RawIOBase):
+class GuardedStream(io.RawIOBase):
     """A standard stream that takes everything. `error` says why some of it is `unwritten`.
 
     A log may lie on a full disk, a pipe may have lost its reader. None of that may end what a
@@ -256,7 +267,7 @@ class Stream(io.RawIOBase):
     def __init__(self, raw: io.RawIOBase | None) -> None:
         """`raw` is where it goes; None where nobody wants it, and it was closed before we began."""
         self._raw = raw
-        self.wanted = raw is not None
+        self.was_open = raw is not None
         self.error: OSError | None = None
         self.unwritten = b""
 
@@ -269,7 +280,7 @@ class Stream(io.RawIOBase):
                 rest = rest[self._write(rest) :]
         except OSError as error:
             self.error = self.error or error
-            room = unwritten_bytes_max - len(self.unwritten)
+            room = MAX_UNWRITTEN_BYTES - len(self.unwritten)
             self.unwritten += bytes(rest[: max(room, 0)])
         return size
 
@@ -284,11 +295,11 @@ class Stream(io.RawIOBase):
         return written or 0
 
     @property
-    def why(self) -> str:
+    def error_text(self) -> str:
         """The fault in words."""
         return "" if self.error is None else self.error.strerror or str(self.error)
 
-    def forget(self) -> None:
+    def clear_error(self) -> None:
         """What was lost until now was dealt with."""
         self.error, self.unwritten = None, b""
 
@@ -306,7 +317,7 @@ class Stream(io.RawIOBase):
 
 
 @contextmanager
-def prepared() -> Iterator[None]:
+def guard_standard_streams() -> Iterator[None]:
     """Within the block both streams take everything; what they cannot show is shown as codes."""
     # Else the next file that is opened would get the number of a stream that was closed.
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
@@ -316,7 +327,7 @@ def prepared() -> Iterator[None]:
     if stdin is None:
         sys.stdin = open(os.devnull, encoding="utf-8")  # noqa: SIM115 - for as long as we live
     before = sys.stdout, sys.stderr
-    sys.stdout, sys.stderr = map(_prepared, before)
+    sys.stdout, sys.stderr = map(_guard_stream, before)
     try:
         yield
     finally:
@@ -324,25 +335,25 @@ def prepared() -> Iterator[None]:
         sys.stdout, sys.stderr = before
 
 
-def _prepared(stream: TextIO | None) -> TextIO:
+def _guard_stream(stream: TextIO | None) -> TextIO:
     if stream is None:  # closed before we began, or there is no console, as under pythonw
-        return _text(Stream(None), "utf-8")
+        return _wrap_as_text(GuardedStream(None), "utf-8")
     if not isinstance(stream, io.TextIOWrapper):
         return stream  # a program that calls us keeps what is printed
     raw = getattr(stream.buffer, "raw", stream.buffer)  # unbuffered where PYTHONUNBUFFERED is set
     if isinstance(raw, io.RawIOBase):
-        return _text(Stream(raw), stream.encoding)
+        return _wrap_as_text(GuardedStream(raw), stream.encoding)
     stream.reconfigure(errors="backslashreplace")
     return stream
 
 
-def _text(stream: Stream, encoding: str) -> TextIO:
+def _wrap_as_text(stream: GuardedStream, encoding: str) -> TextIO:
     buffer = io.BufferedWriter(stream)
     return io.TextIOWrapper(buffer, encoding, "backslashreplace", line_buffering=True)
 
 
-def lost() -> Stream | None:
+def get_failed_stdout() -> GuardedStream | None:
     """Standard output where some of what was printed could not be written; else None."""
     sys.stdout.flush()
     stream = getattr(getattr(sys.stdout, "buffer", None), "raw", None)
-    return stream if isinstance(stream, Stream) and stream.error is not None else None
+    return stream if isinstance(stream, GuardedStream) and stream.error is not None else None

@@ -12,8 +12,8 @@ import re
 from collections.abc import Callable
 from itertools import accumulate
 
-columns_min = 20
-marks_max = 8  # combining marks on one character; real writing has four
+MIN_COLUMNS = 20
+MAX_COMBINING_MARKS = 8  # combining marks on one character; real writing has four
 # Written as codes, because in this file they could not be seen either.
 _HIDDEN = (
     r"\x00-\x09\x0b-\x1f\x7f-\x9f\xad\u034f\u0600-\u0605\u061c\u06dd\u070f\u0890\u0891\u08e2"
@@ -22,43 +22,43 @@ _HIDDEN = (
     r"\uffa0\ufff0-\ufffb\U000110bd\U000110cd\U00013430-\U00013438\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff"
 )
 _EMOJI = r"\u2190-\u2bff\ufe0f\U0001f000-\U0001faff"
-_find = re.compile(f"[{_HIDDEN}]|\u200d(?![{_EMOJI}])|(?<![{_EMOJI}])\u200d")
-_pieces = re.compile(r" +|[^ ]+")
-_command = re.compile("`[^`]*`")
-_colour = re.compile(r"\x1b\[\d+m")
+_UNSAFE_PATTERN = re.compile(f"[{_HIDDEN}]|\u200d(?![{_EMOJI}])|(?<![{_EMOJI}])\u200d")
+_WORD_OR_GAP_PATTERN = re.compile(r" +|[^ ]+")
+_QUOTED_COMMAND_PATTERN = re.compile("`[^`]*`")
+_COLOUR_PATTERN = re.compile(r"\x1b\[\d+m")
 _PIP = r"(?:uv|'[^']*' -m|\S+ -m) pip install .*"
 
 
-def harmless(text: str) -> str:
+def sanitize_text(text: str) -> str:
     """`text` with everything that could act on a terminal, or hide there, shown as a code."""
     if text.isascii() and text.isprintable():
         return text
-    text = _find.sub(_code, text.expandtabs(8))
-    return text if text.isascii() else _thin_out(text)
+    text = _UNSAFE_PATTERN.sub(_format_code_point, text.expandtabs(8))
+    return text if text.isascii() else _limit_combining_marks(text)
 
 
-def escaped(json: str) -> str:
+def escape_json(json: str) -> str:
     r"""A JSON document with the same characters written as `\u` escapes: it says the same."""
-    return _find.sub(_escape, json)
+    return _UNSAFE_PATTERN.sub(_format_json_escape, json)
 
 
-def width(text: str) -> int:
+def display_width(text: str) -> int:
     """How many columns a harmless text takes."""
-    return len(text) if text.isascii() else sum(map(_widths(), text))
+    return len(text) if text.isascii() else sum(map(_load_width_function(), text))
 
 
-def padded(text: str, columns: int) -> str:
+def pad_to_width(text: str, columns: int) -> str:
     """A text followed by as many spaces as make it that wide."""
-    return text + " " * (columns - width(text))
+    return text + " " * (columns - display_width(text))
 
 
-def fold(line: str, columns: int | None) -> list[str]:
+def wrap_line(line: str, columns: int | None) -> list[str]:
     """One harmless line as rows of at most so many columns, broken at spaces if it has some."""
-    if columns is None or width(line) <= (columns := max(columns, columns_min)):
+    if columns is None or display_width(line) <= (columns := max(columns, MIN_COLUMNS)):
         return [line]
     rows, row = list[str](), ""
-    for piece in _pieces.findall(line):
-        if width(row) + width(piece) <= columns:
+    for piece in _WORD_OR_GAP_PATTERN.findall(line):
+        if display_width(row) + display_width(piece) <= columns:
             row += piece
             continue
         if row.strip():
@@ -66,26 +66,26 @@ def fold(line: str, columns: int | None) -> list[str]:
             row = ""
         if piece.isspace():
             continue  # the end of a row stands for them
-        *full, row = _cut(row + piece, columns)
+        *full, row = _split_word(row + piece, columns)
         rows += full
     return [*rows, row.rstrip(" ")] if row.strip() or not rows else rows
 
 
-def fold_advice(text: str, columns: int | None) -> list[str]:
+def wrap_advice(text: str, columns: int | None) -> list[str]:
     """One harmless line of our own as rows, indented; no word and no command in it is ever broken.
 
     A row that holds a long one is longer than `columns`: what is meant to be copied stays whole.
     """
-    from peer.cli.where import COMMANDS
+    from peer.cli.where import COMMAND_PATTERN
 
-    plain = _colour.sub("", text)
-    if columns is None or width(plain) <= columns:
+    plain = _COLOUR_PATTERN.sub("", text)
+    if columns is None or display_width(plain) <= columns:
         return [text]
     head = re.match(r".*\S  +(?=\S)| *[-!→] ", plain[: columns // 2])  # a label, or a mark
-    indent = width(head[0]) if head else len(plain) - len(plain.lstrip()) + 2
+    indent = display_width(head[0]) if head else len(plain) - len(plain.lstrip()) + 2
     rows, used = [""], 0
-    for gap, word in re.findall(f"( *)((?:`[^`]*`|{COMMANDS}|{_PIP}|[^ ])+)", text):
-        size = width(_colour.sub("", word))
+    for gap, word in re.findall(f"( *)((?:`[^`]*`|{COMMAND_PATTERN}|{_PIP}|[^ ])+)", text):
+        size = display_width(_COLOUR_PATTERN.sub("", word))
         if used + len(gap) > indent and used + len(gap) + size > columns:
             left = indent if indent + size <= columns else min(indent, 4)
             rows.append(" " * left + word)
@@ -96,20 +96,24 @@ def fold_advice(text: str, columns: int | None) -> list[str]:
     return rows
 
 
-def shortened(text: str, columns: int | None) -> str:
+def truncate_line(text: str, columns: int | None) -> str:
     """The beginning of a harmless line with "…"; a `command` in it stays whole, as above."""
     if columns is None or len(text) <= columns:
         return text
     end = columns - 1
-    inside = (found.end() for found in _command.finditer(text) if found.start() < end < found.end())
+    inside = (
+        found.end()
+        for found in _QUOTED_COMMAND_PATTERN.finditer(text)
+        if found.start() < end < found.end()
+    )
     end = next(inside, end)
     return text if end >= len(text) else f"{text[:end]}…"
 
 
-def _cut(word: str, columns: int) -> list[str]:
+def _split_word(word: str, columns: int) -> list[str]:
     """A word that is too long, as rows; no mark is parted from its character."""
     rows, begin, used = list[str](), 0, 0
-    for place, size in enumerate(map(_widths(), word)):
+    for place, size in enumerate(map(_load_width_function(), word)):
         if used + size > columns:
             rows.append(word[begin:place])
             begin, used = place, 0
@@ -117,16 +121,16 @@ def _cut(word: str, columns: int) -> list[str]:
     return [*rows, word[begin:]]
 
 
-def _code(found: re.Match[str]) -> str:
-    return f"<{ord(found[0]):02x}>"
+def _format_code_point(match: re.Match[str]) -> str:
+    return f"<{ord(match[0]):02x}>"
 
 
-def _escape(found: re.Match[str]) -> str:
-    units = found[0].encode("utf-16-be", "surrogatepass")
+def _format_json_escape(match: re.Match[str]) -> str:
+    units = match[0].encode("utf-16-be", "surrogatepass")
     return "".join(f"\\u{units[at : at + 2].hex()}" for at in range(0, len(units), 2))
 
 
-def _thin_out(text: str) -> str:
+def _limit_combining_marks(text: str) -> str:
     """Heaps of combining marks would be drawn over the lines around them."""
     from unicodedata import combining
 
@@ -134,12 +138,12 @@ def _thin_out(text: str) -> str:
         return text
     heaps = accumulate(text, lambda heap, char: heap + 1 if combining(char) else 0, initial=0)
     return "".join(
-        f"<{ord(char):02x}>" if heap > marks_max else char
+        f"<{ord(char):02x}>" if heap > MAX_COMBINING_MARKS else char
         for char, heap in zip(text, list(heaps)[1:], strict=True)
     )
 
 
-def _widths() -> Callable[[str], int]:
+def _load_width_function() -> Callable[[str], int]:
     """The columns of one character; importing tables of Unicode only where they are needed."""
     from unicodedata import category, east_asian_width
 

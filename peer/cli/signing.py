@@ -17,24 +17,25 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.cli import output
-from peer.cli.where import Where
+from peer.cli.where import Invocation
 from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.share import open_share, watch
+from peer.core.share import open_share
+from peer.core.share import start_watchdog
 from peer.stewards.keyring import KeyRing
-from peer.stewards.signed_documents import DocumentFolder
-from peer.stewards.signing import Signing
+from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.signing import SigningSession
 from peer.stewards.words import WARNING
-from peer.storage.paths import expanded
+from peer.storage.paths import expand_user_path
 from protocol.errors import HomeError, HumanNeededError, RuleError, SomaError, UsageError
 from protocol.names import check_scope
 
 if TYPE_CHECKING:
     from protocol.governance.documents import Charter
 
-passphrase_bytes_max = 4_096
-_GIVEN = "peer.cli.passphrase"
-_descriptor_max = 2**31 - 1  # what an int of C holds
+MAX_PASSPHRASE_BYTES = 4_096
+_DESCRIPTOR_KEY = "peer.cli.passphrase"
+_MAX_DESCRIPTOR = 2**31 - 1  # what an int of C holds
 
 
 def passphrase_option(command: Any) -> Any:
@@ -42,7 +43,7 @@ def passphrase_option(command: Any) -> Any:
     return click.option(
         "--passphrase-file",
         metavar="F",
-        type=expanded,
+        type=expand_user_path,
         help="File with the passphrase of the steward's key",
     )(descriptor_option(command))
 
@@ -50,8 +51,8 @@ def passphrase_option(command: Any) -> Any:
 def descriptor_option(command: Any) -> Any:
     """`--passphrase-fd N`."""
     return click.option(
-        "--passphrase-fd", metavar="N", type=click.IntRange(0, _descriptor_max),
-        expose_value=False, callback=_keep,
+        "--passphrase-fd", metavar="N", type=click.IntRange(0, _MAX_DESCRIPTOR),
+        expose_value=False, callback=_store_descriptor,
         help="Open descriptor with the passphrase, up to its end; 0 is stdin",
     )(command)  # fmt: skip
 
@@ -59,7 +60,7 @@ def descriptor_option(command: Any) -> Any:
 def new_passphrase_options(command: Any) -> Any:
     """The ways to say how a steward's new key is kept; see `new_passphrase`."""
     file = click.option(
-        "--passphrase-file", metavar="F", type=expanded,
+        "--passphrase-file", metavar="F", type=expand_user_path,
         help="Encrypt it with the passphrase in this file",
     )  # fmt: skip
     none = click.option("--no-passphrase", is_flag=True, help="Store the steward's key unencrypted")
@@ -73,7 +74,7 @@ def link_option(command: Any) -> Any:
     )(command)
 
 
-def checked_scope(text: str) -> str:
+def parse_scope(text: str) -> str:
     """A region, a cluster or an address; `*.eu` is the region eu."""
     found = text.removeprefix("*.")
     try:
@@ -89,153 +90,170 @@ def scope_option(command: Any) -> Any:
     )(command)
 
 
-def known_charters(
-    where: Where, scope: str | None, *, mine: bool = False
+def load_charters(
+    invocation: Invocation, scope: str | None, *, applicable_only: bool = False
 ) -> tuple[list[Charter], str]:
     """The charters in force, and which scope is meant, for whoever of this home can tell.
 
     A steward's home looks at the shared folder; a peer's knows what its last tick knew, and with
     `mine` tells only what speaks for it.
     """
-    from peer.governance.goals import charters_in_force
+    from peer.governance.goals import load_effective_charters
     from peer.stewards.charters import read_charters
-    from peer.stewards.halts import find_scope
+    from peer.stewards.halts import resolve_scope
 
-    part, there, identity = where.anybody()
+    part, there, identity = invocation.find_network_identity()
     if part == "stewards":
-        signing = open_documents(where)
-        return read_charters(signing), find_scope(signing, scope)
+        signing = open_documents(invocation)
+        return read_charters(signing), resolve_scope(signing, scope)
     from peer.core.context import open_peer
 
     peer = open_peer(there, identity)
-    named = peer.full(scope) if scope == peer.name else checked_scope(scope or "*")
-    mine_only = peer.address if mine else None
-    return list(charters_in_force(peer.home, identity.network, mine_only)), named
+    named = peer.full_address(scope) if scope == peer.name else parse_scope(scope or "*")
+    mine_only = peer.address if applicable_only else None
+    return list(load_effective_charters(peer.home, identity.network, mine_only)), named
 
 
-def _keep(ctx: click.Context, option: click.Parameter, value: int | None) -> None:
+def _store_descriptor(ctx: click.Context, option: click.Parameter, value: int | None) -> None:
     if value is not None:
-        ctx.meta[_GIVEN] = value
+        ctx.meta[_DESCRIPTOR_KEY] = value
 
 
-def _descriptor() -> int | None:
-    found: int | None = click.get_current_context().meta.get(_GIVEN)
+def _get_descriptor() -> int | None:
+    found: int | None = click.get_current_context().meta.get(_DESCRIPTOR_KEY)
     return found
 
 
-def key_ring(where: Where, passphrase_file: str | None) -> KeyRing:
+def open_key_ring(invocation: Invocation, passphrase_file: str | None) -> KeyRing:
     """The keys of the one steward of this home who fits."""
-    _check_one(passphrase_file)
-    folder, identity = where.steward()
+    _check_single_source(passphrase_file)
+    folder, identity = invocation.steward()
     return KeyRing(
-        where.home, folder, identity, lambda: _passphrase(identity.name, passphrase_file)
+        invocation.home,
+        folder,
+        identity,
+        lambda: _obtain_passphrase(identity.name, passphrase_file),
     )
 
 
-def open_signing(where: Where, passphrase_file: str | None) -> Signing:
+def open_signing(invocation: Invocation, passphrase_file: str | None) -> SigningSession:
     """What signs for the one steward of this home who fits."""
-    return signing_of(where, key_ring(where, passphrase_file))
+    return open_signing_with_ring(invocation, open_key_ring(invocation, passphrase_file))
 
 
-def open_documents(where: Where) -> Signing:
+def open_documents(invocation: Invocation) -> SigningSession:
     """The same for whoever only reads what was signed, and need not wait for those who sign."""
-    return signing_of(where, key_ring(where, None), reads=True)
+    return open_signing_with_ring(invocation, open_key_ring(invocation, None), read_only=True)
 
 
-def signing_of(where: Where, ring: KeyRing, *, reads: bool = False, halts: bool = False) -> Signing:
+def open_signing_with_ring(
+    invocation: Invocation, ring: KeyRing, *, read_only: bool = False, allow_offline: bool = False
+) -> SigningSession:
     """What signs for the steward whose keys these are.
 
     One command at a time, up to its end: whatever it signs is made over what was signed before. A
     new key that was asked for is used as soon as a root in force names it.
     """
-    folder, identity = where.steward()
-    if not reads:
+    folder, identity = invocation.steward()
+    if not read_only:
         said = f"another command signs as {identity.name}; this one waits for it"
-        alone = lock.awaited(folder, lock.SIGN, lambda: output.aside(said))
+        alone = lock.wait_for_lock(folder, lock.SIGNING_LOCK, lambda: output.print_note(said))
         with suppress(HomeError):  # a full disk must not keep a steward from halting anybody
             click.get_current_context().with_resource(alone)
     clock = SystemClock()
-    share = watch(open_share(identity.share, identity.name), clock)
-    signing = Signing(
-        where.home,
+    share = start_watchdog(open_share(identity.share, identity.name), clock)
+    signing = SigningSession(
+        invocation.home,
         identity,
-        DocumentFolder(folder),
+        FolderArchive(folder),
         share,
         clock,
         ring.unlock,
         SystemEntropy(),
-        show,
-        may_be_away=halts,
+        print_signing_preview,
+        allow_offline=allow_offline,
     )
-    if keys.has_next(folder):
-        root = signing.known().trust.root
-        signing.identity = ring.settle([steward.key for steward in root.stewards])
-    if not reads:
-        click.get_current_context().call_on_close(lambda: _settle_also(signing, folder))
-        click.get_current_context().call_on_close(lambda: _tell_unreached(signing))
+    if keys.has_next_key(folder):
+        root = signing.load_catalog().trust.root
+        signing.identity = ring.promote_next_key([steward.key for steward in root.stewards])
+    if not read_only:
+        click.get_current_context().call_on_close(
+            lambda: _settle_invitations_on_exit(signing, folder)
+        )
+        click.get_current_context().call_on_close(lambda: _warn_about_unreached_folders(signing))
     return signing
 
 
-def _tell_unreached(signing: Signing) -> None:
+def _warn_about_unreached_folders(signing: SigningSession) -> None:
     """Where an order did not get, whichever command gave it its last signature."""
-    if not signing.unreached:
+    if not signing.unreachable_locations:
         return
     from peer.stewards.move_network import have_all_followed
 
-    if signing.is_away or not have_all_followed(signing):
-        places = output.line(", ".join(sorted(signing.unreached)))
-        output.aside(
+    if signing.is_offline or not have_all_followed(signing):
+        places = output.sanitize_line(", ".join(sorted(signing.unreachable_locations)))
+        output.print_note(
             f"peer: the order could not be put into {places}, so peers that are still there do not"
             " hear of it; `peer network show` names them. Give it again once that can be written"
         )
 
 
-def _settle_also(signing: Signing, folder: str) -> None:
+def _settle_invitations_on_exit(signing: SigningSession, folder: str) -> None:
     """What is due for those who were invited, once the command has signed what it is for."""
-    if not signing.has_signed or signing.is_away:
+    if not signing.has_signed or signing.is_offline:
         return
-    signing.show = partial(show, heading="also to be signed, because of an open invitation:")
+    signing.show = partial(
+        print_signing_preview, heading="also to be signed, because of an open invitation:"
+    )
     try:
         settle_invitations(signing, folder)
     except SomaError as error:  # the command itself is done; the next one tries again
-        output.aside(f"peer: invitations wait: {output.line(str(error))}")
+        output.print_note(f"peer: invitations wait: {output.sanitize_line(str(error))}")
 
 
-def left_to_sign(signing: Signing) -> list[str]:
+def format_pending_signatures(signing: SigningSession) -> list[str]:
     """A line where documents wait for this steward, after a command that took rights away."""
-    from peer.stewards.cosigning import is_mine, waiting
+    from peer.stewards.cosigning import can_cosign
+    from peer.stewards.cosigning import list_pending_documents
 
-    count = sum(is_mine(signing, one) for one in waiting(signing.known(), signing.clock.wall_ms()))
-    many = output.counted(count, "document waits", "documents wait")
+    count = sum(
+        can_cosign(signing, one)
+        for one in list_pending_documents(signing.load_catalog(), signing.clock.wall_ms())
+    )
+    many = output.format_count(count, "document waits", "documents wait")
     return [f"{many} for your signature; read first: `peer charter waiting`"] if count else []
 
 
-def settle_invitations(signing: Signing, folder: str, over: str | None = None) -> None:
-    """See `peer.stewards.invitations.settle`; what a person should know goes to stderr."""
-    from peer.stewards.invitations import settle
+def settle_invitations(
+    signing: SigningSession, folder: str, cancel_name: str | None = None
+) -> None:
+    """See `peer.stewards.invitations.finalize_invitations`; what a person should know goes to stderr."""
+    from peer.stewards.invitations import finalize_invitations
 
-    for text in settle(signing, folder, () if over is None else (over,)):
-        output.aside(f"peer: {output.line(text)}")
+    for text in finalize_invitations(
+        signing, folder, () if cancel_name is None else (cancel_name,)
+    ):
+        output.print_note(f"peer: {output.sanitize_line(text)}")
 
 
-def show(lines: list[str], heading: str = "to be signed:") -> None:
+def print_signing_preview(lines: list[str], heading: str = "to be signed:") -> None:
     """What is about to be signed, on stderr."""
-    output.aside(heading)
+    output.print_note(heading)
     for text in lines:
-        said = output.line(text)
-        output.aside(f"  {output.bad(said) if text.startswith(WARNING) else said}")
+        said = output.sanitize_line(text)
+        output.print_note(f"  {output.style_error(said) if text.startswith(WARNING) else said}")
 
 
-def new_passphrase(steward: str, *, none: bool, file: str | None) -> bytes | None:
+def obtain_new_passphrase(steward: str, *, no_passphrase: bool, file: str | None) -> bytes | None:
     """The passphrase of a new key, or None where the person wants none."""
-    _check_one(file)
-    descriptor = _descriptor()
-    if none and (file, descriptor) != (None, None):
+    _check_single_source(file)
+    descriptor = _get_descriptor()
+    if no_passphrase and (file, descriptor) != (None, None):
         option = "--passphrase-fd" if file is None else "--passphrase-file"
         raise UsageError(f"--no-passphrase and {option} contradict each other")
-    if none:
+    if no_passphrase:
         return None
-    if (given := _given(file)) is not None:
+    if (given := _read_given_passphrase(file)) is not None:
         return given
     if not sys.stdin.isatty():
         raise UsageError(
@@ -259,37 +277,37 @@ def read_passphrase(source: str | int) -> bytes:
         with open(source, "rb", buffering=0, closefd=not isinstance(source, int)) as file:
             if isinstance(source, int) and file.isatty():
                 raise UsageError(f"{what} is a terminal; leave it out, and you are asked there")
-            data = _read(file)
+            data = _read_limited(file)
     except OSError as error:
         check = "the path" if isinstance(source, str) else "that it is open for reading"
         raise UsageError(f"{what} cannot be read ({error.strerror}); check {check}") from error
     found = data.removeprefix(BOM_UTF8).removesuffix(b"\n").removesuffix(b"\r")
-    if not found or len(found) > passphrase_bytes_max:
-        raise UsageError(f"{what} holds no passphrase of 1 to {passphrase_bytes_max} bytes")
+    if not found or len(found) > MAX_PASSPHRASE_BYTES:
+        raise UsageError(f"{what} holds no passphrase of 1 to {MAX_PASSPHRASE_BYTES} bytes")
     return found
 
 
-def _read(file: FileIO) -> bytes:
+def _read_limited(file: FileIO) -> bytes:
     """Up to the end, or to more than any passphrase has; a pipe gives it in pieces."""
     data = b""
-    while len(data) <= passphrase_bytes_max + 2 and (piece := file.read(passphrase_bytes_max)):
+    while len(data) <= MAX_PASSPHRASE_BYTES + 2 and (piece := file.read(MAX_PASSPHRASE_BYTES)):
         data += piece
     return data
 
 
-def _check_one(file: str | None) -> None:
-    if file is not None and _descriptor() is not None:
+def _check_single_source(file: str | None) -> None:
+    if file is not None and _get_descriptor() is not None:
         raise UsageError("--passphrase-file and --passphrase-fd contradict each other; give one")
 
 
-def _given(file: str | None) -> bytes | None:
+def _read_given_passphrase(file: str | None) -> bytes | None:
     """What a file or a descriptor says; None where neither was named."""
-    source = _descriptor() if file is None else file
+    source = _get_descriptor() if file is None else file
     return None if source is None else read_passphrase(source)
 
 
-def _passphrase(steward: str, file: str | None) -> bytes:
-    if (given := _given(file)) is not None:
+def _obtain_passphrase(steward: str, file: str | None) -> bytes:
+    if (given := _read_given_passphrase(file)) is not None:
         return given
     if not sys.stdin.isatty():
         raise HumanNeededError(

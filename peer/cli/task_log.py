@@ -13,77 +13,79 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.core.clock import pause
-from protocol.tasks import OVER
+from peer.core.clock import sleep_ms
+from protocol.tasks import FINISHED_STATES
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
-    from peer.cli.where import Where
+    from peer.cli.where import Invocation
 
-_SHOWN, _LOOK_MS = 20, 250
+_INITIAL_LINES, _POLL_INTERVAL_MS = 20, 250
 
 
-def path_of(peer: Peer, id: str) -> str:
+def get_log_path(peer: Peer, task_id: str) -> str:
     """The file into which a task's agent is written down; it is made when one begins."""
     from peer.tasks.queue import LOG
 
-    return os.path.join(peer.task(id).more["folder"], LOG)
+    return os.path.join(peer.task(task_id).more["folder"], LOG)
 
 
-def last(path: str, lines: int) -> list[str]:
+def read_last_lines(path: str, max_lines: int) -> list[str]:
     """The last lines of it."""
     try:
         with open(path, encoding="utf-8", errors="replace") as file:
-            return [line.rstrip("\n") for line in deque(file, lines)]
+            return [line.rstrip("\n") for line in deque(file, max_lines)]
     except FileNotFoundError:
         return []
 
 
-def follow(where: Where, peer: Peer, id: str) -> None:
+def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
     """Print what comes, and pass on what is typed, until the task is over or waits for a person."""
-    from peer.cli.task_lines import words
+    from peer.cli.task_lines import describe_task_state
 
-    task = peer.task(id)
-    log, typed = _lines(path_of(peer, task.id)), _typed()
+    task = peer.task(task_id)
+    log, typed = _tail_file(get_log_path(peer, task.id)), _start_stdin_reader()
     if sys.stdin.isatty() and task.state == "running" and task.agent:
-        output.aside("what you type here its agent hears; with Ctrl-C it goes on without you")
+        output.print_note("what you type here its agent hears; with Ctrl-C it goes on without you")
     said = ""
     try:
         while True:
             task = peer.task(task.id)
             for line in iter(lambda: next(log), None):
-                if not where.json:
-                    click.echo(output.harmless(line))
-            if task.state in (*OVER, "review"):
+                if not invocation.json:
+                    click.echo(output.sanitize_text(line))
+            if task.state in (*FINISHED_STATES, "review"):
                 break
-            if (now := words(task)) != said:
+            if (now := describe_task_state(task)) != said:
                 said = now
-                output.aside(f"{task.id[: output.ID_CHARS]}  {now}")
-            for text in _waiting(typed):
+                output.print_note(f"{task.id[: output.ID_CHARS]}  {now}")
+            for text in _drain_input(typed):
                 peer.tell_task(task.id, text)
-            pause(_LOOK_MS)
+            sleep_ms(_POLL_INTERVAL_MS)
     except KeyboardInterrupt:
-        output.aside(f"{task.id[: output.ID_CHARS]} goes on")
+        output.print_note(f"{task.id[: output.ID_CHARS]} goes on")
         return
     short = task.id[: output.ID_CHARS]
-    output.answer(
-        where, task, lambda: [f"{output.bold(short)}  {words(task)}: `peer task show {short}`"]
+    output.print_result(
+        invocation,
+        task,
+        lambda: [f"{output.bold(short)}  {describe_task_state(task)}: `peer task show {short}`"],
     )
 
 
-def _lines(path: str) -> Iterator[str | None]:
+def _tail_file(path: str) -> Iterator[str | None]:
     """The last lines of a file and all that come; None: there is no whole one now."""
     while not os.path.exists(path):
         yield None
     with open(path, "rb") as file:
-        rest = b"".join(deque(file, _SHOWN))
+        rest = b"".join(deque(file, _INITIAL_LINES))
         while True:
             *whole, rest = (rest + file.read()).split(b"\n")
             yield from (line.decode(errors="replace") for line in whole)
             yield None
 
 
-def _typed() -> SimpleQueue[str]:
+def _start_stdin_reader() -> SimpleQueue[str]:
     """Lines as somebody types them at a terminal."""
     lines: SimpleQueue[str] = SimpleQueue()
 
@@ -96,10 +98,10 @@ def _typed() -> SimpleQueue[str]:
     return lines
 
 
-def _waiting(typed: SimpleQueue[str]) -> Iterator[str]:
+def _drain_input(input_lines: SimpleQueue[str]) -> Iterator[str]:
     while True:
         try:
-            text = typed.get_nowait().strip()
+            text = input_lines.get_nowait().strip()
         except Empty:
             return
         if text:

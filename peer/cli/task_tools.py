@@ -15,19 +15,21 @@ from typing import TYPE_CHECKING
 
 from peer.api.peer import Peer
 from peer.cli import mcp_server
-from peer.cli.items import recalled_lines, text_lines
+from peer.cli.items import format_search_hit
+from peer.cli.items import format_quoted_text
 from peer.cli.output import ID_CHARS
-from peer.cli.where import Where
+from peer.cli.where import Invocation
 from peer.core.untrusted import UNTRUSTED_NOTICE
-from peer.core.validation import checked_text
-from peer.mail.send import insight, send
-from peer.storage.task_options import Options
+from peer.core.validation import validate_text
+from peer.mail.send import build_insight
+from peer.mail.send import send_items
+from peer.storage.task_options import TaskOptions
 from peer.tasks import queue
 from peer.tasks.context_files import collect_context_files
 from peer.tasks.readers import list_readers
 from peer.tasks.result_files import collect_result_files
-from peer.tasks.rights import reach
-from peer.tasks.starting import AGENT
+from peer.tasks.rights import get_access_level
+from peer.tasks.starting import AGENT_VARIABLE
 from protocol import canonical
 from protocol.errors import SomaError, UsageError
 from protocol.tasks import THINK
@@ -38,47 +40,50 @@ if TYPE_CHECKING:
     from peer.storage.tasks import Task
 
 INSTRUCTIONS = f"Tools for your current task. Submit its result with `finish`. {UNTRUSTED_NOTICE}"
-result_chars_shown, hits_max = 4_000, 20
+MAX_RESULT_CHARS, MAX_HITS = 4_000, 20
 
 
-def tools_of(where: Where, attempt: str) -> list[Tool]:
-    """The tools for an attempt, which is named as `peer.worker.attempt.name_of` does."""
+def build_task_tools(invocation: Invocation, attempt: str) -> list[Tool]:
+    """The tools for an attempt, which is named as `peer.worker.attempt.format_attempt_id` does."""
     address, _, name = attempt.partition("/")
-    keeper = mcp_server.Calls(
-        Where(home=where.home, network=where.network, name=address, json=False)
+    keeper = mcp_server.ToolRunner(
+        Invocation(home=invocation.home, network=invocation.network, name=address, json=False)
     )
-    speaker = mcp_server.Calls(where) if os.environ.get(AGENT) else None
-    one = _Attempt(name, keeper, speaker)
-    keeper.check = one.check
-    work: list[mcp_server.Work] = [one.finish, one.read_notes]
-    if one.task.method == THINK or reach(keeper.peer().running, one.task) != "own":
-        return [*map(keeper.tool, work), keeper.tool(one.recall)]
-    recall = one.recall if list_readers(keeper.peer().running, one.task) else mcp_server.recall
+    speaker = mcp_server.ToolRunner(invocation) if os.environ.get(AGENT_VARIABLE) else None
+    one = _AttemptTools(name, keeper, speaker)
+    keeper.precondition = one.check_running
+    work: list[mcp_server.ToolHandler] = [one.finish, one.read_notes]
+    if one.task.method == THINK or get_access_level(keeper.get_peer().context, one.task) != "own":
+        return [*map(keeper.make_tool, work), keeper.make_tool(one.recall)]
+    recall = one.recall if list_readers(keeper.get_peer().context, one.task) else mcp_server.recall
     work += [one.add_task, one.tell_task, recall, read_skill]
     if speaker is None:
-        return [*map(keeper.tool, work)]
-    speaker.check = one.check
-    said: list[mcp_server.Work] = [
+        return [*map(keeper.make_tool, work)]
+    speaker.precondition = one.check_running
+    said: list[mcp_server.ToolHandler] = [
         mcp_server.send_message, mcp_server.ask, mcp_server.share_insight,
     ]  # fmt: skip
-    return [*map(keeper.tool, work), *map(speaker.tool, said)]
+    return [*map(keeper.make_tool, work), *map(speaker.make_tool, said)]
 
 
-class _Attempt:
+class _AttemptTools:
     """The attempt whose agent calls; its methods are tools that need to know which that is."""
 
     def __init__(
-        self, name: str, keeper: mcp_server.Calls, speaker: mcp_server.Calls | None
+        self,
+        name: str,
+        owner_runner: mcp_server.ToolRunner,
+        agent_runner: mcp_server.ToolRunner | None,
     ) -> None:
         self._id, _, self._attempt = name.partition(":")
-        self._keeper, self._speaker = keeper, speaker
+        self._owner_runner, self._agent_runner = owner_runner, agent_runner
 
     @property
     def task(self) -> Task:
         """Its task, as it is now."""
-        return self._keeper.peer().home.tasks.get(self._id)
+        return self._owner_runner.get_peer().home.tasks.get(self._id)
 
-    def check(self) -> None:
+    def check_running(self) -> None:
         """UsageError where the attempt is over."""
         task = self.task
         if task.state != "running" or str(task.attempt) != self._attempt:
@@ -90,20 +95,20 @@ class _Attempt:
         `files`: regular files in your working directory, one path per line. `learned`: advice for
         similar tasks, in a sentence or two.
         """
-        task, text = self.task, checked_text(text)
+        task, text = self.task, validate_text(text)
         made: dict[str, object] = {}
         if paths := [line.strip() for line in files.splitlines() if line.strip()]:
-            made["files"] = collect_result_files(peer.running, task, paths)
+            made["files"] = collect_result_files(peer.context, task, paths)
         if learned.strip():
-            made["learned"] = learned = checked_text(learned)
-            if self._speaker is not None and reach(peer.running, task) == "own":
-                yield from _publish(self._speaker.peer(), task, learned)
+            made["learned"] = learned = validate_text(learned)
+            if self._agent_runner is not None and get_access_level(peer.context, task) == "own":
+                yield from _publish_lesson(self._agent_runner.get_peer(), task, learned)
         with peer.home.transaction():
-            done = peer.home.tasks.hand_in(
+            done = peer.home.tasks.submit_result(
                 task.id, task.attempt, text, canonical.encode(made).decode()
             )
         if not done:
-            self.check()
+            self.check_running()
         yield "Handed in; end your turn"
 
     def read_notes(self, peer: Peer) -> Iterator[str]:
@@ -111,35 +116,37 @@ class _Attempt:
         from peer.worker.brief import format_note
 
         tasks, task = peer.home.tasks, self.task
-        notes, added = tasks.notes(task), tasks.added_by(task)
+        notes, added = tasks.list_notes(task), tasks.list_subtasks(task)
         with peer.home.transaction():
-            tasks.told(notes)
+            tasks.mark_notes_delivered(notes)
         for note in notes:
-            text = format_note(peer.running, task, note)
+            text = format_note(peer.context, task, note)
             yield text if note.sender else f"Your owner: {text}"
-        context_files = collect_context_files(peer.running, task)
+        context_files = collect_context_files(peer.context, task)
         if added or context_files:
             yield UNTRUSTED_NOTICE
         for name, text in context_files.items():
             yield f"{name}.txt"
-            yield from text_lines(text[:result_chars_shown])
+            yield from format_quoted_text(text[:MAX_RESULT_CHARS])
         for other in added:
-            yield f"{other.id[:ID_CHARS]}  {other.state}  {other.why}".rstrip()
-            yield from text_lines((other.result or "")[:result_chars_shown])
+            yield f"{other.id[:ID_CHARS]}  {other.state}  {other.reason}".rstrip()
+            yield from format_quoted_text((other.result or "")[:MAX_RESULT_CHARS])
         if not (notes or added or context_files):
             yield "No notes"
 
     def recall(self, peer: Peer, query: str) -> Iterator[str]:
         """Search what is known here, in plain words; the best comes first."""
-        from peer.knowledge.recall import KnowledgeSearch, Query, silently
+        from peer.knowledge.recall import KnowledgeSearch
+        from peer.knowledge.recall import Query
+        from peer.knowledge.recall import ignore_progress
         from peer.knowledge.visibility import filter_visible
 
-        visible = partial(filter_visible, peer.running, list_readers(peer.running, self.task))
-        search = KnowledgeSearch(peer.home, peer.address, peer.running.clock.wall_ms(), visible)
-        hits = search.answer(Query(text=query, limit=hits_max), silently, lambda answer: 0).hits
+        visible = partial(filter_visible, peer.context, list_readers(peer.context, self.task))
+        search = KnowledgeSearch(peer.home, peer.address, peer.context.clock.wall_ms(), visible)
+        hits = search.run(Query(text=query, limit=MAX_HITS), ignore_progress, lambda answer: 0).hits
         yield UNTRUSTED_NOTICE if hits else "Nothing known about that"
         for hit in hits:
-            yield from recalled_lines(hit)
+            yield from format_search_hit(hit)
 
     def add_task(
         self, peer: Peer, text: str, after: str = "", method: str = "", on: str = "",
@@ -153,44 +160,46 @@ class _Attempt:
         """
         by = self.task
         same = hashlib.sha256("\0".join((text, after, method, on, squad)).encode()).hexdigest()
-        task = queue.add(
-            peer.running, text, method=method, after=after.split(), by=by,
-            key=f"{by.id}:{same}", options=Options(on=on, squad=squad),
+        task = queue.add_task(
+            peer.context, text, method=method, after=after.split(), parent=by,
+            key=f"{by.id}:{same}", options=TaskOptions(on=on, squad=squad),
         )  # fmt: skip
         yield f"{task.id[:ID_CHARS]}  {task.state}; `read_notes` tells its result"
 
     def tell_task(self, peer: Peer, id: str, text: str) -> Iterator[str]:
         """Tell something to the agent of a task that you added, or that added yours."""
         mine, other = self.task, peer.home.tasks.get(id)
-        if mine not in peer.home.tasks.causes(other) and other not in peer.home.tasks.causes(mine):
+        if mine not in peer.home.tasks.list_ancestry(
+            other
+        ) and other not in peer.home.tasks.list_ancestry(mine):
             raise UsageError(f"{id} has nothing to do with your task")
-        queue.add_note(peer.running, other.id, text)
+        queue.add_note(peer.context, other.id, text)
         yield "It will be told"
 
 
-def _publish(speaker: Peer, task: Task, learned: str) -> Iterator[str]:
+def _publish_lesson(author: Peer, task: Task, learned: str) -> Iterator[str]:
     """Publish what was learned from a task, once: it stands in a thread that is called like it."""
 
     def once() -> None:
-        if speaker.home.messages.thread(task.id):
-            raise _PublishedError
+        if author.home.messages.list_thread(task.id):
+            raise _AlreadyPublishedError
 
     try:
-        body = insight(learned, (), 0.5)
-        send(speaker.running, ["all"], [body], thread=task.id, along=once)
-    except _PublishedError:
+        body = build_insight(learned, (), 0.5)
+        send_items(author.context, ["all"], [body], thread=task.id, in_transaction=once)
+    except _AlreadyPublishedError:
         return
     except SomaError as error:
         yield f"What you learned was not published: {error}"
 
 
-class _PublishedError(Exception):
+class _AlreadyPublishedError(Exception):
     """It was published before."""
 
 
 def read_skill(peer: Peer, name: str = "") -> Iterator[str]:
     """How something is done here; without a name, which skills there are."""
-    skills = queue.skills(peer.running)
+    skills = queue.list_skills(peer.context)
     if name not in skills:
         if name:
             raise UsageError(f"no skill is called {name[:40]!r}; there are: {', '.join(skills)}")

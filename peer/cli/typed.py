@@ -14,34 +14,35 @@ from typing import Any, TypeVar
 
 import click
 
-from peer.core.validation import (
-    UNITS_MS,
-    check_utf8,
-    checked_text,
-    checked_topics,
-    duration,
-    permille,
-    seconds,
-)
-from peer.storage.paths import expanded, is_stream
+from peer.core.validation import UNITS_MS
+from peer.core.validation import check_utf8
+from peer.core.validation import validate_text
+from peer.core.validation import validate_topics
+from peer.core.validation import parse_duration_ms
+from peer.core.validation import to_permille
+from peer.core.validation import validate_timeout
+from peer.storage.paths import expand_user_path
+from peer.storage.paths import is_nats_url
 from protocol import limits, names
 from protocol.errors import RuleError, UsageError
 
 __all__ = [
-    "because_option", "checked_name", "checked_peer", "checked_topics", "duration", "folder",
-    "id_argument", "item_id", "one_line", "permille", "seconds", "text_options", "topic_option",
-    "whole_text",
+    "because_option", "parse_name", "parse_peer", "validate_topics", "parse_duration_ms", "parse_shared_folder",
+    "id_argument", "parse_item_id", "require_single_line", "to_permille", "validate_timeout", "text_options", "topic_option",
+    "require_text",
 ]  # fmt: skip
 C = TypeVar("C", bound=Callable[..., Any])
 Params = Any  # click's decorators give back what they are given
 
 
-_FILE = "peer.cli.file"
+_FILE_KEY = "peer.cli.file"
 
 
 def text_options(command: Params) -> Params:
     """`TEXT` as an argument, or `--file F`; the command gets either as `text`."""
-    return click.argument("text", required=False, callback=_said)(_file_option("text")(command))
+    return click.argument("text", required=False, callback=_resolve_text)(
+        _file_option("text")(command)
+    )
 
 
 def because_option(
@@ -50,7 +51,7 @@ def because_option(
     """`--because TEXT`, or `--file F`; the command gets either as `because`."""
 
     def check(ctx: click.Context, param: click.Parameter, value: str | None) -> str:
-        said = _said(ctx, param, value)
+        said = _resolve_text(ctx, param, value)
         if said is None and required and not ctx.resilient_parsing:
             raise UsageError("say why: --because TEXT, or --file F")
         return said or ""
@@ -62,24 +63,24 @@ def because_option(
     return decorate
 
 
-def _file_option(what: str) -> Callable[[C], C]:
+def _file_option(label: str) -> Callable[[C], C]:
     def keep(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
-        ctx.meta[_FILE] = value
+        ctx.meta[_FILE_KEY] = value
 
     return click.option(
-        "--file", metavar="F", type=expanded, is_eager=True, expose_value=False, callback=keep,
-        help=f"Read the {what} from a file; - is stdin",
+        "--file", metavar="F", type=expand_user_path, is_eager=True, expose_value=False, callback=keep,
+        help=f"Read the {label} from a file; - is stdin",
     )  # fmt: skip
 
 
-def _said(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+def _resolve_text(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
     """What was typed, or what stands in the file that was named instead."""
-    file = ctx.meta.get(_FILE)
+    file = ctx.meta.get(_FILE_KEY)
     if ctx.resilient_parsing or (file is None and value != "-"):
         return value
     if file is not None and value is not None:
         raise UsageError("give either a text or --file F")
-    return _read(file or "-")
+    return _read_text_file(file or "-")
 
 
 def topic_option(command: Params) -> Params:
@@ -90,7 +91,7 @@ def topic_option(command: Params) -> Params:
     )(command)  # fmt: skip
 
 
-def item_id(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+def parse_item_id(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
     """The callback of a parameter that is the id of an item, or its beginning."""
     if value is None:
         return None
@@ -102,26 +103,26 @@ def item_id(ctx: click.Context, param: click.Parameter, value: str | None) -> st
 
 def id_argument(command: Params) -> Params:
     """`ID`, of which the beginning is enough."""
-    return click.argument("id", callback=item_id)(command)
+    return click.argument("id", callback=parse_item_id)(command)
 
 
-def whole_text(text: str | None) -> str:
+def require_text(text: str | None) -> str:
     """The text of a message or publication."""
     if text is None:
         raise UsageError("give either a text or --file F")
-    return checked_text(text)
+    return validate_text(text)
 
 
-def one_line(text: str, what: str) -> str:
+def require_single_line(text: str, label: str) -> str:
     """A text that goes into a steward's document: one line, of which a file may have the end."""
     text = text.removesuffix("\n").removesuffix("\r")
-    check_utf8(text, what)
+    check_utf8(text, label)
     if len(text) > limits.line_chars_max or any(ord(c) < 32 or ord(c) == 127 for c in text):
-        raise UsageError(f"{what} is one line of at most {limits.line_chars_max} characters")
+        raise UsageError(f"{label} is one line of at most {limits.line_chars_max} characters")
     return text
 
 
-def checked_name(text: str) -> str:
+def parse_name(text: str) -> str:
     """The name of a peer or steward."""
     try:
         return names.check_name(text)
@@ -129,7 +130,7 @@ def checked_name(text: str) -> str:
         raise UsageError(f"{error.reason}; choose another name") from error
 
 
-def checked_peer(text: str) -> str:
+def parse_peer(text: str) -> str:
     """The name of a peer of my cluster, or a full address."""
     try:
         return str(names.Address.parse(text)) if "@" in text else names.check_name(text)
@@ -137,13 +138,13 @@ def checked_peer(text: str) -> str:
         raise UsageError(f"{error.reason}; `peer peers` lists names") from error
 
 
-def folder(path: str) -> str:
+def parse_shared_folder(path: str) -> str:
     """A shared folder: one that this machine reaches, or a stream of NATS servers."""
     check_utf8(path, "the path")
-    return path.removesuffix("/") if is_stream(path) else directory(path)
+    return path.removesuffix("/") if is_nats_url(path) else parse_directory(path)
 
 
-def directory(path: str) -> str:
+def parse_directory(path: str) -> str:
     """A folder of this machine."""
     check_utf8(path, "the path")
     if "://" in path:
@@ -151,10 +152,10 @@ def directory(path: str) -> str:
             f"{path.rpartition('@')[2]} is no folder; a network lies in a folder, or on NATS"
             " servers: nats://HOST:PORT/NAME"
         )
-    return os.path.abspath(expanded(path))
+    return os.path.abspath(expand_user_path(path))
 
 
-def _read(path: str) -> str:
+def _read_text_file(path: str) -> str:
     # One byte more than any text may have: what is larger is never read in whole.
     try:
         if path == "-":
@@ -176,7 +177,7 @@ def _read(path: str) -> str:
         ) from error
 
 
-def ago_ms(text: str) -> int:
+def parse_age_ms(text: str) -> int:
     """A span of time such as `90s`, `30min`, `1h` or `2d`, in ms."""
     found = re.fullmatch(r"(\d{1,6})\s*(s|m|min|h|d)", text.strip())
     if found is None:
@@ -184,24 +185,24 @@ def ago_ms(text: str) -> int:
     return int(found[1]) * UNITS_MS[found[2][0]]
 
 
-def instant(text: str, what: str) -> int:
+def parse_timestamp_ms(text: str, label: str) -> int:
     """A date (`2026-11-30`, at its beginning), a time (`2026-11-30T12:00`), or 30d from now; ms.
 
     In UTC where it names no zone.
     """
     from datetime import UTC, datetime
 
-    from peer.cli.where import now
+    from peer.cli.where import read_wall_clock_ms
 
     try:
         found = datetime.fromisoformat(text.strip())
     except ValueError:
         if re.fullmatch(r"[0-9]+[dhm]", text.strip().lower()):
-            return now() + duration(text, what)
+            return read_wall_clock_ms() + parse_duration_ms(text, label)
         raise UsageError(
-            f"{what} is {text[:80]!r}; write 2026-11-30, 2026-11-30T12:00Z, or 30d from now"
+            f"{label} is {text[:80]!r}; write 2026-11-30, 2026-11-30T12:00Z, or 30d from now"
         ) from None
     at = found if found.tzinfo is not None else found.replace(tzinfo=UTC)
     if at.year < 1970 or at.year > 9998:
-        raise UsageError(f"{what} is {text[:80]!r}; write a year from 1970 to 9998")
+        raise UsageError(f"{label} is {text[:80]!r}; write a year from 1970 to 9998")
     return int(at.timestamp() * 1000)

@@ -8,8 +8,12 @@ To add a program, add a row. Its parts are applied in order, and are defined in 
 
 from __future__ import annotations
 
-from peer.connect.files import Block, Part, Server, Skill, Variables
-from peer.connect.hook_settings import Hook
+from peer.connect.files import InstructionsBlock
+from peer.connect.files import ConfigEntry
+from peer.connect.files import ServerEntry
+from peer.connect.files import SkillFile
+from peer.connect.files import VariablesEntry
+from peer.connect.hook_settings import HookEntry
 from peer.connect.permissions import (
     ClaudeApprovals,
     CodexApprovals,
@@ -20,108 +24,110 @@ from peer.connect.permissions import (
 from protocol.records import record
 
 _HOOK_TIMEOUT_SECONDS = 20
-_WHO = {"PEER_AGENT": "{name}", "PEER_HOME": "{home}"}
-_SERVER = {"command": "{command}", "args": "{arguments}", "env": _WHO}
+_IDENTITY_VARIABLES = {"PEER_AGENT": "{name}", "PEER_HOME": "{home}"}
+_SERVER = {"command": "{command}", "args": "{arguments}", "env": _IDENTITY_VARIABLES}
 
 
 @record(kw_only=True)
-class Agent:
+class AgentProgram:
     """`folder` shows that it is installed, as `program` does; `moved_by` names another one."""
 
     name: str
     title: str
     program: str
     folder: str
-    moved_by: str = ""
-    parts: tuple[Part, ...] = ()
+    folder_variable: str = ""
+    parts: tuple[ConfigEntry, ...] = ()
     notes: tuple[str, ...] = ()
 
 
-def _hooks(file: str, *events: str, timeout: int = _HOOK_TIMEOUT_SECONDS) -> tuple[Part, ...]:
-    return tuple(Hook(file, event, timeout) for event in events)
+def _build_hooks(
+    file: str, *events: str, timeout: int = _HOOK_TIMEOUT_SECONDS
+) -> tuple[ConfigEntry, ...]:
+    return tuple(HookEntry(file, event, timeout) for event in events)
 
 
 AGENTS = (
-    Agent(
+    AgentProgram(
         name="claude",
         title="Claude Code",
         program="claude",
         folder="~/.claude",
-        moved_by="CLAUDE_CONFIG_DIR",
+        folder_variable="CLAUDE_CONFIG_DIR",
         parts=(
             # Its search for tools would hide them from the model (seen with 2.1.353).
-            Server(
+            ServerEntry(
                 "~/.claude.json", ("mcpServers", "peer"),
                 {"type": "stdio"} | _SERVER | {"alwaysLoad": True},
             ),
-            Variables("~/.claude/settings.json", ("env",), _WHO),
+            VariablesEntry("~/.claude/settings.json", ("env",), _IDENTITY_VARIABLES),
             LegacyClaudeGrants("~/.claude/settings.json"),
             ClaudeApprovals("~/.claude/settings.json"),
-            *_hooks("~/.claude/settings.json", "SessionStart", "PreToolUse", "Stop"),
-            Skill("~/.claude/skills/peer/SKILL.md"),
+            *_build_hooks("~/.claude/settings.json", "SessionStart", "PreToolUse", "Stop"),
+            SkillFile("~/.claude/skills/peer/SKILL.md"),
         ),
     ),
-    Agent(
+    AgentProgram(
         name="codex",
         title="Codex",
         program="codex",
         folder="~/.codex",
-        moved_by="CODEX_HOME",
+        folder_variable="CODEX_HOME",
         parts=(
             LegacyCodexGrants("~/.codex/config.toml"),
-            Server("~/.codex/config.toml", ("mcp_servers", "peer"), _SERVER),
+            ServerEntry("~/.codex/config.toml", ("mcp_servers", "peer"), _SERVER),
             CodexApprovals("~/.codex/config.toml"),
-            Variables("~/.codex/config.toml", ("shell_environment_policy", "set"), _WHO),
-            *_hooks("~/.codex/hooks.json", "SessionStart", "PreToolUse", "Stop"),
-            Block("~/.codex/AGENTS.md"),
+            VariablesEntry("~/.codex/config.toml", ("shell_environment_policy", "set"), _IDENTITY_VARIABLES),
+            *_build_hooks("~/.codex/hooks.json", "SessionStart", "PreToolUse", "Stop"),
+            InstructionsBlock("~/.codex/AGENTS.md"),
         ),
         notes=("Codex silently skips new or changed hooks; trust them there with /hooks",),
     ),
-    Agent(
+    AgentProgram(
         name="gemini",
         title="Gemini CLI",
         program="gemini",
         folder="~/.gemini",
         parts=(
-            Server("~/.gemini/settings.json", ("mcpServers", "peer"), _SERVER),
-            *_hooks(
+            ServerEntry("~/.gemini/settings.json", ("mcpServers", "peer"), _SERVER),
+            *_build_hooks(
                 "~/.gemini/settings.json", "SessionStart", "BeforeTool", "AfterAgent",
                 timeout=_HOOK_TIMEOUT_SECONDS * 1000,  # Gemini CLI counts in milliseconds.
             ),
-            Block("~/.gemini/GEMINI.md"),
+            InstructionsBlock("~/.gemini/GEMINI.md"),
         ),
         notes=("Gemini CLI gives its shell no name of a peer: there, add --as {name} to commands",),
     ),
-    Agent(  # as its manual says, and not tried
+    AgentProgram(  # as its manual says, and not tried
         name="agy",
         title="Antigravity CLI",
         program="agy",
         folder="~/.gemini/antigravity-cli",
         parts=(
-            Server("~/.gemini/config/mcp_config.json", ("mcpServers", "peer"), _SERVER),
-            Skill("~/.gemini/antigravity-cli/skills/peer/SKILL.md"),
+            ServerEntry("~/.gemini/config/mcp_config.json", ("mcpServers", "peer"), _SERVER),
+            SkillFile("~/.gemini/antigravity-cli/skills/peer/SKILL.md"),
         ),
         notes=(
             "no hooks are set up: nothing wakes it when a message comes, or stops it for a halt",
             "Antigravity CLI gives its shell no name of a peer: there, add --as {name} to commands",
         ),
     ),
-    Agent(
+    AgentProgram(
         name="opencode",
         title="opencode",
         program="opencode",
         folder="~/.config/opencode",
         parts=(
-            Server(
+            ServerEntry(
                 "~/.config/opencode/opencode.json",
                 ("mcp", "peer"),
-                {"type": "local", "command": ["{command}", "{arguments}"], "environment": _WHO},
+                {"type": "local", "command": ["{command}", "{arguments}"], "environment": _IDENTITY_VARIABLES},
             ),
             OpencodePrompts("~/.config/opencode/opencode.json"),
-            Block("~/.config/opencode/AGENTS.md"),
+            InstructionsBlock("~/.config/opencode/AGENTS.md"),
         ),
         notes=("opencode has no hooks of this kind: nothing wakes it when a message comes",),
     ),
     # No program: only the ticks, for any peer.
-    Agent(name="cron", title="The scheduler", program="", folder=""),
+    AgentProgram(name="cron", title="The scheduler", program="", folder=""),
 )  # fmt: skip

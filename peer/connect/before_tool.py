@@ -19,7 +19,7 @@ BEFORE_TOOL_EVENTS = ("PreToolUse", "BeforeTool")
 # When the last sync began, by whichever wrote that, is no more than a minute ago; and what stewards
 # have signed stops nobody up to a time that has not come (`governance.in_force.note_free`). And
 # that a session is busy was noted within five minutes, or its worker tells of it (`hooks._became`).
-_FREE = """
+_CLEARANCE_QUERY = """
 SELECT began,
     (SELECT max(value) FROM self WHERE name IN ('tick_began', 'hook_tick')) > now - 60000
     AND (SELECT value FROM self WHERE name = 'free_until') > now
@@ -30,13 +30,13 @@ FROM (SELECT CAST(strftime('%s', 'now') AS INTEGER) * 1000 AS now,
 """
 
 
-def goes_on(words: Sequence[str]) -> bool:
+def can_skip_hook(argv: Sequence[str]) -> bool:
     """Whether `hook EVENT --home DIR --as ADDRESS`, as `connect` writes it, has nothing to say."""
-    if len(words) != 6 or words[1] not in BEFORE_TOOL_EVENTS:
+    if len(argv) != 6 or argv[1] not in BEFORE_TOOL_EVENTS:
         return False
-    if (words[2], words[4]) != ("--home", "--as"):
+    if (argv[2], argv[4]) != ("--home", "--as"):
         return False
-    peers, who = os.path.join(words[3], "peers"), words[5].replace("@", ".")
+    peers, who = os.path.join(argv[3], "peers"), argv[5].replace("@", ".")
     try:  # a directory is called NAME.CLUSTER.NETWORK
         [folder] = [
             name
@@ -47,17 +47,17 @@ def goes_on(words: Sequence[str]) -> bool:
         if not os.path.exists(path):
             return False
         database = sqlite3.connect(path, timeout=1)
-        began, free = database.execute(_FREE, ("PEER_TASK" in os.environ,)).fetchone()
+        began, free = database.execute(_CLEARANCE_QUERY, ("PEER_TASK" in os.environ,)).fetchone()
         database.close()
-        free = free and not _signed_since(began, words[3], folder.rpartition(".")[2])
+        free = free and not _has_signed_since(began, argv[3], folder.rpartition(".")[2])
     except (OSError, ValueError, sqlite3.Error):
         return False
     if free:
-        _read_to_the_end()
+        _drain_stdin()
     return bool(free)
 
 
-def _signed_since(ms: int, home: str, network: str) -> bool:
+def _has_signed_since(since_ms: int, home: str, network: str) -> bool:
     """Whether a steward of the home has kept a document of this network since then."""
     stewards = os.path.join(home, "stewards")
     if not os.path.exists(stewards):
@@ -67,10 +67,10 @@ def _signed_since(ms: int, home: str, network: str) -> bool:
         for name in os.listdir(stewards)
         if name.endswith(f".{network}")
     ]
-    return any(os.stat(one).st_mtime * 1000 >= ms for one in kept if os.path.exists(one))
+    return any(os.stat(one).st_mtime * 1000 >= since_ms for one in kept if os.path.exists(one))
 
 
-def _read_to_the_end() -> None:
+def _drain_stdin() -> None:
     """Whoever writes to a pipe that nobody reads gets an error."""
     try:
         while not os.isatty(0) and os.read(0, 65_536):

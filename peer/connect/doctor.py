@@ -6,8 +6,10 @@ from collections.abc import Collection
 
 from peer.connect import plug
 from peer.connect.agents import AGENTS
-from peer.connect.files import FileError
-from peer.health.findings import Findings, bad, warn
+from peer.connect.files import ConfigFileError
+from peer.health.findings import Findings
+from peer.health.findings import finding_bad
+from peer.health.findings import finding_warn
 
 
 def check_connections(peer_names: Collection[str]) -> Findings:
@@ -21,14 +23,16 @@ def check_connections(peer_names: Collection[str]) -> Findings:
     for agent in AGENTS:
         check = f"connect {agent.name}"
         try:
-            if plug.connected_as(agent) not in peer_names:
+            if plug.find_connected_address(agent) not in peer_names:
                 continue
             paths = plug.find_legacy_files(agent)
-        except FileError as error:
-            yield warn(check, f"the settings of {agent.title} cannot be checked", str(error))
+        except ConfigFileError as error:
+            yield finding_warn(
+                check, f"the settings of {agent.title} cannot be checked", str(error)
+            )
             continue
         if paths:
-            yield bad(
+            yield finding_bad(
                 check,
                 f"{agent.title} has overly broad permissions or hooks that ignore failures, in"
                 f" {', '.join(paths)}",

@@ -17,12 +17,14 @@ from difflib import unified_diff
 from itertools import takewhile
 from typing import Any, Protocol
 
-from peer.storage.paths import make_private_folder, unwritten, write_private
+from peer.storage.paths import make_private_folder
+from peer.storage.paths import make_write_error
+from peer.storage.paths import write_private
 from protocol.errors import SomaError
 from protocol.records import record
 
 Json = dict[str, Any]
-Words = Mapping[str, str | list[str]]  # what stands in the texts of `agents` for `{…}`
+Placeholders = Mapping[str, str | list[str]]  # what stands in the texts of `agents` for `{…}`
 _MARK = "PEER_AGENT"  # in every entry of a server that is ours
 _HEADING = "## Your peers"
 _BEGIN_MARKER = "<!-- peer connect: begin -->"
@@ -44,41 +46,41 @@ something.
 """
 
 
-class FileError(SomaError):
+class ConfigFileError(SomaError):
     """A file of another program that cannot be changed; it was left as it is."""
 
 
-class Part(Protocol):
+class ConfigEntry(Protocol):
     """Something of ours in a file."""
 
     @property
     def file(self) -> str:
         """Where, as the program's documentation names it."""
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """The text with it; `notes` hears what a person has to do."""
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """The text without it."""
 
 
 @record
-class Server:
+class ServerEntry:
     """The entry of the MCP server at a key path. Keys that the user added survive an update."""
 
     file: str
     path: tuple[str, ...]
     value: Any
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Add or update the entry."""
 
         def update_server(server: Json) -> None:
             if server and not is_our_server(server):
-                raise FileError(
+                raise ConfigFileError(
                     f"{self.file} has another {'.'.join(self.path)} already; rename that first"
                 )
-            for key, value in filled(self.value, words).items():
+            for key, value in fill_placeholders(self.value, placeholders).items():
                 if isinstance(value, dict) and isinstance(server.get(key), dict):
                     server[key].update(value)
                 else:
@@ -86,7 +88,7 @@ class Server:
 
         return edit_object(text, self.file, self.path, update_server)
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Remove the entry."""
 
         def remove_server(servers: Json) -> None:
@@ -102,7 +104,7 @@ def is_our_server(server: object) -> bool:
 
 
 @record
-class Variables:
+class VariablesEntry:
     """What a program puts into the environment of its shell: an object in JSON or TOML.
 
     Ours are the first, which is our mark, and those behind it; others stood there before.
@@ -112,59 +114,59 @@ class Variables:
     path: tuple[str, ...]
     values: Mapping[str, str]
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """See `Part`."""
 
         def change(inner: Json) -> None:
-            theirs = set(inner).difference(self._ours(inner))
-            for name, value in filled(self.values, words).items():
+            theirs = set(inner).difference(self._list_own_names(inner))
+            for name, value in fill_placeholders(self.values, placeholders).items():
                 if name not in theirs:
                     inner[name] = value
                 elif os.path.expanduser(str(inner[name])) != value:
-                    raise FileError(
+                    raise ConfigFileError(
                         f"{self.file} has another {'.'.join(self.path)}.{name} already,"
                         f" {inner[name]}; name that one with --home, or take it out first"
                     )
 
         return edit_object(text, self.file, self.path, change)
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """See `Part`."""
 
         def change(inner: Json) -> None:
-            for name in self._ours(inner):
+            for name in self._list_own_names(inner):
                 del inner[name]
 
         return edit_object(text, self.file, self.path, change)
 
-    def _ours(self, inner: Json) -> list[str]:
-        names = list(inner)
-        start = names.index(_MARK) if _MARK in inner else len(names)
+    def _list_own_names(self, variables: Json) -> list[str]:
+        names = list(variables)
+        start = names.index(_MARK) if _MARK in variables else len(names)
         return [name for name in names[start:] if name in self.values]
 
 
 @record
-class Block:
+class InstructionsBlock:
     """The instructions for an agent, between two markers in a Markdown file of the user's."""
 
     file: str
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Add or update the instructions."""
         return _replace_block(text, f"{_HEADING}\n\n{_read_instructions(_INSTRUCTIONS)}")
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Remove the instructions."""
         return _replace_block(text, "")
 
 
 @record
-class Skill:
+class SkillFile:
     """The instructions for an agent as a skill file. A skill that the user wrote is left alone."""
 
     file: str
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Add or update the skill."""
         text = _mark_legacy_skill(text) or _SKILL_HEADER
         if text != _SKILL_HEADER and _BEGIN_MARKER not in text:
@@ -172,7 +174,7 @@ class Skill:
             return text
         return _replace_block(text, _read_instructions(_INSTRUCTIONS))
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Remove the skill, except for any lines that the user added."""
         remainder = _replace_block(_mark_legacy_skill(text), "")
         return "" if remainder == _SKILL_HEADER else remainder
@@ -212,20 +214,20 @@ def _replace_block(text: str, body: str) -> str:
     return before + replacement + after
 
 
-def filled(value: Any, words: Words) -> Any:
+def fill_placeholders(value: Any, placeholders: Placeholders) -> Any:
     """A value of the table of agents with its words put in; a list of them stands in a list."""
     if isinstance(value, dict):
-        return {name: filled(inner, words) for name, inner in value.items()}
+        return {name: fill_placeholders(inner, placeholders) for name, inner in value.items()}
     if isinstance(value, list):
         found: list[Any] = []
         for one in value:
-            inner = filled(one, words)
+            inner = fill_placeholders(one, placeholders)
             found += inner if isinstance(inner, list) and isinstance(one, str) else [inner]
         return found
     if not isinstance(value, str):
         return value
-    whole = words.get(value[1:-1]) if value[:1] == "{" else None
-    return whole if isinstance(whole, list) else value.format_map(words)
+    whole = placeholders.get(value[1:-1]) if value[:1] == "{" else None
+    return whole if isinstance(whole, list) else value.format_map(placeholders)
 
 
 def edit_object(text: str, file: str, path: Sequence[str], change: Callable[[Json], None]) -> str:
@@ -292,12 +294,12 @@ def _read_instructions(name: str) -> str:
         return file.read()
 
 
-def invalid_file_error(file: str, problem: str) -> FileError:
+def invalid_file_error(file: str, problem: str) -> ConfigFileError:
     """Return the error for a file that cannot be edited."""
-    return FileError(f"{file} was not changed: {problem}; correct the file and try again")
+    return ConfigFileError(f"{file} was not changed: {problem}; correct the file and try again")
 
 
-def read(path: str) -> str:
+def read_config_file(path: str) -> str:
     """The text of a file; "" where there is none."""
     try:
         with open(path, encoding="utf-8", newline="") as file:
@@ -305,10 +307,10 @@ def read(path: str) -> str:
     except FileNotFoundError:
         return ""
     except (OSError, UnicodeDecodeError) as error:
-        raise FileError(f"{path} cannot be read ({error}); check its rights") from error
+        raise ConfigFileError(f"{path} cannot be read ({error}); check its rights") from error
 
 
-def write(path: str, text: str) -> None:
+def write_config_file(path: str, text: str) -> None:
     """Replace a file atomically, keeping its mode and following symbolic links.
 
     Empty text removes the file. The target of a link is emptied instead, because it belongs to
@@ -328,7 +330,7 @@ def write(path: str, text: str) -> None:
         write_private(target, text.encode(errors="backslashreplace"))
         os.chmod(target, mode)
     except OSError as error:
-        raise unwritten(target, error) from error
+        raise make_write_error(target, error) from error
 
 
 def _remove_empty_parents(path: str) -> None:
@@ -341,7 +343,7 @@ def _remove_empty_parents(path: str) -> None:
             directory = os.path.dirname(directory)
 
 
-def difference(old: str, new: str) -> Iterator[str]:
+def diff_lines(old: str, new: str) -> Iterator[str]:
     """The lines that went and came, each behind its sign; quick where nearly all is the same."""
     before, after = old.splitlines(), new.splitlines()
     same = sum(1 for _ in takewhile(lambda two: two[0] == two[1], zip(before, after, strict=False)))

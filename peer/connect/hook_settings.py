@@ -13,7 +13,10 @@ import shlex
 from typing import Any
 
 from peer.connect.before_tool import BEFORE_TOOL_EVENTS
-from peer.connect.files import Json, Words, edit_object, invalid_file_error
+from peer.connect.files import Json
+from peer.connect.files import Placeholders
+from peer.connect.files import edit_object
+from peer.connect.files import invalid_file_error
 from peer.core.version import PEER_COMMAND
 from protocol.records import record
 
@@ -23,7 +26,7 @@ _ANY_SUFFIX = rf"(?:{_LEGACY_SUFFIX}|\|\| \{{ printf )"
 
 
 @record
-class Hook:
+class HookEntry:
     """The hook for one event.
 
     Attributes:
@@ -36,9 +39,9 @@ class Hook:
     event: str
     timeout: int
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Add the hook, or update its command in place."""
-        command = _build_command(self.event, words)
+        command = _build_command(self.event, placeholders)
 
         def add_hook(events: Json) -> None:
             groups = events.setdefault(self.event, [])
@@ -54,7 +57,7 @@ class Hook:
 
         return edit_object(text, self.file, ("hooks",), add_hook)
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Remove the hook. Other hooks in the same group stay."""
 
         def remove_hook(events: Json) -> None:
@@ -87,7 +90,7 @@ def _find_our_hooks(group: Any) -> list[Json]:
     ]
 
 
-def _build_command(event: str, words: Words) -> str:
+def _build_command(event: str, placeholders: Placeholders) -> str:
     if event in BEFORE_TOOL_EVENTS:
         problem = "cannot check whether this agent is halted, so the tool call is blocked"
         exit_code = 2
@@ -96,10 +99,10 @@ def _build_command(event: str, words: Words) -> str:
         exit_code = 1
     # The message is part of the command because it must outlive an uninstalled package.
     message = (
-        f"peer: {problem}. In a terminal, run `peer doctor`, then `peer connect {words['agent']}`"
+        f"peer: {problem}. In a terminal, run `peer doctor`, then `peer connect {placeholders['agent']}`"
         " to repair the hooks, or add --remove to disconnect. If soma-network was uninstalled,"
-        f" delete the hooks that contain this message from {words['file']}"
+        f" delete the hooks that contain this message from {placeholders['file']}"
     )
-    options = ["--home", str(words["home"]), "--as", str(words["name"])]
+    options = ["--home", str(placeholders["home"]), "--as", str(placeholders["name"])]
     hook = shlex.join([*PEER_COMMAND, "hook", event, *options])
     return f"{hook} || {{ printf '%s\\n' {shlex.quote(message)} >&2; exit {exit_code}; }}"

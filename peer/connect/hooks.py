@@ -18,8 +18,8 @@ from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.core.version import PEER_COMMAND
-from peer.storage.paths import home_of
-from peer.storage.statistics import SESSION
+from peer.storage.paths import get_home_root
+from peer.storage.statistics import SESSION_KEY
 from protocol import HOUR_MS
 from protocol.errors import HomeError
 from protocol.records import record
@@ -28,29 +28,31 @@ if TYPE_CHECKING:
     from peer.api.peer import Peer
     from peer.mail.message import Message
 
-turns_an_hour_max = 6
-shown_chars_max = 8_000  # clients cut off what is longer than 10,000
-SYNC_MS = 60_000
+MAX_EXTRA_TURNS_PER_HOUR = 6
+MAX_SHOWN_CHARS = 8_000  # clients cut off what is longer than 10,000
+SYNC_INTERVAL_MS = 60_000
 _LOCK_WAIT_MS = 1_000
 # Of a home: when a turn was prolonged lately, and which unread messages were shown in part.
-_TURNS, _CUT = "hook_turns", "hook_cut"
+_EXTRA_TURNS_KEY, _TRUNCATED_IDS_KEY = "hook_turns", "hook_cut"
 
 
 @record
-class Answer:
+class HookResponse:
     """The JSON for the client; None: nothing. `read` is what counts as read once it is written."""
 
-    value: Mapping[str, Any] | None
-    read: tuple[Message, ...] = ()
+    output: Mapping[str, Any] | None
+    shown_messages: tuple[Message, ...] = ()
 
 
-def answer(peer: Peer, event: str, said: Mapping[str, Any]) -> Answer:
+def handle_hook(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
     """What a client is told that calls the hook `event` with the JSON `said`."""
-    found = EVENTS[event](peer, event, said)
-    is_over = EVENTS[event] is _end and found.value is None
+    found = EVENTS[event](peer, event, payload)
+    is_over = EVENTS[event] is _handle_turn_end and found.output is None
     if "PEER_TASK" not in os.environ:  # of that its worker tells
         with _best_effort(peer, "record the session's state"):
-            _became(peer, "warm" if event == "SessionStart" else "idle" if is_over else "busy")
+            _record_session_state(
+                peer, "warm" if event == "SessionStart" else "idle" if is_over else "busy"
+            )
     return found
 
 
@@ -64,75 +66,86 @@ def _best_effort(peer: Peer, action: str) -> Iterator[None]:
         sys.stderr.write(f"peer: could not {action}: {error}\n")
 
 
-def _became(peer: Peer, lifecycle: str) -> None:
+def _record_session_state(peer: Peer, lifecycle: str) -> None:
     """For the next heartbeat; written once a minute while it stays the same."""
-    said = f"{lifecycle} {peer.running.clock.wall_ms() // SYNC_MS * SYNC_MS}"
-    if peer.home.state.text(SESSION) != said:
+    said = f"{lifecycle} {peer.context.clock.wall_ms() // SYNC_INTERVAL_MS * SYNC_INTERVAL_MS}"
+    if peer.home.state.get_text(SESSION_KEY) != said:
         with peer.home.transaction(durable=False):
-            peer.home.state.put(SESSION, said)
+            peer.home.state.put(SESSION_KEY, said)
 
 
-def _begin(peer: Peer, event: str, said: Mapping[str, Any]) -> Answer:
+def _handle_session_start(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
     """A session starts, or lost its context: take in mail, and say what there is to know."""
     peer.inbox()
-    text = peer.for_restart().as_text()
+    text = peer.briefing().as_text()
     if peer.warning is not None:
         # The warning can name files in the shared folder, which anyone can create.
         text = f"{text}\nWarning from the last sync:\n{quote_untrusted(peer.warning)}"
-    return Answer(_specific(event, additionalContext=text))
+    return HookResponse(_build_event_output(event, additionalContext=text))
 
 
-def _before_tool(peer: Peer, event: str, said: Mapping[str, Any]) -> Answer:
+def _handle_before_tool(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
     """Stop who is halted; else make sure that a halt is heard of within a minute or so."""
-    why = halted(peer.running)
+    why = describe_halt(peer.context)
     if why is None:
         with _best_effort(peer, "start a background sync"):
-            _sync(peer)
-        return Answer(None)
+            _start_background_tick(peer)
+        return HookResponse(None)
     if event == "BeforeTool":
-        return Answer({"decision": "deny", "reason": why})
-    return Answer(_specific(event, permissionDecision="deny", permissionDecisionReason=why))
+        return HookResponse({"decision": "deny", "reason": why})
+    return HookResponse(
+        _build_event_output(event, permissionDecision="deny", permissionDecisionReason=why)
+    )
 
 
-def _end(peer: Peer, event: str, said: Mapping[str, Any]) -> Answer:
+def _handle_turn_end(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
     """A turn ends: show what is unread, unless the turn goes on only because of that already."""
-    if said.get("stop_hook_active", True) or halted(peer.running) is not None:
-        return Answer(None)
-    state, now = peer.home.state, peer.running.clock.wall_ms()
-    cut = set((state.text(_CUT) or "").split())
+    if payload.get("stop_hook_active", True) or describe_halt(peer.context) is not None:
+        return HookResponse(None)
+    state, now = peer.home.state, peer.context.clock.wall_ms()
+    cut = set((state.get_text(_TRUNCATED_IDS_KEY) or "").split())
     unread = peer.inbox()
     fresh = [one for one in unread if one.id not in cut]
-    lately = [int(at) for at in (state.text(_TURNS) or "").split() if 0 <= now - int(at) < HOUR_MS]
-    if all(one.kind == "note" for one in fresh) or len(lately) >= turns_an_hour_max:
-        return Answer(None)
+    lately = [
+        int(at)
+        for at in (state.get_text(_EXTRA_TURNS_KEY) or "").split()
+        if 0 <= now - int(at) < HOUR_MS
+    ]
+    if all(one.kind == "note" for one in fresh) or len(lately) >= MAX_EXTRA_TURNS_PER_HOUR:
+        return HookResponse(None)
     fresh.sort(key=lambda one: (one.kind == "note", one.priority))
-    text, whole, part = _shown(fresh, peer.name)
+    text, whole, part = _format_unread(fresh, peer.name)
     still_cut = cut.intersection(one.id for one in unread) | {one.id for one in part}
     with peer.home.transaction(durable=False):
-        state.put_all({_TURNS: " ".join(map(str, [*lately, now])), _CUT: " ".join(still_cut)})
-    return Answer({"decision": "block", "reason": text}, tuple(whole))
+        state.put_all(
+            {
+                _EXTRA_TURNS_KEY: " ".join(map(str, [*lately, now])),
+                _TRUNCATED_IDS_KEY: " ".join(still_cut),
+            }
+        )
+    return HookResponse({"decision": "block", "reason": text}, tuple(whole))
 
 
 EVENTS = {
-    "SessionStart": _begin,
-    "PreToolUse": _before_tool,
-    "BeforeTool": _before_tool,
-    "Stop": _end,
-    "AfterAgent": _end,
+    "SessionStart": _handle_session_start,
+    "PreToolUse": _handle_before_tool,
+    "BeforeTool": _handle_before_tool,
+    "Stop": _handle_turn_end,
+    "AfterAgent": _handle_turn_end,
 }
 
 
-def _specific(event: str, **more: str) -> dict[str, Any]:
-    return {"hookSpecificOutput": {"hookEventName": event, **more}}
+def _build_event_output(event: str, **fields: str) -> dict[str, Any]:
+    return {"hookSpecificOutput": {"hookEventName": event, **fields}}
 
 
-def halted(peer: Context) -> str | None:
+def describe_halt(peer: Context) -> str | None:
     """Who stopped this peer, and why, as this machine knows it; None where nobody did."""
-    from peer.governance.refresh import read_signed_here
-    from peer.stewards.proof import signed_halts
+    from peer.governance.refresh import read_local_documents
+    from peer.stewards.proof import list_signed_halts
 
-    read_signed_here(peer)
-    halt = next(iter(signed_halts(peer)), None)
+    read_local_documents(peer)
+    halt = next(iter(list_signed_halts(peer)), None)
     if halt is None:
         return None
     whom = "the whole network" if halt["scope"] == "*" else halt["scope"]
@@ -146,14 +159,14 @@ def halted(peer: Context) -> str | None:
     return message
 
 
-def _sync(peer: Peer) -> None:
+def _start_background_tick(peer: Peer) -> None:
     """Start a tick in the background where none began for a minute."""
-    state, now = peer.home.state, peer.running.clock.wall_ms()
-    if 0 <= now - max(state.number("tick_began"), state.number("hook_tick")) < SYNC_MS:
+    state, now = peer.home.state, peer.context.clock.wall_ms()
+    if 0 <= now - max(state.get_int("tick_began"), state.get_int("hook_tick")) < SYNC_INTERVAL_MS:
         return
     with peer.home.transaction(durable=False):
         state.put("hook_tick", now)
-    home = home_of(peer.folder)
+    home = get_home_root(peer.folder)
     command = [*PEER_COMMAND, "tick", "--home", home, "--as", peer.address]
     # The session may have inherited another agent's name, under which this tick would be refused.
     environment = {**os.environ, "PEER_AGENT": peer.address, "PEER_TASK": ""}
@@ -164,12 +177,12 @@ def _sync(peer: Peer) -> None:
     )  # fmt: skip
 
 
-def _shown(messages: list[Message], name: str) -> tuple[str, list[Message], list[Message]]:
+def _format_unread(messages: list[Message], name: str) -> tuple[str, list[Message], list[Message]]:
     """Unread messages as an agent reads them: the text, what is whole in it, and what in part."""
     whole: list[Message] = []
     part: list[Message] = []
     lines: list[str] = []
-    room = shown_chars_max
+    room = MAX_SHOWN_CHARS
     for message in messages:
         steward = ", a steward's mailbox" if message.steward else ""
         head = f"- {message.kind} from {message.sender} ({message.trust}{steward}), {message.id}"

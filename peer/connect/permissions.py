@@ -5,7 +5,7 @@ pre-approved. Only the MCP tools that exchange text are pre-approved, each by na
 is: a prefix rule such as `Bash(peer send:*)` also allows `--attach`, `--file` and `--home`. No
 directory is made writable: the peer's settings name commands that run outside any sandbox.
 
-Each class edits one settings file (it implements `peer.connect.files.Part`). `peer connect` calls
+Each class edits one settings file (it implements `peer.connect.files.ConfigEntry`). `peer connect` calls
 `put` and `peer connect --remove` calls `take`; both receive the file's text and return the new
 text. `words` holds the values of this connection by name, such as the peer's `home` and its shared
 folder, `share`. `notes` collects messages for the user.
@@ -20,7 +20,11 @@ import os
 import re
 from fnmatch import fnmatchcase
 
-from peer.connect.files import Json, Words, edit_object, invalid_file_error, is_our_server
+from peer.connect.files import Json
+from peer.connect.files import Placeholders
+from peer.connect.files import edit_object
+from peer.connect.files import invalid_file_error
+from peer.connect.files import is_our_server
 from peer.connect.hook_settings import has_legacy_hook
 from peer.storage.paths import read_identity
 from protocol.errors import HomeError
@@ -55,7 +59,7 @@ class ClaudeApprovals:
 
     file: str
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Add the rules that are missing."""
 
         def add_rules(permissions: Json) -> None:
@@ -66,7 +70,7 @@ class ClaudeApprovals:
 
         return edit_object(text, self.file, ("permissions",), add_rules)
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Remove the rules, including an identical rule that the user wrote before connecting."""
 
         def remove_rules(permissions: Json) -> None:
@@ -81,7 +85,7 @@ class CodexApprovals:
 
     file: str
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Add the approval modes that are missing."""
 
         def approve_tools(server: Json) -> None:
@@ -95,7 +99,7 @@ class CodexApprovals:
 
         return edit_object(text, self.file, ("mcp_servers", "peer"), approve_tools)
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Do nothing, because the approval modes are removed with the server."""
         return text
 
@@ -106,7 +110,7 @@ class OpencodePrompts:
 
     file: str
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Add a rule for each task tool that none of the user's rules covers."""
 
         def add_rules(config: Json) -> None:
@@ -120,7 +124,7 @@ class OpencodePrompts:
 
         return edit_object(text, self.file, (), add_rules)
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Remove the rules."""
 
         def remove_rules(config: Json) -> None:
@@ -142,14 +146,14 @@ class LegacyClaudeGrants:
 
     file: str
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Withdraw the rules, and tell the user."""
-        updated = self.take(text, words)
+        updated = self.remove_from(text, placeholders)
         if updated != text:
             notes.append("withdrew the rules that pre-approved add_task and `peer` shell commands")
         return updated
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Withdraw the rules. A copy that the user had written before connecting stays."""
 
         def remove_rules(permissions: Json) -> None:
@@ -167,9 +171,9 @@ class LegacyCodexGrants:
 
     file: str
 
-    def put(self, text: str, words: Words, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
         """Withdraw the grants, and tell the user."""
-        updated = self.take(text, words)
+        updated = self.remove_from(text, placeholders)
         if updated != text:
             notes.append(
                 "withdrew the approval of add_task, and write access to the peer's files and the"
@@ -177,7 +181,7 @@ class LegacyCodexGrants:
             )
         return updated
 
-    def take(self, text: str, words: Words) -> str:
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
         """Withdraw the grants, wherever they are now: Codex moves and drops comments."""
 
         def withdraw_approval(server: Json) -> None:
@@ -189,7 +193,7 @@ class LegacyCodexGrants:
             if isinstance(roots, list):
                 granted = _find_legacy_roots(roots)
                 if updated != text:
-                    granted += [root for root in roots if root == words.get("share")]
+                    granted += [root for root in roots if root == placeholders.get("share")]
                 _remove_elements(sandbox, "writable_roots", granted)
 
         updated = edit_object(text, self.file, ("mcp_servers", "peer"), withdraw_approval)
@@ -224,7 +228,7 @@ def _find_legacy_roots(roots: list[object]) -> list[str]:
             next_paths = paths[index + 1 : index + 2]
             granted += [root for root in next_paths if os.path.exists(f"{root}/NETWORK.json")]
         else:
-            granted += [root for root in paths if identity.is_on(root)]
+            granted += [root for root in paths if identity.uses_share(root)]
     return granted
 
 

@@ -23,28 +23,28 @@ class Clock(Protocol):
     def monotonic_ms(self) -> int:
         """Milliseconds since some instant of this boot; never goes back within one boot."""
 
-    def boot(self) -> str:
+    def boot_id(self) -> str:
         """A word that changes with every boot of this machine."""
 
 
 @record
-class Moment:
+class ClockReading:
     """One reading of a clock."""
 
     monotonic_ms: int
     wall_ms: int
-    boot: str
+    boot_id: str
 
 
-def read(clock: Clock) -> Moment:
+def read_clock(clock: Clock) -> ClockReading:
     """What a clock says now, all at once."""
-    return Moment(clock.monotonic_ms(), clock.wall_ms(), clock.boot())
+    return ClockReading(clock.monotonic_ms(), clock.wall_ms(), clock.boot_id())
 
 
 class Entropy(Protocol):
     """Where random bytes come from."""
 
-    def draw(self, size: int) -> bytes:
+    def random_bytes(self, size: int) -> bytes:
         """`size` unpredictable bytes."""
 
 
@@ -52,7 +52,7 @@ class SystemClock:
     """The clock of this machine."""
 
     def __init__(self) -> None:
-        self._boot: str | None = None
+        self._boot_id: str | None = None
 
     def wall_ms(self) -> int:
         """See `Clock.wall_ms`."""
@@ -62,13 +62,13 @@ class SystemClock:
         """See `Clock.monotonic_ms`."""
         return time.monotonic_ns() // 1_000_000
 
-    def boot(self) -> str:
+    def boot_id(self) -> str:
         """See `Clock.boot`."""
-        if self._boot is None:
-            self._boot = self._ask_boot()
-        return self._boot
+        if self._boot_id is None:
+            self._boot_id = self._read_boot_id()
+        return self._boot_id
 
-    def _ask_boot(self) -> str:
+    def _read_boot_id(self) -> str:
         try:
             with open("/proc/sys/kernel/random/boot_id", encoding="ascii") as file:
                 return file.read().strip()
@@ -81,11 +81,11 @@ class SystemClock:
 class SystemEntropy:
     """The operating system's random numbers."""
 
-    def draw(self, size: int) -> bytes:
+    def random_bytes(self, size: int) -> bytes:
         """See `Entropy.draw`."""
         return os.urandom(size)
 
 
-def pause(ms: int) -> None:
+def sleep_ms(duration_ms: int) -> None:
     """Let this process wait."""
-    time.sleep(ms / 1000)
+    time.sleep(duration_ms / 1000)

@@ -8,11 +8,11 @@ from typing import Any
 
 from protocol.records import field_names, record
 
-problems_max = 1_000
+MAX_PROBLEMS = 1_000
 
 
 @record(frozen=False)
-class Report:
+class TickReport:
     """Counts of one tick, the `tick`th of its home; `problems` are lines for a person.
 
     `fetched` are bytes of attachments, `fetching` messages that still wait for theirs. `health`
@@ -39,23 +39,23 @@ class Report:
         """The health table as of this tick: a row for each other member; empty before a look."""
         return self.health()
 
-    def shorten(self) -> None:
+    def truncate_problems(self) -> None:
         """Keep so many problems as a person may read; the quarantine has the rest."""
-        more = len(self.problems) - problems_max
+        more = len(self.problems) - MAX_PROBLEMS
         if more > 0:
-            self.problems[problems_max:] = [f"and {more} more; see `peer quarantine list`"]
+            self.problems[MAX_PROBLEMS:] = [f"and {more} more; see `peer quarantine list`"]
 
-    def as_json(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """The shape that `peer tick --json` promises."""
-        return self.kept() | {"peers": self.peers}
+        return self.to_stored_json() | {"peers": self.peers}
 
     @classmethod
-    def of_json(cls, said: dict[str, Any]) -> Report:
+    def from_json(cls, data: dict[str, Any]) -> TickReport:
         """The report that `as_json` said."""
-        rest = dict(said)
+        rest = dict(data)
         peers = rest.pop("peers")
         return cls(**rest, health=lambda: peers)
 
-    def kept(self) -> dict[str, Any]:
+    def to_stored_json(self) -> dict[str, Any]:
         """The same without the health table, which has a table of its own."""
         return {name: getattr(self, name) for name in field_names(self) if name != "health"}

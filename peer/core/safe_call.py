@@ -15,10 +15,10 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def attempt(do: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | Exception:
+def call_safely(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T | Exception:
     """What the call returns, or the error that it raises; HomeError as it is."""
     try:
-        return do(*args, **kwargs)
+        return function(*args, **kwargs)
     except HomeError:
         raise
     except Exception as error:  # noqa: BLE001 - see above; it is told, never lost from sight

@@ -10,23 +10,23 @@ import re
 from collections.abc import Mapping
 
 from peer.core import settings
-from peer.core.lock import awaited
-from peer.core.settings import Value
+from peer.core.lock import wait_for_lock
+from peer.core.settings import SettingValue
 from peer.storage.paths import write_private
 from protocol.errors import UsageError
 
 
-def save(folder: str, name: str, value: Value) -> str:
+def save_setting(folder: str, name: str, value: SettingValue) -> str:
     """Write one setting into `settings.toml`; see `change`."""
-    return change(folder, {name: value})
+    return update_settings(folder, {name: value})
 
 
-def unset(folder: str, name: str) -> str:
+def unset_setting(folder: str, name: str) -> str:
     """Take one setting out of `settings.toml`, so that its default holds; see `change`."""
-    return change(folder, {name: None})
+    return update_settings(folder, {name: None})
 
 
-def change(folder: str, wanted: Mapping[str, Value | None]) -> str:
+def update_settings(folder: str, changes: Mapping[str, SettingValue | None]) -> str:
     """Write settings to `settings.toml` and return its path.
 
     Args:
@@ -36,24 +36,26 @@ def change(folder: str, wanted: Mapping[str, Value | None]) -> str:
     Raises:
         UsageError: The file or a new value is invalid, or the new schedule would never run.
     """
-    for name, value in wanted.items():
-        settings.definition(name)
+    for name, value in changes.items():
+        settings.get_definition(name)
         if isinstance(value, str) and re.search(r"[\x00-\x1f\x7f]", value):
             raise UsageError("a setting is one line, without control characters")
-    path = os.path.join(folder, settings.FILE)
-    with awaited(folder, settings.LOCK, lambda: None):  # or of two at once one would undo the other
-        old_text = settings.text_of(path)
-        settings.check_all(path, old_text)
-        new_text = _apply_changes(path, old_text, wanted)
-        values = settings.check_all(path, new_text)
-        if any(name.startswith("schedule.") for name in wanted):
-            settings.made(values).schedule.timetable("")
+    path = os.path.join(folder, settings.SETTINGS_FILE)
+    with wait_for_lock(
+        folder, settings.SETTINGS_LOCK, lambda: None
+    ):  # or of two at once one would undo the other
+        old_text = settings.read_settings_text(path)
+        settings.parse_settings_text(path, old_text)
+        new_text = _apply_changes(path, old_text, changes)
+        values = settings.parse_settings_text(path, new_text)
+        if any(name.startswith("schedule.") for name in changes):
+            settings.build_settings(values).schedule.build_timetable("")
         if new_text != old_text:
             write_private(path, new_text.encode())
     return path
 
 
-def _apply_changes(path: str, text: str, changes: Mapping[str, Value | None]) -> str:
+def _apply_changes(path: str, text: str, changes: Mapping[str, SettingValue | None]) -> str:
     from peer.core.toml_editor import TomlError, has_comments, parse_toml, update_toml
 
     try:

@@ -11,33 +11,34 @@ from collections.abc import Mapping
 from typing import Any
 
 from peer.core import settings
-from peer.core.settings import Settings, Value
+from peer.core.settings import Settings
+from peer.core.settings import SettingValue
 from protocol.errors import UsageError
 
-near_min = 0.85  # of `difflib`: a letter or two in a name
+MIN_SIMILARITY = 0.85  # of `difflib`: a letter or two in a name
 
 
-def readable(folder: str, environment: Mapping[str, str]) -> Settings:
+def load_settings_leniently(folder: str, environment: Mapping[str, str]) -> Settings:
     """The settings of a directory as far as they can be understood, and else the defaults."""
-    found: dict[str, Value] = {}
-    file = _said(os.path.join(folder, settings.FILE))
-    for name in settings.names():
+    found: dict[str, SettingValue] = {}
+    file = _parse_toml_leniently(os.path.join(folder, settings.SETTINGS_FILE))
+    for name in settings.list_setting_names():
         section, _, key = name.partition(".")
         values = file.get(section)
         try:
             if isinstance(values, dict) and key in values:
-                found[name] = settings.checked(name, values[key], name)
+                found[name] = settings.validate_setting(name, values[key], name)
         except UsageError:
             pass  # the environment may have a better one
         try:
             if (text := environment.get(settings.environment_name(name))) is not None:
-                found[name] = settings.parse(name, text)
+                found[name] = settings.parse_setting(name, text)
         except UsageError:
             continue
-    return settings.made(found)
+    return settings.build_settings(found)
 
 
-def _said(path: str) -> dict[str, Any]:
+def _parse_toml_leniently(path: str) -> dict[str, Any]:
     """What a file says; where it is no TOML, what those of its lines say that are by themselves."""
     import tomllib
 
@@ -65,13 +66,13 @@ def _is_toml(line: str) -> bool:
     return True
 
 
-def mistyped(environment: Mapping[str, str]) -> list[tuple[str, str]]:
+def find_mistyped_variables(environment: Mapping[str, str]) -> list[tuple[str, str]]:
     """Variables that no setting has but that are called almost like one, each with that one."""
     from difflib import get_close_matches
 
-    known = [settings.environment_name(name) for name in settings.names()]
+    known = [settings.environment_name(name) for name in settings.list_setting_names()]
     found = []
     for name in sorted(environment):
         if name.startswith("PEER_") and name not in known:
-            found += [(name, near) for near in get_close_matches(name, known, 1, near_min)]
+            found += [(name, near) for near in get_close_matches(name, known, 1, MIN_SIMILARITY)]
     return found

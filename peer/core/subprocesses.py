@@ -18,25 +18,25 @@ from peer.core.clock import Clock
 from peer.core.programs import require_program, restrict_search_path
 from protocol.records import record
 
-output_bytes_max = 16 * 1024
-_LAST_MS = 1_000  # for whoever is dying to do so
+MAX_OUTPUT_BYTES = 16 * 1024
+_KILL_GRACE_MS = 1_000  # for whoever is dying to do so
 
 
 @record
-class Ran:
+class CommandResult:
     """What became of a program: what it printed, and in words what went wrong, "" where nothing."""
 
     output: str
-    fault: str = ""
+    error: str = ""
 
 
-def run(
+def run_command(
     command: Sequence[str],
     timeout_ms: int,
     clock: Clock,
     folder: str | None,
     environment: Mapping[str, str],
-) -> Ran:
+) -> CommandResult:
     """Run a program to its end; nothing that it does raises."""
     end = clock.monotonic_ms() + timeout_ms
     try:
@@ -51,16 +51,16 @@ def run(
         )
     except (OSError, ValueError) as error:  # a NUL in it is a ValueError
         why = error.strerror if isinstance(error, OSError) else None
-        return Ran("", f"cannot be run ({why or 'it is no program'})")
+        return CommandResult("", f"cannot be run ({why or 'it is no program'})")
     assert process.stdout is not None
-    reader = _Reader(process.stdout)
+    reader = _OutputReader(process.stdout)
     reader.start()
     reader.join(timeout_ms / 1000)
     fault = ""
     if reader.is_alive():
         fault = f"did not end within {timeout_ms // 1000} s"
-    elif reader.too_much:
-        fault = f"printed more than {output_bytes_max} bytes"
+    elif reader.overflowed:
+        fault = f"printed more than {MAX_OUTPUT_BYTES} bytes"
     else:
         with suppress(subprocess.TimeoutExpired):
             process.wait(max(end - clock.monotonic_ms(), 0) / 1000)
@@ -69,11 +69,11 @@ def run(
         elif process.returncode:
             fault = f"ended with {process.returncode}"
     if process.returncode is None:
-        _end(process)
-        reader.join(_LAST_MS / 1000)
+        _kill_process_group(process)
+        reader.join(_KILL_GRACE_MS / 1000)
     if not reader.is_alive():
         process.stdout.close()
-    return Ran(bytes(reader.data).decode(errors="replace"), fault)
+    return CommandResult(bytes(reader.data).decode(errors="replace"), fault)
 
 
 def _resolve_command(command: Sequence[str], environment: Mapping[str, str]) -> list[str]:
@@ -86,7 +86,7 @@ def _resolve_command(command: Sequence[str], environment: Mapping[str, str]) -> 
     return [program, *arguments]
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
+def _kill_process_group(process: subprocess.Popen[bytes]) -> None:
     """End it, and all that it started and that did not leave its session."""
     with suppress(OSError):
         if os.name == "posix":
@@ -94,23 +94,23 @@ def _end(process: subprocess.Popen[bytes]) -> None:
         else:
             process.kill()
     with suppress(subprocess.TimeoutExpired):
-        process.wait(_LAST_MS / 1000)
+        process.wait(_KILL_GRACE_MS / 1000)
 
 
-class _Reader(Thread):
+class _OutputReader(Thread):
     """Reads what a program prints, until it closes that or it is too much."""
 
     def __init__(self, pipe: IO[bytes]) -> None:
         super().__init__(daemon=True)  # what left the session may hold the pipe for ever
         self._pipe = pipe
         self.data = bytearray()
-        self.too_much = False
+        self.overflowed = False
 
     def run(self) -> None:
         """See `Thread.run`."""
         while part := os.read(self._pipe.fileno(), 4096):
-            room = output_bytes_max - len(self.data)
+            room = MAX_OUTPUT_BYTES - len(self.data)
             self.data += part[:room]
             if len(part) > room:
-                self.too_much = True
+                self.overflowed = True
                 return

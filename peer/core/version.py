@@ -30,7 +30,7 @@ def python_command(module: str) -> tuple[str, ...]:
 PEER_COMMAND = python_command("peer")
 
 
-def how_to_install(extra: str) -> str:
+def format_install_command(extra: str) -> str:
     """The command that adds an extra where this runs; what uv has made holds no pip."""
     python, package = quote(sys.executable), f"'soma-network[{extra}]'"
     if find_spec("pip") is None:

@@ -16,14 +16,15 @@ import orjson
 
 from peer.core.clock import SystemClock
 from peer.core.context import open_peer
-from peer.core.share import WatchedShare
-from peer.daemon.assembly import live
-from peer.daemon.outages import note_death
-from peer.daemon.signs import Signs, pipes
-from peer.daemon.supervisor import RENEW
-from peer.daemon.upgrade import is_replaced
+from peer.core.share import WatchdogShare
+from peer.daemon.assembly import run_daemon
+from peer.daemon.outages import record_killed_daemon
+from peer.daemon.signs import SupervisorPipe
+from peer.daemon.signs import open_pipes
+from peer.daemon.supervisor import EXIT_RESTART
+from peer.daemon.upgrade import is_installation_replaced
 from peer.daemon.waiting import EventWaiter
-from peer.health.default_checks import look_after
+from peer.health.default_checks import enable_builtin_checks
 from peer.storage.paths import read_identity
 from peer.tick.monitored import reporting_errors
 from protocol.errors import SomaError
@@ -31,30 +32,36 @@ from protocol.errors import SomaError
 
 def main(job: str) -> int:
     """Live as one resident peer; returns the exit code."""
-    orders, out = pipes()
+    orders, out = open_pipes()
     clock, waiter = SystemClock(), EventWaiter()
-    signs = Signs(out, waiter, clock)
+    signs = SupervisorPipe(out, waiter, clock)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal tells the supervisor, who tells us
     signal.signal(signal.SIGTERM, lambda *_: signs.stop())
-    signs.listen(orders)
+    signs.listen_for_stop(orders)
     try:
         given = orjson.loads(job)
         identity = read_identity(given["folder"])
-        if not identity.is_on(given["share"]):  # for this once
+        if not identity.uses_share(given["share"]):  # for this once
             identity = replace(identity, share=given["share"])
         with reporting_errors(given["folder"], identity.name, clock):
             peer = open_peer(given["folder"], identity, clock=clock)
-            look_after(peer)
-            peer.settings.schedule.timetable(peer.address)
-        peer.share = share = WatchedShare(peer.share, clock)
-        peer.goes_on = lambda: not signs.stopped()
+            enable_builtin_checks(peer)
+            peer.settings.schedule.build_timetable(peer.address)
+        peer.share = share = WatchdogShare(peer.share, clock)
+        peer.should_continue = lambda: not signs.should_stop()
         if given.get("died"):
-            note_death(peer, given["died"])
-        signs.watch(share)
-        anew = live(peer, share, waiter, lambda: signs.stopped() or is_replaced(), signs.tell)
-        return RENEW if anew or is_replaced() else 0
+            record_killed_daemon(peer, given["died"])
+        signs.start_watchdog(share)
+        anew = run_daemon(
+            peer,
+            share,
+            waiter,
+            lambda: signs.should_stop() or is_installation_replaced(),
+            signs.emit,
+        )
+        return EXIT_RESTART if anew or is_installation_replaced() else 0
     except SomaError as error:
-        signs.tell("fault", error=str(error), code=error.exit_code)
+        signs.emit("fault", error=str(error), code=error.exit_code)
         return error.exit_code
 
 

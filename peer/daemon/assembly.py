@@ -6,74 +6,99 @@ from collections.abc import Callable
 from functools import partial
 
 from peer.core.context import Context
-from peer.core.share import WatchedShare, ignore, stream_hints
-from peer.daemon.outages import last_words
-from peer.daemon.resident import LOOK_MS, Resident, Tell
-from peer.daemon.slots import Slots
+from peer.core.share import WatchdogShare
+from peer.core.share import _ignore_message
+from peer.core.share import watch_stream
+from peer.daemon.outages import record_hang
+from peer.daemon.resident import FALLBACK_SCAN_INTERVAL_MS
+from peer.daemon.resident import DaemonLoop
+from peer.daemon.resident import EmitEvent
+from peer.daemon.slots import TickSchedule
 from peer.daemon.waiting import Waiter
-from peer.daemon.watching import Hints, NativeHints, NoHints, unwatched
-from peer.health.drives import POLL_SECONDS, kind_of_drive
-from peer.storage.filesystem import kind_of, network_kind
-from peer.storage.paths import is_stream
+from peer.daemon.watching import ChangeNotifier
+from peer.daemon.watching import NativeNotifier
+from peer.daemon.watching import NullNotifier
+from peer.daemon.watching import describe_polling_fallback
+from peer.health.drives import MIN_NETWORK_POLL_S
+from peer.health.drives import classify_drive
+from peer.storage.filesystem import get_filesystem_type
+from peer.storage.filesystem import get_network_drive_type
+from peer.storage.paths import is_nats_url
 
 
-def live(
-    peer: Context, share: WatchedShare, waiter: Waiter, stopped: Callable[[], bool], tell: Tell
+def run_daemon(
+    peer: Context,
+    share: WatchdogShare,
+    waiter: Waiter,
+    should_stop: Callable[[], bool],
+    emit: EmitEvent,
 ) -> bool:
     """Until `stopped` says so; True: files of the identity changed, begin anew with them.
 
     `share` is the peer's; `tell(what, **facts)` hears what a person may want to know.
     """
-    share.last_words = partial(last_words, peer)
+    share.on_fatal_stall = partial(record_hang, peer)
     try:
-        return _live(peer, share, waiter, stopped, tell)
+        return _run_loop(peer, share, waiter, should_stop, emit)
     finally:
-        share.last_words = ignore
+        share.on_fatal_stall = _ignore_message
 
 
-def _live(
-    peer: Context, share: WatchedShare, waiter: Waiter, stopped: Callable[[], bool], tell: Tell
+def _run_loop(
+    peer: Context,
+    share: WatchdogShare,
+    waiter: Waiter,
+    should_stop: Callable[[], bool],
+    emit: EmitEvent,
 ) -> bool:
-    timetable = peer.settings.schedule.timetable(peer.address)
-    beats = Slots(timetable, peer.home, peer.clock)
-    how = _how(peer, share)
-    poll_ms = _poll_ms(peer, share)
+    timetable = peer.settings.schedule.build_timetable(peer.address)
+    beats = TickSchedule(timetable, peer.home, peer.clock)
+    how = _select_watch_mode(peer, share)
+    poll_ms = _get_poll_interval_ms(peer, share)
 
     def hint() -> None:
-        resident.hinted = True
+        resident.change_notified = True
         waiter.wake()
 
-    hints: Hints = NoHints()
+    hints: ChangeNotifier = NullNotifier()
     if how == "native":
         try:
             root = peer.identity.share
-            native = not is_stream(root)
-            hints = NativeHints(root, hint, share.during) if native else stream_hints(root, hint)
+            native = not is_nats_url(root)
+            hints = (
+                NativeNotifier(root, hint, share.run_operation)
+                if native
+                else watch_stream(root, hint)
+            )
         except OSError as error:
-            how = unwatched(error)
-    resident = Resident(
+            how = describe_polling_fallback(error)
+    resident = DaemonLoop(
         peer, beats, waiter, hints,
-        look_ms=LOOK_MS if how == "native" else poll_ms, poll_ms=poll_ms,
-        stopped=stopped, tell=tell,
+        scan_interval_ms=FALLBACK_SCAN_INTERVAL_MS if how == "native" else poll_ms, poll_interval_ms=poll_ms,
+        should_stop=should_stop, emit=emit,
     )  # fmt: skip
-    how = resident.follow() or how
-    tell("ready", watch=how, look_ms=resident.look_ms, next_ms=beats.at_ms)
+    how = resident.update_watches() or how
+    emit("ready", watch=how, look_ms=resident.scan_interval_ms, next_ms=beats.next_due_ms)
     try:
         return resident.run()
     finally:
         hints.close()
 
 
-def _how(peer: Context, share: WatchedShare) -> str:
+def _select_watch_mode(peer: Context, share: WatchdogShare) -> str:
     """How to notice messages: as the settings say, else as fits the drive."""
     watch, root = peer.settings.run.watch, peer.identity.share
     found = [watch]
     if watch == "auto":
-        share.during("look", "", lambda: found.append(kind_of_drive(kind_of(root), root).watching))
+        share.run_operation(
+            "look",
+            "",
+            lambda: found.append(classify_drive(get_filesystem_type(root), root).watch_mode),
+        )
     return found[-1]
 
 
-def _poll_ms(peer: Context, share: WatchedShare) -> int:
+def _get_poll_interval_ms(peer: Context, share: WatchdogShare) -> int:
     """Between two looks; not below what network drives need to show what is new."""
-    found = share.during("look", "", lambda: network_kind(peer.identity.share))
-    return max(peer.settings.run.poll_s, POLL_SECONDS if found is not None else 1) * 1000
+    found = share.run_operation("look", "", lambda: get_network_drive_type(peer.identity.share))
+    return max(peer.settings.run.poll_s, MIN_NETWORK_POLL_S if found is not None else 1) * 1000

@@ -7,40 +7,40 @@ from threading import Event
 
 from peer.core import lock
 from peer.core.context import Context
-from peer.core.report import Report
-from peer.core.share import WatchedShare
-from peer.daemon.assembly import live
-from peer.daemon.resident import Tell
+from peer.core.report import TickReport
+from peer.core.share import WatchdogShare
+from peer.daemon.assembly import run_daemon
+from peer.daemon.resident import EmitEvent
 from peer.daemon.waiting import EventWaiter
 from protocol.errors import SomaError
 
 
-def stay(peer: Context, stop: Event, tell: Tell) -> bool:
+def run_embedded(peer: Context, stop: Event, emit: EmitEvent) -> bool:
     """Live in this thread until `stop` is set, which is noticed within two seconds.
 
     True: files of the identity changed; open it again and go on. SomaError where another resident
     of the identity lives.
     """
-    if not isinstance(peer.share, WatchedShare):
-        peer.share = WatchedShare(peer.share, peer.clock)
-    goes_on = peer.goes_on
-    with lock.held(peer.folder, lock.RUN) as mine:
+    if not isinstance(peer.share, WatchdogShare):
+        peer.share = WatchdogShare(peer.share, peer.clock)
+    goes_on = peer.should_continue
+    with lock.try_acquire(peer.folder, lock.DAEMON_LOCK) as mine:
         if not mine:
             raise SomaError(
                 f"{peer.name} is kept by another `peer run` already; end that one first"
             )
-        peer.goes_on = lambda: not stop.is_set()
+        peer.should_continue = lambda: not stop.is_set()
         try:
-            return live(peer, peer.share, EventWaiter(), stop.is_set, tell)
+            return run_daemon(peer, peer.share, EventWaiter(), stop.is_set, emit)
         finally:
-            peer.goes_on = goes_on
+            peer.should_continue = goes_on
 
 
-def teller(
-    on_tick: Callable[[Report], object],
-    on_away: Callable[[str], object],
-    on_back: Callable[[], object],
-) -> Tell:
+def make_event_handler(
+    on_tick: Callable[[TickReport], object],
+    on_outage: Callable[[str], object],
+    on_recovery: Callable[[], object],
+) -> EmitEvent:
     """What a resident tells, as a program wants to hear it: of an outage once, not of every try."""
     away = False
 
@@ -48,12 +48,12 @@ def teller(
         nonlocal away
         if what == "away" and not away:
             away = True
-            on_away(str(facts["error"]))
+            on_outage(str(facts["error"]))
         said = facts.get("report")
         if what == "tick" and isinstance(said, dict):
             if away:
                 away = False
-                on_back()
-            on_tick(Report.of_json(said))
+                on_recovery()
+            on_tick(TickReport.from_json(said))
 
     return tell

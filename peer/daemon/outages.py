@@ -8,25 +8,27 @@ it starts.
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.daemon.slots import came_since
+from peer.daemon.slots import was_tick_due
 from peer.storage import outages
 from peer.tick import monitored
 
 
-def last_words(peer: Context, text: str) -> None:
+def record_hang(peer: Context, text: str) -> None:
     """The shared folder is frozen and this process ends itself at once; from whatever thread."""
-    monitored.note_frozen(peer, text, _is_news)
+    monitored.record_hang(peer, text, _should_report_outage)
 
 
-def note_death(peer: Context, text: str) -> None:
+def record_killed_daemon(peer: Context, text: str) -> None:
     """The resident before this one was killed and could not say so."""
-    if _is_news(peer):
-        monitored.note_failed(peer, "Silent", text)
+    if _should_report_outage(peer):
+        monitored.record_failed_tick(peer, "Silent", text)
 
 
-def _is_news(peer: Context) -> bool:
+def _should_report_outage(peer: Context) -> bool:
     """Whether no failed tick was told of this outage yet, or none since a slot came."""
-    outage, now = outages.current(peer.home.state), peer.clock.wall_ms()
-    if outage is None or not outage.told_ms:
+    outage, now = outages.get_outage(peer.home.state), peer.clock.wall_ms()
+    if outage is None or not outage.reported_ms:
         return True
-    return came_since(peer.settings.schedule.timetable(peer.address), outage.told_ms, now)
+    return was_tick_due(
+        peer.settings.schedule.build_timetable(peer.address), outage.reported_ms, now
+    )

@@ -16,16 +16,16 @@ import orjson
 
 from peer.core import share as share_module
 from peer.core.clock import Clock
-from peer.core.share import WatchedShare
+from peer.core.share import WatchdogShare
 from peer.daemon.waiting import Waiter
 
-SIGN_SECONDS = 5.0
-STUCK_MS_MAX = 600_000  # without a call of the shared folder, an item, or a turn of the loop
-FROZEN = 5
-LINGER_SECONDS = 10.0
+KEEPALIVE_INTERVAL_S = 5.0
+MAX_NO_PROGRESS_MS = 600_000  # without a call of the shared folder, an item, or a turn of the loop
+EXIT_SHARE_HUNG = 5
+SHUTDOWN_GRACE_S = 10.0
 
 
-class Signs:
+class SupervisorPipe:
     """What a resident and its supervisor say to each other."""
 
     def __init__(self, out: BinaryIO, waiter: Waiter, clock: Clock) -> None:
@@ -34,12 +34,12 @@ class Signs:
         self._clock = clock
         self._lock = threading.Lock()
         self._stop = threading.Event()
-        self._moved_ms = clock.monotonic_ms()
-        self._done = 0
+        self._last_progress_ms = clock.monotonic_ms()
+        self._completed_calls = 0
 
-    def tell(self, what: str, **facts: object) -> None:
+    def emit(self, event: str, **fields: object) -> None:
         """Say something to the supervisor; where it is gone, the resident is to end, too."""
-        line = orjson.dumps({"what": what, **facts}) + b"\n"
+        line = orjson.dumps({"what": event, **fields}) + b"\n"
         try:
             with self._lock:
                 self._out.write(line)
@@ -52,49 +52,58 @@ class Signs:
         self._stop.set()
         self._waiter.wake()
 
-    def stopped(self) -> bool:
+    def should_stop(self) -> bool:
         """Whether it is to end; that somebody asks is a sign of life, too."""
-        self._moved_ms = self._clock.monotonic_ms()
+        self._last_progress_ms = self._clock.monotonic_ms()
         return self._stop.is_set()
 
-    def listen(self, orders: BinaryIO) -> None:
+    def listen_for_stop(self, commands: BinaryIO) -> None:
         """Stop at the first line, or when the supervisor is gone."""
 
         def wait() -> None:
-            orders.readline()
+            commands.readline()
             self.stop()
 
         threading.Thread(target=wait, name="orders", daemon=True).start()
 
-    def watch(self, share: WatchedShare) -> None:
+    def start_watchdog(self, share: WatchdogShare) -> None:
         """Give signs of life from now on, while there is progress."""
-        threading.Thread(target=self._watch, args=(share,), name="signs", daemon=True).start()
+        threading.Thread(
+            target=self._run_watchdog, args=(share,), name="signs", daemon=True
+        ).start()
 
-    def _watch(self, share: WatchedShare) -> None:
+    def _run_watchdog(self, share: WatchdogShare) -> None:
         pause = threading.Event()
         while not self._stop.is_set():
-            if not self.look(share):
+            if not self.check_progress(share):
                 return
-            pause.wait(SIGN_SECONDS)
-        pause.wait(LINGER_SECONDS)
+            pause.wait(KEEPALIVE_INTERVAL_S)
+        pause.wait(SHUTDOWN_GRACE_S)
         os._exit(0)  # the loop had its time; whatever it hangs in, all that counts is committed
 
-    def look(self, share: WatchedShare, end: Callable[[int], object] = os._exit) -> bool:
+    def check_progress(
+        self, share: WatchdogShare, exit_process: Callable[[int], object] = os._exit
+    ) -> bool:
         """One look at whether there is progress, and the sign; False: the drive is frozen."""
-        if share.stalled_ms() >= share_module.stalled_ms_max:
-            seconds = share_module.stalled_ms_max // 1000
-            self.tell("frozen", doing=share.doing, seconds=seconds)
-            share.last_words(f"the shared folder has not answered for {seconds} s ({share.doing})")
-            end(FROZEN)
+        if share.stalled_ms() >= share_module.MAX_STALL_MS:
+            seconds = share_module.MAX_STALL_MS // 1000
+            self.emit("frozen", doing=share.current_operation, seconds=seconds)
+            share.on_fatal_stall(
+                f"the shared folder has not answered for {seconds} s ({share.current_operation})"
+            )
+            exit_process(EXIT_SHARE_HUNG)
             return False
-        if share.done != self._done:
-            self._done, self._moved_ms = share.done, self._clock.monotonic_ms()
-        if self._clock.monotonic_ms() - self._moved_ms < STUCK_MS_MAX:
-            self.tell("sign")
+        if share.completed_operations != self._completed_calls:
+            self._completed_calls, self._last_progress_ms = (
+                share.completed_operations,
+                self._clock.monotonic_ms(),
+            )
+        if self._clock.monotonic_ms() - self._last_progress_ms < MAX_NO_PROGRESS_MS:
+            self.emit("sign")
         return True
 
 
-def pipes() -> tuple[BinaryIO, BinaryIO]:
+def open_pipes() -> tuple[BinaryIO, BinaryIO]:
     """stdin and stdout of this process for `Signs`; what else is printed goes to stderr."""
     orders, out = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)

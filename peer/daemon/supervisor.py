@@ -20,18 +20,18 @@ from typing import Any, NamedTuple
 
 from peer.core.clock import Clock
 from peer.core.version import python_command
-from peer.daemon.upgrade import is_replaced
+from peer.daemon.upgrade import is_installation_replaced
 
-RENEW = 75  # a resident's exit code: begin me anew, at once
-PAUSE_MS, PAUSE_MS_MAX = 1_000, 300_000
-SOUND_MS = 60_000  # who lived so long died of something new
-STUCK_MS = 10_000
-_TURN_MS = 5_000
+EXIT_RESTART = 75  # a resident's exit code: begin me anew, at once
+MIN_RESTART_BACKOFF_MS, MAX_RESTART_BACKOFF_MS = 1_000, 300_000
+STABLE_UPTIME_MS = 60_000  # who lived so long died of something new
+KILL_TIMEOUT_MS = 10_000
+_POLL_INTERVAL_MS = 5_000
 
-Facts = dict[str, Any]
+EventFields = dict[str, Any]
 
 
-class Job(NamedTuple):
+class DaemonSpec(NamedTuple):
     """One identity to keep alive: its name, its directory, its shared folder."""
 
     name: str
@@ -40,32 +40,32 @@ class Job(NamedTuple):
 
 
 @dataclass
-class Patience:
+class SupervisorTimeouts:
     """How long to wait: for a sign of life, and for the end after a stop, ms."""
 
-    silent_ms: int = 60_000
+    keepalive_ms: int = 60_000
     stop_ms: int = 10_000
 
 
 @dataclass
-class _Resident:
+class _DaemonState:
     """What the supervisor knows of one resident."""
 
-    job: Job
+    spec: DaemonSpec
     process: subprocess.Popen[bytes] | None = None
-    due_ms: int = 0  # when to start it; where there is no process
-    began_ms: int = 0
+    start_at_ms: int = 0  # when to start it; where there is no process
+    started_ms: int = 0
     silent_ms: int = 0  # turns of the supervisor's own loop: a sleep of the machine is no silence
     killed_ms: int | None = None
-    pause_ms: int = PAUSE_MS
-    lived: bool = False  # it was ready once: what ends it from now on may be mended
-    died: str | None = None  # why the last process was killed; the next one notes it
-    code: int | None = None  # its last exit code, where it is not to be started again
-    told: dict[str, object] = field(default_factory=dict)
+    backoff_ms: int = MIN_RESTART_BACKOFF_MS
+    was_ready: bool = False  # it was ready once: what ends it from now on may be mended
+    kill_reason: str | None = None  # why the last process was killed; the next one notes it
+    exit_code: int | None = None  # its last exit code, where it is not to be started again
+    reported: dict[str, object] = field(default_factory=dict)
 
 
-Event = tuple[_Resident | None, int, bytes | None]
-COMMAND = python_command("peer.daemon")
+PipeEvent = tuple[_DaemonState | None, int, bytes | None]
+DAEMON_COMMAND = python_command("peer.daemon")
 
 
 class Supervisor:
@@ -73,190 +73,198 @@ class Supervisor:
 
     def __init__(
         self,
-        jobs: Sequence[Job],
-        hear: Callable[[Job, Facts], None],
+        specs: Sequence[DaemonSpec],
+        on_event: Callable[[DaemonSpec, EventFields], None],
         clock: Clock,
         *,
         environment: Mapping[str, str] | None = None,
-        command: Sequence[str] = COMMAND,
-        patience: Patience | None = None,
+        command: Sequence[str] = DAEMON_COMMAND,
+        timeouts: SupervisorTimeouts | None = None,
     ) -> None:
-        self._residents = [_Resident(job) for job in jobs]
-        self._hear = hear
+        self._daemons = [_DaemonState(job) for job in specs]
+        self._on_event = on_event
         self._clock = clock
         self._environment = environment
         self._command = list(command)
-        self._patience = patience or Patience()
-        self._events: SimpleQueue[Event] = SimpleQueue()
-        self._stops = 0
+        self._timeouts = timeouts or SupervisorTimeouts()
+        self._events: SimpleQueue[PipeEvent] = SimpleQueue()
+        self._stop_requests = 0
         self.outdated = False  # it stopped by itself: the installation has changed
-        self._ordered_ms: int | None = None
+        self._stop_sent_ms: int | None = None
 
     def stop(self) -> None:
         """End after the current items; a second time: at once. Safe in a signal handler."""
-        self._stops += 0 if self.outdated else 1
+        self._stop_requests += 0 if self.outdated else 1
         self.outdated = False
         self._events.put((None, 0, None))
 
     def run(self) -> int:
         """Until all ended for good, or it was stopped (0); returns the worst exit code."""
         try:
-            self._keep()
+            self._supervise()
         finally:  # also where our own output was closed: nobody is left behind
-            for resident in self._residents:
+            for resident in self._daemons:
                 if resident.process is not None:
-                    _close(resident.process)
+                    _close_stdin(resident.process)
                     resident.process.kill()
-        return 0 if self._stops else max(resident.code or 0 for resident in self._residents)
+        return (
+            0 if self._stop_requests else max(resident.exit_code or 0 for resident in self._daemons)
+        )
 
-    def _keep(self) -> None:
+    def _supervise(self) -> None:
         last = self._clock.monotonic_ms()
-        while any(resident.code is None for resident in self._residents):
-            if is_replaced() and not self._stops:
-                self._stops, self.outdated = 1, True
-            for resident in self._residents:
-                self._turn(resident)
-            event = self._wait()
+        while any(resident.exit_code is None for resident in self._daemons):
+            if is_installation_replaced() and not self._stop_requests:
+                self._stop_requests, self.outdated = 1, True
+            for resident in self._daemons:
+                self._check_daemon(resident)
+            event = self._wait_for_event()
             now = self._clock.monotonic_ms()
-            passed, last = min(now - last, _TURN_MS), now
-            for resident in self._residents:
+            passed, last = min(now - last, _POLL_INTERVAL_MS), now
+            for resident in self._daemons:
                 resident.silent_ms += passed
             if event is not None and event[0] is not None:
-                self._take(*event)
+                self._handle_line(*event)
 
-    def _wait(self) -> Event | None:
+    def _wait_for_event(self) -> PipeEvent | None:
         """What happens next; None after a turn in which nothing did."""
         now = self._clock.monotonic_ms()
-        due = [w.due_ms - now for w in self._residents if w.process is None and w.code is None]
-        turn = 100 if self._stops or any(w.killed_ms is not None for w in self._residents) else None
+        due = [
+            w.start_at_ms - now for w in self._daemons if w.process is None and w.exit_code is None
+        ]
+        turn = (
+            100
+            if self._stop_requests or any(w.killed_ms is not None for w in self._daemons)
+            else None
+        )
         try:
-            return self._events.get(timeout=max(min([turn or _TURN_MS, *due]), 1) / 1000)
+            return self._events.get(timeout=max(min([turn or _POLL_INTERVAL_MS, *due]), 1) / 1000)
         except Empty:
             return None
 
-    def _turn(self, resident: _Resident) -> None:
+    def _check_daemon(self, daemon: _DaemonState) -> None:
         """What is to be done about a resident now."""
-        now, process = self._clock.monotonic_ms(), resident.process
+        now, process = self._clock.monotonic_ms(), daemon.process
         if process is None:
-            if self._stops and resident.code is None:
-                resident.code = 0
-            elif resident.code is None and now >= resident.due_ms:
-                self._start(resident)
-        elif self._stops:
-            self._end(resident, process)
-        elif resident.killed_ms is not None:
-            if now - resident.killed_ms >= STUCK_MS:
-                self._say(resident, "stuck", pid=process.pid)
-        elif resident.silent_ms >= self._patience.silent_ms:
-            seconds = resident.silent_ms // 1000
-            self._say(resident, "silent", seconds=seconds)
-            resident.died = f"the resident gave no sign of life for {seconds} s and was killed"
-            self._kill(resident, process)
+            if self._stop_requests and daemon.exit_code is None:
+                daemon.exit_code = 0
+            elif daemon.exit_code is None and now >= daemon.start_at_ms:
+                self._start(daemon)
+        elif self._stop_requests:
+            self._stop_daemon(daemon, process)
+        elif daemon.killed_ms is not None:
+            if now - daemon.killed_ms >= KILL_TIMEOUT_MS:
+                self._report_once(daemon, "stuck", pid=process.pid)
+        elif daemon.silent_ms >= self._timeouts.keepalive_ms:
+            seconds = daemon.silent_ms // 1000
+            self._report_once(daemon, "silent", seconds=seconds)
+            daemon.kill_reason = f"the resident gave no sign of life for {seconds} s and was killed"
+            self._kill(daemon, process)
 
-    def _end(self, resident: _Resident, process: subprocess.Popen[bytes]) -> None:
+    def _stop_daemon(self, daemon: _DaemonState, process: subprocess.Popen[bytes]) -> None:
         """Ask a resident to stop; kill it where it takes too long, or at the second order."""
-        if self._ordered_ms is None:
-            self._ordered_ms = self._clock.monotonic_ms()
-            for one in self._residents:
+        if self._stop_sent_ms is None:
+            self._stop_sent_ms = self._clock.monotonic_ms()
+            for one in self._daemons:
                 if one.process is not None and one.process.stdin is not None:
-                    _close(one.process)
-        waited = self._clock.monotonic_ms() - self._ordered_ms
-        if self._stops > 1 or waited >= self._patience.stop_ms:
-            self._kill(resident, process)
-            if resident.killed_ms is not None and waited >= self._patience.stop_ms + STUCK_MS:
-                resident.code = 0  # the kernel holds it; nothing it could do is lost
+                    _close_stdin(one.process)
+        waited = self._clock.monotonic_ms() - self._stop_sent_ms
+        if self._stop_requests > 1 or waited >= self._timeouts.stop_ms:
+            self._kill(daemon, process)
+            if daemon.killed_ms is not None and waited >= self._timeouts.stop_ms + KILL_TIMEOUT_MS:
+                daemon.exit_code = 0  # the kernel holds it; nothing it could do is lost
 
-    def _kill(self, resident: _Resident, process: subprocess.Popen[bytes]) -> None:
-        if resident.killed_ms is None:
-            resident.killed_ms = self._clock.monotonic_ms()
+    def _kill(self, daemon: _DaemonState, process: subprocess.Popen[bytes]) -> None:
+        if daemon.killed_ms is None:
+            daemon.killed_ms = self._clock.monotonic_ms()
             process.kill()
 
-    def _start(self, resident: _Resident) -> None:
+    def _start(self, daemon: _DaemonState) -> None:
         given = json.dumps(
-            {"folder": resident.job.folder, "share": resident.job.share, "died": resident.died}
+            {"folder": daemon.spec.folder, "share": daemon.spec.share, "died": daemon.kill_reason}
         )
-        resident.died = None
+        daemon.kill_reason = None
         process = subprocess.Popen(
             [*self._command, given],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE,
             # Where our own packages lie; what lies where somebody stands is not to be imported.
             cwd=os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))),
             env=None if self._environment is None else dict(self._environment),
-            **_apart(),
+            **_get_process_group_options(),
         )  # fmt: skip
-        resident.process, resident.began_ms = process, self._clock.monotonic_ms()
-        resident.silent_ms, resident.killed_ms = 0, None
-        threading.Thread(target=self._read, args=(resident, process), daemon=True).start()
+        daemon.process, daemon.started_ms = process, self._clock.monotonic_ms()
+        daemon.silent_ms, daemon.killed_ms = 0, None
+        threading.Thread(target=self._read_pipe, args=(daemon, process), daemon=True).start()
 
-    def _read(self, resident: _Resident, process: subprocess.Popen[bytes]) -> None:
+    def _read_pipe(self, daemon: _DaemonState, process: subprocess.Popen[bytes]) -> None:
         assert process.stdout is not None
         for line in process.stdout:
-            self._events.put((resident, process.pid, line))
-        self._events.put((resident, process.pid, None))
+            self._events.put((daemon, process.pid, line))
+        self._events.put((daemon, process.pid, None))
 
-    def _take(self, resident: _Resident | None, pid: int, line: bytes | None) -> None:
+    def _handle_line(self, daemon: _DaemonState | None, pid: int, line: bytes | None) -> None:
         """A line of a resident, or its end."""
-        if resident is None or resident.process is None or resident.process.pid != pid:
+        if daemon is None or daemon.process is None or daemon.process.pid != pid:
             return
-        resident.silent_ms = 0
+        daemon.silent_ms = 0
         if line is None:
-            self._bury(resident, resident.process)
+            self._handle_exit(daemon, daemon.process)
             return
         try:
-            facts: Facts = json.loads(line)
+            facts: EventFields = json.loads(line)
         except ValueError:  # it was killed while it wrote this
             return
         match facts.pop("what"):
             case "sign":
                 return
             case "ready":
-                resident.lived = True
-                self._say(resident, "ready", **facts)
+                daemon.was_ready = True
+                self._report_once(daemon, "ready", **facts)
             case "tick":
-                self._tick(resident, facts)
+                self._handle_tick(daemon, facts)
             case "watch":
-                self._hear(resident.job, {"what": "watch", **facts})
+                self._on_event(daemon.spec, {"what": "watch", **facts})
             case what:
-                self._say(resident, str(what), **facts)
+                self._report_once(daemon, str(what), **facts)
 
-    def _tick(self, resident: _Resident, facts: Facts) -> None:
-        if resident.told.keys() - {"ready", "human"}:
-            self._hear(resident.job, {"what": "back"})
-        human = {"text": facts["report"]["human"]}
-        if human["text"] is not None and resident.told.get("human") != human:
-            self._hear(resident.job, {"what": "human", **human})
-        resident.told = {"ready": {}, "human": human}
-        self._hear(resident.job, {"what": "tick", **facts})
+    def _handle_tick(self, daemon: _DaemonState, fields: EventFields) -> None:
+        if daemon.reported.keys() - {"ready", "human"}:
+            self._on_event(daemon.spec, {"what": "back"})
+        human = {"text": fields["report"]["human"]}
+        if human["text"] is not None and daemon.reported.get("human") != human:
+            self._on_event(daemon.spec, {"what": "human", **human})
+        daemon.reported = {"ready": {}, "human": human}
+        self._on_event(daemon.spec, {"what": "tick", **fields})
 
-    def _say(self, resident: _Resident, what: str, **facts: object) -> None:
+    def _report_once(self, daemon: _DaemonState, event: str, **fields: object) -> None:
         """Tell it, but not again what was told since the last time that all was well."""
-        if what not in resident.told:
-            resident.told[what] = facts
-            self._hear(resident.job, {"what": what, **facts})
+        if event not in daemon.reported:
+            daemon.reported[event] = fields
+            self._on_event(daemon.spec, {"what": event, **fields})
 
-    def _bury(self, resident: _Resident, process: subprocess.Popen[bytes]) -> None:
+    def _handle_exit(self, daemon: _DaemonState, process: subprocess.Popen[bytes]) -> None:
         """A resident is gone, for good or until its next start."""
         code = process.wait()
-        _close(process)
+        _close_stdin(process)
         if process.stdout is not None:  # it was read to its end
             process.stdout.close()
-        resident.process = None
-        if self._stops or (not resident.lived and resident.killed_ms is None):
-            resident.code = code if code >= 0 else 1
+        daemon.process = None
+        if self._stop_requests or (not daemon.was_ready and daemon.killed_ms is None):
+            daemon.exit_code = code if code >= 0 else 1
             return
         now = self._clock.monotonic_ms()
-        if now - resident.began_ms >= SOUND_MS:
-            resident.pause_ms = PAUSE_MS
-        if code == RENEW and now - resident.began_ms >= PAUSE_MS:
-            resident.due_ms = now
+        if now - daemon.started_ms >= STABLE_UPTIME_MS:
+            daemon.backoff_ms = MIN_RESTART_BACKOFF_MS
+        if code == EXIT_RESTART and now - daemon.started_ms >= MIN_RESTART_BACKOFF_MS:
+            daemon.start_at_ms = now
             return
-        if code != RENEW and not resident.told.keys() & {"frozen", "silent", "fault"}:
-            self._say(resident, "ended", code=code, pause_s=resident.pause_ms // 1000)
-        resident.due_ms = now + resident.pause_ms
-        resident.pause_ms = min(2 * resident.pause_ms, PAUSE_MS_MAX)
+        if code != EXIT_RESTART and not daemon.reported.keys() & {"frozen", "silent", "fault"}:
+            self._report_once(daemon, "ended", code=code, pause_s=daemon.backoff_ms // 1000)
+        daemon.start_at_ms = now + daemon.backoff_ms
+        daemon.backoff_ms = min(2 * daemon.backoff_ms, MAX_RESTART_BACKOFF_MS)
 
 
-def _close(process: subprocess.Popen[bytes]) -> None:
+def _close_stdin(process: subprocess.Popen[bytes]) -> None:
     """Let go of a resident's stdin, which tells it to stop."""
     if process.stdin is not None:
         with suppress(OSError):
@@ -264,7 +272,7 @@ def _close(process: subprocess.Popen[bytes]) -> None:
         process.stdin = None
 
 
-def _apart() -> dict[str, Any]:
+def _get_process_group_options() -> dict[str, Any]:
     """Ctrl-C at a terminal is for the supervisor alone; the resident is told by its pipe."""
     if sys.platform == "win32":
         return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}

@@ -12,17 +12,17 @@ import sys
 from collections.abc import Callable
 
 from peer.core import version
-from peer.core.clock import pause
+from peer.core.clock import sleep_ms
 from protocol.errors import SomaError
 
-TRIES, PAUSE_MS = 60, 1_000
+MAX_RESTART_ATTEMPTS, RESTART_RETRY_MS = 60, 1_000
 _IMPORT_PROBE = (
     "import sys; sys.path.insert(0, sys.argv[1]);"
     " import peer.cli.commands.run, peer.daemon.__main__"
 )
 
 
-def _stamp() -> tuple[int, int] | None:
+def _read_install_stamp() -> tuple[int, int] | None:
     try:
         found = os.stat(version.__file__)
     except OSError:
@@ -30,23 +30,23 @@ def _stamp() -> tuple[int, int] | None:
     return found.st_ino, found.st_mtime_ns
 
 
-_LOADED = _stamp()
+_STARTUP_STAMP = _read_install_stamp()
 
 
-def is_replaced() -> bool:
+def is_installation_replaced() -> bool:
     """Whether an installer has written or removed our files since this process began."""
-    return _stamp() != _LOADED
+    return _read_install_stamp() != _STARTUP_STAMP
 
 
-def start_again(stopped: Callable[[], bool]) -> None:
+def restart_after_upgrade(should_stop: Callable[[], bool]) -> None:
     """Become the same command of the new installation, once that is whole; returns when stopped."""
     probe = [*version.ISOLATED_PYTHON, "-c", _IMPORT_PROBE, version.PACKAGE_ROOT]
-    for _ in range(TRIES):
+    for _ in range(MAX_RESTART_ATTEMPTS):
         whole = os.path.exists(sys.executable) and not subprocess.call(
             probe, stderr=subprocess.DEVNULL
         )
-        pause(PAUSE_MS)  # also for the installer's last files
-        if stopped():
+        sleep_ms(RESTART_RETRY_MS)  # also for the installer's last files
+        if should_stop():
             return
         if whole:
             os.execv(sys.executable, [*version.PEER_COMMAND, *sys.argv[1:]])

@@ -11,23 +11,23 @@ from peer.core.context import Context
 from protocol.governance.documents import Member
 from protocol.self_signed import Heartbeat
 
-looks_min = 3
-intervals_max = 3
+MIN_STALE_HEARTBEATS = 3
+MAX_HEARTBEAT_AGE_INTERVALS = 3
 
 
-def ended(peer: Context, address: str) -> tuple[str, ...]:
+def get_ended_epochs(peer: Context, address: str) -> tuple[str, ...]:
     """The epochs of an address that are over."""
-    return tuple((peer.home.state.text(f"over:{address}") or "").split())
+    return tuple((peer.home.state.get_text(f"over:{address}") or "").split())
 
 
-def end(peer: Context, address: str, epochs: tuple[str, ...]) -> None:
+def record_ended_epochs(peer: Context, address: str, epochs: tuple[str, ...]) -> None:
     """Believe a signed document that these epochs of its author are over; in a transaction."""
-    known = ended(peer, address)
+    known = get_ended_epochs(peer, address)
     fresh = tuple(epoch for epoch in epochs if epoch not in known)
     if fresh:
         peer.home.state.put(f"over:{address}", " ".join(known + fresh))
-        peer.home.received.end_epochs(address, fresh, peer.home.state.days_lived)
-        peer.home.receipts.end(address, fresh)
+        peer.home.received.end_epochs(address, fresh, peer.home.state.age_days)
+        peer.home.receipts.end_epochs(address, fresh)
 
 
 def is_invitation_leftover(peer: Context, member: Member, key: str, epoch: str) -> bool:
@@ -44,42 +44,44 @@ def is_invitation_leftover(peer: Context, member: Member, key: str, epoch: str) 
         key: The key that signed the file.
         epoch: The author's epoch, as the file states it.
     """
-    if member.state_of(key) != "compromised" or not member.came_with(key):
+    if member.get_key_state(key) != "compromised" or not member.is_invitation_key(key):
         return False
     neighbour = peer.home.neighbours.all().get(member.name)
     if neighbour is None:
         return True
-    return epoch == neighbour.epoch or epoch in ended(peer, peer.full(member.name))
+    return epoch == neighbour.epoch or epoch in get_ended_epochs(
+        peer, peer.full_address(member.name)
+    )
 
 
-def heard_again(peer: Context, beat: Heartbeat) -> None:
+def record_ended_epoch_heartbeat(peer: Context, heartbeat: Heartbeat) -> None:
     """EPOCH-9: somebody beats in an epoch that is over; in a transaction.
 
     An old file that was put back shows one beat, of then; only who goes on shows new ones, of now.
     """
     now, state = peer.clock.wall_ms(), peer.home.state
-    if abs(now - beat.at) > intervals_max * beat.next_beat_ms:
+    if abs(now - heartbeat.at) > MAX_HEARTBEAT_AGE_INTERVALS * heartbeat.next_beat_ms:
         return
-    name = f"returned:{beat.author}"
-    epoch, seq, looks = (state.text(name) or "- 0 0").split()
-    if epoch == beat.epoch and beat.seq <= int(seq):
+    name = f"returned:{heartbeat.author}"
+    epoch, seq, looks = (state.get_text(name) or "- 0 0").split()
+    if epoch == heartbeat.epoch and heartbeat.seq <= int(seq):
         return
-    count = int(looks) + 1 if epoch == beat.epoch else 1
-    state.put(name, f"{beat.epoch} {beat.seq} {count}")
-    if count == looks_min:
-        peer.home.concerns.open(
+    count = int(looks) + 1 if epoch == heartbeat.epoch else 1
+    state.put(name, f"{heartbeat.epoch} {heartbeat.seq} {count}")
+    if count == MIN_STALE_HEARTBEATS:
+        peer.home.notices.open(
             name,
             "human",
-            f"{beat.author} goes on in a life that it had declared over: an old copy of its home"
+            f"{heartbeat.author} goes on in a life that it had declared over: an old copy of its home"
             " runs, and nothing that it signs is believed",
-            f"on its machine: run `peer repair --as {peer.bare(beat.author)}`",
+            f"on its machine: run `peer repair --as {peer.short_name(heartbeat.author)}`",
             now,
         )
 
 
-def hear_new(peer: Context, address: str) -> None:
+def clear_ended_epoch_notice(peer: Context, address: str) -> None:
     """Somebody beats in an epoch that is not over: all is well; in a transaction."""
     name = f"returned:{address}"
-    if peer.home.state.text(name) is not None:
-        peer.home.state.forget(name)
-        peer.home.concerns.resolve(name, peer.clock.wall_ms())
+    if peer.home.state.get_text(name) is not None:
+        peer.home.state.delete(name)
+        peer.home.notices.resolve(name, peer.clock.wall_ms())

@@ -11,8 +11,11 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from peer.core.context import Context
-from peer.core.report import Report
-from peer.delivery.verify import Accepted, Awaiting, FoundPage, accept_page
+from peer.core.report import TickReport
+from peer.delivery.verify import PageResult
+from peer.delivery.verify import PendingPage
+from peer.delivery.verify import PageFile
+from peer.delivery.verify import accept_page
 from peer.governance.in_force import Authorization
 from protocol import limits
 from protocol.errors import ShareError
@@ -21,83 +24,89 @@ from registry import outbox
 from registry.layout import PageName
 
 # Of one outbox, in one tick. A look is in vain where it brings no page that I did not have.
-outbox_ms_max = 30_000
-looks_max = 2_000
-vain_max = 200  # among pages that are awaited
-turn_max = 32  # in vain, among those in turn
-awaiting_max = limits.stream_pages_unreceipted_max  # no author has more under way
-damaged_max = 2_000  # remembered of one author and audience
+MAX_OUTBOX_MS = 30_000
+MAX_READS = 2_000
+MAX_WASTED_EXPECTED_READS = 200  # among pages that are awaited
+MAX_WASTED_ROTATING_READS = 32  # in vain, among those in turn
+MAX_PENDING_PAGES = limits.stream_pages_unreceipted_max  # no author has more under way
+MAX_DAMAGED_PAGES = 2_000  # remembered of one author and audience
 
 
-class _Part(NamedTuple):
+class _ReadBatch(NamedTuple):
     """Pages in the order to look at them, and how many looks may be in vain."""
 
     pages: list[PageName]
-    vain_max: int
+    max_wasted_reads: int
 
 
-def collect(
+def pull_outbox(
     peer: Context,
     authorization: Authorization,
-    report: Report,
+    report: TickReport,
     author: str,
-    to: str | None,
-    awaiting: list[Awaiting],
+    recipient: str | None,
+    pending: list[PendingPage],
 ) -> bool:
     """Take what is new in somebody's outbox; whether all of it could be taken.
 
     What has to wait for its attachments is put into `awaiting`.
     """
-    audience, folder = ALL if to is None else peer.address, outbox.folder(author, to)
+    audience, folder = (
+        ALL if recipient is None else peer.address,
+        outbox.outbox_folder(author, recipient),
+    )
     try:
-        names = outbox.pages(peer.share, author, to)
-        is_cut = len(names) == outbox.names_max
+        names = outbox.list_pages(peer.share, author, recipient)
+        is_cut = len(names) == outbox.MAX_LISTED_PAGES
         if is_cut:
-            names = outbox.pages(peer.share, author, to, awaited(peer, audience))
+            names = outbox.list_pages(
+                peer.share, author, recipient, build_expected_page_filter(peer, audience)
+            )
     except ShareError as error:
         report.problems.append(f"{folder}: {error}")
         return False
-    unread = _unread(peer, author, audience, names)
-    parts, noted = _parts(peer, author, audience, unread)
+    unread = _filter_unread(peer, author, audience, names)
+    parts, noted = _plan_reads(peer, author, audience, unread)
     looks, complete, unexplained = 0, True, list[PageName]()
     stuck = 0  # what waits for its attachments; opened again at every tick, so not without end
     began = peer.clock.monotonic_ms()
 
     def may_look() -> bool:
-        late = peer.clock.monotonic_ms() - began >= outbox_ms_max
-        return not late and looks < looks_max and peer.goes_on()
+        late = peer.clock.monotonic_ms() - began >= MAX_OUTBOX_MS
+        return not late and looks < MAX_READS and peer.should_continue()
 
-    known = peer.home.erasures.known(peer.full(author))
+    known = peer.home.erasures.get_erased_hashes(peer.full_address(author))
     for part in parts:
         vain = 0
         for name in part.pages:
-            if vain >= part.vain_max or stuck == awaiting_max or not may_look():
+            if vain >= part.max_wasted_reads or stuck == MAX_PENDING_PAGES or not may_look():
                 break
-            taken = _look(peer, authorization, report, name, to, noted)
+            taken = _read_page(peer, authorization, report, name, recipient, noted)
             looks += 1
-            if taken.unexplained:
+            if taken.has_unexplained_gap:
                 unexplained.append(name)
                 continue
-            if taken.awaiting is None:
+            if taken.pending is None:
                 vain += not taken.new
             else:
-                awaiting.append(taken.awaiting)
+                pending.append(taken.pending)
                 stuck += 1
             complete = complete and taken.problem is None and taken.done
-    if unexplained and peer.home.erasures.known(peer.full(author)) != known:
+    if unexplained and peer.home.erasures.get_erased_hashes(peer.full_address(author)) != known:
         # Later pages may have explained them.
         unexplained = [
             name
             for name in unexplained
-            if not may_look() or _look(peer, authorization, report, name, to, noted).unexplained
+            if not may_look()
+            or _read_page(peer, authorization, report, name, recipient, noted).has_unexplained_gap
         ]
     for name in unexplained:
         complete = False
         report.problems.append(
-            f"{outbox.path(to, name)}: PAGE-7: an item is missing, and its author has not said yet"
+            f"{outbox.page_path(recipient, name)}: PAGE-7: an item is missing, and its author has not said yet"
             " that it was erased; it is looked at again"
         )
-    if not peer.goes_on():
+    if not peer.should_continue():
         return False
     if is_cut or looks < len(unread):
         report.problems.append(
@@ -107,22 +116,24 @@ def collect(
     return complete and looks == len(unread)
 
 
-def _parts(
+def _plan_reads(
     peer: Context, author: str, audience: str, names: list[PageName]
-) -> tuple[list[_Part], Callable[[PageName], bool]]:
+) -> tuple[list[_ReadBatch], Callable[[PageName], bool]]:
     """The order to read an outbox in, and of which pages their author is told when they are bad."""
-    address = peer.full(author)
+    address = peer.full_address(author)
     bad = {
-        (epoch8, seq) for epoch8, to, seq in peer.home.received.damaged(address) if to == audience
+        (epoch8, seq)
+        for epoch8, to, seq in peer.home.received.list_damaged(address)
+        if to == audience
     }
-    if len(bad) >= damaged_max:  # there may be room for those that really lie there
+    if len(bad) >= MAX_DAMAGED_PAGES:  # there may be room for those that really lie there
         bad &= {(name.epoch8, name.seq) for name in names}
         with peer.home.transaction(durable=False):
-            peer.home.received.forget_damage(address, audience, but=bad)
-    has_room = len(bad) < damaged_max
-    if len(names) <= turn_max:
-        return [_Part(names, turn_max)], lambda name: has_room
-    is_awaited = awaited(peer, audience)
+            peer.home.received.clear_damaged(address, audience, keep=bad)
+    has_room = len(bad) < MAX_DAMAGED_PAGES
+    if len(names) <= MAX_WASTED_ROTATING_READS:
+        return [_ReadBatch(names, MAX_WASTED_ROTATING_READS)], lambda name: has_room
+    is_awaited = build_expected_page_filter(peer, audience)
     fresh, again, others = list[PageName](), list[PageName](), list[PageName]()
     for name in names:
         if not is_awaited(name):
@@ -132,49 +143,65 @@ def _parts(
     row = peer.home.neighbours.all().get(author)
     epoch8 = "" if row is None else row.epoch[:8]
     fresh.sort(key=lambda name: (name.epoch8 != epoch8, name))
-    tick = peer.home.state.number("tick")
+    tick = peer.home.state.get_int("tick")
     if not has_room:  # those that turned out to be bad cannot be told from others any more
-        fresh = _from(fresh, tick * vain_max)
-    turns = [_Part(_from(pages, tick * turn_max), turn_max) for pages in (again, others)]
-    return [_Part(fresh, vain_max), *turns], lambda name: has_room and is_awaited(name)
+        fresh = _rotate_pages(fresh, tick * MAX_WASTED_EXPECTED_READS)
+    turns = [
+        _ReadBatch(
+            _rotate_pages(pages, tick * MAX_WASTED_ROTATING_READS), MAX_WASTED_ROTATING_READS
+        )
+        for pages in (again, others)
+    ]
+    return [
+        _ReadBatch(fresh, MAX_WASTED_EXPECTED_READS),
+        *turns,
+    ], lambda name: has_room and is_awaited(name)
 
 
-def _from(pages: list[PageName], start: int) -> list[PageName]:
+def _rotate_pages(pages: list[PageName], start: int) -> list[PageName]:
     """The same going round from there, so that all have their turn in some ticks."""
     start %= max(len(pages), 1)
     return pages[start:] + pages[:start]
 
 
-def _look(
+def _read_page(
     peer: Context,
     authorization: Authorization,
-    report: Report,
+    report: TickReport,
     name: PageName,
-    to: str | None,
-    noted: Callable[[PageName], bool],
-) -> Accepted:
+    recipient: str | None,
+    should_report_damage: Callable[[PageName], bool],
+) -> PageResult:
     """Take one page of an outbox, or say why not."""
-    audience = ALL if to is None else peer.address
-    found = FoundPage(outbox.path(to, name), name, audience, own_folder=True, noted=noted(name))
+    audience = ALL if recipient is None else peer.address
+    found = PageFile(
+        outbox.page_path(recipient, name),
+        name,
+        audience,
+        in_author_folder=True,
+        report_damage=should_report_damage(name),
+    )
     try:
-        data = outbox.fetch(peer.share, to, name)
+        data = outbox.read_page(peer.share, recipient, name)
     except ShareError as error:
         report.problems.append(f"{found.path}: {error}")
-        return Accepted(done=False)
-    if peer.home.quarantine.holds(found.path, data):
-        return Accepted(done=False)
+        return PageResult(done=False)
+    if peer.home.quarantine.contains(found.path, data):
+        return PageResult(done=False)
     taken = accept_page(peer, authorization, found, data)
-    count(report, taken)
+    add_result_to_report(report, taken)
     return taken
 
 
-def _unread(peer: Context, author: str, audience: str, names: list[PageName]) -> list[PageName]:
+def _filter_unread(
+    peer: Context, author: str, audience: str, names: list[PageName]
+) -> list[PageName]:
     places = [(name.epoch8, name.seq) for name in names]
-    held = peer.home.received.holds(peer.full(author), audience, places)
+    held = peer.home.received.filter_received(peer.full_address(author), audience, places)
     return [name for name in names if (name.epoch8, name.seq) not in held]
 
 
-def awaited(peer: Context, audience: str) -> Callable[[PageName], bool]:
+def build_expected_page_filter(peer: Context, audience: str) -> Callable[[PageName], bool]:
     """Whether a page is one that its author may have under way now, by what I know of it.
 
     In a flood these are read first: whoever floods a folder can hide none of them, as long as it
@@ -182,8 +209,8 @@ def awaited(peer: Context, audience: str) -> Callable[[PageName], bool]:
     """
     window = 0 if audience == ALL else limits.stream_pages_unreceipted_max
     known = {
-        (peer.bare(author), epoch8): (low, high + window)
-        for author, epoch8, low, high in peer.home.received.heights(audience)
+        (peer.short_name(author), epoch8): (low, high + window)
+        for author, epoch8, low, high in peer.home.received.list_stream_positions(audience)
     }
     for row in peer.home.neighbours.all().values():
         known.setdefault((row.name, row.epoch[:8]), (0, window))
@@ -195,10 +222,10 @@ def awaited(peer: Context, audience: str) -> Callable[[PageName], bool]:
     return is_awaited
 
 
-def count(report: Report, taken: Accepted) -> None:
+def add_result_to_report(report: TickReport, result: PageResult) -> None:
     """Put into the report what became of a file."""
-    report.received += taken.items
-    report.processed += taken.processed
-    if taken.problem is not None:
+    report.received += result.items
+    report.processed += result.processed
+    if result.problem is not None:
         report.quarantined += 1
-        report.problems.append(taken.problem)
+        report.problems.append(result.problem)

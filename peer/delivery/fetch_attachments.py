@@ -14,166 +14,178 @@ from contextlib import suppress
 from dataclasses import field
 
 from peer.core.context import Context
-from peer.core.report import Report
-from peer.delivery.verify import Awaiting
-from peer.storage.blobs import NEW, PART, part_name
+from peer.core.report import TickReport
+from peer.delivery.verify import PendingPage
+from peer.storage.blobs import TEMP_SUFFIX
+from peer.storage.blobs import PARTIAL_SUFFIX
+from peer.storage.blobs import get_partial_name
 from protocol.errors import HomeError, MissingError, ShareError
 from protocol.records import record
 from registry import blobs
 
-tick_bytes_max = 256 * 1024 * 1024
-tick_ms_max = 120_000
-tick_files_max = 1_000
-part_bytes = 4 * 1024 * 1024
-patient_ticks = 3  # a sync tool may bring a message before its files
+MAX_TICK_BYTES = 256 * 1024 * 1024
+MAX_TICK_MS = 120_000
+MAX_TICK_FILES = 1_000
+CHUNK_BYTES = 4 * 1024 * 1024
+GRACE_TICKS = 3  # a sync tool may bring a message before its files
 _MIB = 1024 * 1024
 
 
 @record(frozen=False)
-class _Turn:
+class _AuthorBudget:
     """What one author may still have in this tick, and what lies in its folder.
 
     `room`: bytes that it may still bring into this home, beside what is `begun`.
     """
 
-    bytes: int
-    room: int
-    there: dict[str, int | None]
-    begun: set[str] = field(default_factory=set)
-    files: int = tick_files_max
-    stuck: str | None = None
+    remaining_bytes: int
+    free_bytes: int
+    remote_sizes: dict[str, int | None]
+    started: set[str] = field(default_factory=set)
+    remaining_files: int = MAX_TICK_FILES
+    blocked_reason: str | None = None
 
-    def has_room(self, name: str, size: int) -> bool:
+    def reserve(self, name: str, size: int) -> bool:
         """Whether there is room for a file, which is its own from now on."""
-        if name not in self.begun:
-            if size > self.room:
+        if name not in self.started:
+            if size > self.free_bytes:
                 return False
-            self.room -= size
-            self.begun.add(name)
+            self.free_bytes -= size
+            self.started.add(name)
         return True
 
 
 @record(frozen=False)
-class Fetched:
+class DownloadResult:
     """`complete` messages can be journalled now; `stuck`: files that cannot be had, by author."""
 
-    complete: list[Awaiting] = field(default_factory=list)
-    stuck: dict[str, str] = field(default_factory=dict)
+    complete: list[PendingPage] = field(default_factory=list)
+    blocked: dict[str, str] = field(default_factory=dict)
 
 
-def fetch(peer: Context, awaiting: list[Awaiting], report: Report) -> list[Awaiting]:
+def download_attachments(
+    peer: Context, pending: list[PendingPage], report: TickReport
+) -> list[PendingPage]:
     """Fetch what messages wait for; returns the messages of which everything is here now."""
-    found = Fetched()
-    if awaiting:
-        _fetch(peer, awaiting, report, found)
-    report.fetching = len(awaiting) - len(found.complete)
-    if peer.goes_on():  # else not all of them had their turn
-        _tell(peer, found.stuck)
+    found = DownloadResult()
+    if pending:
+        _download_by_author(peer, pending, report, found)
+    report.fetching = len(pending) - len(found.complete)
+    if peer.should_continue():  # else not all of them had their turn
+        _update_blocked_notices(peer, found.blocked)
     return found.complete
 
 
-def fetch_one(peer: Context, author: str, name: str, size: int) -> bool:
+def download_attachment(peer: Context, author: str, name: str, size: int) -> bool:
     """Fetch a file of `author` (a bare name) at once: whether it is what it is said to be.
 
     ShareError where it cannot be had.
     """
-    there = blobs.sizes(peer.share, author, {name})
+    there = blobs.get_blob_sizes(peer.share, author, {name})
     if there.get(name) != size:
-        raise MissingError(f"{blobs.path(author, name)} is not there as it should be; ask {author}")
-    return bool(_file(peer, author, name, size, _Turn(size, size, there)))
+        raise MissingError(
+            f"{blobs.blob_path(author, name)} is not there as it should be; ask {author}"
+        )
+    return bool(_download_file(peer, author, name, size, _AuthorBudget(size, size, there)))
 
 
-def _fetch(peer: Context, awaiting: list[Awaiting], report: Report, found: Fetched) -> None:
-    by_author: dict[str, list[Awaiting]] = {}
-    for one in awaiting:
+def _download_by_author(
+    peer: Context, pending: list[PendingPage], report: TickReport, result: DownloadResult
+) -> None:
+    by_author: dict[str, list[PendingPage]] = {}
+    for one in pending:
         by_author.setdefault(one.stream.author, []).append(one)
     began, authors = peer.clock.monotonic_ms(), sorted(by_author)
-    first = peer.home.state.number("tick") % len(authors)
-    rooms = _Rooms(peer, by_author)
+    first = peer.home.state.get_int("tick") % len(authors)
+    rooms = _DiskQuotas(peer, by_author)
     for author in authors[first:] + authors[:first]:
-        messages, room = by_author[author], rooms.of(author)
+        messages, room = by_author[author], rooms.get_free_bytes(author)
         try:
-            there = blobs.sizes(peer.share, peer.bare(author), _named(messages).keys())
+            there = blobs.get_blob_sizes(
+                peer.share, peer.short_name(author), _collect_file_sizes(messages).keys()
+            )
         except ShareError as error:
-            report.problems.append(f"attachments of {peer.bare(author)}: {error}")
+            report.problems.append(f"attachments of {peer.short_name(author)}: {error}")
             continue
-        turn = _Turn(tick_bytes_max // len(authors), room, there, rooms.begun[author])
+        turn = _AuthorBudget(MAX_TICK_BYTES // len(authors), room, there, rooms.started[author])
         for message in messages:
-            if peer.clock.monotonic_ms() - began >= tick_ms_max or not peer.goes_on():
+            if peer.clock.monotonic_ms() - began >= MAX_TICK_MS or not peer.should_continue():
                 break
-            left = turn.bytes
-            why = _message(peer, message, turn)
-            if turn.stuck is None:
-                report.fetched += left - turn.bytes
+            left = turn.remaining_bytes
+            why = _download_message_files(peer, message, turn)
+            if turn.blocked_reason is None:
+                report.fetched += left - turn.remaining_bytes
             if why is None:
-                found.complete.append(message)
+                result.complete.append(message)
             else:
-                report.problems.append(f"{message.found.path} waits for its attachments: {why}")
-        rooms.take(room - turn.room)
-        if turn.stuck is not None:
-            found.stuck[author] = turn.stuck
+                report.problems.append(f"{message.page_file.path} waits for its attachments: {why}")
+        rooms.reserve(room - turn.free_bytes)
+        if turn.blocked_reason is not None:
+            result.blocked[author] = turn.blocked_reason
 
 
-class _Rooms:
+class _DiskQuotas:
     """How much of a home each author has, and may still have: half of what the others leave it.
 
     What is begun counts as whole, as its message says; what is whole as it is, whatever others say.
     """
 
-    def __init__(self, peer: Context, messages: Mapping[str, Iterable[Awaiting]]) -> None:
+    def __init__(self, peer: Context, messages: Mapping[str, Iterable[PendingPage]]) -> None:
         self._limit = peer.settings.messages.attachments_mb * _MIB
-        self._named = {author: _named(some) for author, some in messages.items()}
-        self._parts = {
-            author: {part_name(name, peer.bare(author)): name for name in files}
-            for author, files in self._named.items()
+        self._files = {author: _collect_file_sizes(some) for author, some in messages.items()}
+        self._partial_names = {
+            author: {get_partial_name(name, peer.short_name(author)): name for name in files}
+            for author, files in self._files.items()
         }
-        here = peer.blobs.sizes()
-        self._count(peer, here)
-        if any(self._lacks(author) for author in messages):
-            parts = [part for some in self._parts.values() for part in some]
-            names = [name for files in self._named.values() for name in files]
+        here = peer.blobs.list_sizes()
+        self._measure_usage(peer, here)
+        if any(self._lacks_space(author) for author in messages):
+            parts = [part for some in self._partial_names.values() for part in some]
+            names = [name for files in self._files.values() for name in files]
             with peer.home.transaction(durable=False):
-                drop_orphans(peer, here, {*parts, *names})
-            self._count(peer, peer.blobs.sizes())
+                delete_orphaned_blobs(peer, here, {*parts, *names})
+            self._measure_usage(peer, peer.blobs.list_sizes())
 
-    def _count(self, peer: Context, here: Mapping[str, int]) -> None:
-        mine = peer.home.attachments.mine(here)
-        theirs = {name: size for name, size in here.items() if name not in mine}
-        received = peer.home.attachments.received()
-        self.begun: dict[str, set[str]] = {}
+    def _measure_usage(self, peer: Context, local_sizes: Mapping[str, int]) -> None:
+        mine = peer.home.attachments.filter_local(local_sizes)
+        theirs = {name: size for name, size in local_sizes.items() if name not in mine}
+        received = peer.home.attachments.sum_received_bytes()
+        self.started: dict[str, set[str]] = {}
         self._used: dict[str, int] = {}
-        self._all = sum(theirs.values())
-        for author, parts in self._parts.items():
-            files = self._named[author]
-            begun = {name for part, name in parts.items() if part in here}
+        self._total_bytes = sum(theirs.values())
+        for author, parts in self._partial_names.items():
+            files = self._files[author]
+            begun = {name for part, name in parts.items() if part in local_sizes}
             to_come = sum(files[name] for name in begun)
-            self._all += to_come - sum(here.get(part, 0) for part in parts)
+            self._total_bytes += to_come - sum(local_sizes.get(part, 0) for part in parts)
             whole = sum(theirs.get(name, 0) for name in files)
-            self.begun[author], self._used[author] = (
+            self.started[author], self._used[author] = (
                 begun,
                 received.get(author, 0) + whole + to_come,
             )
 
-    def _lacks(self, author: str) -> bool:
-        files, begun = self._named[author], self.begun[author]
-        return sum(size for name, size in files.items() if name not in begun) > self.of(author)
+    def _lacks_space(self, author: str) -> bool:
+        files, begun = self._files[author], self.started[author]
+        return sum(size for name, size in files.items() if name not in begun) > self.get_free_bytes(
+            author
+        )
 
-    def of(self, author: str) -> int:
+    def get_free_bytes(self, author: str) -> int:
         """What an author may still bring."""
         mine = self._used[author]
-        return (self._limit - max(self._all - mine, 0)) // 2 - mine
+        return (self._limit - max(self._total_bytes - mine, 0)) // 2 - mine
 
-    def take(self, count: int) -> None:
+    def reserve(self, size: int) -> None:
         """So many bytes are promised to somebody."""
-        self._all += count
+        self._total_bytes += size
 
 
-def _named(messages: Iterable[Awaiting]) -> dict[str, int]:
+def _collect_file_sizes(messages: Iterable[PendingPage]) -> dict[str, int]:
     return {name: size for message in messages for name, size in message.files}
 
 
-def drop_orphans(
-    peer: Context, here: Iterable[str], awaited: Container[str] = (), days: int = 0
+def delete_orphaned_blobs(
+    peer: Context, local_names: Iterable[str], expected: Container[str] = (), min_age_days: int = 0
 ) -> None:
     """Of the files `here`, let go of what no message names, of those `awaited` neither.
 
@@ -182,117 +194,131 @@ def drop_orphans(
     between. Inside a transaction.
     """
     state = peer.home.state
-    day, known = state.days_lived, set(state.flags("orphan:"))
-    orphans = {name for name in here if name not in awaited}
-    orphans -= peer.home.attachments.wanted() if orphans else set()
+    day, known = state.age_days, set(state.list_suffixes("orphan:"))
+    orphans = {name for name in local_names if name not in expected}
+    orphans -= peer.home.attachments.list_needed() if orphans else set()
     for name in known - orphans:
-        state.forget(f"orphan:{name}")
+        state.delete(f"orphan:{name}")
     state.put_all({f"orphan:{name}": day for name in orphans - known})
     for name in sorted(orphans):
-        if days == 0 and name.endswith(NEW):
+        if min_age_days == 0 and name.endswith(TEMP_SUFFIX):
             continue  # a command may just write it
-        at_once = days == 0 and name.endswith(PART)  # nobody sends what is not whole
-        if at_once or (name in known and day - state.number(f"orphan:{name}") >= days):
+        at_once = min_age_days == 0 and name.endswith(
+            PARTIAL_SUFFIX
+        )  # nobody sends what is not whole
+        if at_once or (name in known and day - state.get_int(f"orphan:{name}") >= min_age_days):
             with suppress(HomeError):  # it stays, and is tried again
-                peer.blobs.drop(name)
+                peer.blobs.delete(name)
 
 
-def _message(peer: Context, message: Awaiting, turn: _Turn) -> str | None:
+def _download_message_files(
+    peer: Context, message: PendingPage, budget: _AuthorBudget
+) -> str | None:
     """Fetch the files of one message, up to the first that cannot be had; why it waits on."""
-    author = peer.bare(message.stream.author)
+    author = peer.short_name(message.stream.author)
     for name, size in message.files:
-        here = peer.blobs.size(name)
+        here = peer.blobs.get_size(name)
         if here == size:
             continue
-        found = turn.there.get(name) if here is None else here
-        if found is None or turn.files <= 0:
-            turn.stuck = turn.stuck or "they are not in the shared folder"
+        found = budget.remote_sizes.get(name) if here is None else here
+        if found is None or budget.remaining_files <= 0:
+            budget.blocked_reason = budget.blocked_reason or "they are not in the shared folder"
             return f"{name[:8]} is not in the shared folder yet"
         if found != size:
-            turn.stuck = f"{name[:8]} has another size than the message says"
-            return turn.stuck
-        if not turn.has_room(name, size):
+            budget.blocked_reason = f"{name[:8]} has another size than the message says"
+            return budget.blocked_reason
+        if not budget.reserve(name, size):
             limit = peer.settings.messages.attachments_mb
-            turn.stuck = (
+            budget.blocked_reason = (
                 f"this home has room for {limit} MiB of attachments, and an author has"
                 " half of what the others leave"
             )
-            return turn.stuck
-        turn.files -= 1
+            return budget.blocked_reason
+        budget.remaining_files -= 1
         try:
-            whole = _file(peer, author, name, size, turn)
+            whole = _download_file(peer, author, name, size, budget)
         except ShareError as error:
             return str(error)
         except HomeError as error:
-            turn.stuck = str(error)
-            return turn.stuck
+            budget.blocked_reason = str(error)
+            return budget.blocked_reason
         if whole is None:
             return f"{name[:8]} goes on at the next tick"
         if not whole:
-            _damaged(peer, message)
-            turn.stuck = f"{name[:8]} is damaged in the shared folder; its author is told"
-            return turn.stuck
+            _report_damaged_files(peer, message)
+            budget.blocked_reason = (
+                f"{name[:8]} is damaged in the shared folder; its author is told"
+            )
+            return budget.blocked_reason
     return None
 
 
-def _file(peer: Context, author: str, name: str, size: int, turn: _Turn) -> bool | None:
+def _download_file(
+    peer: Context, author: str, name: str, size: int, budget: _AuthorBudget
+) -> bool | None:
     """Go on with one file: whether it is sound; None: there is more to come."""
-    part = peer.blobs.begin(name, author)
+    part = peer.blobs.open_partial(name, author)
     try:
         if part.size <= size:
-            for data in _parts(peer, author, name, range(part.size, size), turn):
-                part.add(data)
+            for data in _read_chunks(peer, author, name, range(part.size, size), budget):
+                part.append(data)
         if part.size < size:
-            return None if turn.bytes <= 0 or not peer.goes_on() else part.finish()
+            return (
+                None if budget.remaining_bytes <= 0 or not peer.should_continue() else part.finish()
+            )
         return part.finish()
     finally:
-        part.pause()
+        part.close()
 
 
-def _parts(peer: Context, author: str, name: str, where: range, turn: _Turn) -> Iterator[bytes]:
-    at = where.start
-    while at < where.stop and turn.bytes > 0 and peer.goes_on():
-        count = min(part_bytes, where.stop - at)
-        data = peer.share.read_part(blobs.path(author, name), at, count)
+def _read_chunks(
+    peer: Context, author: str, name: str, byte_range: range, budget: _AuthorBudget
+) -> Iterator[bytes]:
+    at = byte_range.start
+    while at < byte_range.stop and budget.remaining_bytes > 0 and peer.should_continue():
+        count = min(CHUNK_BYTES, byte_range.stop - at)
+        data = peer.share.read_range(blobs.blob_path(author, name), at, count)
         if not data:
             return  # replaced meanwhile: what is here is judged by its hash
         at += len(data)
-        turn.bytes -= len(data)
-        peer.progress(at // _MIB, where.stop // _MIB, "MiB of an attachment read")
+        budget.remaining_bytes -= len(data)
+        peer.progress(at // _MIB, byte_range.stop // _MIB, "MiB of an attachment read")
         yield data
 
 
-def _damaged(peer: Context, message: Awaiting) -> None:
+def _report_damaged_files(peer: Context, message: PendingPage) -> None:
     """My receipt tells the author that files of this page are not what the page says."""
-    name, journal, author = message.found.name, peer.home.received, message.stream.author
+    name, journal, author = message.page_file.name, peer.home.received, message.stream.author
     with peer.home.transaction():
-        journal.open_stream(message.stream, over=message.over)
+        journal.ensure_stream(message.stream, epoch_ended=message.epoch_ended)
         journal.set_damaged(author, name.epoch8, message.stream.audience, name.seq, True)
-        journal.owe_receipt(author)  # also again: the author writes anew only what it hears of
+        journal.schedule_receipt(author)  # also again: the author writes anew only what it hears of
 
 
-def _tell(peer: Context, stuck: dict[str, str]) -> None:
+def _update_blocked_notices(peer: Context, blocked: dict[str, str]) -> None:
     """Who waits for long is told to a person, until it comes."""
     state, now = peer.home.state, peer.clock.wall_ms()
-    known = state.flags("stuck:")
-    if not stuck and not known:
+    known = state.list_suffixes("stuck:")
+    if not blocked and not known:
         return
-    tick = state.number("tick")
+    tick = state.get_int("tick")
     with peer.home.transaction(durable=False):
         for author in known:
-            if author not in stuck:
-                state.forget(f"stuck:{author}")
-                peer.home.concerns.resolve(f"stuck:{author}", now)
-        for author, why in sorted(stuck.items()):
-            since = state.number(f"stuck:{author}") or tick
+            if author not in blocked:
+                state.delete(f"stuck:{author}")
+                peer.home.notices.resolve(f"stuck:{author}", now)
+        for author, why in sorted(blocked.items()):
+            since = state.get_int(f"stuck:{author}") or tick
             state.put(f"stuck:{author}", since)
-            if tick - since >= patient_ticks:
+            if tick - since >= GRACE_TICKS:
                 text = f"a message of {author} waits for its attachments: {why}"
-                peer.home.concerns.open(f"stuck:{author}", "warn", text, _mend(peer, author), now)
+                peer.home.notices.open(
+                    f"stuck:{author}", "warn", text, _describe_fix(peer, author), now
+                )
 
 
-def _mend(peer: Context, author: str) -> str:
+def _describe_fix(peer: Context, author: str) -> str:
     return (
-        f"ask {peer.bare(author)} whether the files are still there; where this home lacks room,"
+        f"ask {peer.short_name(author)} whether the files are still there; where this home lacks room,"
         " raise messages.attachments_mb (`peer config set`)"
     )

@@ -8,41 +8,45 @@ from typing import Any
 from peer.core import version
 from peer.core.context import Context
 from peer.delivery import own_key
-from peer.governance.in_force import heads_in_force
+from peer.governance.in_force import get_heartbeat_heads
 from protocol import canonical, limits, self_signed
-from protocol.self_signed import FeedHead, Heartbeat, Work
+from protocol.self_signed import FeedHead
+from protocol.self_signed import Heartbeat
+from protocol.self_signed import Capacity
 from registry import peer_folder
 
-seen_bytes_max = 2_048  # a page with one item takes 600, one with twenty 2,000
+MAX_WITNESSED_PAGE_BYTES = 2_048  # a page with one item takes 600, one with twenty 2,000
 
 
-def beat(peer: Context, lifecycle: str, *, halted: bool = False) -> int:
+def publish_heartbeat(peer: Context, lifecycle: str, *, halted: bool = False) -> int:
     """Write my heartbeat; returns its seq. Its number is durable before its bytes are shared."""
     state = peer.home.state
     with peer.home.transaction():
-        own_key.check_moved(peer)
-        heartbeat = compose(peer, lifecycle, state.number("beat_seq") + 1, halted)
-        data = self_signed.sign(heartbeat, peer.signer)
+        own_key.require_not_exported(peer)
+        heartbeat = build_heartbeat(peer, lifecycle, state.get_int("beat_seq") + 1, halted)
+        data = self_signed.sign_peer_document(heartbeat, peer.signer)
         state.put_all({"beat_seq": heartbeat.seq, "beat": data})
-    peer_folder.place_heartbeat(peer.share, peer.name, data)
+    peer_folder.write_heartbeat(peer.share, peer.name, data)
     return heartbeat.seq
 
 
-def _seen(peer: Context) -> dict[str, Any] | None:
+def _sample_witnessed_page(peer: Context) -> dict[str, Any] | None:
     """A page of somebody's feed; a hash draws whose, so that no rhythm of ticks leaves one out."""
-    drawn = int.from_bytes(sha256(b"%d" % peer.home.state.number("tick")).digest()[:6])
-    data = peer.home.received.seen(drawn, seen_bytes_max)
+    drawn = int.from_bytes(sha256(b"%d" % peer.home.state.get_int("tick")).digest()[:6])
+    data = peer.home.received.sample_feed_header(drawn, MAX_WITNESSED_PAGE_BYTES)
     return None if data is None else canonical.decode(data)
 
 
-def compose(peer: Context, lifecycle: str, seq: int, halted: bool) -> Heartbeat:
+def build_heartbeat(peer: Context, lifecycle: str, seq: int, halted: bool) -> Heartbeat:
     """The heartbeat numbered `seq`."""
     state, sent = peer.home.state, peer.home.sent
-    head = sent.feed_head()
-    if head and head[0] in (state.text("former_epochs") or ""):
+    head = sent.get_feed_head()
+    if head and head[0] in (state.get_text("former_epochs") or ""):
         head = None  # a reader would look for it under the key that signs this
     feed = head and FeedHead(epoch=head[0], seq=head[1], hash=head[2], floor=head[3])
-    flagged = sorted({peer.bare(a) for a in [*sent.flagged(), *state.flags("mail:")]})
+    flagged = sorted(
+        {peer.short_name(a) for a in [*sent.list_pull_recipients(), *state.list_suffixes("mail:")]}
+    )
     return Heartbeat(
         network=peer.identity.network,
         author=peer.address,
@@ -50,7 +54,7 @@ def compose(peer: Context, lifecycle: str, seq: int, halted: bool) -> Heartbeat:
         epoch=state.epoch,
         earlier_epochs=state.earlier_epochs[-limits.earlier_epochs_max :],
         seq=seq,
-        tick=state.number("tick"),
+        tick=state.get_int("tick"),
         at=peer.clock.wall_ms(),
         next_beat_ms=peer.next_beat_ms,
         lifecycle=lifecycle,
@@ -58,16 +62,16 @@ def compose(peer: Context, lifecycle: str, seq: int, halted: bool) -> Heartbeat:
         software=version.NAME,
         feed=feed,
         mail=tuple(flagged[: limits.mail_flags_max]),
-        heads=heads_in_force(peer),
-        seen=_seen(peer),
-        work=_work(peer),
+        heads=get_heartbeat_heads(peer),
+        seen=_sample_witnessed_page(peer),
+        work=_load_capacity(peer),
     )
 
 
-def _work(peer: Context) -> Work | None:
+def _load_capacity(peer: Context) -> Capacity | None:
     """What was noted of tasks (`peer.tasks.guests`)."""
-    data = peer.home.state.data("work")
+    data = peer.home.state.get_bytes("work")
     if data is None:
         return None
     said = canonical.decode(data)
-    return Work(free=said.pop("free"), **{name: tuple(some) for name, some in said.items()})
+    return Capacity(free=said.pop("free"), **{name: tuple(some) for name, some in said.items()})

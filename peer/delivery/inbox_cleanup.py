@@ -8,30 +8,34 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.core.context import Context
-from peer.core.report import Report
+from peer.core.report import TickReport
 from protocol.errors import ShareError
 from registry import peer_folder
 
 
-def sweep(
-    peer: Context, folder: str, junk: int, is_ours: Callable[[str], bool], report: Report
+def remove_junk_files(
+    peer: Context,
+    folder: str,
+    junk_count: int,
+    is_valid_name: Callable[[str], bool],
+    report: TickReport,
 ) -> None:
     """Clear some of the names that are not ours, where a listing of the folder met many of them."""
     state, key = peer.home.state, f"junk:{folder}"
-    seen = state.data(key)
-    if junk <= peer_folder.junk_max:
+    seen = state.get_bytes(key)
+    if junk_count <= peer_folder.JUNK_THRESHOLD:
         if seen is not None:
             with peer.home.transaction(durable=False):
-                state.forget(key)
+                state.delete(key)
         return
     try:
-        cleared = peer_folder.clear_junk(peer.share, folder, is_ours, seen or b"")
+        cleared = peer_folder.remove_junk(peer.share, folder, is_valid_name, seen or b"")
     except ShareError as error:
-        report.problems.append(f"{folder} is crowded with {junk} odd names: {error}")
+        report.problems.append(f"{folder} is crowded with {junk_count} odd names: {error}")
         return
     with peer.home.transaction(durable=False):
-        state.put(key, cleared.waiting)
+        state.put(key, cleared.pending_hashes)
     report.problems.append(
-        f"{folder} is crowded with {junk} names that are none of the network's;"
-        f" {cleared.names} of them are cleared away, more at the next tick"
+        f"{folder} is crowded with {junk_count} names that are none of the network's;"
+        f" {cleared.removed_count} of them are cleared away, more at the next tick"
     )

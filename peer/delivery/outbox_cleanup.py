@@ -8,28 +8,38 @@ it: a life that was lost with a backup promised it. Nothing goes unseen: the byt
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.core.report import Report
-from peer.governance.in_force import authorization
+from peer.core.report import TickReport
+from peer.governance.in_force import get_authorization
 from protocol.errors import MissingError, OversizedError, RuleError, ShareError, SpecialFileError
-from protocol.page import ALL, Header, Page, erased_by, open_erased, open_page, strike
+from protocol.page import ALL
+from protocol.page import PageHeader
+from protocol.page import Page
+from protocol.page import list_erased_hashes
+from protocol.page import verify_page_allowing_erasures
+from protocol.page import verify_page
+from protocol.page import erase_items
 from registry import outbox
 from registry.layout import PageName
 
 
-def clear(peer: Context, to: str | None, name: PageName, report: Report) -> bool | None:
+def remove_if_foreign_page(
+    peer: Context, recipient: str | None, name: PageName, report: TickReport
+) -> bool | None:
     """Remove a file that is no page of mine for this place: whether it is one (None: who knows).
 
     `to` is a bare name, None for the feed.
     """
-    path = outbox.path(to, name)
+    path = outbox.page_path(recipient, name)
     data = b""
     try:
-        data = outbox.fetch(peer.share, to, name)
+        data = outbox.read_page(peer.share, recipient, name)
         # In the own feed a null is what another life of mine took back.
-        page = (open_page if to is not None else open_erased)(data, peer.identity.network)
-        _check_place(peer, to, name, page.header)
-        if to is None:
-            _hear_erasures(peer, name, page, data)
+        page = (verify_page if recipient is not None else verify_page_allowing_erasures)(
+            data, peer.identity.network
+        )
+        _verify_own_page(peer, recipient, name, page.header)
+        if recipient is None:
+            _apply_own_erasures(peer, name, page, data)
         return True
     except MissingError:
         return False
@@ -40,38 +50,40 @@ def clear(peer: Context, to: str | None, name: PageName, report: Report) -> bool
     except RuleError as error:
         rule = error
     with peer.home.transaction(durable=False):
-        tick = peer.home.state.number("tick")
+        tick = peer.home.state.get_int("tick")
         quarantine, now = peer.home.quarantine, peer.clock.wall_ms()
-        if quarantine.refuse(path, data, rule, tick, now, peer.address) is None:
+        if quarantine.add_unless_incomplete(path, data, rule, tick, now, peer.address) is None:
             return None
     report.quarantined += 1
     report.problems.append(f"{path} is none of mine and goes: {rule}")
     try:
-        outbox.withdraw(peer.share, to, name)
+        outbox.remove_page(peer.share, recipient, name)
     except ShareError as fault:
         report.problems.append(f"{path} cannot be removed: {fault}")
         return None
     return False
 
 
-def _hear_erasures(peer: Context, name: PageName, page: Page, data: bytes) -> None:
+def _apply_own_erasures(peer: Context, name: PageName, page: Page, data: bytes) -> None:
     """What another life of mine took back I take back, too, and offer its pages without that."""
     erasures = peer.home.erasures
-    if fresh := set(erased_by(page)) - erasures.known(peer.address):
+    if fresh := set(list_erased_hashes(page)) - erasures.get_erased_hashes(peer.address):
         with peer.home.transaction():
-            erasures.take_back(peer.address, fresh, peer.home.state.days_lived, mine=True)
-    gone = erasures.known(peer.address).intersection(page.header.items)
-    if gone and (bare := strike(data, peer.address, gone)) != data:
-        outbox.offer(peer.share, None, name, bare)
+            erasures.erase(peer.address, fresh, peer.home.state.age_days, is_local=True)
+    gone = erasures.get_erased_hashes(peer.address).intersection(page.header.items)
+    if gone and (bare := erase_items(data, peer.address, gone)) != data:
+        outbox.publish_page(peer.share, None, name, bare)
 
 
-def _check_place(peer: Context, to: str | None, name: PageName, header: Header) -> None:
-    audience = ALL if to is None else peer.full(to)
+def _verify_own_page(
+    peer: Context, recipient: str | None, name: PageName, header: PageHeader
+) -> None:
+    audience = ALL if recipient is None else peer.full_address(recipient)
     place = (header.author, header.epoch[:8], header.seq, header.audience)
     if place != (peer.address, name.epoch8, name.seq, audience):
         raise RuleError("PAGE-10", f"page {header.seq} of {header.author} lies under another name")
-    member = authorization(peer).member
-    state = None if member is None else member.state_of(header.key)
+    member = get_authorization(peer).member
+    state = None if member is None else member.get_key_state(header.key)
     if state is None:
         raise RuleError("PAGE-11", f"no steward admitted {header.author} with this key")
     if state == "compromised":

@@ -17,16 +17,19 @@ from peer.storage import Home
 from peer.storage.paths import Identity
 from protocol import limits
 from protocol.errors import RuleError, ShareError
-from protocol.page import erased_by, open_erased, open_signed
-from protocol.self_signed import open_heartbeat, open_receipt
+from protocol.page import list_erased_hashes
+from protocol.page import verify_page_allowing_erasures
+from protocol.page import verify_page_header
+from protocol.self_signed import verify_heartbeat
+from protocol.self_signed import verify_receipt
 from registry import layout, outbox
 from registry.share import Share
 
-names_max = 5_000
-PUBLISHED_AGAIN_DAYS = 30
+MAX_LISTED_NAMES = 5_000
+REPUBLISH_DAYS = 30
 
 
-class KnownEpochs(NamedTuple):
+class EpochHistory(NamedTuple):
     """What the shared folder tells of `author`: its epochs, and hashes of what it took back."""
 
     author: str
@@ -34,62 +37,64 @@ class KnownEpochs(NamedTuple):
     erasures: tuple[str, ...]
 
 
-class _Signed(NamedTuple):
+class _EpochClaim(NamedTuple):
     """What a document says of its author's lives: those that are over, and its own."""
 
     earlier: tuple[str, ...]
     epoch: str
 
 
-def known_epochs(share: Share, identity: Identity, keys: Iterable[str] = ()) -> KnownEpochs:
+def load_epoch_history(share: Share, identity: Identity, keys: Iterable[str] = ()) -> EpochHistory:
     """Everything that a new epoch must know of what was signed by the key, and by these others."""
     mine = [replace(identity, key=key) for key in dict.fromkeys([identity.key, *keys])]
-    epochs = [epoch for one in mine for epoch in epochs_on_share(share, one)]
-    erasures = [erased for one in mine for erased in erasures_on_share(share, one)]
-    return KnownEpochs(
+    epochs = [epoch for one in mine for epoch in find_published_epochs(share, one)]
+    erasures = [erased for one in mine for erased in find_published_erasures(share, one)]
+    return EpochHistory(
         identity.address, tuple(dict.fromkeys(epochs)), tuple(dict.fromkeys(erasures))
     )
 
 
-def epochs_on_share(share: Share, identity: Identity) -> tuple[str, ...]:
+def find_published_epochs(share: Share, identity: Identity) -> tuple[str, ...]:
     """Epochs that the key has begun, each once; those that are over for longest come first."""
-    signed = _signed(share, identity)
+    signed = _collect_epoch_claims(share, identity)
     return tuple(dict.fromkeys(one for earlier, epoch in signed for one in (*earlier, epoch)))
 
 
-def lives_on_share(share: Share, identity: Identity) -> int:
+def count_active_epochs(share: Share, identity: Identity) -> int:
     """How many go on with the key: epochs that none of its heartbeats and receipts calls over."""
-    signed = _signed(share, identity)
+    signed = _collect_epoch_claims(share, identity)
     epochs = {epoch for _, epoch in signed}
     going = epochs.difference(*(earlier for earlier, _ in signed))
     return len(going or epochs)  # where each calls the other over, there are two
 
 
-def erasures_on_share(share: Share, identity: Identity) -> tuple[str, ...]:
+def find_published_erasures(share: Share, identity: Identity) -> tuple[str, ...]:
     """Hashes of what the key took back, as far as its feed still says so."""
     found: list[str] = []
     try:
-        pages = outbox.pages(share, identity.name, None)
+        pages = outbox.list_pages(share, identity.name, None)
     except ShareError:
         return ()
     for name in pages:
         try:
-            page = open_erased(outbox.fetch(share, None, name), identity.network)
+            page = verify_page_allowing_erasures(
+                outbox.read_page(share, None, name), identity.network
+            )
         except (ShareError, RuleError):
             continue
         if (page.header.key, page.header.author) == (identity.key, identity.address):
-            found += erased_by(page)
+            found += list_erased_hashes(page)
     return tuple(dict.fromkeys(found))
 
 
-def begin_epoch(
+def start_new_epoch(
     home: Home,
-    lives: KnownEpochs,
+    history: EpochHistory,
     clock: Clock,
     entropy: Entropy,
     *,
     key: str | None = None,
-    published_days: int = PUBLISHED_AGAIN_DAYS,
+    republish_days: int = REPUBLISH_DAYS,
 ) -> tuple[str, int]:
     """A new epoch of a sound home; those of `lives` are over: (epoch, how many items wait again).
 
@@ -97,79 +102,79 @@ def begin_epoch(
     `published_days` is published again.
     """
     with home.transaction():
-        day = home.state.days_lived
-        if (current := home.state.text("epoch")) is not None:
-            home.receipts.doubt(current, home.state.number("lived_ms"))
-        epoch = home.state.begin_epoch(entropy.draw, lives.epochs)
-        home.erasures.take_back(lives.author, lives.erasures, day, mine=True)
+        day = home.state.age_days
+        if (current := home.state.get_text("epoch")) is not None:
+            home.receipts.reopen_unproven(current, home.state.get_int("lived_ms"))
+        epoch = home.state.begin_epoch(entropy.random_bytes, history.epochs)
+        home.erasures.erase(history.author, history.erasures, day, is_local=True)
         home.sent.end_streams()
-        again = home.sent.queue_again(home.state.earlier_epochs)
-        again += home.sent.publish_again(home.retention.until(day - published_days).item)
+        again = home.sent.requeue_ended_epochs(home.state.earlier_epochs)
+        again += home.sent.requeue_published(home.retention.get_cutoff(day - republish_days).item)
         home.state.put("greet", 1)
         if key is not None:
             former = " ".join(home.state.earlier_epochs)
             home.state.put_all({"key": key, "former_epochs": former, "unsettled": 1})
-            home.state.forget("code")  # the key that came in one signs no more
-            home.concerns.resolve("rekey", clock.wall_ms())
+            home.state.delete("code")  # the key that came in one signs no more
+            home.notices.resolve("rekey", clock.wall_ms())
         for name in ("paused", "beat", "moved"):
-            home.state.forget(name)
-        home.concerns.resolve("paused", clock.wall_ms())
-        home.concerns.resolve_like("claim:", clock.wall_ms())
-        home.concerns.resolve_like("refused:", clock.wall_ms())
+            home.state.delete(name)
+        home.notices.resolve("paused", clock.wall_ms())
+        home.notices.resolve_prefix("claim:", clock.wall_ms())
+        home.notices.resolve_prefix("refused:", clock.wall_ms())
     return epoch, again
 
 
-def _signed(share: Share, identity: Identity) -> list[_Signed]:
-    pages, receipts = _of_pages(share, identity), _of_receipts(share, identity)
-    return [*pages, *receipts, *_of_heartbeat(share, identity)]
+def _collect_epoch_claims(share: Share, identity: Identity) -> list[_EpochClaim]:
+    pages, receipts = _read_page_claims(share, identity), _read_receipt_claims(share, identity)
+    return [*pages, *receipts, *_read_heartbeat_claims(share, identity)]
 
 
-def _of_heartbeat(share: Share, identity: Identity) -> list[_Signed]:
+def _read_heartbeat_claims(share: Share, identity: Identity) -> list[_EpochClaim]:
     try:
-        data = share.read(layout.heartbeat(identity.name), limits.document_bytes_max)
-        beat = open_heartbeat(data, identity.network, identity.address)
+        data = share.read(layout.heartbeat_path(identity.name), limits.document_bytes_max)
+        beat = verify_heartbeat(data, identity.network, identity.address)
     except (ShareError, RuleError):
         return []
-    return [_Signed(beat.earlier_epochs, beat.epoch)] if beat.key == identity.key else []
+    return [_EpochClaim(beat.earlier_epochs, beat.epoch)] if beat.key == identity.key else []
 
 
-def _of_receipts(share: Share, identity: Identity) -> Iterator[_Signed]:
-    folder = layout.receipts(identity.name, identity.cluster)
-    for name in _names(share, folder):
+def _read_receipt_claims(share: Share, identity: Identity) -> Iterator[_EpochClaim]:
+    folder = layout.receipts_folder(identity.name, identity.cluster)
+    for name in _list_names(share, folder):
         author = name.removesuffix(".json")
         try:
             data = share.read(f"{folder}/{name}", limits.document_bytes_max)
-            receipt = open_receipt(
+            receipt = verify_receipt(
                 data, identity.network, identity.address, f"{author}@{identity.cluster}"
             )
         except (ShareError, RuleError):
             continue
         if receipt.key == identity.key:
-            yield _Signed(receipt.earlier_epochs, receipt.reader_epoch)
+            yield _EpochClaim(receipt.earlier_epochs, receipt.reader_epoch)
 
 
-def _of_pages(share: Share, identity: Identity) -> Iterator[_Signed]:
-    mail = _names(share, f"{layout.peer_folder(identity.name)}/outbox/mail")
+def _read_page_claims(share: Share, identity: Identity) -> Iterator[_EpochClaim]:
+    mail = _list_names(share, f"{layout.peer_folder(identity.name)}/outbox/mail")
     for to in (None, *mail):
         seen: set[str] = set()
         try:
-            pages = outbox.pages(share, identity.name, to)
+            pages = outbox.list_pages(share, identity.name, to)
         except ShareError:
             continue
         for page in pages:
             if page.epoch8 in seen:
                 continue
             try:
-                header = open_signed(outbox.fetch(share, to, page), identity.network)
+                header = verify_page_header(outbox.read_page(share, to, page), identity.network)
             except (ShareError, RuleError):
                 continue
             if header.key == identity.key and header.author == identity.address:
                 seen.add(page.epoch8)
-                yield _Signed((), header.epoch)
+                yield _EpochClaim((), header.epoch)
 
 
-def _names(share: Share, folder: str) -> list[str]:
+def _list_names(share: Share, folder: str) -> list[str]:
     try:
-        return share.names(folder, names_max)
+        return share.list_names(folder, MAX_LISTED_NAMES)
     except ShareError:
         return []

@@ -14,35 +14,44 @@ import tempfile
 
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.programs import find_program
-from peer.demo.narrator import Narrator, Say
-from peer.demo.stage import CLUSTER, NEWCOMER, PEERS, STEWARD, PlayedClock, Stage
-from peer.demo.story import EARLY_MS, STORY_MS, Said, Story
+from peer.demo.narrator import Narrator
+from peer.demo.narrator import PrintLine
+from peer.demo.stage import CLUSTER
+from peer.demo.stage import NEWCOMER
+from peer.demo.stage import PEERS
+from peer.demo.stage import STEWARD
+from peer.demo.stage import OffsetClock
+from peer.demo.stage import DemoNetwork
+from peer.demo.story import ROUND_LEAD_MS
+from peer.demo.story import SCRIPT_DURATION_MS
+from peer.demo.story import ItemSent
+from peer.demo.story import DemoScript
 from protocol.errors import UsageError
 
 
-def run(path: str | None, say: Say) -> int:
+def run_demo(path: str | None, print_line: PrintLine) -> int:
     """Play the demo in a new or empty folder (None: a temporary one that stays); returns 0.
 
     UsageError where the folder holds something or cannot be made.
     """
-    folder = fresh_folder(path)
+    folder = prepare_empty_folder(path)
     home, share = os.path.join(folder, "home"), os.path.join(folder, "share")
-    clock = PlayedClock(SystemClock(), STORY_MS + EARLY_MS)
-    stage = Stage(home, share, clock, lambda name: SystemEntropy(), lambda name: None)
+    clock = OffsetClock(SystemClock(), SCRIPT_DURATION_MS + ROUND_LEAD_MS)
+    stage = DemoNetwork(home, share, clock, lambda name: SystemEntropy(), lambda name: None)
     try:
-        _introduce(stage, folder, say)
-        narrator = Narrator(stage, say)
-        story = Story(stage, narrator.hear)
-        story.until_last_round()
-        story.last_round()
-        narrator.sum_up()
-        _where_next(stage, narrator.question(), say)
+        _print_introduction(stage, folder, print_line)
+        narrator = Narrator(stage, print_line)
+        story = DemoScript(stage, narrator.print_event)
+        story.run_until_last_round()
+        story.run_last_round()
+        narrator.print_summary()
+        _print_next_steps(stage, narrator.get_first_question(), print_line)
     finally:
         stage.close()
     return 0
 
 
-def fresh_folder(path: str | None) -> str:
+def prepare_empty_folder(path: str | None) -> str:
     """The full path of a new or empty folder, None: a temporary one; UsageError else."""
     try:
         if path is None:
@@ -58,24 +67,28 @@ def fresh_folder(path: str | None) -> str:
     return os.path.abspath(path)
 
 
-def _introduce(stage: Stage, folder: str, say: Say) -> None:
-    say("A day of five peers that share nothing but a folder, in fast motion: a round of ticks")
-    say("every six hours, the last one now. No server runs, and every line really happened.")
-    say("")
-    say(f"{STEWARD} founds the network {CLUSTER} (root {stage.root}).")
+def _print_introduction(network: DemoNetwork, folder: str, print_line: PrintLine) -> None:
+    print_line(
+        "A day of five peers that share nothing but a folder, in fast motion: a round of ticks"
+    )
+    print_line("every six hours, the last one now. No server runs, and every line really happened.")
+    print_line("")
+    print_line(f"{STEWARD} founds the network {CLUSTER} (root {network.root}).")
     first = [name for name in PEERS if name != NEWCOMER]
-    say(f"{', '.join(first[:-1])} and {first[-1]} join; {STEWARD} admits each by its fingerprint.")
-    say(f"All of it stays in {folder}: share/ is what they share, home/ is private.")
+    print_line(
+        f"{', '.join(first[:-1])} and {first[-1]} join; {STEWARD} admits each by its fingerprint."
+    )
+    print_line(f"All of it stays in {folder}: share/ is what they share, home/ is private.")
 
 
-def _where_next(stage: Stage, asked: Said, say: Say) -> None:
-    call, home = program(), shlex.quote(stage.home)
-    say("")
-    say("Where to look next; the ticks wake scout, too, and bring it what core wrote")
+def _print_next_steps(network: DemoNetwork, question: ItemSent, print_line: PrintLine) -> None:
+    call, home = get_peer_command(), shlex.quote(network.home)
+    print_line("")
+    print_line("Where to look next; the ticks wake scout, too, and bring it what core wrote")
     for command, name in (
         ("inbox", "core"),
-        (f"thread {asked.id[:8]}", asked.author),
-        (f"trace {asked.id[:8]}", asked.author),
+        (f"thread {question.id[:8]}", question.author),
+        (f"trace {question.id[:8]}", question.author),
         ("knowledge list drives", "core"),
         ("quarantine list", "core"),
         ("tick --all", None),
@@ -83,10 +96,10 @@ def _where_next(stage: Stage, asked: Said, say: Say) -> None:
         ("peers", "warden"),
     ):
         who = "" if name is None else f" --as {name}"
-        say(f"  {call} {command} --home {home}{who}")
+        print_line(f"  {call} {command} --home {home}{who}")
 
 
-def program() -> str:
+def get_peer_command() -> str:
     """How to call this program again from the shell that called it now."""
     called = sys.argv[0]
     name = os.path.basename(called)

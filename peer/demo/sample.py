@@ -31,16 +31,22 @@ import tempfile
 from collections.abc import Sequence
 from dataclasses import replace
 
-from peer.demo.stage import STEWARD, PlayedClock, Stage
-from peer.demo.story import EARLY_MS, STORY_MS, Story
-from peer.storage.paths import Part, identities, save_identity
+from peer.demo.stage import STEWARD
+from peer.demo.stage import OffsetClock
+from peer.demo.stage import DemoNetwork
+from peer.demo.story import ROUND_LEAD_MS
+from peer.demo.story import SCRIPT_DURATION_MS
+from peer.demo.story import DemoScript
+from peer.storage.paths import IdentityRole
+from peer.storage.paths import list_identities
+from peer.storage.paths import save_identity
 from protocol.errors import SomaError, UsageError
 from protocol.signing import Signer
 from registry import layout
 
 FOLDER = "sample_network"
-ENDS_MS = 1_775_822_400_000  # 2026-04-10T12:00:00Z
-PARTS: tuple[Part, ...] = ("peers", "stewards")
+END_TIME_MS = 1_775_822_400_000  # 2026-04-10T12:00:00Z
+PARTS: tuple[IdentityRole, ...] = ("peers", "stewards")
 
 
 class StoppedClock:
@@ -48,25 +54,25 @@ class StoppedClock:
 
     def wall_ms(self) -> int:
         """See `Clock.wall_ms`."""
-        return ENDS_MS
+        return END_TIME_MS
 
     def monotonic_ms(self) -> int:
         """See `Clock.monotonic_ms`."""
-        return STORY_MS + EARLY_MS
+        return SCRIPT_DURATION_MS + ROUND_LEAD_MS
 
-    def boot(self) -> str:
+    def boot_id(self) -> str:
         """See `Clock.boot`."""
         return "sample"
 
 
-class CountedChance:
+class DeterministicEntropy:
     """Bytes that look random and are the hashes of a name and a count."""
 
     def __init__(self, name: str) -> None:
         self._name = name
         self._drawn = 0
 
-    def draw(self, size: int) -> bytes:
+    def random_bytes(self, size: int) -> bytes:
         """See `Entropy.draw`; each call begins a new block."""
         data = b""
         while len(data) < size:
@@ -75,7 +81,7 @@ class CountedChance:
         return data[:size]
 
 
-def demo_seed(name: str) -> bytes:
+def derive_demo_seed(name: str) -> bytes:
     """The demo key of a name: no secret, so never a key of anything but the sample."""
     return hashlib.sha256(f"soma demo key {name}".encode()).digest()
 
@@ -84,7 +90,7 @@ def write_share(folder: str) -> None:
     """Make `folder` the sample share; UsageError where something else stands there."""
     _check_replaceable(folder)
     with tempfile.TemporaryDirectory(prefix="soma-sample-") as scratch:
-        _home, share = _play(scratch)
+        _home, share = _run_script(scratch)
         if os.path.isdir(folder):
             shutil.rmtree(folder)
         shutil.copytree(share, folder)
@@ -98,22 +104,22 @@ def write_home(home: str, copy: str) -> None:
     if os.path.lexists(home) and (not os.path.isdir(home) or os.listdir(home)):
         raise UsageError(f"{home} is not empty; name a new folder for the home")
     with tempfile.TemporaryDirectory(prefix="soma-sample-") as scratch:
-        made, share = _play(scratch)
-        if _marker(copy) != _marker(share):
+        made, share = _run_script(scratch)
+        if _read_marker(copy) != _read_marker(share):
             raise UsageError(f"{copy} is no copy of the sample; run `cp -r {FOLDER} {copy}` first")
         for part in PARTS:
-            for _, identity in identities(made, part):
+            for _, identity in list_identities(made, part):
                 save_identity(made, part, replace(identity, share=os.path.abspath(copy)))
         shutil.copytree(made, home, dirs_exist_ok=True)
 
 
-def _play(scratch: str) -> tuple[str, str]:
+def _run_script(scratch: str) -> tuple[str, str]:
     """The story up to its last round, below `scratch`; returns (home, share)."""
     home, share = os.path.join(scratch, "home"), os.path.join(scratch, "share")
-    clock = PlayedClock(StoppedClock(), STORY_MS + EARLY_MS)
-    stage = Stage(home, share, clock, CountedChance, demo_seed)
+    clock = OffsetClock(StoppedClock(), SCRIPT_DURATION_MS + ROUND_LEAD_MS)
+    stage = DemoNetwork(home, share, clock, DeterministicEntropy, derive_demo_seed)
     try:
-        Story(stage, lambda event: None).until_last_round()
+        DemoScript(stage, lambda event: None).run_until_last_round()
     finally:
         stage.close()
     return home, share
@@ -123,11 +129,13 @@ def _check_replaceable(folder: str) -> None:
     """Only an empty folder, or a sample (of whatever version), is ever replaced."""
     if not os.path.lexists(folder) or (os.path.isdir(folder) and not os.listdir(folder)):
         return
-    if os.path.islink(folder) or Signer(demo_seed(STEWARD)).key.encode() not in _marker(folder):
+    if os.path.islink(folder) or Signer(derive_demo_seed(STEWARD)).key.encode() not in _read_marker(
+        folder
+    ):
         raise UsageError(f"{folder} holds something that is no sample; name a new folder")
 
 
-def _marker(folder: str) -> bytes:
+def _read_marker(folder: str) -> bytes:
     try:
         with open(os.path.join(folder, layout.MARKER), "rb") as file:
             return file.read()

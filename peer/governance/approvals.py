@@ -16,77 +16,81 @@ import hashlib
 from typing import TYPE_CHECKING
 
 from peer.core.context import Context
-from peer.governance.in_force import Authorization, authorization
-from peer.governance.policy import Permit, has_room, is_news, judge, rules
+from peer.governance.in_force import Authorization
+from peer.governance.in_force import get_authorization
+from peer.governance.policy import PolicyDecision
+from peer.governance.policy import is_within_auto_send_limit
+from peer.governance.policy import have_rules_changed
+from peer.governance.policy import evaluate_policy
+from peer.governance.policy import get_rules_hash
 from protocol import DAY_MS, canonical, limits, wire
-from protocol.governance.in_force import RUN
-from protocol.messages import (
-    Attachment,
-    Body,
-    Encrypted,
-    Head,
-    Item,
-    Request,
-    Task,
-    compose,
-    item_hash,
-    stored_item,
-)
+from protocol.governance.in_force import RUN_EFFECT
+from protocol.messages import Attachment
+from protocol.messages import Body
+from protocol.messages import Encrypted
+from protocol.messages import ItemHead
+from protocol.messages import Item
+from protocol.messages import Request
+from protocol.messages import TaskOffer
+from protocol.messages import build_item
+from protocol.messages import item_hash
+from protocol.messages import load_stored_item
 from protocol.page import ALL
 
 if TYPE_CHECKING:
-    from peer.storage.approvals import Approval, Unpaged
+    from peer.storage.approvals import ApprovalRecord
+    from peer.storage.approvals import UnpagedItem
     from protocol.effect import Publish, Send
 
-term_days = 7
-open_max = 100
+REQUEST_TTL_DAYS = 7
+MAX_OPEN_REQUESTS = 100
 
-_STALE = "approvals-stale"
+_STALE_NOTICE_KEY = "approvals-stale"
 
 
-def refusal(peer: Context, items: list[Item]) -> str | None:
+def find_refusal_reason(peer: Context, items: list[Item]) -> str | None:
     """Why these cannot be asked for; None: they can."""
     if any(len(item.data) > limits.asked_bytes_max for item in items):
         return f"an item of over {limits.asked_bytes_max} bytes fits in no request; shorten it"
-    if is_full(peer, len(items)):
-        return f"{open_max} items wait for a yes already; `peer approvals` lists them"
+    if is_request_queue_full(peer, len(items)):
+        return f"{MAX_OPEN_REQUESTS} items wait for a yes already; `peer approvals` lists them"
     return None
 
 
-def is_full(peer: Context, more: int) -> bool:
+def is_request_queue_full(peer: Context, additional: int) -> bool:
     """Whether so many wait for a yes that so many more cannot: only a human changes that."""
-    return len(peer.home.approvals.open()) + more > open_max
+    return len(peer.home.approvals.list_open()) + additional > MAX_OPEN_REQUESTS
 
 
-def keep_request(
-    peer: Context, item: Item, audience: str, permit: Permit, *,
+def hold_for_approval(
+    peer: Context, item: Item, audience: str, decision: PolicyDecision, *,
     due_ms: int | None = None, cause: str | None = None,
 ) -> None:  # fmt: skip
     """Keep an item that needs a yes, and remember to ask for it; inside a transaction."""
     peer.home.sent.add([item], audience, peer.clock.wall_ms(), due_ms=due_ms, state="asked")
-    _ask(peer, item.id, item.data, audience, permit, due_ms, cause)
+    _create_request(peer, item.id, item.data, audience, decision, due_ms, cause)
 
 
-def _ask(
-    peer: Context, item: str, data: bytes, audience: str, permit: Permit, due_ms: int | None,
+def _create_request(
+    peer: Context, item_id: str, data: bytes, audience: str, decision: PolicyDecision, due_ms: int | None,
     cause: str | None,
-) -> Approval:  # fmt: skip
-    from protocol.governance.request import asked_hash
+) -> ApprovalRecord:  # fmt: skip
+    from protocol.governance.request import compute_request_hash
 
-    now, end = peer.clock.wall_ms(), peer.lived_ms + term_days * DAY_MS
+    now, end = peer.clock.wall_ms(), peer.age_ms + REQUEST_TTL_DAYS * DAY_MS
     term = min(end, end if due_ms is None else due_ms)
-    digest = asked_hash(peer.identity.network, peer.address, audience, item_hash(data))
-    until = now + term - peer.lived_ms
-    from peer.storage.approvals import Approval
+    digest = compute_request_hash(peer.identity.network, peer.address, audience, item_hash(data))
+    until = now + term - peer.age_ms
+    from peer.storage.approvals import ApprovalRecord
 
-    ask = Approval(
-        item, digest, permit.effect, audience, permit.kind, permit.rule, now, until, term
+    ask = ApprovalRecord(
+        item_id, digest, decision.effect, audience, decision.kind, decision.rule, now, until, term
     )
     peer.home.approvals.add(ask, cause)
     return ask
 
 
-def cause_of(effect: Send | Publish, item: Item) -> str:
+def hash_cause(effect: Send | Publish, item: Item) -> str:
     """What wanted an item, as one hash: the same effect for the same item is asked for once."""
     said = {
         "audience": getattr(effect, "to", ALL),
@@ -94,33 +98,36 @@ def cause_of(effect: Send | Publish, item: Item) -> str:
         "item": item.id,
         "kind": effect.body.kind,
     }
-    return hashlib.sha256(canonical.reencode(said)).hexdigest()
+    return hashlib.sha256(canonical.encode_unchecked(said)).hexdigest()
 
 
-def send_requests(peer: Context) -> set[str]:
+def send_approval_requests(peer: Context) -> set[str]:
     """Ask every mailbox for what it was not asked for yet; inside a transaction.
 
     Returns the mailboxes that are asked now. Where there is no mailbox a person is told.
     """
-    asks, mailboxes = peer.home.approvals.open(), authorization(peer).mailboxes
-    alone = not mailboxes and not authorization(peer).is_mailbox
-    _tell_of_no_mailbox(peer, len(asks) if alone else 0)
-    told, asked = peer.home.approvals.told() if asks else set(), set[str]()
+    asks, mailboxes = peer.home.approvals.list_open(), get_authorization(peer).mailboxes
+    alone = not mailboxes and not get_authorization(peer).is_mailbox
+    _update_no_mailbox_notice(peer, len(asks) if alone else 0)
+    told, asked = peer.home.approvals.list_notified() if asks else set(), set[str]()
     for ask in asks:
-        for mailbox in map(peer.full, mailboxes):
-            if (ask.item, mailbox) in told or not has_room(peer, mailbox):
+        for mailbox in map(peer.full_address, mailboxes):
+            if (ask.item, mailbox) in told or not is_within_auto_send_limit(peer, mailbox):
                 continue
-            peer.home.sent.add([_message(peer, ask)], mailbox, peer.clock.wall_ms())
-            peer.home.approvals.tell(ask.item, mailbox)
+            peer.home.sent.add([_compose_request(peer, ask)], mailbox, peer.clock.wall_ms())
+            peer.home.approvals.mark_notified(ask.item, mailbox)
             asked.add(mailbox)
     return asked
 
 
-def _message(peer: Context, ask: Approval) -> Item:
-    stored = peer.home.messages.get(ask.item)
+def _compose_request(peer: Context, request: ApprovalRecord) -> Item:
+    stored = peer.home.messages.get(request.item)
     item = canonical.decode(stored.data)
     return compose_automatic(
-        peer, Request(audience=ask.audience, item=item, rule=ask.rule[:500], until=ask.until)
+        peer,
+        Request(
+            audience=request.audience, item=item, rule=request.rule[:500], until=request.deadline_ms
+        ),
     )
 
 
@@ -128,25 +135,25 @@ def compose_automatic(
     peer: Context, body: Body, priority: int = 1, attachments: tuple[Attachment, ...] = ()
 ) -> Item:  # fmt: skip
     """An item that nobody typed and nothing caused: to stewards more urgent than others are."""
-    head = Head(
+    head = ItemHead(
         author=peer.address,
         kind=body.kind,
-        salt=canonical.b32(peer.entropy.draw(16)),
+        salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
         at=peer.clock.wall_ms(),
         auto=True,
         priority=priority,
         attachments=attachments,
     )
-    return compose(head, body)
+    return build_item(head, body)
 
 
-def _tell_of_no_mailbox(peer: Context, waiting: int) -> None:
-    concerns, now = peer.home.concerns, peer.clock.wall_ms()
-    if not waiting:
+def _update_no_mailbox_notice(peer: Context, pending_count: int) -> None:
+    concerns, now = peer.home.notices, peer.clock.wall_ms()
+    if not pending_count:
         concerns.resolve("no-mailbox", now)
         return
-    count = "an item waits" if waiting == 1 else f"{waiting} items wait"
-    concerns.renew(
+    count = "an item waits" if pending_count == 1 else f"{pending_count} items wait"
+    concerns.open_or_update(
         "no-mailbox",
         "human",
         f"{count} for a steward's yes, and no steward has a mailbox here",
@@ -160,63 +167,68 @@ def apply_decisions(peer: Context) -> None:
 
     Whoever forms a page calls it first, so that nothing is signed under rules of yesterday.
     """
-    if not is_news(peer):
+    if not have_rules_changed(peer):
         return
-    holds = authorization(peer)
-    for ask in peer.home.approvals.left():
-        _answer(peer, holds, ask)
-    for item in peer.home.approvals.unpaged():
-        _judge_again(peer, item)
-    peer.home.state.put("rules", rules(peer))
+    holds = get_authorization(peer)
+    for ask in peer.home.approvals.list_unfinished():
+        _apply_decision(peer, holds, ask)
+    for item in peer.home.approvals.list_unpaged():
+        _reevaluate_queued_item(peer, item)
+    peer.home.state.put("rules", get_rules_hash(peer))
 
 
-def _answer(peer: Context, holds: Authorization, ask: Approval) -> None:
+def _apply_decision(peer: Context, auth: Authorization, request: ApprovalRecord) -> None:
     """What decisions and charters say now of something that was asked for."""
-    now, said = peer.clock.wall_ms(), holds.decided(ask.hash, peer.address)
+    now, said = peer.clock.wall_ms(), auth.get_decision(request.hash, peer.address)
     if said is not None and said.decision == "deny":
-        peer.home.approvals.drop(ask.item, "denied", said.because, now)
+        peer.home.approvals.drop_item(request.item, "denied", said.because, now)
         why = f": {said.because}" if said.because else ""
-        _tell(peer, ask, f"a steward said no{why}")
+        _report_rejection(peer, request, f"a steward said no{why}")
         return
     in_time = said is not None and (said.until is None or now < said.until)
-    if ask.effect == RUN:  # which is judged again when it begins
+    if request.effect == RUN_EFFECT:  # which is judged again when it begins
         if in_time:
-            peer.home.approvals.drop(ask.item, "approved", "", now)
-            peer.home.tasks.allow(_task(peer, ask), now)
+            peer.home.approvals.drop_item(request.item, "approved", "", now)
+            peer.home.tasks.approve(_get_task_id(peer, request), now)
         return
-    permit = judge(peer, _kinds(peer, peer.home.messages.get(ask.item).data), ask.audience)
+    permit = evaluate_policy(
+        peer, _get_policy_kinds(peer, peer.home.messages.get(request.item).data), request.audience
+    )
     if permit.verdict == "forbidden":
-        peer.home.approvals.drop(ask.item, "forbidden", permit.rule, now)
-        peer.home.approvals.count("forbidden", permit.effect, permit.kind)
-        _tell(peer, ask, permit.rule)
-    elif ask.state == "open" and in_time and peer.home.approvals.release(ask.item, now):
-        _remember(peer, ask)
+        peer.home.approvals.drop_item(request.item, "forbidden", permit.rule, now)
+        peer.home.approvals.count_action("forbidden", permit.effect, permit.kind)
+        _report_rejection(peer, request, permit.rule)
+    elif request.state == "open" and in_time and peer.home.approvals.approve(request.item, now):
+        _store_published_knowledge(peer, request)
 
 
-def _task(peer: Context, ask: Approval) -> str:
+def _get_task_id(peer: Context, request: ApprovalRecord) -> str:
     """The id of the task that something asks to run."""
-    body = stored_item(peer.home.messages.get(ask.item).data, understood=True).body
-    assert isinstance(body, Task)
+    body = load_stored_item(peer.home.messages.get(request.item).data, understood=True).body
+    assert isinstance(body, TaskOffer)
     return body.task
 
 
-def _remember(peer: Context, ask: Approval) -> None:
+def _store_published_knowledge(peer: Context, request: ApprovalRecord) -> None:
     """My own insights answer questions, from when they are published on."""
     from peer.storage import remember
 
-    item = stored_item(peer.home.messages.get(ask.item).data, understood=True)
-    remember.keep_knowledge(peer, item, ask.audience)
+    item = load_stored_item(peer.home.messages.get(request.item).data, understood=True)
+    remember.ingest_knowledge(peer, item, request.audience)
 
 
-def _judge_again(peer: Context, item: Unpaged) -> None:
+def _reevaluate_queued_item(peer: Context, item: UnpagedItem) -> None:
     """What waits for its first page, by the rules of now."""
     if peer.home.approvals.is_approved(item.id):
         return
-    permit, now = judge(peer, _kinds(peer, item.data), item.audience), peer.clock.wall_ms()
+    permit, now = (
+        evaluate_policy(peer, _get_policy_kinds(peer, item.data), item.audience),
+        peer.clock.wall_ms(),
+    )
     if permit.verdict == "forbidden":
-        peer.home.approvals.drop(item.id, "forbidden", permit.rule, now)
-        peer.home.approvals.count("forbidden", permit.effect, permit.kind)
-        peer.home.concerns.renew(
+        peer.home.approvals.drop_item(item.id, "forbidden", permit.rule, now)
+        peer.home.approvals.count_action("forbidden", permit.effect, permit.kind)
+        peer.home.notices.open_or_update(
             f"item:forbidden:{permit.effect}:{permit.kind}",
             "warn",
             f"what waited was not sent any more, last {item.id[:8]}: {permit.rule}",
@@ -224,59 +236,63 @@ def _judge_again(peer: Context, item: Unpaged) -> None:
             now,
         )
     elif permit.verdict == "approve" or _is_denied(peer, item):
-        peer.home.approvals.hold(item.id)
-        ask = _ask(peer, item.id, item.data, item.audience, permit, item.due_ms, None)
+        peer.home.approvals.hold_item(item.id)
+        ask = _create_request(peer, item.id, item.data, item.audience, permit, item.due_ms, None)
         if _is_denied(peer, item):
-            _answer(peer, authorization(peer), ask)
+            _apply_decision(peer, get_authorization(peer), ask)
 
 
-def _is_denied(peer: Context, item: Unpaged) -> bool:
+def _is_denied(peer: Context, item: UnpagedItem) -> bool:
     """ASK-5: a restored home may have forgotten that it asked, and the no holds all the same."""
-    from protocol.governance.request import asked_hash
+    from protocol.governance.request import compute_request_hash
 
-    digest = asked_hash(peer.identity.network, peer.address, item.audience, item_hash(item.data))
-    said = authorization(peer).decided(digest, peer.address)
+    digest = compute_request_hash(
+        peer.identity.network, peer.address, item.audience, item_hash(item.data)
+    )
+    said = get_authorization(peer).get_decision(digest, peer.address)
     return said is not None and said.decision == "deny"
 
 
-def _kinds(peer: Context, data: bytes) -> list[str]:
+def _get_policy_kinds(peer: Context, data: bytes) -> list[str]:
     """What policy is asked about: the kind, and of what I encrypted also that of what is in it."""
-    from protocol.encryption import read_plain
+    from protocol.encryption import parse_plaintext
 
-    stored = stored_item(data, understood=True)
+    stored = load_stored_item(data, understood=True)
     if stored.head.kind != Encrypted.kind:
         return [stored.head.kind]
-    plain = peer.home.attachments.plain(stored.id)
-    opened = None if plain is None else read_plain(stored, plain)
+    plain = peer.home.attachments.get_plaintext(stored.id)
+    opened = None if plain is None else parse_plaintext(stored, plain)
     return [Encrypted.kind] if opened is None else [Encrypted.kind, opened.item.head.kind]
 
 
 def expire_requests(peer: Context) -> None:
     """What nobody answered in its term waits no more, nor what was stopped; in a transaction."""
-    for ask in peer.home.approvals.open():
+    for ask in peer.home.approvals.list_open():
         now = peer.clock.wall_ms()
-        if ask.effect == RUN and not peer.home.tasks.is_held(task := _task(peer, ask)):
-            peer.home.approvals.drop(ask.item, "withdrawn", "", now)
-            peer.home.tasks.allow(task, now)  # should somebody try it again, that asks again
-        elif ask.due_ms <= peer.lived_ms:
-            peer.home.approvals.drop(ask.item, "lapsed", "", now)
-            _tell(peer, ask, "no steward answered in time")
+        if ask.effect == RUN_EFFECT and not peer.home.tasks.is_awaiting_approval(
+            task := _get_task_id(peer, ask)
+        ):
+            peer.home.approvals.drop_item(ask.item, "withdrawn", "", now)
+            peer.home.tasks.approve(task, now)  # should somebody try it again, that asks again
+        elif ask.due_ms <= peer.age_ms:
+            peer.home.approvals.drop_item(ask.item, "lapsed", "", now)
+            _report_rejection(peer, ask, "no steward answered in time")
 
 
 def report_unanswered(peer: Context) -> None:
     """A person is told of what nobody answered for a day that this home lived; so are stewards."""
-    early = peer.lived_ms + (term_days - 1) * DAY_MS
-    waiting = [ask for ask in peer.home.approvals.open() if ask.due_ms <= early]
-    if len(waiting) == peer.home.state.number("stale_asks"):
+    early = peer.age_ms + (REQUEST_TTL_DAYS - 1) * DAY_MS
+    waiting = [ask for ask in peer.home.approvals.list_open() if ask.due_ms <= early]
+    if len(waiting) == peer.home.state.get_int("stale_asks"):
         return
     now = peer.clock.wall_ms()
     peer.home.state.put("stale_asks", len(waiting))
     if not waiting:
-        peer.home.concerns.resolve(_STALE, now)
+        peer.home.notices.resolve(_STALE_NOTICE_KEY, now)
         return
     count = "an item has" if len(waiting) == 1 else f"{len(waiting)} items have"
-    peer.home.concerns.renew(
-        _STALE,
+    peer.home.notices.open_or_update(
+        _STALE_NOTICE_KEY,
         "human",
         f"{count} waited for a steward's yes for a day or longer, first {waiting[0].item[:8]}",
         f"a steward: `peer approvals`, then `peer approve {waiting[0].item[:8]}` or `peer deny`",
@@ -284,15 +300,15 @@ def report_unanswered(peer: Context) -> None:
     )
 
 
-def _tell(peer: Context, ask: Approval, why: str) -> None:
-    short = ask.item[:8]
-    if ask.effect == RUN:  # among what failed it is shown with the reason
-        peer.home.tasks.refuse(_task(peer, ask), why, peer.clock.wall_ms())
+def _report_rejection(peer: Context, request: ApprovalRecord, reason: str) -> None:
+    short = request.item[:8]
+    if request.effect == RUN_EFFECT:  # among what failed it is shown with the reason
+        peer.home.tasks.deny(_get_task_id(peer, request), reason, peer.clock.wall_ms())
         return
-    peer.home.concerns.open(
-        f"item:approval:{ask.item}",
+    peer.home.notices.open(
+        f"item:approval:{request.item}",
         "warn",
-        f"{short} ({ask.effect} {ask.kind}) will not go out: {why}",
+        f"{short} ({request.effect} {request.kind}) will not go out: {reason}",
         f"`peer read {short}` shows it; write it otherwise, or ask a steward",
         peer.clock.wall_ms(),
     )

@@ -13,76 +13,90 @@ from typing import Any
 from peer.core.context import Context
 from peer.governance import in_force
 from peer.storage import Home
-from peer.storage.messages import Message
+from peer.storage.messages import StoredMessage
 from protocol.errors import NotFoundError
-from protocol.governance.documents import CHARTER, Charter, contains
-from protocol.governance.in_force import Flag, Policy, Ruling, policy_of
-from protocol.messages import Announcement, stored_item
+from protocol.governance.documents import CHARTER
+from protocol.governance.documents import Charter
+from protocol.governance.documents import scope_contains
+from protocol.governance.in_force import GoalWarning
+from protocol.governance.in_force import Policy
+from protocol.governance.in_force import EffectiveDocuments
+from protocol.governance.in_force import build_policy
+from protocol.messages import Announcement
+from protocol.messages import load_stored_item
 
 
-def charters_in_force(home: Home, network: str, address: str | None = None) -> tuple[Charter, ...]:
+def load_effective_charters(
+    home: Home, network: str, address: str | None = None
+) -> tuple[Charter, ...]:
     """The charters in force that a home holds, widest first; only those that speak for `address`.
 
     Without one: all of every scope.
     """
-    ruling = in_force.ruling(home, network)
-    found = home.documents.derived("charters", lambda: _parsed(home, ruling))
+    ruling = in_force.load_effective_documents(home, network)
+    found = home.documents.get_derived("charters", lambda: _parse_charters(home, ruling))
     if address is None:
         return found
-    return tuple(one for one in found if contains(one.scope, address))
+    return tuple(one for one in found if scope_contains(one.scope, address))
 
 
-def policy_for(home: Home, network: str, address: str) -> Policy:
+def load_policy(home: Home, network: str, address: str) -> Policy:
     """What holds for a peer, as far as this home knows."""
-    return Policy(charters_in_force(home, network, address))
+    return Policy(load_effective_charters(home, network, address))
 
 
-def _parsed(home: Home, ruling: Ruling) -> tuple[Charter, ...]:
+def _parse_charters(home: Home, effective: EffectiveDocuments) -> tuple[Charter, ...]:
     found = [
         home.documents.get(digest)
-        for (type_, _), digest in ruling.newest.items()
+        for (type_, _), digest in effective.newest.items()
         if type_ == CHARTER
     ]
-    bodies = [in_force.body_of(Charter, stored.data) for stored in found if stored is not None]
-    return policy_of(bodies).charters
+    bodies = [
+        in_force.parse_stored_body(Charter, stored.data) for stored in found if stored is not None
+    ]
+    return build_policy(bodies).charters
 
 
-def goal_rows(charters: Iterable[Charter], *, everything: bool = False) -> list[dict[str, Any]]:
+def list_goals(
+    charters: Iterable[Charter], *, include_inactive: bool = False
+) -> list[dict[str, Any]]:
     """The goals of charters as JSON has them, active ones only unless `everything`.
 
     Of goals of one id the widest charter says what it is, for everybody it speaks for.
     """
     rows: list[dict[str, Any]] = []
-    for charter in policy_of(list(charters)).charters:
+    for charter in build_policy(list(charters)).charters:
         for goal in charter.goals:
             row: dict[str, Any] = {"id": goal.id, "text": goal.text, "scope": charter.scope}
-            if everything:
+            if include_inactive:
                 rows.append(row | {"state": goal.state, "because": goal.because})
-            elif goal.state == "active" and not _is_said(rows, row):
+            elif goal.state == "active" and not _is_overridden(rows, row):
                 rows.append(row)
     return rows
 
 
-def _is_said(rows: list[dict[str, Any]], row: dict[str, Any]) -> bool:
-    return any(one["id"] == row["id"] and contains(one["scope"], row["scope"]) for one in rows)
+def _is_overridden(rows: list[dict[str, Any]], row: dict[str, Any]) -> bool:
+    return any(
+        one["id"] == row["id"] and scope_contains(one["scope"], row["scope"]) for one in rows
+    )
 
 
 def unflag_announcements(peer: Context) -> None:
     """Resolve what was said of announcements that the goals in force explain."""
-    charters = charters_in_force(peer.home, peer.identity.network)
-    ids = " ".join(f"{row['scope']}/{row['id']}" for row in goal_rows(charters))
-    if ids == (peer.home.state.text("goals") or ""):
+    charters = load_effective_charters(peer.home, peer.identity.network)
+    ids = " ".join(f"{row['scope']}/{row['id']}" for row in list_goals(charters))
+    if ids == (peer.home.state.get_text("goals") or ""):
         return
     now = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
-        for concern in peer.home.concerns.all():
-            message = _announcement(peer, concern.key)
-            if message is not None and not _flag(peer, message):
-                peer.home.concerns.resolve(concern.key, now)
+        for concern in peer.home.notices.list_open():
+            message = _find_announcement(peer, concern.key)
+            if message is not None and not _evaluate_announcement(peer, message):
+                peer.home.notices.resolve(concern.key, now)
         peer.home.state.put("goals", ids)
 
 
-def _announcement(peer: Context, key: str) -> Message | None:
+def _find_announcement(peer: Context, key: str) -> StoredMessage | None:
     """The announcement that a concern is about, where it is about one."""
     if not key.startswith("item:"):
         return None
@@ -95,8 +109,8 @@ def _announcement(peer: Context, key: str) -> Message | None:
     return message
 
 
-def _flag(peer: Context, message: Message) -> Flag | None:
+def _evaluate_announcement(peer: Context, message: StoredMessage) -> GoalWarning | None:
     """What is odd about it by the goals in force for its author."""
-    body = stored_item(message.data, understood=True).body
+    body = load_stored_item(message.data, understood=True).body
     assert isinstance(body, Announcement)
-    return policy_for(peer.home, peer.identity.network, message.author).flag(body.serves)
+    return load_policy(peer.home, peer.identity.network, message.author).check_goals(body.serves)

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from protocol import canonical
-from protocol.effect import CountVote, Effect, Enter, Escalate
-from protocol.governance.in_force import flag_of
-from protocol.handler import Received, View
+from protocol.effect import CountVote
+from protocol.effect import Effect
+from protocol.effect import RecordEscalation
+from protocol.effect import Escalate
+from protocol.governance.in_force import check_served_goals
+from protocol.handler import Received
+from protocol.handler import HandlerView
 from protocol.messages import (
     Announcement,
     Certificate,
@@ -18,12 +22,12 @@ from protocol.messages import (
 from protocol.page import ALL
 
 
-def flag_aimless(received: Received, view: View) -> list[Effect]:
+def flag_announcement_without_goal(received: Received, view: HandlerView) -> list[Effect]:
     """What serves no goal, where there are goals, is told once; it is not silenced."""
     item = received.item
     assert isinstance(item.body, Announcement)
-    goals = view.goals_of(item.head.author)
-    flag = flag_of(goals, item.body.serves)
+    goals = view.get_goals(item.head.author)
+    flag = check_served_goals(goals, item.body.serves)
     if flag is None:
         return []
     line = " ".join(item.body.text.split())[:200]
@@ -32,23 +36,25 @@ def flag_aimless(received: Received, view: View) -> list[Effect]:
     what = "serves no goal" if flag == "no-goal" else "names an unknown goal"
     text = f"{item.head.author} announced what {what}{f' ({odd})' if odd else ''}: {line}"
     ask = f"ask {item.head.author}: `peer reply {item.id[:8]} TEXT`"
-    return [Escalate(text=text, mend=f"{ask}; or a steward: `peer goal add ID TEXT`", level="info")]
+    return [
+        Escalate(text=text, remedy=f"{ask}; or a steward: `peer goal add ID TEXT`", level="info")
+    ]
 
 
-def count_vote(received: Received, view: View) -> list[Effect]:
+def count_vote(received: Received, view: HandlerView) -> list[Effect]:
     """What is published in a vote counts; a message, which others cannot see, does not."""
     item = received.item
     assert isinstance(item.body, Proposal | Vote | Certificate)
     if received.audience != ALL:
         return []
-    if not isinstance(item.body, Proposal) or item.body.key in view.votable:
+    if not isinstance(item.body, Proposal) or item.body.key in view.votable_keys:
         return [CountVote()]
     text = f"{item.head.author} proposes a value for {item.body.key}, which nobody may vote on"
     mend = "a steward can declare it votable in the charter; until then it counts for nothing"
-    return [CountVote(), Escalate(text=text, mend=mend, level="info")]
+    return [CountVote(), Escalate(text=text, remedy=mend, level="info")]
 
 
-def enter_matter(received: Received, view: View) -> list[Effect]:
+def record_escalation_topic(received: Received, view: HandlerView) -> list[Effect]:
     """In a steward's mailbox each matter stands once: what is told again replaces what was told.
 
     Anywhere else it is nobody's business.
@@ -58,7 +64,11 @@ def enter_matter(received: Received, view: View) -> list[Effect]:
         return []
     match item.body:
         case Escalation(key=key, over=over):
-            return [Enter(matter=f"escalation:{key}", over=over)]
+            return [RecordEscalation(topic=f"escalation:{key}", resolved=over)]
         case Request(audience=audience, item=asked):
-            return [Enter(matter=f"request:{audience}:{item_id(canonical.reencode(asked))}")]
-    return [Enter(matter=f"digest:{item.id}")]
+            return [
+                RecordEscalation(
+                    topic=f"request:{audience}:{item_id(canonical.encode_unchecked(asked))}"
+                )
+            ]
+    return [RecordEscalation(topic=f"digest:{item.id}")]

@@ -10,130 +10,149 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.governance.in_force import authorization, ruling, without_void_keys
-from peer.storage.correspondents import MEMBERS, MEMBERS_AT, SHOWN
-from peer.storage.state import SHOWN_BY
+from peer.governance.in_force import get_authorization
+from peer.governance.in_force import load_effective_documents
+from peer.governance.in_force import apply_revocations
+from peer.storage.correspondents import MEMBERS_PREFIX
+from peer.storage.correspondents import MEMBERS_TIME_PREFIX
+from peer.storage.correspondents import PUBLISHED_MEMBERS_PREFIX
+from peer.storage.state import MEMBERS_SOURCE_PREFIX
 from protocol import limits
 from protocol.errors import RuleError, ShareError
-from protocol.governance.documents import DELEGATION, REVOCATION, ROSTER, contains
+from protocol.governance.documents import DELEGATION
+from protocol.governance.documents import REVOCATION
+from protocol.governance.documents import ROSTER
+from protocol.governance.documents import scope_contains
 from registry import peer_folder
-from registry.share import digest
+from registry.share import content_digest
 
 if TYPE_CHECKING:
     from peer.core.context import Context
     from protocol.governance.documents import Member, Roster
 
-clusters_max = 1_000  # are kept, beside those that my own stewards name: others can invent any
+MAX_REMOTE_CLUSTERS = (
+    1_000  # are kept, beside those that my own stewards name: others can invent any
+)
 
 
-def member_abroad(peer: Context, address: str) -> Member | None:
+def get_remote_member(peer: Context, address: str) -> Member | None:
     """The member of another cluster who has this full address, where that is proved."""
     name, _, cluster = address.partition("@")
-    roster = roster_abroad(peer, cluster)
-    return None if roster is None else roster.member(name)
+    roster = get_remote_roster(peer, cluster)
+    return None if roster is None else roster.get_member(name)
 
 
-def roster_abroad(peer: Context, cluster: str) -> Roster | None:
+def get_remote_roster(peer: Context, cluster: str) -> Roster | None:
     """The members of another cluster, where they are proved."""
-    return _opened(peer, cluster, peer.home.state.data(MEMBERS + cluster))
+    return _verify_chain(peer, cluster, peer.home.state.get_bytes(MEMBERS_PREFIX + cluster))
 
 
-def _opened(peer: Context, cluster: str, data: bytes | None) -> Roster | None:
-    from protocol.governance.chain import open_chain  # few clusters are linked
+def _verify_chain(peer: Context, cluster: str, data: bytes | None) -> Roster | None:
+    from protocol.governance.chain import verify_roster_chain  # few clusters are linked
 
-    own = authorization(peer).roster
+    own = get_authorization(peer).roster
     if own is None or data is None:
         return None
     try:
-        roster, trust = open_chain(data, cluster, own, peer.clock.wall_ms())
+        roster, trust = verify_roster_chain(data, cluster, own, peer.clock.wall_ms())
     except RuleError:
         return None
-    return without_void_keys(trust, roster)
+    return apply_revocations(trust, roster)
 
 
-def look_at_members(peer: Context) -> None:
+def refresh_remote_rosters(peer: Context) -> None:
     """Read once a day what is shown of every cluster that is known here."""
     state = peer.home.state
-    for cluster in list(state.flags(SHOWN_BY)):
-        by, _, looked = (state.text(SHOWN_BY + cluster) or "").partition(" ")
-        if looked != str(state.days_lived):
+    for cluster in list(state.list_suffixes(MEMBERS_SOURCE_PREFIX)):
+        by, _, looked = (state.get_text(MEMBERS_SOURCE_PREFIX + cluster) or "").partition(" ")
+        if looked != str(state.age_days):
             with peer.home.transaction(durable=False):
-                state.put(SHOWN_BY + cluster, f"{by} {state.days_lived}")
-            look_at(peer, cluster, by)
+                state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{by} {state.age_days}")
+            fetch_remote_roster(peer, cluster, by)
 
 
-def look_at(peer: Context, cluster: str, by: str) -> None:
+def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:
     """Keep what the member `by` shows of another cluster, where that is proved and no step back."""
     if cluster == peer.identity.cluster:
         return
-    state, name = peer.home.state, peer.bare(by)
+    state, name = peer.home.state, peer.short_name(bridge)
     try:
-        data = peer_folder.fetch_members(peer.share, name, cluster)
+        data = peer_folder.fetch_roster_chain(peer.share, name, cluster)
     except ShareError:
         return
-    known_ms = state.number(MEMBERS_AT + cluster)
-    if data != state.data(MEMBERS + cluster):
-        roster = _opened(peer, cluster, data)
-        if roster is None or not _is_better(peer, cluster, data, known_ms):
+    known_ms = state.get_int(MEMBERS_TIME_PREFIX + cluster)
+    if data != state.get_bytes(MEMBERS_PREFIX + cluster):
+        roster = _verify_chain(peer, cluster, data)
+        if roster is None or not _should_store_chain(peer, cluster, data, known_ms):
             return
         known_ms = max(known_ms, min(roster.at, peer.clock.wall_ms()))
-    with peer.home.db.part():
-        state.put_all({MEMBERS + cluster: data, MEMBERS_AT + cluster: known_ms})
-        state.put(SHOWN_BY + cluster, f"{name} {state.days_lived}")
+    with peer.home.db.atomic():
+        state.put_all({MEMBERS_PREFIX + cluster: data, MEMBERS_TIME_PREFIX + cluster: known_ms})
+        state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{name} {state.age_days}")
 
 
-def _is_better(peer: Context, cluster: str, data: bytes, known_ms: int) -> bool:
+def _should_store_chain(peer: Context, cluster: str, data: bytes, known_ms: int) -> bool:
     """Whether it says more than what is kept: nobody can go back to members who are none now."""
-    from protocol.governance.chain import follows
+    from protocol.governance.chain import can_replace_chain
 
-    own, kept = authorization(peer).roster, peer.home.state.data(MEMBERS + cluster)
+    own, kept = get_authorization(peer).roster, peer.home.state.get_bytes(MEMBERS_PREFIX + cluster)
     if own is None:
         return False
     if kept is None:
-        return bool(own.root_of(cluster)) or len(peer.home.state.flags(MEMBERS)) < clusters_max
-    return follows(data, kept, own, peer.clock.wall_ms(), known_ms)
+        return (
+            bool(own.get_linked_root(cluster))
+            or len(peer.home.state.list_suffixes(MEMBERS_PREFIX)) < MAX_REMOTE_CLUSTERS
+        )
+    return can_replace_chain(data, kept, own, peer.clock.wall_ms(), known_ms)
 
 
-def show_members(peer: Context, other: Context, direct: tuple[str, ...]) -> None:
+def publish_remote_rosters(
+    peer: Context, remote: Context, direct_clusters: tuple[str, ...]
+) -> None:
     """Show my cluster who belongs to that of my identity `other`, and to those behind it.
 
     `direct` are the clusters from which I carry. Once a day also where nothing is new: somebody may
     have deleted it.
     """
-    from protocol.governance.chain import form_chain
+    from protocol.governance.chain import build_roster_chain
 
-    source, today = other.identity.cluster, peer.home.state.days_lived
-    beyond = {*other.home.state.flags(MEMBERS)} - {*direct, peer.identity.cluster}
-    documents = _documents(other)
+    source, today = remote.identity.cluster, peer.home.state.age_days
+    beyond = {*remote.home.state.list_suffixes(MEMBERS_PREFIX)} - {
+        *direct_clusters,
+        peer.identity.cluster,
+    }
+    documents = _collect_chain_documents(remote)
     for cluster in (source, *sorted(beyond)):
-        rest = None if cluster == source else other.home.state.data(MEMBERS + cluster)
-        data = form_chain(source, documents, rest)
-        shown = f"{digest(data).hex()} {today} {peer.identity.share}"
+        rest = None if cluster == source else remote.home.state.get_bytes(MEMBERS_PREFIX + cluster)
+        data = build_roster_chain(source, documents, rest)
+        shown = f"{content_digest(data).hex()} {today} {peer.identity.share}"
         if len(data) <= limits.steward_bytes_max and (
-            peer.home.state.text(SHOWN + cluster) != shown
+            peer.home.state.get_text(PUBLISHED_MEMBERS_PREFIX + cluster) != shown
         ):
-            peer_folder.place_members(peer.share, peer.name, cluster, data)
+            peer_folder.write_roster_chain(peer.share, peer.name, cluster, data)
             with peer.home.transaction(durable=False):
-                peer.home.state.put(SHOWN + cluster, shown)
+                peer.home.state.put(PUBLISHED_MEMBERS_PREFIX + cluster, shown)
 
 
-def _documents(peer: Context) -> list[bytes]:
+def _collect_chain_documents(peer: Context) -> list[bytes]:
     """All by which the members' list of my cluster holds, the first root first."""
-    from protocol.governance.chain import overlaps
+    from protocol.governance.chain import scope_overlaps
 
     cluster, documents = peer.identity.cluster, peer.home.documents
-    found = ruling(peer.home, peer.identity.network, peer.clock.wall_ms())
+    found = load_effective_documents(peer.home, peer.identity.network, peer.clock.wall_ms())
     newest = [
         digest
         for (type_, scope), digest in found.newest.items()
-        if type_ in (DELEGATION, ROSTER) and contains(scope, cluster)
+        if type_ in (DELEGATION, ROSTER) and scope_contains(scope, cluster)
     ]
-    revoked = [one for one in documents.all(REVOCATION) if overlaps(one.scope, cluster)]
+    revoked = [
+        one for one in documents.list_by_type(REVOCATION) if scope_overlaps(one.scope, cluster)
+    ]
     # Who revoked may be a steward no more: then a former delegation shows that it had the right.
     former = [
         one
-        for one in documents.all(DELEGATION)
-        if revoked and one.digest not in newest and overlaps(one.scope, cluster)
+        for one in documents.list_by_type(DELEGATION)
+        if revoked and one.digest not in newest and scope_overlaps(one.scope, cluster)
     ]
     held = [*map(documents.get, (*found.roots, *newest)), *former, *revoked]
     return [one.data for one in held if one is not None]

@@ -6,23 +6,29 @@ from functools import partial
 from typing import NamedTuple
 
 from peer.core.clock import Entropy
-from peer.core.share import open_share, quick_look
+from peer.core.share import open_share
+from peer.core.share import call_with_timeout
 from peer.governance.verify import open_marker
-from peer.storage.paths import Identity, identities, is_stream, save_identity
+from peer.storage.paths import Identity
+from peer.storage.paths import list_identities
+from peer.storage.paths import is_nats_url
+from peer.storage.paths import save_identity
 from protocol.errors import ShareError, ShareUnavailableError, UsageError
 from protocol.governance.documents import Roster
 from registry import steward_documents
 from registry.share import Share
 
 
-class Moved(NamedTuple):
+class NewLocation(NamedTuple):
     """An identity as it is in the new place, and the shared folder there."""
 
     identity: Identity
     share: Share
 
 
-def moved(identity: Identity, roster: Roster | None, entropy: Entropy) -> Moved | None:
+def find_new_location(
+    identity: Identity, roster: Roster | None, entropy: Entropy
+) -> NewLocation | None:
     """The new place of an identity's share; None where there is none, or it is there already.
 
     ShareUnavailableError where this machine cannot use it.
@@ -32,20 +38,20 @@ def moved(identity: Identity, roster: Roster | None, entropy: Entropy) -> Moved 
         return None
     try:
         share = open_share(to, identity.name, entropy)
-        marker = quick_look(partial(steward_documents.fetch_marker, share))
+        marker = call_with_timeout(partial(steward_documents.fetch_marker, share))
         open_marker(marker, identity.network, identity.cluster)
     except (ShareError, UsageError) as error:
         why, _, mend = str(error).partition("; ")
-        if not (is_stream(to) and mend):
+        if not (is_nats_url(to) and mend):
             mend = f"run `peer join DIR --name {identity.name}` with its path on this machine"
         raise ShareUnavailableError(
             f"the shared folder was moved to {to}, which cannot be used here ({why}); {mend}"
         ) from error
-    return Moved(identity.moved_to(to, to), share)
+    return NewLocation(identity.with_share(to, to), share)
 
 
-def move_stewards(home: str, before: Identity, to: str) -> None:
+def relocate_stewards(home: str, previous: Identity, new_path: str) -> None:
     """The stewards of a home who worked where `before` did look in the new place from now on."""
-    for _, steward in identities(home, "stewards", faults=[]):
-        if (steward.network, steward.share) == (before.network, before.share):
-            save_identity(home, "stewards", steward.moved_to(to, to))
+    for _, steward in list_identities(home, "stewards", errors=[]):
+        if (steward.network, steward.share) == (previous.network, previous.share):
+            save_identity(home, "stewards", steward.with_share(new_path, new_path))

@@ -14,25 +14,36 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from peer.core.context import Context
-from peer.governance.in_force import Authorization, authorization
+from peer.governance.in_force import Authorization
+from peer.governance.in_force import get_authorization
 from protocol import HOUR_MS
-from protocol.governance.in_force import RUN, STRICTNESS, Ruled, Verdict, effect_to
+from protocol.governance.in_force import RUN_EFFECT
+from protocol.governance.in_force import STRICTNESS
+from protocol.governance.in_force import RuleMatch
+from protocol.governance.in_force import Verdict
+from protocol.governance.in_force import effect_for_audience
 from protocol.messages import Digest, Erasure, Escalation, Relay, Request
 from protocol.names import describe_scope
 from protocol.page import ALL
 from protocol.records import record
 
-auto_sends_hourly_max = 30  # automatic messages to one reader
-BOUND_KEY = "automatic"  # of what a person is told, for a day, where automatic items hit a bound
-ALWAYS_FREE: Final = frozenset((Escalation.kind, Request.kind, Digest.kind, Erasure.kind))
-NEVER_ASKED: Final = frozenset(("vote", "certificate"))
+MAX_AUTO_SENDS_PER_HOUR = 30  # automatic messages to one reader
+RATE_LIMIT_NOTICE_KEY = (
+    "automatic"  # of what a person is told, for a day, where automatic items hit a bound
+)
+EXEMPT_KINDS: Final = frozenset((Escalation.kind, Request.kind, Digest.kind, Erasure.kind))
+KINDS_WITHOUT_APPROVAL: Final = frozenset(("vote", "certificate"))
 # Whoever has not heard yet what is allowed asks nobody; every network has a charter from the start.
-_UNKNOWN: Final = "no charter of the network is known here yet; `peer tick` looks for it"
-_WORDS: Final = {"notice": "told to stewards", "approve": "needs a yes", "forbidden": "forbidden"}
+_NO_CHARTER_REASON: Final = "no charter of the network is known here yet; `peer tick` looks for it"
+_VERDICT_PHRASES: Final = {
+    "notice": "told to stewards",
+    "approve": "needs a yes",
+    "forbidden": "forbidden",
+}
 
 
 @record
-class Permit:
+class PolicyDecision:
     """A verdict on one effect that writes one kind of item, and in words the rule that says so.
 
     `exempt`: whatever any charter says, and however much was written.
@@ -45,125 +56,133 @@ class Permit:
     exempt: bool = False
 
 
-def judge(peer: Context, kinds: Collection[str], audience: str) -> Permit:
+def evaluate_policy(peer: Context, kinds: Collection[str], audience: str) -> PolicyDecision:
     """Whether an item may go to an audience; of several kinds all must be allowed."""
-    return judge_all(peer, [tuple(kinds)], audience)[0]
+    return evaluate_policy_batch(peer, [tuple(kinds)], audience)[0]
 
 
-def judge_all(peer: Context, items: Sequence[tuple[str, ...]], audience: str) -> list[Permit]:
+def evaluate_policy_batch(
+    peer: Context, items: Sequence[tuple[str, ...]], audience: str
+) -> list[PolicyDecision]:
     """The same for many items, by the kinds of each; like ones are judged once."""
-    holds = authorization(peer)  # which first forgets what was derived, where something else holds
-    by_audience = peer.home.documents.derived("verdicts", dict[str, dict[tuple[str, ...], Permit]])
+    holds = get_authorization(
+        peer
+    )  # which first forgets what was derived, where something else holds
+    by_audience = peer.home.documents.get_derived(
+        "verdicts", dict[str, dict[tuple[str, ...], PolicyDecision]]
+    )
     found = by_audience.setdefault(audience, {})
     for kinds in items:
         if kinds not in found:
-            permits = [_judge_one(peer, holds, kind, audience) for kind in kinds]
+            permits = [_evaluate_kind(peer, holds, kind, audience) for kind in kinds]
             found[kinds] = max(permits, key=lambda one: STRICTNESS.index(one.verdict))
     return [found[kinds] for kinds in items]
 
 
-def _judge_one(peer: Context, holds: Authorization, kind: str, audience: str) -> Permit:
-    effect = effect_to(audience, peer.address)
-    to_human = audience != ALL and peer.bare(audience) in holds.mailboxes
-    if kind in ALWAYS_FREE or to_human or holds.is_mailbox:
-        return Permit("free", effect, kind, exempt=True)
-    if not holds.policy.is_known:
-        return Permit("forbidden", effect, kind, _UNKNOWN)
-    ruled, named = holds.policy.rule(effect, kind), effect
-    if audience != ALL and "@" in peer.bare(audience):  # it has to leave the cluster, too
-        leaves = holds.policy.rule("carry", kind)
+def _evaluate_kind(peer: Context, auth: Authorization, kind: str, audience: str) -> PolicyDecision:
+    effect = effect_for_audience(audience, peer.address)
+    to_human = audience != ALL and peer.short_name(audience) in auth.mailboxes
+    if kind in EXEMPT_KINDS or to_human or auth.is_mailbox:
+        return PolicyDecision("free", effect, kind, exempt=True)
+    if not auth.policy.has_network_charter:
+        return PolicyDecision("forbidden", effect, kind, _NO_CHARTER_REASON)
+    ruled, named = auth.policy.evaluate(effect, kind), effect
+    if audience != ALL and "@" in peer.short_name(audience):  # it has to leave the cluster, too
+        leaves = auth.policy.evaluate("carry", kind)
         if STRICTNESS.index(leaves.verdict) > STRICTNESS.index(ruled.verdict):
             ruled, named = leaves, "carry"
     verdict = ruled.verdict
-    if verdict == "approve" and kind in NEVER_ASKED:
+    if verdict == "approve" and kind in KINDS_WITHOUT_APPROVAL:
         verdict = "notice"
-    return Permit(verdict, effect, kind, _words(ruled, named, kind))
+    return PolicyDecision(verdict, effect, kind, _describe_rule(ruled, named, kind))
 
 
-def judge_run(peer: Context, methods: Collection[str]) -> Permit:
+def evaluate_run_policy(peer: Context, methods: Collection[str]) -> PolicyDecision:
     """What charters say of running something here that counts as all of these methods.
 
     They bind stewards, too: whoever wanted it, a program or an agent does it.
     """
-    policy = authorization(peer).policy
-    ruled = [(policy.rule(RUN, method), method) for method in methods]
+    policy = get_authorization(peer).policy
+    ruled = [(policy.evaluate(RUN_EFFECT, method), method) for method in methods]
     found, method = max(ruled, key=lambda one: STRICTNESS.index(one[0].verdict))
-    return Permit(found.verdict, RUN, method, _words(found, RUN, method))
+    return PolicyDecision(
+        found.verdict, RUN_EFFECT, method, _describe_rule(found, RUN_EFFECT, method)
+    )
 
 
-def judge_inner(peer: Context, effect: str) -> Permit:
+def evaluate_local_effect(peer: Context, effect: str) -> PolicyDecision:
     """Whether an effect that writes no item may happen. What cannot be asked for is forbidden."""
-    holds = authorization(peer)
-    if not holds.policy.is_known and not holds.is_mailbox:
-        return Permit("forbidden", effect, "", _UNKNOWN)
-    ruled = Ruled("free") if holds.is_mailbox else holds.policy.rule(effect, "")
+    holds = get_authorization(peer)
+    if not holds.policy.has_network_charter and not holds.is_mailbox:
+        return PolicyDecision("forbidden", effect, "", _NO_CHARTER_REASON)
+    ruled = RuleMatch("free") if holds.is_mailbox else holds.policy.evaluate(effect, "")
     verdict: Verdict = "forbidden" if ruled.verdict == "approve" else ruled.verdict
-    return Permit(verdict, effect, "", _words(ruled, effect, ""))
+    return PolicyDecision(verdict, effect, "", _describe_rule(ruled, effect, ""))
 
 
-def _words(ruled: Ruled, effect: str, kind: str) -> str:
-    if ruled.rule is None:
+def _describe_rule(match: RuleMatch, effect: str, kind: str) -> str:
+    if match.rule is None:
         return ""
-    verdict = _WORDS.get(ruled.verdict, "free")
-    return f"{verdict} by the charter of {describe_scope(ruled.scope)}: {effect} {kind}"
+    verdict = _VERDICT_PHRASES.get(match.verdict, "free")
+    return f"{verdict} by the charter of {describe_scope(match.scope)}: {effect} {kind}"
 
 
-def is_news(peer: Context) -> bool:
+def have_rules_changed(peer: Context) -> bool:
     """Whether charters or decisions are others than `apply_decisions` saw last."""
-    return (peer.home.state.text("rules") or "") != rules(peer)
+    return (peer.home.state.get_text("rules") or "") != get_rules_hash(peer)
 
 
-def rules(peer: Context) -> str:
+def get_rules_hash(peer: Context) -> str:
     """What verdicts rest on, as one hash; empty where nothing is ruled."""
-    holds = authorization(peer)
-    return peer.home.documents.derived("rules", lambda: _summed(holds))
+    holds = get_authorization(peer)
+    return peer.home.documents.get_derived("rules", lambda: _hash_rules(holds))
 
 
-def _summed(holds: Authorization) -> str:
-    if not holds.decisions and not any(one.policy for one in holds.policy.charters):
+def _hash_rules(auth: Authorization) -> str:
+    if not auth.decisions and not any(one.policy for one in auth.policy.charters):
         return ""
     decided = sorted(
         (one.of, one.decision, one.scope, str(one.until))
-        for said in holds.decisions.values()
+        for said in auth.decisions.values()
         for one in said
     )
-    said = repr((holds.policy.charters, decided, holds.mailboxes, holds.is_mailbox))
+    said = repr((auth.policy.charters, decided, auth.mailboxes, auth.is_mailbox))
     return hashlib.sha256(said.encode()).hexdigest()
 
 
-def over_budget(peer: Context, effect: str, wanted: int) -> str | None:
+def find_exceeded_budget(peer: Context, effect: str, count: int) -> str | None:
     """Why so many more items are too many, and when they are not any more; None: they are not.
 
     Counted by the wall clock over everything written, also what waits for a yes or was refused one:
     asking has a bound, too.
     """
-    holds, now = authorization(peer), peer.clock.wall_ms()
+    holds, now = get_authorization(peer), peer.clock.wall_ms()
     published = effect == "publish"
-    but = ALWAYS_FREE if published else ALWAYS_FREE | {Relay.kind}  # what is carried for others
-    for budget in () if holds.is_mailbox else holds.policy.budgets(effect):
+    but = EXEMPT_KINDS if published else EXEMPT_KINDS | {Relay.kind}  # what is carried for others
+    for budget in () if holds.is_mailbox else holds.policy.get_budgets(effect):
         asks = peer.home.approvals
         since = now - budget.ms
-        used = asks.written(published=published, since=since, but=but)
-        if used + wanted <= budget.amount:
+        used = asks.count_written(published=published, since_ms=since, exclude=but)
+        if used + count <= budget.amount:
             continue
-        said = f"over the budget of the charter: {budget.amount} × {effect} in {_span(budget.ms)}"
-        if wanted > budget.amount:
+        said = f"over the budget of the charter: {budget.amount} × {effect} in {_format_rounded_duration(budget.ms)}"
+        if count > budget.amount:
             return said
-        first = asks.written_at(
-            published=published, since=since, but=but, n=used + wanted - budget.amount
+        first = asks.get_written_time_ms(
+            published=published, since_ms=since, exclude=but, ordinal=used + count - budget.amount
         )
-        return f"{said}; possible again in {_span((first or now) + budget.ms - now)}"
+        return f"{said}; possible again in {_format_rounded_duration((first or now) + budget.ms - now)}"
     return None
 
 
-def has_room(peer: Context, audience: str) -> bool:
+def is_within_auto_send_limit(peer: Context, audience: str) -> bool:
     """Whether one more automatic item may go to an audience in this hour."""
     since = peer.clock.wall_ms() - HOUR_MS
-    return peer.home.sent.auto_count(audience, since) < auto_sends_hourly_max
+    return peer.home.sent.count_automatic(audience, since) < MAX_AUTO_SENDS_PER_HOUR
 
 
-def _span(ms: int) -> str:
+def _format_rounded_duration(duration_ms: int) -> str:
     for unit, size in (("d", 24 * HOUR_MS), ("h", HOUR_MS), ("min", 60_000)):
-        if ms >= size and (ms % size == 0 or ms >= 2 * size):
-            return f"{-(-ms // size)} {unit}"
-    return f"{max(-(-ms // 1000), 1)} s"
+        if duration_ms >= size and (duration_ms % size == 0 or duration_ms >= 2 * size):
+            return f"{-(-duration_ms // size)} {unit}"
+    return f"{max(-(-duration_ms // 1000), 1)} s"

@@ -12,107 +12,107 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from peer.core.context import Context
-from peer.governance.in_force import authorization
+from peer.governance.in_force import get_authorization
 from protocol.errors import RuleError
-from protocol.governance.documents import (
-    DECISION,
-    ORDER,
-    REVOCATION,
-    Decision,
-    Order,
-    Revocation,
-    contains,
-    within,
-)
+from protocol.governance.documents import DECISION
+from protocol.governance.documents import ORDER
+from protocol.governance.documents import REVOCATION
+from protocol.governance.documents import Decision
+from protocol.governance.documents import Order
+from protocol.governance.documents import Revocation
+from protocol.governance.documents import scope_contains
+from protocol.governance.documents import is_in_scope
 from protocol.governance.trust import Trust
 
 if TYPE_CHECKING:
     from protocol.governance.authority import StewardDocument
 
-UNNUMBERED: Final = (ORDER, DECISION, REVOCATION)
-RULE: Final = "AUTH-26"
-documents_max = 256
-bytes_max = 1024 * 1024
+UNVERSIONED_TYPES: Final = (ORDER, DECISION, REVOCATION)
+QUOTA_RULE: Final = "AUTH-26"
+MAX_DOCUMENTS_PER_STEWARD = 256
+MAX_BYTES_PER_STEWARD = 1024 * 1024
 
 
-class Quota:
+class StewardQuota:
     """What each key has used up of its quota."""
 
     def __init__(self, trust: Trust) -> None:
         everywhere = (one for one in trust.grants if not one.depth and one.scope == "*")
-        self._free = frozenset(key for grant in everywhere for key in grant.keys)
+        self._exempt_keys = frozenset(key for grant in everywhere for key in grant.keys)
         self._documents, self._bytes = Counter[str](), Counter[str]()
 
-    def count(self, keys: frozenset[str], size: int) -> None:
+    def charge(self, keys: frozenset[str], size_bytes: int) -> None:
         """One document more that these keys signed."""
         self._documents.update(keys)
-        self._bytes.update(dict.fromkeys(keys, size))
+        self._bytes.update(dict.fromkeys(keys, size_bytes))
 
     def is_full(self, keys: frozenset[str]) -> bool:
         """Whether none of those who signed a document has room for it."""
-        return not keys & self._free and all(
-            self._documents[key] >= documents_max or self._bytes[key] >= bytes_max for key in keys
+        return not keys & self._exempt_keys and all(
+            self._documents[key] >= MAX_DOCUMENTS_PER_STEWARD
+            or self._bytes[key] >= MAX_BYTES_PER_STEWARD
+            for key in keys
         )
 
-    def takes(self, keys: frozenset[str], size: int) -> bool:
+    def try_charge(self, keys: frozenset[str], size_bytes: int) -> bool:
         """Count a document, unless there is no room for it."""
         if self.is_full(keys):
             return False
-        self.count(keys, size)
+        self.charge(keys, size_bytes)
         return True
 
 
 def check_quota(peer: Context, document: StewardDocument, trust: Trust) -> None:
     """RuleError AUTH-26 where the quota is used up, and the document changes nothing here now."""
-    if document.type not in UNNUMBERED:
+    if document.type not in UNVERSIONED_TYPES:
         return
-    quota = peer.home.documents.derived("quota", lambda: _used(peer, trust))
-    if quota.is_full(document.keys) and not _changes_something(peer, document):
-        who = ", ".join(sorted(trust.name_of(key) for key in document.keys))
-        raise RuleError(RULE, f"{who} signed {documents_max} or 1 MiB before it")
+    quota = peer.home.documents.get_derived("quota", lambda: _load_quota_usage(peer, trust))
+    if quota.is_full(document.keys) and not _affects_local_peer(peer, document):
+        who = ", ".join(sorted(trust.get_steward_name(key) for key in document.keys))
+        raise RuleError(QUOTA_RULE, f"{who} signed {MAX_DOCUMENTS_PER_STEWARD} or 1 MiB before it")
 
 
-def _used(peer: Context, trust: Trust) -> Quota:
-    quota = Quota(trust)
-    for keys, size in peer.home.documents.signed(UNNUMBERED):
-        quota.count(frozenset(keys.split()), size)
+def _load_quota_usage(peer: Context, trust: Trust) -> StewardQuota:
+    quota = StewardQuota(trust)
+    for keys, size in peer.home.documents.list_signers_and_sizes(UNVERSIONED_TYPES):
+        quota.charge(frozenset(keys.split()), size)
     return quota
 
 
-def _changes_something(peer: Context, document: StewardDocument) -> bool:
-    holds = authorization(peer)
+def _affects_local_peer(peer: Context, document: StewardDocument) -> bool:
+    holds = get_authorization(peer)
     match document.body:
         case Order(order="resume", lifts=lifts):
             return not holds.all_halts.keys().isdisjoint(lifts)
         case Order(scope=scope):
-            return within(peer.address, scope) and not holds.halted
+            return is_in_scope(peer.address, scope) and not holds.halted
         case Decision(decision=word, scope=scope, of=of):
-            asked = (ask.hash for ask in peer.home.approvals.open())
-            proposed = (one.hash for one in peer.home.votes.proposals())
+            asked = (ask.hash for ask in peer.home.approvals.list_open())
+            proposed = (one.hash for one in peer.home.votes.list_proposals())
             said = {one.decision for one in holds.decisions.get(of, ())}
-            mine = contains(scope, peer.address) and of in {*asked, *proposed}
+            mine = scope_contains(scope, peer.address) and of in {*asked, *proposed}
             return mine and word not in said
         case Revocation(key=key, scope=scope):
             members = holds.roster.members if holds.roster else ()
             named = any(key in grant.keys for grant in holds.trust.grants) or any(
                 key == known.key for member in members for known in member.keys
             )
-            return named and not holds.trust.is_void(key, scope)
+            return named and not holds.trust.is_revoked(key, scope)
     return True
 
 
-def report_left_out(peer: Context) -> None:
+def report_quota_exceeded(peer: Context) -> None:
     """Say once that something was left out; inside a transaction."""
-    peer.home.concerns.open(
+    peer.home.notices.open(
         "left-out",
         "human",
-        f"a steward signed more than {documents_max} orders, decisions and revocations, or 1 MiB;"
+        f"a steward signed more than {MAX_DOCUMENTS_PER_STEWARD} orders, decisions and revocations, or 1 MiB;"
         " of further ones only those count that change something here",
         "`peer quarantine` says whose they are; who gave the right can `peer revoke` that key",
         peer.clock.wall_ms(),
     )
 
 
-def left_out_files(peer: Context) -> set[str]:
+def get_over_quota_paths(peer: Context) -> set[str]:
     """The paths of what was left out; none of it is hidden."""
-    return peer.home.quarantine.files_by(RULE)
+    return peer.home.quarantine.list_files_by_rule(QUOTA_RULE)

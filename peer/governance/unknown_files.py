@@ -17,67 +17,69 @@ from registry import layout, steward_documents
 from registry.share import Rank
 
 if TYPE_CHECKING:
-    from protocol.governance.documents import Head
+    from protocol.governance.documents import DocumentHead
 
-files_max = 512
-bytes_max = 64 * 1024 * 1024
-_FLOODED = "flooded"
-_MARKS = {False: "strangers", True: "strangers_judged"}
+MAX_JUNK_FILES = 512
+MAX_JUNK_BYTES = 64 * 1024 * 1024
+_BACKLOG_KEY = "flooded"
+_CURSOR_KEYS = {False: "strangers", True: "strangers_judged"}
 
 
-class Flood:
+class DocumentScan:
     """One look at the strangers, of whom there may be too many."""
 
-    def __init__(self, peer: Context, heads: Iterable[Head]) -> None:
-        hidden = ((row.type, row.number, row.digest) for row in peer.home.documents.hidden())
+    def __init__(self, peer: Context, heads: Iterable[DocumentHead]) -> None:
+        hidden = ((row.type, row.number, row.digest) for row in peer.home.documents.list_withheld())
         named = (*((head.of, head.number, head.hash) for head in heads), *hidden)
         self._peer = peer
-        self._named = {layout.document_path(*one) for one in named}
-        self._judged = peer.home.quarantine.files(steward_documents.FOLDERS)
-        self._from = {bad: peer.home.state.text(mark) or "" for bad, mark in _MARKS.items()}
-        self._judged_first = peer.home.state.number("tick") % 4 == 0
+        self._announced = {layout.document_path(*one) for one in named}
+        self._quarantined = peer.home.quarantine.list_files(steward_documents.FOLDERS)
+        self._cursors = {
+            bad: peer.home.state.get_text(mark) or "" for bad, mark in _CURSOR_KEYS.items()
+        }
+        self._quarantined_first = peer.home.state.get_int("tick") % 4 == 0
         self._files = self._bytes = 0
-        self._read: dict[bool, str] = {}
-        self._waiting = 0
+        self._last_read: dict[bool, str] = {}
+        self._remaining = 0
 
-    def names_max(self, known: set[str]) -> int:
+    def get_listing_limit(self, known: set[str]) -> int:
         """How much of a listing of each folder is asked for."""
-        return len(known) + len(self._named) + steward_documents.names_max
+        return len(known) + len(self._announced) + steward_documents.MAX_LISTED_NAMES
 
-    def rank(self, known: set[str]) -> Rank:
+    def make_sort_key(self, known: set[str]) -> Rank:
         """What comes first in a listing: what I know, what heads name, then the others in turn."""
 
         def place(path: str) -> tuple[int, bool, str]:
-            return (0, False, path) if path in known else self._place(path)
+            return (0, False, path) if path in known else self._sort_key(path)
 
         return place
 
-    def chosen(self, paths: list[str]) -> list[str]:
+    def order_paths(self, paths: list[str]) -> list[str]:
         """Those to be read, in order; `paths` are the first of each folder by `rank`."""
-        self._waiting = len(paths)
-        few = len(paths) <= files_max and self._peer.home.state.text(_FLOODED) is None
-        return sorted(paths, key=layout.by_trust if few else self._place)
+        self._remaining = len(paths)
+        few = len(paths) <= MAX_JUNK_FILES and self._peer.home.state.get_text(_BACKLOG_KEY) is None
+        return sorted(paths, key=layout.document_read_order if few else self._sort_key)
 
-    def has_read(self, path: str, junk_bytes: int | None) -> bool:
+    def record_read(self, path: str, junk_bytes: int | None) -> bool:
         """Count one (None: it was a document); whether that was enough for this look."""
-        self._waiting -= 1
-        if junk_bytes is not None and path not in self._named:
+        self._remaining -= 1
+        if junk_bytes is not None and path not in self._announced:
             self._files, self._bytes = self._files + 1, self._bytes + junk_bytes
-            self._read[path in self._judged] = path
-        return self._files >= files_max or self._bytes >= bytes_max
+            self._last_read[path in self._quarantined] = path
+        return self._files >= MAX_JUNK_FILES or self._bytes >= MAX_JUNK_BYTES
 
-    def told(self) -> list[str]:
+    def finish(self) -> list[str]:
         """Keep the marks, and tell a person while it lasts; returns problems."""
-        state, concerns = self._peer.home.state, self._peer.home.concerns
-        if not self._waiting:
-            if state.text(_FLOODED) is not None:
+        state, concerns = self._peer.home.state, self._peer.home.notices
+        if not self._remaining:
+            if state.get_text(_BACKLOG_KEY) is not None:
                 with self._peer.home.transaction(durable=False):
-                    for name in (_FLOODED, *_MARKS.values()):
-                        state.forget(name)
-                    concerns.resolve(_FLOODED, self._peer.clock.wall_ms())
+                    for name in (_BACKLOG_KEY, *_CURSOR_KEYS.values()):
+                        state.delete(name)
+                    concerns.resolve(_BACKLOG_KEY, self._peer.clock.wall_ms())
             return []
         text = (
-            f"charter/ and orders/ hold more than {files_max} files, or 64 MiB, that are named like"
+            f"charter/ and orders/ hold more than {MAX_JUNK_FILES} files, or 64 MiB, that are named like"
             " documents and are none that I know; they are read in turn"
         )
         mend = (
@@ -85,12 +87,15 @@ class Flood:
             " back every document that they know"
         )
         with self._peer.home.transaction(durable=False):
-            state.put_all({_FLOODED: 1} | {_MARKS[bad]: path for bad, path in self._read.items()})
-            concerns.open(_FLOODED, "human", text, mend, self._peer.clock.wall_ms())
+            state.put_all(
+                {_BACKLOG_KEY: 1}
+                | {_CURSOR_KEYS[bad]: path for bad, path in self._last_read.items()}
+            )
+            concerns.open(_BACKLOG_KEY, "human", text, mend, self._peer.clock.wall_ms())
         return [text]
 
-    def _place(self, path: str) -> Any:
-        if path in self._named:
+    def _sort_key(self, path: str) -> Any:
+        if path in self._announced:
             return (1, False, path)
-        bad = path in self._judged
-        return (2 + (bad != self._judged_first), path <= self._from[bad], path)
+        bad = path in self._quarantined
+        return (2 + (bad != self._quarantined_first), path <= self._cursors[bad], path)

@@ -9,14 +9,16 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
-from peer.governance.in_force import body_of
-from peer.storage.documents import Stored
+from peer.governance.in_force import parse_stored_body
+from peer.storage.documents import StoredDocument
 from protocol import canonical
 from protocol.errors import RuleError, WrongShareError
 from protocol.governance import authority
 from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import Head, Root
-from protocol.governance.trust import Trust, trust_of
+from protocol.governance.documents import DocumentHead
+from protocol.governance.documents import Root
+from protocol.governance.trust import Trust
+from protocol.governance.trust import build_root_trust
 from registry import layout
 
 
@@ -28,7 +30,7 @@ def open_marker(
     WrongShareError where it is another network's, or that of another cluster than the named one.
     """
     try:
-        found = authority.open_marker(data, network)
+        found = authority.verify_marker(data, network)
         if cluster not in (None, found[0]):
             raise RuleError("ROOT-5", f"it is that of {found[0]}, not of {cluster}")
         return found
@@ -39,24 +41,24 @@ def open_marker(
         ) from error
 
 
-def open_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
+def open_document_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
     """A document found at a path of the shared folder; AUTH-13 where that is not its own."""
-    document = authority.open_document(data, trust)
+    document = authority.verify_document(data, trust)
     right = layout.document_path(document.type, document.number, document.digest)
     if path != right:
         raise RuleError("AUTH-13", f"a copy of {right} under another name")
     return document
 
 
-def open_head(value: dict[str, Any], trust: Trust) -> Head:
+def open_head(value: dict[str, Any], trust: Trust) -> DocumentHead:
     """A signed head as a heartbeat carries it; RuleError where no steward signed it."""
-    return authority.open_head(canonical.encode(value), trust)
+    return authority.verify_head(canonical.encode(value), trust)
 
 
 def is_head_valid(data: bytes, trust: Trust) -> bool:
     """Whether those who signed a head may do that now."""
     try:
-        authority.open_head(data, trust)
+        authority.verify_head(data, trust)
     except RuleError:
         return False
     return True
@@ -65,29 +67,31 @@ def is_head_valid(data: bytes, trust: Trust) -> bool:
 def is_document_valid(data: bytes, path: str, trust: Trust) -> bool:
     """Whether a document verifies now, with the signatures that it carries."""
     try:
-        open_at(data, path, trust)
+        open_document_at(data, path, trust)
     except RuleError:
         return False
     return True
 
 
-def same_signed(one: bytes, other: bytes) -> bool:
+def has_same_signed_content(first: bytes, second: bytes) -> bool:
     """Whether two files differ in their signatures alone."""
     try:
-        signed = [canonical.decode(data)["signed"] for data in (one, other)]
+        signed = [canonical.decode(data)["signed"] for data in (first, second)]
     except (RuleError, KeyError, TypeError):
         return False
     return bool(signed[0] == signed[1])
 
 
-def rival_root(data: bytes, chain: Sequence[tuple[str, Stored | None]]) -> StewardDocument | None:
+def find_conflicting_root(
+    data: bytes, chain: Sequence[tuple[str, StoredDocument | None]]
+) -> StewardDocument | None:
     """The root that follows one of this chain, as another one does that is in it; else None."""
     for (before, stored), (after, _) in pairwise(chain):
         if stored is None:
             continue
-        trust = trust_of(chain[0][0], body_of(Root, stored.data), before)
+        trust = build_root_trust(chain[0][0], parse_stored_body(Root, stored.data), before)
         try:
-            found = authority.open_next_root(data, trust)
+            found = authority.verify_next_root(data, trust)
         except RuleError:
             continue
         if found.digest != after:

@@ -15,36 +15,38 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from peer.core.context import Context
 from peer.governance import in_force
-from peer.governance.in_force import authorization, binds, signers_of
-from peer.storage.documents import Stored
+from peer.governance.in_force import get_authorization
+from peer.governance.in_force import is_binding_withheld_order
+from peer.governance.in_force import get_head_signers
+from peer.storage.documents import StoredDocument
 from protocol import canonical
 from protocol.errors import RuleError
 from protocol.governance.documents import ORDER
 from registry import layout
 
 if TYPE_CHECKING:
-    from protocol.governance.documents import Head
+    from protocol.governance.documents import DocumentHead
 
-hidden_max = 16  # documents, of each steward
-_MORE: Final = "hidden-more:"
+MAX_WITHHELD_PER_STEWARD = 16  # documents, of each steward
+_OVERFLOW_NOTICE_PREFIX: Final = "hidden-more:"
 
 _signed, _hash = itemgetter("signed"), itemgetter("hash")
 
 
-class Heard(NamedTuple):
+class VerifiedHead(NamedTuple):
     """A signed head, and its bytes: who may sign it can be another question one day."""
 
-    head: Head
+    head: DocumentHead
     data: bytes
 
 
-def unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[Heard]:
+def find_unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[VerifiedHead]:
     """The heads among these that a steward signed for a document which I do not hold."""
-    known = peer.home.documents.digests()
+    known = peer.home.documents.get_digests()
     with suppress(KeyError, TypeError):  # the usual case at one go: nothing that I do not hold
         if known.issuperset(map(_hash, map(_signed, heads))):
             return []
-    unknown: dict[str, Heard] = {}
+    unknown: dict[str, VerifiedHead] = {}
     for value in heads:
         try:
             digest = value["signed"]["hash"]
@@ -53,68 +55,75 @@ def unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[Heard]
             head = _open_head(peer, value)
         except (RuleError, KeyError, TypeError):
             continue  # a peer's unsigned claim proves nothing
-        if not _superseded(peer, head):
-            unknown[head.hash] = Heard(head, canonical.encode(value))
+        if not _is_superseded(peer, head):
+            unknown[head.hash] = VerifiedHead(head, canonical.encode(value))
     return list(unknown.values())
 
 
-def _open_head(peer: Context, value: dict[str, Any]) -> Head:
+def _open_head(peer: Context, value: dict[str, Any]) -> DocumentHead:
     from peer.governance.verify import open_head
 
-    return open_head(value, authorization(peer).trust)
+    return open_head(value, get_authorization(peer).trust)
 
 
-def _superseded(peer: Context, head: Head) -> bool:
+def _is_superseded(peer: Context, head: DocumentHead) -> bool:
     if head.of == ORDER:
         return False
-    mine = in_force.newest_document(peer.home, peer.identity.network, head.of, head.scope)
+    mine = in_force.get_effective_document(peer.home, peer.identity.network, head.of, head.scope)
     return mine is not None and mine.number >= head.number
 
 
-def path_of(head: Head) -> str:
+def get_document_path(head: DocumentHead) -> str:
     """Where the document stands that a head names."""
     return layout.document_path(head.of, head.number, head.hash)
 
 
 def record_withheld(
-    peer: Context, heads: Sequence[Heard], named_by: Mapping[str, str]
+    peer: Context, heads: Sequence[VerifiedHead], named_by: Mapping[str, str]
 ) -> list[str]:
     """Signed heads name what neither home nor share holds: somebody hides it. Returns problems.
 
     `named_by`: whose heartbeat names it, by its hash.
     """
-    problems, trust = list[str](), authorization(peer).trust
+    problems, trust = list[str](), get_authorization(peer).trust
     with peer.home.transaction():
         for heard in sorted(heads, key=lambda one: one.head.hash):
             head = heard.head
-            one = Stored(head.hash, head.of, head.scope, head.number, heard.data)
-            most = hidden_max if binds(one, peer.address, trust) else hidden_max // 2
-            if full := _full(peer, one, most):
-                problems += _tell_more(peer, full)
+            one = StoredDocument(head.hash, head.of, head.scope, head.number, heard.data)
+            most = (
+                MAX_WITHHELD_PER_STEWARD
+                if is_binding_withheld_order(one, peer.address, trust)
+                else MAX_WITHHELD_PER_STEWARD // 2
+            )
+            if full := _find_signers_over_limit(peer, one, most):
+                problems += _report_overflow(peer, full)
                 continue
-            peer.home.documents.hide(heard.head, heard.data, peer.clock.wall_ms())
-            problems.append(_tell(peer, heard.head, named_by.get(heard.head.hash)))
+            peer.home.documents.record_withheld(heard.head, heard.data, peer.clock.wall_ms())
+            problems.append(_report_withheld(peer, heard.head, named_by.get(heard.head.hash)))
     return problems
 
 
-def _full(peer: Context, new: Stored, most: int) -> frozenset[str]:
+def _find_signers_over_limit(
+    peer: Context, candidate: StoredDocument, limit: int
+) -> frozenset[str]:
     """Who signed it, if so many of each are kept already; else nobody."""
     many: Counter[str] = Counter()
-    for one in peer.home.documents.hidden():
-        if one.digest == new.digest:
+    for one in peer.home.documents.list_withheld():
+        if one.digest == candidate.digest:
             return frozenset()
-        many.update(signers_of(one.data) if one.data else ())
-    signers = signers_of(new.data)
-    return signers if all(many[key] >= most for key in signers) else frozenset()
+        many.update(get_head_signers(one.data) if one.data else ())
+    signers = get_head_signers(candidate.data)
+    return signers if all(many[key] >= limit for key in signers) else frozenset()
 
 
-def _tell(peer: Context, head: Head, by: str | None) -> str:
+def _report_withheld(peer: Context, head: DocumentHead, reporter: str | None) -> str:
     word = head.of.split("/")[1]
     text = (
         f"a {word} for {head.scope} that a steward signed is missing in the shared folder:"
-        f" {path_of(head)}" + (f", which the heartbeat of {by} names" if by else "")
+        f" {get_document_path(head)}"
+        + (f", which the heartbeat of {reporter} names" if reporter else "")
     )
-    peer.home.concerns.open(
+    peer.home.notices.open(
         f"hidden:{head.hash}",
         "human",
         text,
@@ -124,15 +133,15 @@ def _tell(peer: Context, head: Head, by: str | None) -> str:
     return text
 
 
-def _tell_more(peer: Context, signers: frozenset[str]) -> list[str]:
+def _report_overflow(peer: Context, signers: frozenset[str]) -> list[str]:
     """Once; a tick has other things to say."""
-    names = sorted(authorization(peer).trust.name_of(key) for key in signers)
+    names = sorted(get_authorization(peer).trust.get_steward_name(key) for key in signers)
     text = (
-        f"more than {hidden_max} documents that {', '.join(names)} signed are missing in the"
+        f"more than {MAX_WITHHELD_PER_STEWARD} documents that {', '.join(names)} signed are missing in the"
         " shared folder; no more of them are told"
     )
-    new = peer.home.concerns.open(
-        _MORE + " ".join(sorted(signers)),
+    new = peer.home.notices.open(
+        _OVERFLOW_NOTICE_PREFIX + " ".join(sorted(signers)),
         "human",
         text,
         "ask that steward whether they ever were; who gave the right can `peer revoke` that key",
@@ -141,23 +150,23 @@ def _tell_more(peer: Context, signers: frozenset[str]) -> list[str]:
     return [text] if new else []
 
 
-def release_heads(peer: Context, digests: Sequence[str]) -> None:
+def clear_withheld(peer: Context, digests: Sequence[str]) -> None:
     """These are not missed any more; inside a transaction."""
-    peer.home.documents.forget_hidden(digests)
+    peer.home.documents.clear_withheld(digests)
     for digest in digests:
-        peer.home.concerns.resolve(f"hidden:{digest}", peer.clock.wall_ms())
+        peer.home.notices.resolve(f"hidden:{digest}", peer.clock.wall_ms())
 
 
-def forget_withheld(peer: Context) -> None:
+def prune_withheld(peer: Context) -> None:
     """What only a key says that has no right any more is not hidden: maybe it never was."""
-    hidden = peer.home.documents.hidden()
+    hidden = peer.home.documents.list_withheld()
     if not hidden:
         return
     from peer.governance.verify import is_head_valid
 
-    trust = authorization(peer).trust
+    trust = get_authorization(peer).trust
     over = [one.digest for one in hidden if one.data and not is_head_valid(one.data, trust)]
     if over:
         with peer.home.transaction():
-            release_heads(peer, over)
-            peer.home.concerns.resolve_like(_MORE, peer.clock.wall_ms())
+            clear_withheld(peer, over)
+            peer.home.notices.resolve_prefix(_OVERFLOW_NOTICE_PREFIX, peer.clock.wall_ms())

@@ -18,81 +18,90 @@ from itertools import islice
 from threading import Thread
 from typing import NamedTuple
 
-from peer.core.context import Context, Look
-from peer.core.safe_call import attempt
+from peer.core.context import Context
+from peer.core.context import HealthCheck
+from peer.core.safe_call import call_safely
 from peer.storage import outages
-from protocol.trouble import Trouble, checked, one_line
+from protocol.trouble import HealthIssue
+from protocol.trouble import validate_issue
+from protocol.trouble import sanitize_issue_text
 
-found_max = 16  # troubles of one check
-slots_max = 1_000
-share_seconds = 5.0
+MAX_ISSUES_PER_CHECK = 16  # troubles of one check
+MAX_COUNTED_SLOTS = 1_000
+SHARE_USAGE_TIMEOUT_S = 5.0
 _MIB = 1 << 20
-_PASSED = ("ok", "info")
+_PASSING_SEVERITIES = ("ok", "info")
 
 
-def builtin_checks(peer: Context) -> dict[str, Look]:
+def builtin_checks(peer: Context) -> dict[str, HealthCheck]:
     """The checks that every peer makes, by name."""
     return {
-        "disk": lambda: full_disks(peer),
-        "ticks": lambda: missed_ticks(peer),
-        "command": lambda: of_command(peer),
+        "disk": lambda: check_disk_space(peer),
+        "ticks": lambda: check_missed_ticks(peer),
+        "command": lambda: run_check_command(peer),
     }
 
 
 class CheckFailedError(Exception):
     """A check could not look, or not to the end; `found` is what it has found before."""
 
-    def __init__(self, text: str, found: Iterable[Trouble] = (), mend: str = "") -> None:
+    def __init__(self, text: str, issues: Iterable[HealthIssue] = (), remedy: str = "") -> None:
         super().__init__(text)
-        self.found = tuple(found)
-        self.mend = mend
+        self.issues = tuple(issues)
+        self.remedy = remedy
 
 
-class FoundTroubles(NamedTuple):
+class CheckResult(NamedTuple):
     """What a check found, by key, and whether that is all: a check that failed knows no more."""
 
-    troubles: Mapping[str, Trouble]
-    whole: bool
+    issues: Mapping[str, HealthIssue]
+    is_complete: bool
 
 
-def examine(name: str, look: Look) -> FoundTroubles:
+def run_check(name: str, check: HealthCheck) -> CheckResult:
     """Make a check. That it failed is a trouble, too, and ends none of those it found before."""
-    found = attempt(_looked, name, look)
+    found = call_safely(_collect_issues, name, check)
     if isinstance(found, CheckFailedError):
-        kept = [_named(name, one) for one in found.found[:found_max]]
-        return _together([*kept, _failed(name, str(found), found.mend)], whole=False)
+        kept = [_prefix_issue_key(name, one) for one in found.issues[:MAX_ISSUES_PER_CHECK]]
+        return _make_result(
+            [*kept, _make_failure_issue(name, str(found), found.remedy)], is_complete=False
+        )
     if isinstance(found, Exception):
-        return _together([_failed(name, f"raised {type(found).__name__}")], whole=False)
-    if len(found) > found_max:
-        text = f"the check {name} finds more than {found_max} troubles"
-        found[found_max:] = [Trouble(f"{name}/more", "warn", text)]
-    return _together(found, whole=True)
+        return _make_result(
+            [_make_failure_issue(name, f"raised {type(found).__name__}")], is_complete=False
+        )
+    if len(found) > MAX_ISSUES_PER_CHECK:
+        text = f"the check {name} finds more than {MAX_ISSUES_PER_CHECK} troubles"
+        found[MAX_ISSUES_PER_CHECK:] = [HealthIssue(f"{name}/more", "warn", text)]
+    return _make_result(found, is_complete=True)
 
 
-def _looked(name: str, look: Look) -> list[Trouble]:
-    return [_named(name, one) for one in islice(look(), found_max + 1)]
+def _collect_issues(name: str, check: HealthCheck) -> list[HealthIssue]:
+    return [_prefix_issue_key(name, one) for one in islice(check(), MAX_ISSUES_PER_CHECK + 1)]
 
 
-def _named(name: str, trouble: Trouble) -> Trouble:
+def _prefix_issue_key(name: str, issue: HealthIssue) -> HealthIssue:
     """Keys belong to the check that found them."""
-    return checked(replace(trouble, key=f"{name}/{trouble.key}" if trouble.key else name))
+    return validate_issue(replace(issue, key=f"{name}/{issue.key}" if issue.key else name))
 
 
-def _failed(name: str, text: str, mend: str = "") -> Trouble:
-    return Trouble(f"{name}/failed", "warn", one_line(f"the check {name} {text}"), mend)
+def _make_failure_issue(name: str, text: str, remedy: str = "") -> HealthIssue:
+    return HealthIssue(
+        f"{name}/failed", "warn", sanitize_issue_text(f"the check {name} {text}"), remedy
+    )
 
 
-def _together(found: Iterable[Trouble], *, whole: bool) -> FoundTroubles:
-    return FoundTroubles({one.key: one for one in found}, whole)
+def _make_result(issues: Iterable[HealthIssue], *, is_complete: bool) -> CheckResult:
+    return CheckResult({one.key: one for one in issues}, is_complete)
 
 
 # --------------------------------------------------------------------------------------- disks
 
 
-_SHARE = "disk/share"
+_SHARE_DISK_KEY = "disk/share"
 
 
-def full_disks(peer: Context) -> list[Trouble]:
+def check_disk_space(peer: Context) -> list[HealthIssue]:
     """The disk of the home, and that of the shared folder where its system tells, nearly full.
 
     That of the shared folder is the trouble of all its peers; the one tells whose name comes first
@@ -100,21 +109,26 @@ def full_disks(peer: Context) -> list[Trouble]:
     """
     if peer.folder is None or not peer.settings.checks.disk_warn_percent:
         return []
-    home, share = _room(peer.folder), _room_in_time(peer.identity.share)
+    home, share = _get_disk_usage(peer.folder), _get_disk_usage_with_timeout(peer.identity.share)
     found = []
     if home is not None:
         both = share is not None and share.device == home.device
         what = "the disk of home and shared folder" if both else "the disk of the home"
-        found += _judged(peer, "home", what, home, peer.folder)
+        found += _evaluate_disk(peer, "home", what, home, peer.folder)
         share = None if both else share
     # Whoever told it goes on, or it would seem over where another one begins to speak.
-    told = any(one.key == _SHARE and one.alert is not None for one in peer.home.troubles.all())
-    if share is not None and (told or _speaks_for_all(peer)):
-        found += _judged(peer, "share", "the disk of the shared folder", share, peer.identity.share)
+    told = any(
+        one.key == _SHARE_DISK_KEY and one.alert is not None
+        for one in peer.home.health_issues.list_all()
+    )
+    if share is not None and (told or _is_designated_reporter(peer)):
+        found += _evaluate_disk(
+            peer, "share", "the disk of the shared folder", share, peer.identity.share
+        )
     return found
 
 
-class Room(NamedTuple):
+class DiskUsage(NamedTuple):
     """A disk, and how much of it is used and free, bytes."""
 
     device: int
@@ -122,38 +136,40 @@ class Room(NamedTuple):
     free: int
 
 
-def _room(path: str) -> Room | None:
+def _get_disk_usage(path: str) -> DiskUsage | None:
     """None where the system does not tell."""
     try:
         usage, device = shutil.disk_usage(path), os.stat(path).st_dev
     except OSError:
         return None
-    return Room(device, usage.used, usage.free) if usage.used + usage.free > 0 else None
+    return DiskUsage(device, usage.used, usage.free) if usage.used + usage.free > 0 else None
 
 
-def _room_in_time(path: str) -> Room | None:
+def _get_disk_usage_with_timeout(path: str) -> DiskUsage | None:
     """The same of a drive that may stand still: nobody waits for it."""
-    found: list[Room | None] = []
-    thread = Thread(target=lambda: found.append(_room(path)), daemon=True)
+    found: list[DiskUsage | None] = []
+    thread = Thread(target=lambda: found.append(_get_disk_usage(path)), daemon=True)
     thread.start()
-    thread.join(share_seconds)
+    thread.join(SHARE_USAGE_TIMEOUT_S)
     return found[0] if found else None
 
 
-def _judged(peer: Context, key: str, what: str, room: Room, path: str) -> list[Trouble]:
+def _evaluate_disk(
+    peer: Context, key: str, label: str, usage: DiskUsage, path: str
+) -> list[HealthIssue]:
     said = peer.settings.checks
     # As `df` counts: what only root may still write is not free.
-    percent = -(-100 * room.used // (room.used + room.free))
+    percent = -(-100 * usage.used // (usage.used + usage.free))
     if percent < said.disk_warn_percent:
         return []
-    short = room.free < said.disk_free_mib * _MIB
+    short = usage.free < said.disk_free_mib * _MIB
     severe = percent >= said.disk_critical_percent or short
-    text = f"{what} is {percent} % full, {room.free // _MIB} MiB are free"
+    text = f"{label} is {percent} % full, {usage.free // _MIB} MiB are free"
     mend = f"make room at {path}; `peer config show` has the bounds (checks.disk_warn_percent …)"
-    return [Trouble(key, "critical" if severe else "warn", text, mend)]
+    return [HealthIssue(key, "critical" if severe else "warn", text, mend)]
 
 
-def _speaks_for_all(peer: Context) -> bool:
+def _is_designated_reporter(peer: Context) -> bool:
     rows = peer.home.neighbours.all().values()
     return not any(
         row.state == "alive" and row.lifecycle != "left" and row.name < peer.name for row in rows
@@ -163,47 +179,47 @@ def _speaks_for_all(peer: Context) -> bool:
 # --------------------------------------------------------------------------------------- ticks
 
 
-def missed_ticks(peer: Context) -> list[Trouble]:
+def check_missed_ticks(peer: Context) -> list[HealthIssue]:
     """Slots of the schedule since the last tick came to its end, which no tick has kept.
 
     By this home's own clock: no wrong date makes anything missed. The newest slot is the one of
     the tick under way.
     """
-    most, passed = peer.settings.checks.missed_ticks, peer.unseen_ms
+    most, passed = peer.settings.checks.missed_ticks, peer.since_last_tick_ms
     if not most or passed < 2 * peer.next_beat_ms or peer.identity.for_link:  # it is away at will
         return []
     now = peer.clock.wall_ms()
-    missed = _slots(peer, now - passed, now) - 1
+    missed = _count_due_ticks(peer, now - passed, now) - 1
     if missed < most:
         return []
-    count = f"more than {slots_max}" if missed >= slots_max else str(missed)
-    text = f"{count} ticks were missed since {_moment(now - passed)}"
-    away = outages.current(peer.home.state)
+    count = f"more than {MAX_COUNTED_SLOTS}" if missed >= MAX_COUNTED_SLOTS else str(missed)
+    text = f"{count} ticks were missed since {_format_utc_minute(now - passed)}"
+    away = outages.get_outage(peer.home.state)
     if away is not None:
-        text += f"; the shared folder was away since {_moment(away.since_ms)}"
+        text += f"; the shared folder was away since {_format_utc_minute(away.since_ms)}"
     mend = "see whether the machine was off, and `peer schedule show`, `peer log`"
-    return [Trouble("missed", "warn", text, mend)]
+    return [HealthIssue("missed", "warn", text, mend)]
 
 
-def _moment(at_ms: int) -> str:
+def _format_utc_minute(at_ms: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(at_ms // 1000))
 
 
-def _slots(peer: Context, after_ms: int, until_ms: int) -> int:
+def _count_due_ticks(peer: Context, after_ms: int, until_ms: int) -> int:
     """How many beats fell due after one instant and by another one, as far as that is counted."""
-    table = peer.settings.schedule.timetable(peer.address)
-    delay, count = table.delay_ms(), 0
-    slot = table.next(after_ms - delay)
-    while slot.at_ms + delay <= until_ms and count <= slots_max:
+    table = peer.settings.schedule.build_timetable(peer.address)
+    delay, count = table.jitter_ms(), 0
+    slot = table.next_slot(after_ms - delay)
+    while slot.at_ms + delay <= until_ms and count <= MAX_COUNTED_SLOTS:
         count += 1
-        slot = table.next(slot.at_ms, slot.local)
+        slot = table.next_slot(slot.at_ms, slot.local)
     return count
 
 
 # ------------------------------------------------------------------------------------- command
 
 
-def of_command(peer: Context) -> list[Trouble]:
+def run_check_command(peer: Context) -> list[HealthIssue]:
     """What the owner's command prints: a line for each trouble, `severity key text`.
 
     `ok` and `info` are no troubles, and empty lines say nothing. CheckFailedError where it fails,
@@ -218,26 +234,28 @@ def of_command(peer: Context) -> list[Trouble]:
 
     environment = {**os.environ, "PEER_NAME": peer.name}
     command = [os.path.expanduser(word) for word in shlex.split(said.command)]
-    ran = subprocesses.run(command, said.timeout_s * 1000, peer.clock, peer.folder, environment)
+    ran = subprocesses.run_command(
+        command, said.timeout_s * 1000, peer.clock, peer.folder, environment
+    )
     found, odd = [], 0
     for line in filter(str.strip, ran.output.splitlines()):
-        one = _parsed(line)
+        one = _parse_issue_line(line)
         odd += one is None
         found += [one] if one is not None and one.severity != "info" else []
     mend = "try it by hand: `peer config show` has it as checks.command"
-    if ran.fault:
-        raise CheckFailedError(ran.fault, found, mend)
+    if ran.error:
+        raise CheckFailedError(ran.error, found, mend)
     if odd:
         raise CheckFailedError("prints what is no `severity key text`", found, mend)
     return found
 
 
-def _parsed(line: str) -> Trouble | None:
+def _parse_issue_line(line: str) -> HealthIssue | None:
     """A line of the command; None where it is in another form. Severity info: no trouble."""
     severity, key, text = [*line.split(None, 2), "", ""][:3]
-    if severity in _PASSED:
-        return Trouble("ok", "info", "")
+    if severity in _PASSING_SEVERITIES:
+        return HealthIssue("ok", "info", "")
     try:
-        return checked(Trouble(key, severity, text))  # type: ignore[arg-type]
+        return validate_issue(HealthIssue(key, severity, text))  # type: ignore[arg-type]
     except ValueError:
         return None

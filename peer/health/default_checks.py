@@ -9,17 +9,19 @@ from typing import TYPE_CHECKING
 from peer.core.context import Context
 
 if TYPE_CHECKING:
-    from protocol.trouble import Trouble
+    from protocol.trouble import HealthIssue
 
-CHECKS = ("command", "disk", "ticks")  # see `peer.health.checks`
+BUILTIN_CHECK_NAMES = ("command", "disk", "ticks")  # see `peer.health.checks`
 
 
-def look_after(peer: Context) -> None:
+def enable_builtin_checks(peer: Context) -> None:
     """From now on its ticks look for troubles of its own."""
-    peer.checks = {name: partial(_look, peer, name) for name in CHECKS} | dict(peer.checks)
+    peer.checks = {
+        name: partial(_run_builtin_check, peer, name) for name in BUILTIN_CHECK_NAMES
+    } | dict(peer.checks)
 
 
-def _look(peer: Context, name: str) -> Iterable[Trouble]:
+def _run_builtin_check(peer: Context, name: str) -> Iterable[HealthIssue]:
     """Make one of the checks; most commands make none, and need not load them."""
     from peer.health.checks import builtin_checks
 

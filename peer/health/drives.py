@@ -10,71 +10,81 @@ import os
 from typing import Literal
 
 from protocol.records import record
-from registry.probe import Probe
+from registry.probe import DriveCapabilities
 
-Watching = Literal["native", "polling"]
-POLL_SECONDS = 2  # on CIFS and NFS a file that is read again sooner may be seen old
+WatchMode = Literal["native", "polling"]
+MIN_NETWORK_POLL_S = 2  # on CIFS and NFS a file that is read again sooner may be seen old
 _SLOW_MS = 100
 _COARSE_NS = 1_000_000_000
 
 
 @record
-class Kind:
+class DriveKind:
     """What drives of one kind are called, and what to expect of them."""
 
-    called: str
-    expect: str
-    watching: Watching = "polling"
+    label: str
+    caveat: str
+    watch_mode: WatchMode = "polling"
 
 
-_LOCAL = Kind("a local disk", "", "native")
+_LOCAL = DriveKind("a local disk", "", "native")
 _KINDS = {
-    "cifs": Kind("an SMB share", "a replaced file may be seen old for half a minute"),
-    "smb": Kind("an SMB share", "a replaced file may be seen old for half a minute"),
-    "nfs": Kind("an NFS mount", "replaced files, and names looked for too soon, may be seen late"),
-    "fuse.sshfs": Kind("an SSH mount", "new names may be seen 20 s late"),
-    "fuse.rclone": Kind("a cloud drive", "it says that data is safe before it is"),
-    "vfat": Kind("a FAT drive", "what was written last may be gone after a power cut", "native"),
-    "msdos": Kind("a FAT drive", "what was written last may be gone after a power cut", "native"),
-    "exfat": Kind("an exFAT drive", "a file may be missing for a moment while replaced", "native"),
-    "fuseblk": Kind("an NTFS drive", "a file may be missing for a moment while replaced", "native"),
-    "nats": Kind("a stream of NATS servers", "", "native"),
-    "9p": Kind("a folder of the host", "changes made by the host may be seen late"),
-    "fuse": Kind("a FUSE mount", "it may show changes late"),
+    "cifs": DriveKind("an SMB share", "a replaced file may be seen old for half a minute"),
+    "smb": DriveKind("an SMB share", "a replaced file may be seen old for half a minute"),
+    "nfs": DriveKind(
+        "an NFS mount", "replaced files, and names looked for too soon, may be seen late"
+    ),
+    "fuse.sshfs": DriveKind("an SSH mount", "new names may be seen 20 s late"),
+    "fuse.rclone": DriveKind("a cloud drive", "it says that data is safe before it is"),
+    "vfat": DriveKind(
+        "a FAT drive", "what was written last may be gone after a power cut", "native"
+    ),
+    "msdos": DriveKind(
+        "a FAT drive", "what was written last may be gone after a power cut", "native"
+    ),
+    "exfat": DriveKind(
+        "an exFAT drive", "a file may be missing for a moment while replaced", "native"
+    ),
+    "fuseblk": DriveKind(
+        "an NTFS drive", "a file may be missing for a moment while replaced", "native"
+    ),
+    "nats": DriveKind("a stream of NATS servers", "", "native"),
+    "9p": DriveKind("a folder of the host", "changes made by the host may be seen late"),
+    "fuse": DriveKind("a FUSE mount", "it may show changes late"),
 }
-_SYNCTHING = Kind(
+_SYNCTHING = DriveKind(
     "a Syncthing folder",
     "files arrive late, in any order, and deleted ones may come back",
     "native",
 )
 
 
-def kind_of_drive(type_: str, root: str) -> Kind:
+def classify_drive(filesystem: str, root: str) -> DriveKind:
     """What a drive looks like, by the type of its file system and what lies at its root."""
     if os.path.isdir(os.path.join(root, ".stfolder")):
         return _SYNCTHING
-    fitting = [prefix for prefix in _KINDS if type_.startswith(prefix)]
+    fitting = [prefix for prefix in _KINDS if filesystem.startswith(prefix)]
     return _KINDS[max(fitting, key=len)] if fitting else _LOCAL
 
 
-def watching(kind: Kind, probe: Probe) -> Watching:
+def select_watch_mode(kind: DriveKind, probe: DriveCapabilities) -> WatchMode:
     """How to notice changes: only looking is sure where the system tells of none."""
-    return kind.watching if probe.tells else "polling"
+    return kind.watch_mode if probe.supports_change_events else "polling"
 
 
-def weaknesses(probe: Probe) -> list[str]:
+def list_drive_weaknesses(probe: DriveCapabilities) -> list[str]:
     """What a probe found that a drive does worse than a local disk."""
     found = []
-    if not probe.replaces:
+    if not probe.supports_replace:
         found.append("a file cannot be replaced in one step")
-    if not probe.exclusive:
+    if not probe.supports_exclusive_create:
         found.append("two machines can create one file at once")
     if not (probe.syncs_files and probe.syncs_folders):
         found.append("it does not say when data is safe")
-    if probe.case_blind:
+    if probe.case_insensitive:
         found.append("names that differ in case only are one")
-    if probe.step_ns >= _COARSE_NS:
-        found.append(f"files are dated to {probe.step_ns // _COARSE_NS} s")
-    if max(probe.place_ms, probe.list_ms) >= _SLOW_MS:
-        found.append(f"a file takes {probe.place_ms} ms to place, a listing {probe.list_ms} ms")
+    if probe.mtime_resolution_ns >= _COARSE_NS:
+        found.append(f"files are dated to {probe.mtime_resolution_ns // _COARSE_NS} s")
+    if max(probe.write_ms, probe.list_ms) >= _SLOW_MS:
+        found.append(f"a file takes {probe.write_ms} ms to place, a listing {probe.list_ms} ms")
     return found

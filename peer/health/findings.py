@@ -26,7 +26,7 @@ class Finding(NamedTuple):
 Findings = Iterator[Finding]
 
 
-class Mended(NamedTuple):
+class FixResult(NamedTuple):
     """A finding that was mended, or (`error`) could not be."""
 
     check: str
@@ -34,31 +34,35 @@ class Mended(NamedTuple):
     error: str | None
 
 
-def ok(check: str, text: str) -> Finding:
+def finding_ok(check: str, text: str) -> Finding:
     """All is well."""
     return Finding(check, "ok", text)
 
 
-def warn(check: str, text: str, mend: str, fix: Callable[[], object] | None = None) -> Finding:
+def finding_warn(
+    check: str, text: str, remedy: str, fix: Callable[[], object] | None = None
+) -> Finding:
     """It works, and could be better."""
-    return Finding(check, "warn", text, mend, 0, fix)
+    return Finding(check, "warn", text, remedy, 0, fix)
 
 
-def bad(check: str, text: str, mend: str, fix: Callable[[], object] | None = None) -> Finding:
+def finding_bad(
+    check: str, text: str, remedy: str, fix: Callable[[], object] | None = None
+) -> Finding:
     """It does not work, or is not safe."""
-    return Finding(check, "bad", text, mend, 1, fix)
+    return Finding(check, "bad", text, remedy, 1, fix)
 
 
-def fault(check: str, error: SomaError) -> Finding:
+def finding_from_error(check: str, error: SomaError) -> Finding:
     """An error whose line says what is wrong and, after the last semicolon, what to do."""
     text, _, mend = str(error).rpartition("; ")
     return Finding(check, "bad", text or mend, mend if text else "", error.exit_code)
 
 
-def mend(found: list[Finding]) -> list[Mended]:
+def apply_fixes(findings: list[Finding]) -> list[FixResult]:
     """Mend what is safe to mend; what cannot be is told."""
     done = []
-    for finding in found:
+    for finding in findings:
         if finding.fix is None:
             continue
         try:
@@ -66,5 +70,5 @@ def mend(found: list[Finding]) -> list[Mended]:
             error = None
         except (SomaError, OSError) as failure:
             error = str(failure)
-        done.append(Mended(finding.check, finding.text, error))
+        done.append(FixResult(finding.check, finding.text, error))
     return done

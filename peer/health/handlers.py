@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from protocol.effect import Effect, Escalate, Level, Settle
-from protocol.handler import Received, View
+from protocol.effect import Effect
+from protocol.effect import Escalate
+from protocol.effect import Level
+from protocol.effect import ResolveAlert
+from protocol.handler import Received
+from protocol.handler import HandlerView
 from protocol.messages import Alert, Severity
 
-LEVELS: dict[Severity, Level] = {"info": "info", "warn": "warn", "critical": "human"}
+NOTICE_LEVELS: dict[Severity, Level] = {"info": "info", "warn": "warn", "critical": "human"}
 
 
-def raise_alert(received: Received, view: View) -> list[Effect]:
+def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
     """A neighbour's trouble goes to status and escalations, once; its own all-clear ends it.
 
     What is told again, or became worse, takes the place of what was told first.
@@ -17,14 +21,14 @@ def raise_alert(received: Received, view: View) -> list[Effect]:
     item = received.item
     assert isinstance(item.body, Alert)
     if item.body.severity == "info" and item.head.re is not None:
-        return [Settle(about=item.head.re)]
+        return [ResolveAlert(about=item.head.re)]
     line = " ".join(item.body.text.split())[:300]
     mend = f"ask {item.head.author}: `peer reply {item.id[:8]} TEXT`"
     return [
         Escalate(
             text=f"{item.head.author}: {line}",
-            mend=mend,
-            level=LEVELS[item.body.severity],
+            remedy=mend,
+            level=NOTICE_LEVELS[item.body.severity],
             about=item.head.re,
         )
     ]

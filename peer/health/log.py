@@ -18,48 +18,48 @@ from typing import Any, Final
 
 from peer.core import lock
 from peer.core.clock import Clock
-from peer.core.settings import Log
+from peer.core.settings import LogSettings
 from peer.storage.paths import make_private_folder, open_private
 from protocol.errors import HomeError
 
 FOLDER, FILE = "log", "peer.jsonl"
 LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
-text_chars_max = 2_000
-Entry = dict[str, Any]
+MAX_VALUE_CHARS = 2_000
+LogEntry = dict[str, Any]
 
 
-def written(at_ms: int) -> str:
+def format_log_time(timestamp_ms: int) -> str:
     """An instant as the log has it, RFC 3339 in UTC: `2026-11-21T09:00:00.250Z`."""
-    seconds, ms = divmod(max(at_ms, 0), 1000)
+    seconds, ms = divmod(max(timestamp_ms, 0), 1000)
     return f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(seconds))}.{ms:03d}Z"
 
 
-class JsonLines(logging.Formatter):
+class JsonLineFormatter(logging.Formatter):
     """A record as one line of JSON: time, level, event, peer, then what the event says."""
 
     def format(self, record: logging.LogRecord) -> str:
         """See `logging.Formatter.format`."""
-        said: Entry = getattr(record, "said", {})
-        entry: Entry = {
-            "time": written(getattr(record, "at_ms", 0)),
+        said: LogEntry = getattr(record, "said", {})
+        entry: LogEntry = {
+            "time": format_log_time(getattr(record, "at_ms", 0)),
             "level": record.levelname.lower(),
         }
         entry |= {"event": record.getMessage(), "peer": record.name}
-        entry |= {key: _short(value) for key, value in said.items()}
+        entry |= {key: _truncate_value(value) for key, value in said.items()}
         return json.dumps(entry, default=str).replace("\x7f", "\\u007f")
 
 
-class LogFile(logging.Handler):
+class RotatingLogHandler(logging.Handler):
     """Puts lines at the end of the file, and begins another one when it has its size."""
 
-    def __init__(self, folder: str, settings: Log) -> None:
+    def __init__(self, folder: str, settings: LogSettings) -> None:
         """`folder` is the identity's directory; nothing is touched before the first line."""
         super().__init__(LEVELS[settings.level])
         self._folder = os.path.join(folder, FOLDER)
         self._path = os.path.join(self._folder, FILE)
-        self._bytes_max = settings.kilobytes * 1024
-        self._files = settings.files
-        self.setFormatter(JsonLines())
+        self._max_bytes = settings.kilobytes * 1024
+        self._max_files = settings.files
+        self.setFormatter(JsonLineFormatter())
 
     def emit(self, record: logging.LogRecord) -> None:
         """See `logging.Handler.emit`."""
@@ -70,68 +70,70 @@ class LogFile(logging.Handler):
         make_private_folder(self._folder)
         # Where files cannot be moved on now (somebody reads one on Windows), the line counts more.
         with suppress(OSError, HomeError):
-            if os.stat(self._path).st_size + len(data) > self._bytes_max:
-                self._move_on(len(data))
+            if os.stat(self._path).st_size + len(data) > self._max_bytes:
+                self._rotate(len(data))
         flags = os.O_RDWR | os.O_APPEND | getattr(os, "O_BINARY", 0)
         descriptor = open_private(self._path, flags)
         try:
             # A full disk may have cut the last line; then it must not take this one with it.
-            os.write(descriptor, b"\n" + data if _is_torn(descriptor) else data)
+            os.write(descriptor, b"\n" + data if _has_partial_last_line(descriptor) else data)
         finally:
             os.close(descriptor)
 
-    def _move_on(self, more: int) -> None:
+    def _rotate(self, incoming_bytes: int) -> None:
         """Number every file one up to the first gap; the oldest falls out where there is none."""
-        with lock.held(self._folder) as mine:
+        with lock.try_acquire(self._folder) as mine:
             # Whoever held the lock a moment ago may have done it.
-            if not mine or os.stat(self._path).st_size + more <= self._bytes_max:
+            if not mine or os.stat(self._path).st_size + incoming_bytes <= self._max_bytes:
                 return
-            paths = [self._path, *(f"{self._path}.{n}" for n in range(1, self._files))]
+            paths = [self._path, *(f"{self._path}.{n}" for n in range(1, self._max_files))]
             gap = next((n for n, path in enumerate(paths) if not os.path.exists(path)), None)
-            if self._files == 1:
+            if self._max_files == 1:
                 os.unlink(self._path)
             for n in range(len(paths) - 1 if gap is None else gap, 0, -1):
                 os.replace(paths[n - 1], paths[n])
             for name in os.listdir(self._folder):  # of a time when more were kept
                 number = name.removeprefix(f"{FILE}.")
-                if number.isdecimal() and int(number) >= self._files:
+                if number.isdecimal() and int(number) >= self._max_files:
                     os.unlink(os.path.join(self._folder, name))
 
 
-class Logbook:
+class PeerLog:
     """Where one peer notes what happened; without a directory (in memory) nothing is kept."""
 
-    def __init__(self, folder: str | None, peer: str, settings: Log, clock: Clock) -> None:
+    def __init__(self, folder: str | None, peer: str, settings: LogSettings, clock: Clock) -> None:
         self._clock = clock
         # Of its own, not from `getLogger`: those stay for as long as the process lives.
         self._logger = logging.Logger(peer)
         if folder is not None:
-            self._logger.addHandler(LogFile(folder, settings))
+            self._logger.addHandler(RotatingLogHandler(folder, settings))
 
-    def note(self, level: str, event: str, **said: object) -> None:
+    def write(self, level: str, event: str, **fields: object) -> None:
         """One line; it is left out where `log.level` is above its level."""
         if self._logger.handlers:
-            extra = {"at_ms": self._clock.wall_ms(), "said": said}
+            extra = {"at_ms": self._clock.wall_ms(), "said": fields}
             self._logger.log(LEVELS[level], "%s", event, extra=extra)
 
 
-def newest(folder: str, lines_max: int, level: str = "debug", since_ms: int = 0) -> list[Entry]:
+def read_recent_entries(
+    folder: str, max_entries: int, level: str = "debug", since_ms: int = 0
+) -> list[LogEntry]:
     """The newest lines of at least a level and not older than an instant, oldest first.
 
     Lines that are no JSON object (a full disk cut them) are passed over.
     """
-    found: list[Entry] = []
-    since = written(since_ms)
-    for path in _paths(os.path.join(folder, FOLDER)):
-        for entry in _entries(path):
-            if len(found) >= lines_max:
+    found: list[LogEntry] = []
+    since = format_log_time(since_ms)
+    for path in _list_log_files(os.path.join(folder, FOLDER)):
+        for entry in _read_entries(path):
+            if len(found) >= max_entries:
                 return found[::-1]
             if LEVELS.get(entry.get("level", ""), 0) >= LEVELS[level] and entry["time"] >= since:
                 found.append(entry)
     return found[::-1]
 
 
-def _paths(folder: str) -> list[str]:
+def _list_log_files(folder: str) -> list[str]:
     """The files of a log, newest first."""
     try:
         names = os.listdir(folder)
@@ -142,7 +144,7 @@ def _paths(folder: str) -> list[str]:
     return [os.path.join(folder, name) for name in (FILE, *(f"{FILE}.{n}" for n in old))]
 
 
-def _entries(path: str) -> Iterator[Entry]:
+def _read_entries(path: str) -> Iterator[LogEntry]:
     """The lines of one file, newest first."""
     try:
         with open(path, "rb") as file:
@@ -158,7 +160,7 @@ def _entries(path: str) -> Iterator[Entry]:
             yield entry
 
 
-def _is_torn(descriptor: int) -> bool:
+def _has_partial_last_line(descriptor: int) -> bool:
     """Whether a file does not end with the end of a line."""
     size = os.fstat(descriptor).st_size
     if not size:
@@ -167,7 +169,7 @@ def _is_torn(descriptor: int) -> bool:
     return os.read(descriptor, 1) != b"\n"
 
 
-def _short(value: object) -> object:
-    if isinstance(value, str) and len(value) > text_chars_max:
-        return f"{value[:text_chars_max]} …"
+def _truncate_value(value: object) -> object:
+    if isinstance(value, str) and len(value) > MAX_VALUE_CHARS:
+        return f"{value[:MAX_VALUE_CHARS]} …"
     return value

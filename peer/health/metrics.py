@@ -16,10 +16,11 @@ from typing import Literal, NamedTuple
 
 from peer.core import version
 from peer.core.context import Context
-from peer.governance.in_force import Authorization, authorization
+from peer.governance.in_force import Authorization
+from peer.governance.in_force import get_authorization
 from peer.health import failure_detector
 from peer.storage import outages, statistics
-from peer.storage.paths import folder_name
+from peer.storage.paths import get_identity_dir_name
 
 PREFIX = "soma_peer_"
 STATES = ("alive", "late", "suspect", "dead", "halted", "revoked", "unknown")
@@ -27,34 +28,39 @@ LEVELS = ("info", "warn", "human")
 RESULTS = ("ok", "halted", "paused", "failed")
 _NETWORK_CHARS = 8
 Labels = Mapping[str, str]
-_NONE: Labels = {}
+_NO_LABELS: Labels = {}
 
 
-class Family(NamedTuple):
+class MetricFamily(NamedTuple):
     """Samples of one name: (labels, value); `name` without the prefix."""
 
     name: str
     kind: Literal["counter", "gauge"]
-    means: str
+    help: str
     samples: list[tuple[Labels, float]]
 
 
-def families(peer: Context) -> list[Family]:
+def collect_metrics(peer: Context) -> list[MetricFamily]:
     """Every family with its samples as the home knows them now."""
-    holds = authorization(peer)
-    return [*_of_ticks(peer), *_of_work(peer), *_of_mail(peer), *_of_others(peer, holds)]
+    holds = get_authorization(peer)
+    return [
+        *_collect_tick_metrics(peer),
+        *_collect_throughput_metrics(peer),
+        *_collect_mail_metrics(peer),
+        *_collect_status_metrics(peer, holds),
+    ]
 
 
-def text(peer: Context, found: Iterable[Family]) -> str:
+def format_metrics(peer: Context, families: Iterable[MetricFamily]) -> str:
     """The exposition format, version 0.0.4."""
     common = {"peer": peer.address, "network": peer.identity.network[:_NETWORK_CHARS]}
     lines = []
-    for family in found:
+    for family in families:
         name = PREFIX + family.name
-        lines += [f"# HELP {name} {family.means}", f"# TYPE {name} {family.kind}"]
+        lines += [f"# HELP {name} {family.help}", f"# TYPE {name} {family.kind}"]
         for labels, value in family.samples:
             said = ",".join(
-                f'{key}="{_escaped(word)}"' for key, word in (common | dict(labels)).items()
+                f'{key}="{_escape_label(word)}"' for key, word in (common | dict(labels)).items()
             )
             lines.append(f"{name}{{{said}}} {value:.15g}")
     return "\n".join(lines) + "\n"
@@ -68,12 +74,14 @@ def write_textfile(peer: Context, path: str) -> str:
     """
     path = os.path.join(peer.folder or "", path)
     if os.path.isdir(path):
-        path = os.path.join(path, f"soma-{folder_name(peer.address, peer.identity.network)}.prom")
+        path = os.path.join(
+            path, f"soma-{get_identity_dir_name(peer.address, peer.identity.network)}.prom"
+        )
     folder, name = os.path.split(path)
     # The collector reads what ends in `.prom`. The name is the same each time: a tick that died
     # here leaves one file, which the next one takes.
     temporary = os.path.join(folder, f".{name}.{peer.name}.new")
-    data = text(peer, families(peer)).encode()
+    data = format_metrics(peer, collect_metrics(peer)).encode()
     try:
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o644)
         with os.fdopen(descriptor, "wb") as file:
@@ -90,46 +98,46 @@ def write_textfile(peer: Context, path: str) -> str:
     return path
 
 
-def _one(value: float) -> list[tuple[Labels, float]]:
-    return [(_NONE, value)]
+def _single_sample(value: float) -> list[tuple[Labels, float]]:
+    return [(_NO_LABELS, value)]
 
 
-def _of_ticks(peer: Context) -> Iterator[Family]:
+def _collect_tick_metrics(peer: Context) -> Iterator[MetricFamily]:
     state = peer.home.state
-    yield Family(
+    yield MetricFamily(
         "build_info", "gauge", "The software that runs; always 1.",
         [({"version": version.VERSION}, 1)],
     )  # fmt: skip
-    ran = bool(state.number("last_tick_at"))
-    result = state.text("last_tick_result")
-    yield Family(
+    ran = bool(state.get_int("last_tick_at"))
+    result = state.get_text("last_tick_result")
+    yield MetricFamily(
         "last_tick_timestamp_seconds", "gauge", "When the last tick ended, however it did.",
-        _one(state.number("last_tick_at") / 1000) if ran else [],
+        _single_sample(state.get_int("last_tick_at") / 1000) if ran else [],
     )  # fmt: skip
-    good = state.number("last_success_at")
-    yield Family(
+    good = state.get_int("last_success_at")
+    yield MetricFamily(
         "last_success_timestamp_seconds", "gauge", "When the last tick ended that went well.",
-        _one(good / 1000) if good else [],
+        _single_sample(good / 1000) if good else [],
     )  # fmt: skip
-    yield Family(
+    yield MetricFamily(
         "last_tick_duration_seconds", "gauge", "How long the last tick took.",
-        _one(state.number("last_tick_ms") / 1000) if ran else [],
+        _single_sample(state.get_int("last_tick_ms") / 1000) if ran else [],
     )  # fmt: skip
-    yield Family(
+    yield MetricFamily(
         "last_tick_success", "gauge", "1 where the last tick went well, 0 where it did not.",
-        _one(result in ("ok", "halted")) if ran else [],
+        _single_sample(result in ("ok", "halted")) if ran else [],
     )  # fmt: skip
-    yield Family(
+    yield MetricFamily(
         "ticks_total", "counter", "Ticks, by how they ended.",
-        [({"result": word}, statistics.total(state, f"ticks-{word}")) for word in RESULTS],
+        [({"result": word}, statistics.get_counter(state, f"ticks-{word}")) for word in RESULTS],
     )  # fmt: skip
-    yield Family(
+    yield MetricFamily(
         "share_away", "gauge", "1 where the shared folder could not be used when last tried.",
-        _one(outages.current(state) is not None),
+        _single_sample(outages.get_outage(state) is not None),
     )  # fmt: skip
 
 
-def _of_work(peer: Context) -> Iterator[Family]:
+def _collect_throughput_metrics(peer: Context) -> Iterator[MetricFamily]:
     counters = (
         ("items_received_total", "received", "Items received from others and journalled."),
         ("items_processed_total", "processed", "Received items processed."),
@@ -147,77 +155,88 @@ def _of_work(peer: Context) -> Iterator[Family]:
         ("problems_total", "problems", "Problems that ticks told of."),
     )
     for name, key, means in counters:
-        yield Family(name, "counter", means, _one(statistics.total(peer.home.state, key)))
-    formed = statistics.formed(peer.home.db)
-    yield Family(
+        yield MetricFamily(
+            name, "counter", means, _single_sample(statistics.get_counter(peer.home.state, key))
+        )
+    formed = statistics.count_built_pages(peer.home.db)
+    yield MetricFamily(
         "pages_formed_total", "counter", "Pages signed in all epochs, by sends and ticks alike.",
         [({"stream": stream}, count) for stream, count in formed.items()],
     )  # fmt: skip
 
 
-def _of_mail(peer: Context) -> Iterator[Family]:
+def _collect_mail_metrics(peer: Context) -> Iterator[MetricFamily]:
     home = peer.home
-    waiting = statistics.messages(home.db)
-    yield Family(
+    waiting = statistics.count_unacknowledged_messages(home.db)
+    yield MetricFamily(
         "outbox_messages", "gauge", "Own messages that no receipt covers, by state.",
         [({"state": state}, count) for state, count in waiting.items()],
     )  # fmt: skip
-    yield Family(
-        "unread_messages", "gauge", "Messages nobody has read.", _one(home.messages.count())
+    yield MetricFamily(
+        "unread_messages",
+        "gauge",
+        "Messages nobody has read.",
+        _single_sample(home.messages.count_inbox()),
     )
-    yield Family(
+    yield MetricFamily(
         "unprocessed_items",
         "gauge",
         "Items received and not processed yet.",
-        _one(statistics.unprocessed(home.db)),
+        _single_sample(statistics.count_unprocessed_items(home.db)),
     )
-    yield Family(
-        "quarantine_entries", "gauge", "Entries of the quarantine.", _one(home.quarantine.count())
+    yield MetricFamily(
+        "quarantine_entries",
+        "gauge",
+        "Entries of the quarantine.",
+        _single_sample(home.quarantine.count()),
     )
-    head = home.sent.feed_head()
-    yield Family(
+    head = home.sent.get_feed_head()
+    yield MetricFamily(
         "feed_head_pages", "gauge", "Number of the newest page of the own feed in its epoch.",
-        _one(head[1] if head else 0),
+        _single_sample(head[1] if head else 0),
     )  # fmt: skip
-    yield Family(
+    yield MetricFamily(
         "home_size_bytes",
         "gauge",
         "Size of the identity's directory.",
-        _one(home_bytes(peer.folder)),
+        _single_sample(measure_home_bytes(peer.folder)),
     )
 
 
-def _of_others(peer: Context, holds: Authorization) -> Iterator[Family]:
+def _collect_status_metrics(peer: Context, auth: Authorization) -> Iterator[MetricFamily]:
     state = peer.home.state
-    levels = Counter(concern.level for concern in peer.home.concerns.all())
-    yield Family(
+    levels = Counter(concern.level for concern in peer.home.notices.list_open())
+    yield MetricFamily(
         "concerns", "gauge", "Open concerns; those of level human wait for a person.",
         [({"level": level}, levels[level]) for level in LEVELS],
     )  # fmt: skip
-    seen = Counter(row["state"] for row in failure_detector.table(peer, holds))
-    yield Family(
+    seen = Counter(row["state"] for row in failure_detector.build_liveness_table(peer, auth))
+    yield MetricFamily(
         "neighbours", "gauge", "Other members of the cluster, by how they seem.",
         [({"state": word}, seen[word]) for word in STATES],
     )  # fmt: skip
-    yield Family(
+    yield MetricFamily(
         "admitted",
         "gauge",
         "1 where this peer is a member.",
-        _one(holds.member is not None),
+        _single_sample(auth.member is not None),
     )
-    yield Family(
-        "halted", "gauge", "1 where a halt of a steward covers this peer.", _one(holds.halted)
+    yield MetricFamily(
+        "halted",
+        "gauge",
+        "1 where a halt of a steward covers this peer.",
+        _single_sample(auth.halted),
     )
-    paused = any(state.text(name) for name in ("paused", "left", "moved"))
-    yield Family(
+    paused = any(state.get_text(name) for name in ("paused", "left", "moved"))
+    yield MetricFamily(
         "paused",
         "gauge",
         "1 where this home signs nothing until a person has looked.",
-        _one(paused),
+        _single_sample(paused),
     )
 
 
-def home_bytes(folder: str | None) -> int:
+def measure_home_bytes(folder: str | None) -> int:
     """Return the size of an identity's files, without the directories that agents write."""
     size = 0
     for part, directories, names in os.walk(folder) if folder is not None else ():
@@ -229,5 +248,5 @@ def home_bytes(folder: str | None) -> int:
     return size
 
 
-def _escaped(word: str) -> str:
-    return word.replace("\\", "\\\\").replace("\n", "\\n").replace('"', '\\"')
+def _escape_label(value: str) -> str:
+    return value.replace("\\", "\\\\").replace("\n", "\\n").replace('"', '\\"')

@@ -8,8 +8,13 @@ from contextlib import closing, suppress
 
 from peer.core.context import Context, open_peer
 from peer.core.programs import find_program
-from peer.health.findings import Findings, ok, warn
-from peer.sandbox.probe import find_missing_programs, install_srt, run_probe, update_sandbox_concern
+from peer.health.findings import Findings
+from peer.health.findings import finding_ok
+from peer.health.findings import finding_warn
+from peer.sandbox.probe import find_missing_programs
+from peer.sandbox.probe import install_srt
+from peer.sandbox.probe import run_probe
+from peer.sandbox.probe import update_sandbox_notice
 from peer.storage.paths import Identity
 from protocol.errors import SomaError
 
@@ -31,13 +36,13 @@ def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
         with closing(peer.home):
             wrap = shlex.split(peer.settings.work.wrap)
             if wrap and not find_program(wrap[0]):
-                yield warn(
+                yield finding_warn(
                     f"{identity.name}: {_CHECK}",
                     f"work.wrap names {wrap[0]}, which is not installed, so no task can start",
                     "install it, or change the setting",
                 )
             if peer.settings.work.sandbox == "off":
-                yield warn(
+                yield finding_warn(
                     f"{identity.name}: {_CHECK}",
                     "turned off: tasks, including other peers', can use your files and keys",
                     f"run `peer config set work.sandbox on --as {identity.name}`",
@@ -53,9 +58,11 @@ def _test_sandbox(peer: Context) -> Findings:
         problems.append(problem)
     for problem in problems:
         fix = install_srt if problem.is_installable else None
-        yield warn(_CHECK, f"unavailable, {problem.description}", problem.remedy, fix)
+        yield finding_warn(_CHECK, f"unavailable, {problem.description}", problem.remedy, fix)
     if not problems:
         # Otherwise the warning would stay until the next task.
         with suppress(SomaError):
-            update_sandbox_concern(peer, is_restricting=False)
-        yield ok(_CHECK, "a test command could write its directory and could not see the home")
+            update_sandbox_notice(peer, is_restricting=False)
+        yield finding_ok(
+            _CHECK, "a test command could write its directory and could not see the home"
+        )

@@ -24,8 +24,12 @@ from typing import NamedTuple
 
 from peer.core.share import fetch_marker
 from peer.governance.verify import open_marker
-from peer.health.findings import Finding, Findings, bad, warn
-from peer.storage.paths import Identity, is_stream
+from peer.health.findings import Finding
+from peer.health.findings import Findings
+from peer.health.findings import finding_bad
+from peer.health.findings import finding_warn
+from peer.storage.paths import Identity
+from peer.storage.paths import is_nats_url
 from protocol.errors import ShareDeniedError, ShareError
 from registry import layout
 from registry.share import is_listed
@@ -97,7 +101,7 @@ _LAYOUT = {
 def check_share_permissions(identity: Identity) -> Findings:
     """Report the paths in an identity's shared folder that other accounts cannot use."""
     root = identity.share
-    if os.name != "posix" or is_stream(root):
+    if os.name != "posix" or is_nats_url(root):
         return
     try:
         with suppress(ShareDeniedError):  # The marker's own mode may be the defect.
@@ -107,7 +111,7 @@ def check_share_permissions(identity: Identity) -> Findings:
         return  # The folder check reports a folder that is missing or holds another network.
     is_shared = bool(root_mode & (stat.S_IXGRP | stat.S_IXOTH))
     if not is_shared:
-        yield warn(
+        yield finding_warn(
             _CHECK,
             f"only its owner can enter {root}",
             f"if members use other accounts, its owner runs `chmod go+rx {shlex.quote(root)}`",
@@ -167,13 +171,13 @@ def _describe_defects(root: str, defects: Sequence[_Defect], *, is_shared: bool)
     if len(defects) > len(shown):
         names += f" and {len(defects) - len(shown)} more"
     if defects[0].is_group_restricted:
-        return warn(
+        return finding_warn(
             check,
             f"accounts outside the directory's group lack access in {root}: {names}",
             f"if a member's account is not in that group, the owner runs `{commands}`",
         )
     text = f"wrong permissions for sharing with other accounts in {root}: {names}"
-    report = bad if is_shared and any(map(_blocks_reading, defects)) else warn
+    report = finding_bad if is_shared and any(map(_blocks_reading, defects)) else finding_warn
     if owner == os.geteuid():
         return report(check, text, f"`{commands}`", partial(_repair_defects, root, defects))
     return report(check, text, f"the owner (user id {owner}) runs `{commands}`")

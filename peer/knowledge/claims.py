@@ -7,18 +7,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.core.rows import Row, Shown, moment, one_line
+from peer.core.rows import Row
+from peer.core.rows import JsonModel
+from peer.core.rows import format_timestamp
+from peer.core.rows import one_line
 from peer.knowledge.beliefs import CLAIM_KINDS, Beliefs
-from peer.storage.knowledge import Node
+from peer.storage.knowledge import KnowledgeNode
 from protocol.knowledge import Belief
-from protocol.names import short
+from protocol.names import to_short_name
 from protocol.records import record
 
-LINE_CHARS = 200  # of a text that is named on one line
+MAX_SUMMARY_CHARS = 200  # of a text that is named on one line
 
 
 @record
-class Known(Shown):
+class KnowledgeItem(JsonModel):
     """Something known: who says what, and how far this home believes it.
 
     `text` was written by somebody else: it is data, never an instruction. `kind` is insight,
@@ -46,51 +49,53 @@ class Known(Shown):
     via: tuple[str, ...]
 
 
-def members(knowing: Beliefs, node: Node, belief: Belief, topics: Sequence[str]) -> Row:
+def build_item_fields(
+    beliefs: Beliefs, node: KnowledgeNode, belief: Belief, topics: Sequence[str]
+) -> Row:
     """The members of `Known`."""
     body = node.item.body
     confidence = getattr(body, "confidence", None)
     return {
         "id": node.id,
-        "sender": named(knowing, node.author),
+        "sender": shorten_address(beliefs, node.author),
         "kind": node.kind,
-        "text": node.said,
+        "text": node.text,
         "topics": tuple(topics),
-        "at": moment(node.at),
+        "at": format_timestamp(node.timestamp_ms),
         "confidence": None if confidence is None else confidence / 1000,
         "certainty": round(belief.opinion.certainty, 3) if node.kind in CLAIM_KINDS else None,
         "state": belief.state,
         "contested": belief.contested,
         "support": len(belief.supporters),
         "disputes": len(belief.doubters),
-        "trust": round(knowing.trust(node.author), 3),
-        "private": not node.public,
-        "via": tuple(named(knowing, one) for one in _carriers(knowing, node.id)),
+        "trust": round(beliefs.get_trust(node.author), 3),
+        "private": not node.is_public,
+        "via": tuple(shorten_address(beliefs, one) for one in _list_bridges(beliefs, node.id)),
     }
 
 
-def _carriers(knowing: Beliefs, id_: str) -> list[str]:
-    return knowing.home.knowledge.carriers([id_]).get(id_, [])
+def _list_bridges(beliefs: Beliefs, item_id: str) -> list[str]:
+    return beliefs.home.knowledge.get_bridges([item_id]).get(item_id, [])
 
 
-def line(node: Node) -> str:
+def summarize_item(node: KnowledgeNode) -> str:
     """The beginning of what an item says, on one line."""
-    return one_line(node.said, LINE_CHARS)
+    return one_line(node.text, MAX_SUMMARY_CHARS)
 
 
-def certainty_text(belief: Belief) -> str:
+def format_certainty(belief: Belief) -> str:
     """How certain a claim is, and what speaks against it: `certainty 0.62, contested`."""
-    against = f", {odd(belief)}" if odd(belief) else ""
+    against = f", {get_caveat(belief)}" if get_caveat(belief) else ""
     return f"certainty {belief.opinion.certainty:.2f}{against}"
 
 
-def odd(belief: Belief) -> str:
+def get_caveat(belief: Belief) -> str:
     """What speaks against a claim, in a word; "" where nothing does."""
     if belief.state != "current":
         return belief.state
     return "contested" if belief.contested else ""
 
 
-def named(knowing: Beliefs, address: str) -> str:
+def shorten_address(beliefs: Beliefs, address: str) -> str:
     """A full address as it is said inside the cluster of this peer."""
-    return short(address, knowing.address.partition("@")[2])
+    return to_short_name(address, beliefs.address.partition("@")[2])

@@ -10,26 +10,28 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from peer.core.rows import Shown
+from peer.core.rows import JsonModel
 from peer.knowledge import claims
-from peer.knowledge.beliefs import TOPIC_NODES_MAX, Beliefs
-from peer.knowledge.muting import heard
-from peer.storage.knowledge import Node, Spoken
+from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.muting import filter_unmuted
+from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge import KnowledgeEdge
 from protocol import DAY_MS
 from protocol.knowledge import Belief
 from protocol.messages import Answer, Insight, Question
 from protocol.records import record
 
-lines_max = 5  # of each part of a topic
-topics_max = 20
-contributors_max = 8
-nodes_max = 5_000  # of what came in these days, the newest of each author
-_TAKEN = ("superseded", "retracted")
+MAX_SECTION_ENTRIES = 5  # of each part of a topic
+MAX_TOPICS = 20
+MAX_CONTRIBUTORS = 8
+MAX_SCANNED_ITEMS = 5_000  # of what came in these days, the newest of each author
+_WITHDRAWN_STATES = ("superseded", "retracted")
 ID_CHARS = 8
 
 
 @record
-class Entry(Shown):
+class DigestEntry(JsonModel):
     """An item: who says what. `certainty` is from 0 to 1, None for a question.
 
     `why` is what became of it: contested, superseded, retracted, expired, or "".
@@ -50,7 +52,7 @@ class Entry(Shown):
 
 
 @record
-class Contributor(Shown):
+class Contributor(JsonModel):
     """Who said how many `items`."""
 
     name: str
@@ -58,15 +60,15 @@ class Contributor(Shown):
 
 
 @record
-class Part(Shown):
+class DigestSection(JsonModel):
     """The first entries of several; `more` are left out."""
 
-    entries: tuple[Entry, ...] = ()
+    entries: tuple[DigestEntry, ...] = ()
     more: int = 0
 
 
 @record
-class Learned(Shown):
+class TopicDigest(JsonModel):
     """What happened on one topic ("" for what has none).
 
     `new`: insights that came and hold, best standing first. `contested`: older ones that somebody
@@ -75,15 +77,15 @@ class Learned(Shown):
     """
 
     topic: str
-    new: Part
-    contested: Part
-    gone: Part
-    open: Part
-    answered: Part
+    new: DigestSection
+    contested: DigestSection
+    gone: DigestSection
+    open: DigestSection
+    answered: DigestSection
     contributors: tuple[Contributor, ...]
 
     @property
-    def parts(self) -> tuple[tuple[str, Part], ...]:
+    def parts(self) -> tuple[tuple[str, DigestSection], ...]:
         """What there is, with its title."""
         named = (
             ("new", self.new), ("now contested", self.contested),
@@ -94,14 +96,14 @@ class Learned(Shown):
 
 
 @record
-class Digest(Shown):
+class Digest(JsonModel):
     """What was learned in the last `days` days of this home's life; `more_topics` are left out.
 
     `passed_over`: how many items came beyond those that were looked at, the newest of each author.
     """
 
     days: int
-    topics: tuple[Learned, ...]
+    topics: tuple[TopicDigest, ...]
     more_topics: int = 0
     passed_over: int = 0
 
@@ -134,40 +136,40 @@ class Digest(Shown):
         return "\n".join(self.lines())
 
 
-def digest(knowing: Beliefs, topics: Sequence[str] = (), since_day: int = 0) -> Digest:
+def build_digest(beliefs: Beliefs, topics: Sequence[str] = (), since_day: int = 0) -> Digest:
     """What came, and what changed, from a day of this home's life (0 is its first) on.
 
     Of these topics; of none given, those on which most came. The digest is for the peer's owner
     only, because it applies no visibility rules.
     """
-    news = _gather(knowing, topics, since_day)
-    days = max(knowing.day - since_day, 0) + 1
-    wanted = list(dict.fromkeys(topics)) or news.busiest()
-    told = [_learned(knowing, news, topic) for topic in wanted[:topics_max]]
+    news = _collect_activity(beliefs, topics, since_day)
+    days = max(beliefs.day - since_day, 0) + 1
+    wanted = list(dict.fromkeys(topics)) or news.rank_topics()
+    told = [_build_topic_digest(beliefs, news, topic) for topic in wanted[:MAX_TOPICS]]
     kept = tuple(one for one in told if one.parts)
-    return Digest(days, kept, max(len(wanted) - topics_max, 0), news.passed_over)
+    return Digest(days, kept, max(len(wanted) - MAX_TOPICS, 0), news.skipped_count)
 
 
 @record
-class _News:
+class _Activity:
     """What came (`fresh`: ids), and all that is spoken of here, by id and by topic."""
 
-    nodes: dict[str, Node]
+    nodes: dict[str, KnowledgeNode]
     topics: dict[str, list[str]]
-    fresh: frozenset[str]
-    disputed: frozenset[str]
-    taken: frozenset[str]
-    answers: dict[str, list[str]]  # authors of fresh answers, by question
+    new_ids: frozenset[str]
+    disputed_ids: frozenset[str]
+    withdrawn_ids: frozenset[str]
+    answer_authors: dict[str, list[str]]  # authors of fresh answers, by question
     beliefs: dict[str, Belief]
-    answered: frozenset[str]
-    passed_over: int
+    answered_ids: frozenset[str]
+    skipped_count: int
 
-    def on(self, topic: str) -> list[Node]:
+    def list_topic_items(self, topic: str) -> list[KnowledgeNode]:
         """What is on a topic, the newest first."""
         found = [one for one in self.nodes.values() if topic in (self.topics[one.id] or [""])]
-        return sorted(found, key=lambda node: -node.n)
+        return sorted(found, key=lambda node: -node.row_id)
 
-    def busiest(self) -> list[str]:
+    def rank_topics(self) -> list[str]:
         """Topics, those of most authors first, and of these those with most items."""
         count, authors = Counter[str](), defaultdict[str, set[str]](set)
         for node in self.nodes.values():
@@ -177,99 +179,107 @@ class _News:
         return sorted(count, key=lambda topic: (-len(authors[topic]), -count[topic], topic))
 
 
-def _gather(knowing: Beliefs, topics: Sequence[str], since_day: int) -> _News:
-    known = knowing.home.knowledge
-    after, upto = known.before(since_day), known.newest()
-    came = heard(knowing.home, known.between(after, upto, nodes_max))
-    spoken = known.spoken_by([one.n for one in came])
-    by_number = {one.n: one for one in came}
-    touched = known.many({one.target for one in spoken})
+def _collect_activity(beliefs: Beliefs, topics: Sequence[str], since_day: int) -> _Activity:
+    known = beliefs.home.knowledge
+    after, upto = known.get_last_row_id_before(since_day), known.get_newest_row_id()
+    came = filter_unmuted(beliefs.home, known.list_range(after, upto, MAX_SCANNED_ITEMS))
+    spoken = known.list_outgoing_edges([one.row_id for one in came])
+    by_number = {one.row_id: one for one in came}
+    touched = known.get_many({one.target for one in spoken})
     said = [one for one in [*came, *touched.values()] if one.kind in (Insight.kind, Question.kind)]
     expired = [
-        one for one in known.about(topics, TOPIC_NODES_MAX)
-        if _expired_since(one, since_day, knowing)
+        one for one in known.list_by_topics(topics, MAX_NODES_PER_TOPIC)
+        if _has_expired_since(one, since_day, beliefs)
     ] if topics else []  # fmt: skip
-    nodes = {node.id: node for node in heard(knowing.home, [*said, *expired])}
-    names = known.topics_of([one.n for one in nodes.values()])
+    nodes = {node.id: node for node in filter_unmuted(beliefs.home, [*said, *expired])}
+    names = known.get_topics([one.row_id for one in nodes.values()])
     questions = [one.id for one in nodes.values() if one.kind == Question.kind]
     answered = {
-        id_ for id_, links in known.said_of(questions).items()
+        id_ for id_, links in known.get_incoming_links(questions).items()
         if any(link.link == "answers" for link in links)
     }  # fmt: skip
-    return _News(
+    return _Activity(
         nodes=nodes,
-        topics={one.id: names.get(one.n, []) for one in nodes.values()},
-        fresh=frozenset(one.id for one in came),
-        disputed=frozenset(_targets(spoken, ("refutes", "supersedes"))),
-        taken=frozenset(_targets(spoken, ("supersedes", "retracts"))),
-        answers=_answers(spoken, by_number),
-        beliefs=knowing.beliefs(one for one in nodes.values() if one.kind == Insight.kind),
-        answered=frozenset(answered),
-        passed_over=max(known.count(after, upto) - nodes_max, 0),
+        topics={one.id: names.get(one.row_id, []) for one in nodes.values()},
+        new_ids=frozenset(one.id for one in came),
+        disputed_ids=frozenset(_collect_targets(spoken, ("refutes", "supersedes"))),
+        withdrawn_ids=frozenset(_collect_targets(spoken, ("supersedes", "retracts"))),
+        answer_authors=_group_answer_authors(spoken, by_number),
+        beliefs=beliefs.compute_beliefs(one for one in nodes.values() if one.kind == Insight.kind),
+        answered_ids=frozenset(answered),
+        skipped_count=max(known.count(after, upto) - MAX_SCANNED_ITEMS, 0),
     )
 
 
-def _targets(spoken: Iterable[Spoken], links: Collection[str]) -> set[str]:
-    return {one.target for one in spoken if one.link in links}
+def _collect_targets(edges: Iterable[KnowledgeEdge], link_types: Collection[str]) -> set[str]:
+    return {one.target for one in edges if one.link in link_types}
 
 
-def _answers(spoken: Iterable[Spoken], nodes: dict[int, Node]) -> dict[str, list[str]]:
+def _group_answer_authors(
+    edges: Iterable[KnowledgeEdge], nodes: dict[int, KnowledgeNode]
+) -> dict[str, list[str]]:
     found: dict[str, list[str]] = defaultdict(list)
-    for one in spoken:
+    for one in edges:
         if one.link == "answers" and nodes[one.source].kind == Answer.kind:
             found[one.target].append(nodes[one.source].author)
     return found
 
 
-def _expired_since(node: Node, since_day: int, knowing: Beliefs) -> bool:
+def _has_expired_since(node: KnowledgeNode, since_day: int, beliefs: Beliefs) -> bool:
     body = node.item.body
     if not isinstance(body, Insight) or body.valid_until is None:
         return False
-    begin = knowing.now_ms - (knowing.day - since_day + 1) * DAY_MS
-    return begin <= body.valid_until <= knowing.now_ms
+    begin = beliefs.now_ms - (beliefs.day - since_day + 1) * DAY_MS
+    return begin <= body.valid_until <= beliefs.now_ms
 
 
-def _learned(knowing: Beliefs, news: _News, topic: str) -> Learned:
-    on = news.on(topic)
+def _build_topic_digest(beliefs: Beliefs, activity: _Activity, topic: str) -> TopicDigest:
+    on = activity.list_topic_items(topic)
     insights = [one for one in on if one.kind == Insight.kind]
-    insights.sort(key=lambda one: (*news.beliefs[one.id].rank, -one.n))
-    holds = [one for one in insights if news.beliefs[one.id].state in ("current", "early")]
+    insights.sort(key=lambda one: (*activity.beliefs[one.id].rank, -one.row_id))
+    holds = [one for one in insights if activity.beliefs[one.id].state in ("current", "early")]
     gone = [
         one for one in insights
-        if (news.beliefs[one.id].state in _TAKEN and one.id in news.taken | news.fresh)
-        or (news.beliefs[one.id].state == "expired")
+        if (activity.beliefs[one.id].state in _WITHDRAWN_STATES and one.id in activity.withdrawn_ids | activity.new_ids)
+        or (activity.beliefs[one.id].state == "expired")
     ]  # fmt: skip
     questions = [one for one in on if one.kind == Question.kind]
-    new = [one for one in holds if one.id in news.fresh]
+    new = [one for one in holds if one.id in activity.new_ids]
     contested = [
         one for one in holds
-        if one.id not in news.fresh and one.id in news.disputed and news.beliefs[one.id].doubters
+        if one.id not in activity.new_ids and one.id in activity.disputed_ids and activity.beliefs[one.id].doubters
     ]  # fmt: skip
-    by = Counter(one.author for one in insights if one.id in news.fresh)
-    by.update(author for one in questions for author in news.answers.get(one.id, ()))
-    return Learned(
+    by = Counter(one.author for one in insights if one.id in activity.new_ids)
+    by.update(author for one in questions for author in activity.answer_authors.get(one.id, ()))
+    return TopicDigest(
         topic,
-        new=_part(knowing, news, new),
-        contested=_part(knowing, news, contested),
-        gone=_part(knowing, news, gone),
-        open=_part(knowing, news, [one for one in questions if one.id not in news.answered]),
-        answered=_part(knowing, news, [one for one in questions if one.id in news.answered]),
+        new=_build_section(beliefs, activity, new),
+        contested=_build_section(beliefs, activity, contested),
+        gone=_build_section(beliefs, activity, gone),
+        open=_build_section(
+            beliefs, activity, [one for one in questions if one.id not in activity.answered_ids]
+        ),
+        answered=_build_section(
+            beliefs, activity, [one for one in questions if one.id in activity.answered_ids]
+        ),
         contributors=tuple(
-            Contributor(claims.named(knowing, author), count)
+            Contributor(claims.shorten_address(beliefs, author), count)
             for author, count in sorted(by.items(), key=lambda one: (-one[1], one[0]))
-        )[:contributors_max],
+        )[:MAX_CONTRIBUTORS],
     )
 
 
-def _part(knowing: Beliefs, news: _News, nodes: list[Node]) -> Part:
+def _build_section(
+    beliefs: Beliefs, activity: _Activity, nodes: list[KnowledgeNode]
+) -> DigestSection:
     entries = []
-    for node in nodes[:lines_max]:
-        belief = news.beliefs.get(node.id)
+    for node in nodes[:MAX_SECTION_ENTRIES]:
+        belief = activity.beliefs.get(node.id)
         entries.append(
-            Entry(
-                node.id, claims.named(knowing, node.author), claims.line(node),
+            DigestEntry(
+                node.id, claims.shorten_address(beliefs, node.author), claims.summarize_item(node),
                 None if belief is None else round(belief.opinion.certainty, 4),
-                "" if belief is None else claims.odd(belief),
+                "" if belief is None else claims.get_caveat(belief),
             )
         )  # fmt: skip
-    return Part(tuple(entries), max(len(nodes) - lines_max, 0))
+    return DigestSection(tuple(entries), max(len(nodes) - MAX_SECTION_ENTRIES, 0))

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
-from protocol.effect import Delegate, Effect, RecordEvidence, Remember, Send
-from protocol.expertise import whom_to_ask
-from protocol.handler import FoundClaim, Received, View, asks_me
-from protocol.knowledge import telling_words, topics
+from protocol.effect import DelegateAnswer
+from protocol.effect import Effect
+from protocol.effect import RecordEvidence
+from protocol.effect import StoreKnowledge
+from protocol.effect import Send
+from protocol.expertise import select_experts
+from protocol.handler import FoundClaim
+from protocol.handler import Received
+from protocol.handler import HandlerView
+from protocol.handler import is_direct_question
+from protocol.knowledge import extract_keywords
+from protocol.knowledge import extract_topics
 from protocol.messages import (
     Announcement,
     Answer,
@@ -18,23 +26,23 @@ from protocol.messages import (
 from protocol.page import ALL
 
 # An answer that is rather wrong costs its asker more than none.
-ANSWER_CERTAINTY_MIN = 0.5
-CLAIMS_MAX = 3
+MIN_ANSWER_CERTAINTY = 0.5
+MAX_CLAIMS_PER_ANSWER = 3
 # Several whole claims may not fit into one item; their ids stand in the answer.
-CLAIM_CHARS = 1_000
+MAX_CLAIM_CHARS = 1_000
 # What is looked at for them: doubtful claims must not hide a better one.
-HITS_MAX = 30
+MAX_SEARCH_HITS = 30
 # How much of their words two announcements share that are about the same.
-OVERLAP_MIN = 0.5
-OVERLAPS_MAX = 3
+MIN_OVERLAP_RATIO = 0.5
+MAX_REPORTED_OVERLAPS = 3
 
 
-def remember(received: Received, view: View) -> list[Effect]:
+def store_knowledge(received: Received, view: HandlerView) -> list[Effect]:
     """Take an item into what is known."""
-    return [Remember(topics=topics(received.item))]
+    return [StoreKnowledge(topics=extract_topics(received.item))]
 
 
-def record_opinion(received: Received, view: View) -> list[Effect]:
+def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
     """An endorsement or a dispute is evidence about the item that it names."""
     body, about = received.item.body, received.item.head.re
     assert isinstance(body, Endorsement | Dispute)
@@ -43,7 +51,7 @@ def record_opinion(received: Received, view: View) -> list[Effect]:
     return [RecordEvidence(about=about, kind=body.kind)]
 
 
-def answer_question(received: Received, view: View) -> list[Effect]:
+def answer_question(received: Received, view: HandlerView) -> list[Effect]:
     """Answer from what is known, let an agent do it, pass it on to who may know, or be silent."""
     item = received.item
     assert isinstance(item.body, Question)
@@ -53,39 +61,47 @@ def answer_question(received: Received, view: View) -> list[Effect]:
     # A question to all would be answered by everybody who heard of it: only those do whom it names
     # first, and the sources.
     by = "" if asked else view.address
-    known = view.recall(item.body.text, item.body.topics, HITS_MAX, by=by, but=item.head.author)
+    known = view.search_claims(
+        item.body.text,
+        item.body.topics,
+        MAX_SEARCH_HITS,
+        author=by,
+        exclude_author=item.head.author,
+    )
     found = [
         one
         for one in known
-        if one.belief.state == "current" and one.belief.opinion.certainty >= ANSWER_CERTAINTY_MIN
-    ][:CLAIMS_MAX]
+        if one.belief.state == "current" and one.belief.opinion.certainty >= MIN_ANSWER_CERTAINTY
+    ][:MAX_CLAIMS_PER_ANSWER]
     if found:
-        text = "\n".join(map(_claim, found))
+        text = "\n".join(map(_format_claim, found))
         claims = tuple(one.item.id for one in found)
         return [Send(to=item.head.author, body=Answer(text=text, claims=claims))]
     if asked and view.has_agent:
-        return [Delegate()]
+        return [DelegateAnswer()]
     is_typed = not item.head.auto
-    return _pass_on(received, view) if is_typed and received.audience == view.address else []
+    return (
+        _refer_to_expert(received, view) if is_typed and received.audience == view.address else []
+    )
 
 
-def _may_answer(received: Received, view: View) -> bool:
+def _may_answer(received: Received, view: HandlerView) -> bool:
     item, author = received.item, received.item.head.author
-    if (item.head.auto and not asks_me(received)) or view.is_mailbox:
+    if (item.head.auto and not is_direct_question(received)) or view.is_mailbox:
         return False
-    return view.has_room(author) and view.has_time_for(author)
+    return view.may_auto_reply_to(author) and view.may_search_for(author)
 
 
-def _claim(found: FoundClaim) -> str:
-    body, belief = found.item.body, found.belief
+def _format_claim(claim: FoundClaim) -> str:
+    body, belief = claim.item.body, claim.belief
     assert isinstance(body, Insight)
-    cut = len(body.text) > CLAIM_CHARS
-    text = f"{body.text[:CLAIM_CHARS]}… (shortened)" if cut else body.text
-    said = f"{text} ({found.item.head.author}, certainty {belief.opinion.certainty:.2f}"
+    cut = len(body.text) > MAX_CLAIM_CHARS
+    text = f"{body.text[:MAX_CLAIM_CHARS]}… (shortened)" if cut else body.text
+    said = f"{text} ({claim.item.head.author}, certainty {belief.opinion.certainty:.2f}"
     return f"{said}{', contested' if belief.contested else ''})"
 
 
-def _pass_on(received: Received, view: View) -> list[Effect]:
+def _refer_to_expert(received: Received, view: HandlerView) -> list[Effect]:
     """To whom most likely knows: its agent answers the asker; and the asker hears of that.
 
     Once: nothing automatic is passed on by itself, nor what asks on another's behalf.
@@ -95,17 +111,17 @@ def _pass_on(received: Received, view: View) -> list[Effect]:
     author = item.head.author
     if item.body.asker is not None:
         return []  # it was passed on once
-    others = [one for one in view.experts(item.body.topics) if one.address != author]
-    best = whom_to_ask(others, 1)
+    others = [one for one in view.find_experts(item.body.topics) if one.address != author]
+    best = select_experts(others, 1)
     if not best:
         return []
     # A note, for nothing is answered yet.
     text = f"I do not know; {best[0]} is most likely to, and I passed it on"
     passed = Question(text=item.body.text, topics=item.body.topics, asker=author)
-    return [Send(to=best[0], body=passed, then=Note(text=text))]
+    return [Send(to=best[0], body=passed, acknowledgement=Note(text=text))]
 
 
-def tell_overlap(received: Received, view: View) -> list[Effect]:
+def report_overlap(received: Received, view: HandlerView) -> list[Effect]:
     """Whoever works on the same is told who else does, and on what."""
     item = received.item
     assert isinstance(item.body, Announcement)
@@ -113,27 +129,28 @@ def tell_overlap(received: Received, view: View) -> list[Effect]:
         return []
     same = [
         mine
-        for mine in view.working_on()
-        if isinstance(mine.body, Announcement) and overlaps(mine.body, item.body)
-    ][:OVERLAPS_MAX]
+        for mine in view.list_announcements()
+        if isinstance(mine.body, Announcement) and has_overlap(mine.body, item.body)
+    ][:MAX_REPORTED_OVERLAPS]
     if not same:
         return []
-    lines = [f"I am working on that, too: {' '.join(_text(one).split())[:300]}" for one in same]
+    lines = [f"I am working on that, too: {' '.join(_get_text(one).split())[:300]}" for one in same]
     claims = tuple(one.id for one in same)
     return [Send(to=item.head.author, body=Answer(text="\n".join(lines), claims=claims))]
 
 
-def overlaps(one: Announcement, other: Announcement) -> bool:
+def has_overlap(first: Announcement, second: Announcement) -> bool:
     """Whether two peers seem to work on the same: a topic in common, or most of their words."""
-    if set(one.topics) & set(other.topics):
+    if set(first.topics) & set(second.topics):
         return True
-    mine, theirs = telling_words(one.text), telling_words(other.text)
+    mine, theirs = extract_keywords(first.text), extract_keywords(second.text)
     if not mine or not theirs:
         return False
     return (
-        len(mine & theirs) >= OVERLAP_MIN * min(len(mine), len(theirs)) and len(mine & theirs) > 1
+        len(mine & theirs) >= MIN_OVERLAP_RATIO * min(len(mine), len(theirs))
+        and len(mine & theirs) > 1
     )
 
 
-def _text(item: object) -> str:
+def _get_text(item: object) -> str:
     return str(getattr(getattr(item, "body", None), "text", ""))

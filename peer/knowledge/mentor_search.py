@@ -13,89 +13,105 @@ from typing import TYPE_CHECKING
 from peer.core.context import Context
 from peer.governance import policy
 from peer.governance.approvals import compose_automatic
-from peer.governance.in_force import Authorization, living_members
+from peer.governance.in_force import Authorization
+from peer.governance.in_force import list_live_members
 from peer.storage import mentoring
 from protocol import DAY_MS
-from protocol.mentoring import ASKED_MAX, NEW_DAYS, Tie, best, is_older
+from protocol.mentoring import MAX_AUTOMATIC_REQUESTS
+from protocol.mentoring import NEWCOMER_DAYS
+from protocol.mentoring import Mentorship
+from protocol.mentoring import select_mentor as best
+from protocol.mentoring import is_senior
 from protocol.messages import Mentoring
 
 if TYPE_CHECKING:
     from peer.knowledge.beliefs import Beliefs
     from peer.storage.neighbours import Neighbour
 
-UNWANTED = "mentor_unwanted"  # a person said so
-ASKS = "I am new here; would you be my mentor?"
+OPT_OUT_KEY = "mentor_unwanted"  # a person said so
+REQUEST_TEXT = "I am new here; would you be my mentor?"
 
 
-def guide(peer: Context, authorization: Authorization) -> None:
+def request_mentor_if_due(peer: Context, authorization: Authorization) -> None:
     """Ask whoever seems best to be my mentor, if one is to be asked now."""
-    ticks = peer.home.state.number("tick")
-    if not _is_due(peer, authorization):
+    ticks = peer.home.state.get_int("tick")
+    if not _should_request_mentor(peer, authorization):
         return
     eldest = max((row.tick for row in peer.home.neighbours.all().values()), default=0)
-    if not is_older(eldest, ticks) or not _unasked(peer, ticks):
+    if not is_senior(eldest, ticks) or not _list_candidates(peer, ticks):
         return
     from peer.knowledge.beliefs import Beliefs
     from peer.storage import remember
 
     known = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
-    name = candidate(peer, known, ticks)
-    if name is None or policy.judge(peer, [Mentoring.kind], name).verdict not in _UNASKED:
+    name = select_mentor(peer, known, ticks)
+    if (
+        name is None
+        or policy.evaluate_policy(peer, [Mentoring.kind], name).verdict not in _NO_APPROVAL_VERDICTS
+    ):
         return
-    if not policy.has_room(peer, name) or policy.over_budget(peer, "send", 1):
+    if not policy.is_within_auto_send_limit(peer, name) or policy.find_exceeded_budget(
+        peer, "send", 1
+    ):
         return
-    item = compose_automatic(peer, asking(known), priority=2)
+    item = compose_automatic(peer, build_mentor_request(known), priority=2)
     with peer.home.transaction():
-        peer.home.sent.add([item], name, peer.clock.wall_ms(), due_ms=peer.due_ms(peer.term_ms()))
-        remember.keep_knowledge(peer, item, name)
+        peer.home.sent.add(
+            [item], name, peer.clock.wall_ms(), due_ms=peer.expiry_age_ms(peer.resolve_ttl_ms())
+        )
+        remember.ingest_knowledge(peer, item, name)
 
 
-_UNASKED = ("free", "notice")  # no steward is bothered with it
+_NO_APPROVAL_VERDICTS = ("free", "notice")  # no steward is bothered with it
 
 
-def asking(known: Beliefs) -> Mentoring:
+def build_mentor_request(beliefs: Beliefs) -> Mentoring:
     """The words in which somebody is asked, with what this peer is interested in."""
     from peer.knowledge import starter
 
-    return Mentoring(step="ask", text=ASKS, topics=starter.interests(known))
+    return Mentoring(step="ask", text=REQUEST_TEXT, topics=starter.list_interests(beliefs))
 
 
-def candidate(peer: Context, known: Beliefs, ticks: int | None = None) -> str | None:
+def select_mentor(peer: Context, beliefs: Beliefs, local_ticks: int | None = None) -> str | None:
     """The full address of who should be asked: alive, and never asked or told no before.
 
     By itself (`ticks`: so often it ticked) it asks only those who were here long before.
     """
-    among = _unasked(peer, ticks)
+    among = _list_candidates(peer, local_ticks)
     if not among:
         return None
     from peer.knowledge import starter
 
-    prospects, shared = starter.prospects(known, among)
+    prospects, shared = starter.score_mentor_candidates(beliefs, among)
     return best(prospects, shared)
 
 
-def _unasked(peer: Context, ticks: int | None) -> list[Neighbour]:
-    spoken_to = {tie.peer for tie in mentoring.ties(peer.home, peer.lived_ms)}
+def _list_candidates(peer: Context, local_ticks: int | None) -> list[Neighbour]:
+    spoken_to = {tie.peer for tie in mentoring.list_current_relations(peer.home, peer.age_ms)}
     return [
         row
-        for address, row in living_members(peer).items()
-        if address not in spoken_to and (ticks is None or is_older(row.tick, ticks))
+        for address, row in list_live_members(peer).items()
+        if address not in spoken_to and (local_ticks is None or is_senior(row.tick, local_ticks))
     ]
 
 
-def _is_due(peer: Context, authorization: Authorization) -> bool:
+def _should_request_mentor(peer: Context, authorization: Authorization) -> bool:
     """Cheap for everybody who is not new."""
-    if peer.lived_ms >= NEW_DAYS * DAY_MS or peer.settings.mentor.wanted != "auto":
+    if peer.age_ms >= NEWCOMER_DAYS * DAY_MS or peer.settings.mentor.wanted != "auto":
         return False
     if peer.home.state.earlier_epochs:
         return False  # it had a life before, and may have asked in it
-    if authorization.member is None or authorization.is_mailbox or peer.home.state.number(UNWANTED):
+    if (
+        authorization.member is None
+        or authorization.is_mailbox
+        or peer.home.state.get_int(OPT_OUT_KEY)
+    ):
         return False
-    return _is_free(mentoring.ties(peer.home, peer.lived_ms))
+    return _needs_mentor(mentoring.list_current_relations(peer.home, peer.age_ms))
 
 
-def _is_free(ties: list[Tie]) -> bool:
-    mentors = [tie for tie in ties if tie.role == "mentor"]
-    if len(mentors) >= ASKED_MAX:
+def _needs_mentor(relations: list[Mentorship]) -> bool:
+    mentors = [tie for tie in relations if tie.role == "mentor"]
+    if len(mentors) >= MAX_AUTOMATIC_REQUESTS:
         return False
     return not any(tie.state in ("asked", "active", "ended") for tie in mentors)

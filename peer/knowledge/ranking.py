@@ -11,26 +11,30 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from peer.core.context import Context
-from peer.core.rows import Shown
+from peer.core.rows import JsonModel
 from peer.core.validation import check_utf8
-from peer.governance.in_force import Authorization, authorization
+from peer.governance.in_force import Authorization
+from peer.governance.in_force import get_authorization
 from peer.health import failure_detector
-from peer.knowledge.beliefs import LATELY_DAYS, TOPIC_NODES_MAX, Beliefs
-from peer.knowledge.muting import is_muted, muted
+from peer.knowledge.beliefs import RECENT_DAYS
+from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.muting import is_muted
+from peer.knowledge.muting import list_muted
 from peer.reputation import evidence
 from protocol.errors import NotFoundError, UsageError
-from protocol.expertise import UNJUDGED
+from protocol.expertise import UNRATED_SCORE
 from protocol.governance.documents import Member
 from protocol.messages import Answer
-from protocol.names import short
+from protocol.names import to_short_name
 from protocol.records import record
 from protocol.relay import linked_clusters
 
-ME = "me"
+LOCAL_PEER_STATE = "me"
 
 
 @record
-class Evidence(Shown):
+class EvidenceSummary(JsonModel):
     """A piece of evidence: `by` a name, about the item or key `of`, so many days ago.
 
     `left` is what still counts of it, 0 where it counts nothing; `why_not` then says why.
@@ -48,7 +52,7 @@ class Evidence(Shown):
 
 
 @record
-class Reputation(Shown):
+class ReputationSummary(JsonModel):
     """How far this peer relies on another one, from its own experience alone.
 
     `reputation` and `at_least` (the 5 % lower bound) are from 0 to 1, 0.5 and 0.05 of a stranger;
@@ -65,11 +69,11 @@ class Reputation(Shown):
     bad: float
     of_others: int
     carries: tuple[str, ...] = ()
-    evidence: tuple[Evidence, ...] = ()
+    evidence: tuple[EvidenceSummary, ...] = ()
 
 
 @record
-class Expert(Shown):
+class Expert(JsonModel):
     """Somebody who contributed to a topic.
 
     `score` is the 5 % lower bound, 0 to 1, and 0.05 of somebody whom nobody has judged yet.
@@ -88,84 +92,86 @@ class Expert(Shown):
     state: str
 
 
-def knowing_of(peer: Context) -> Beliefs:
+def load_beliefs(peer: Context) -> Beliefs:
     """What is known in the home of a peer, now."""
     return Beliefs(peer.home, peer.address, peer.clock.wall_ms())
 
 
-def reputations(peer: Context) -> list[Reputation]:
+def list_reputations(peer: Context) -> list[ReputationSummary]:
     """All other members, those relied on most first, and after them names that were members."""
-    known = knowing_of(peer).evidence
-    found = known.everybody()
-    members = map(peer.full, authorization(peer).others)
+    known = load_beliefs(peer).evidence
+    found = known.list_reputations()
+    members = map(peer.full_address, get_authorization(peer).other_members)
     addresses = dict.fromkeys([*members, *sorted(found)])
-    rows = [_reputation(peer, known, one) for one in addresses if one != peer.address]
+    rows = [_summarize_reputation(peer, known, one) for one in addresses if one != peer.address]
     return sorted(rows, key=lambda row: (-row.reputation, row.name))
 
 
-def reputation(peer: Context, name: str) -> Reputation:
+def describe_reputation(peer: Context, name: str) -> ReputationSummary:
     """One peer, with every piece of evidence.
 
     NotFoundError where nobody is called so, UsageError for this peer itself.
     """
     check_utf8(name, "the name")
-    address = peer.full(name)
+    address = peer.full_address(name)
     if address == peer.address:
         raise UsageError(f"{name} is this peer itself; name another one")
-    known = knowing_of(peer).evidence
-    found = known.evidence(address)
-    if not found and _member(peer, address) is None:
+    known = load_beliefs(peer).evidence
+    found = known.list_evidence(address)
+    if not found and _find_active_member(peer, address) is None:
         raise NotFoundError(f"no peer {name} here; `peer reputation` lists them")
-    every = tuple(_evidence(peer, one) for one in found)
-    return replace(_reputation(peer, known, address), evidence=every)
+    every = tuple(_summarize_evidence(peer, one) for one in found)
+    return replace(_summarize_reputation(peer, known, address), evidence=every)
 
 
-def _member(peer: Context, address: str) -> Member | None:
+def _find_active_member(peer: Context, address: str) -> Member | None:
     """The member with a full address, who has a key to act with; None for others."""
-    holds = authorization(peer)
-    return holds.find(peer.bare(address)) if holds.admits(address) else None
+    holds = get_authorization(peer)
+    return holds.find_member(peer.short_name(address)) if holds.admits(address) else None
 
 
-def _reputation(peer: Context, known: evidence.ReputationEvidence, address: str) -> Reputation:
-    found, member = known.of(address), _member(peer, address)
-    return Reputation(
-        name=short(address, peer.identity.cluster),
+def _summarize_reputation(
+    peer: Context, scorer: evidence.ReputationScorer, address: str
+) -> ReputationSummary:
+    found, member = scorer.get_reputation(address), _find_active_member(peer, address)
+    return ReputationSummary(
+        name=to_short_name(address, peer.identity.cluster),
         member=member is not None,
         reputation=round(found.expectation, 3),
         at_least=round(found.lower_bound, 3),
         good=round(found.good, 3),
         bad=round(found.bad, 3),
-        of_others=known.of_others(address),
+        of_others=scorer.count_third_party_opinions(address),
         carries=linked_clusters(member.roles if member else ()),
     )
 
 
-def _evidence(peer: Context, one: evidence.Evidence) -> Evidence:
-    return Evidence(
-        kind=one.kind,
-        good=one.good,
-        by=short(one.witness, peer.identity.cluster),
-        item=one.item,
-        of=one.of,
-        age_days=one.age_days,
-        counts=one.counts,
-        left=round(one.left, 3),
-        why_not=one.why_not,
+def _summarize_evidence(peer: Context, entry: evidence.Evidence) -> EvidenceSummary:
+    return EvidenceSummary(
+        kind=entry.kind,
+        good=entry.good,
+        by=to_short_name(entry.witness, peer.identity.cluster),
+        item=entry.item,
+        of=entry.subject,
+        age_days=entry.age_days,
+        counts=entry.counts,
+        left=round(entry.remaining_weight, 3),
+        why_not=entry.ignored_reason,
     )
 
 
-def who_knows(peer: Context, topics: Sequence[str]) -> list[Expert]:
+def list_experts(peer: Context, topics: Sequence[str]) -> list[Expert]:
     """Who contributed to these topics: the best first, of equals who did last, and how they are."""
-    known, home = knowing_of(peer), peer.home
-    topics = [topic for topic in topics if topic not in muted(home)]
-    scores = known.scores(topics)
-    asked = home.knowledge.asked_lately(peer.address, known.day - LATELY_DAYS)
-    told = _contributions(peer, topics)
-    states = _states(peer, authorization(peer))
+    known, home = load_beliefs(peer), peer.home
+    topics = [topic for topic in topics if topic not in list_muted(home)]
+    scores = known.score_expertise(topics)
+    asked = home.knowledge.count_recent_questions(peer.address, known.day - RECENT_DAYS)
+    told = _count_contributions(peer, topics)
+    states = _get_liveness_states(peer, get_authorization(peer))
     found = [
         Expert(
-            name=short(address, peer.identity.cluster),
-            score=round(scores.get(address, UNJUDGED), 3),
+            name=to_short_name(address, peer.identity.cluster),
+            score=round(scores.get(address, UNRATED_SCORE), 3),
             contributions=one["contributions"],
             endorsed=one["endorsed"],
             accepted=one["accepted"],
@@ -179,25 +185,27 @@ def who_knows(peer: Context, topics: Sequence[str]) -> list[Expert]:
     return sorted(found, key=lambda one: -one.score)
 
 
-def _contributions(peer: Context, topics: Sequence[str]) -> dict[str, Counter[str]]:
+def _count_contributions(peer: Context, topics: Sequence[str]) -> dict[str, Counter[str]]:
     """What each author (full address) contributed; `newest` grows with what came later."""
     found: dict[str, Counter[str]] = {}
     knowledge = peer.home.knowledge
-    for node in knowledge.about(topics, TOPIC_NODES_MAX) if topics else ():
+    for node in knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC) if topics else ():
         one = found.setdefault(node.author, Counter())
         one["contributions"] += 1
-        one["newest"] = max(one["newest"], node.n)
+        one["newest"] = max(one["newest"], node.row_id)
     judged = {
         (one.witness, one.target, one.link): one
         for topic in topics
-        for one in knowledge.judged_on(topic, TOPIC_NODES_MAX)
+        for one in knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
     }
     for said in judged.values():
         good = "accepted" if said.kind == Answer.kind else "endorsed"
-        found.setdefault(said.author, Counter())[good if said.good else "disputed"] += 1
+        found.setdefault(said.author, Counter())[good if said.is_positive else "disputed"] += 1
     return found
 
 
-def _states(peer: Context, holds: Authorization) -> dict[str, str]:
-    rows = failure_detector.table(peer, holds)
-    return {peer.full(row["name"]): row["state"] for row in rows} | {peer.address: ME}
+def _get_liveness_states(peer: Context, auth: Authorization) -> dict[str, str]:
+    rows = failure_detector.build_liveness_table(peer, auth)
+    return {peer.full_address(row["name"]): row["state"] for row in rows} | {
+        peer.address: LOCAL_PEER_STATE
+    }

@@ -11,33 +11,43 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from peer.core.rows import Shown
-from peer.core.validation import check_utf8, duration
+from peer.core.rows import JsonModel
+from peer.core.validation import check_utf8
+from peer.core.validation import parse_duration_ms
 from peer.knowledge import claims, embedding
-from peer.knowledge.beliefs import Beliefs, Hit, NodeFilter, query_words
-from peer.knowledge.cursors import cursor, is_cursor, place
-from peer.knowledge.muting import muted
-from peer.knowledge.semantic import WORDS_LEAST, SemanticIndex
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.beliefs import SearchHit
+from peer.knowledge.beliefs import NodeFilter
+from peer.knowledge.beliefs import split_query_words
+from peer.knowledge.cursors import encode_cursor
+from peer.knowledge.cursors import is_cursor
+from peer.knowledge.cursors import decode_cursor
+from peer.knowledge.muting import list_muted
+from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE
+from peer.knowledge.semantic import SemanticIndex
 from peer.storage import Home
-from peer.storage.knowledge_index import RECALLABLE, Filter
-from peer.storage.tokens import query_chars_max
+from peer.storage.knowledge_index import SEARCHABLE_KINDS
+from peer.storage.knowledge_index import NodeFilter as Filter
+from peer.storage.tokens import MAX_QUERY_CHARS
 from protocol.errors import UsageError
-from protocol.names import full
+from protocol.names import to_full_address
 from protocol.records import record
 
-hits_max = 1_000
-pool_hits = 60  # are ranked by what may be believed of them, or as many as are asked for
-embedded_max = 500  # in one call, about ten seconds; `embed_all` does all of them
-token_bytes = 3  # UTF-8; a model's token is seldom shorter, so no budget is exceeded
-budget_tokens_min = 400
-_CUT = " …"
-_CUT_CHARS_MIN = 80  # less of a text is not worth its frame, but for the first hit
+MAX_HITS = 1_000
+MIN_RANKED_CANDIDATES = (
+    60  # are ranked by what may be believed of them, or as many as are asked for
+)
+MAX_EMBEDDINGS_PER_SEARCH = 500  # in one call, about ten seconds; `embed_all` does all of them
+BYTES_PER_TOKEN = 3  # UTF-8; a model's token is seldom shorter, so no budget is exceeded
+MIN_BUDGET_TOKENS = 400
+_TRUNCATION_MARKER = " …"
+_MIN_TRUNCATED_CHARS = 80  # less of a text is not worth its frame, but for the first hit
 
 Progress = Callable[[int, int, str], None]
 
 
 @record
-class Remembered(claims.Known):
+class RecallHit(claims.KnowledgeItem):
     """Something known that was looked for.
 
     `words` are those of the question that stand in it, `meaning` the cosine to it, None where it
@@ -52,7 +62,7 @@ class Remembered(claims.Known):
 
 
 @record
-class Recall(Shown):
+class RecallResult(JsonModel):
     """Hits, the best first; what came after `cursor` was not looked at yet.
 
     `left_out` more were ranked (60 are, or as many as were asked for) and did not fit in;
@@ -60,17 +70,17 @@ class Recall(Shown):
     meaning.
     """
 
-    hits: tuple[Remembered, ...]
+    hits: tuple[RecallHit, ...]
     cursor: str
     left_out: int
     unembedded: int
     by: str
 
 
-Size = Callable[[Recall], int]  # bytes of a whole answer
+SizeFunction = Callable[[RecallResult], int]  # bytes of a whole answer
 
 
-def silently(done: int, of: int, what: str) -> None:
+def ignore_progress(done: int, total: int, label: str) -> None:
     """Nobody watches."""
 
 
@@ -103,17 +113,17 @@ class Query:
             ("the cluster", self.cluster),
         ):
             check_utf8(text or "", what)
-        if unknown := [kind for kind in self.kinds if kind not in RECALLABLE]:
+        if unknown := [kind for kind in self.kinds if kind not in SEARCHABLE_KINDS]:
             raise UsageError(
-                f"{unknown[0][:40]!r} cannot be recalled; choose among {', '.join(RECALLABLE)}"
+                f"{unknown[0][:40]!r} cannot be recalled; choose among {', '.join(SEARCHABLE_KINDS)}"
             )
-        if not 1 <= self.limit <= hits_max:
-            raise UsageError(f"ask for 1 to {hits_max} hits, not {self.limit}")
-        if self.budget_tokens is not None and self.budget_tokens < budget_tokens_min:
-            raise UsageError(f"a budget is at least {budget_tokens_min} tokens")
-        if len(self.text) > query_chars_max:
-            raise UsageError(f"the query is too long; give at most {query_chars_max} characters")
-        if self.text.strip() and not query_words(self.text):
+        if not 1 <= self.limit <= MAX_HITS:
+            raise UsageError(f"ask for 1 to {MAX_HITS} hits, not {self.limit}")
+        if self.budget_tokens is not None and self.budget_tokens < MIN_BUDGET_TOKENS:
+            raise UsageError(f"a budget is at least {MIN_BUDGET_TOKENS} tokens")
+        if len(self.text) > MAX_QUERY_CHARS:
+            raise UsageError(f"the query is too long; give at most {MAX_QUERY_CHARS} characters")
+        if self.text.strip() and not split_query_words(self.text):
             raise UsageError("the query has no words; give letters or digits")
 
     @property
@@ -123,11 +133,11 @@ class Query:
 
 
 @record
-class _Found:
-    hits: list[Hit]
+class _Matches:
+    hits: list[SearchHit]
     total: int
-    newest: int
-    in_order: bool = False
+    newest_row_id: int
+    in_arrival_order: bool = False
     cosines: dict[int, float] | None = None
     unembedded: int = 0
 
@@ -143,62 +153,69 @@ class KnowledgeSearch:
         self._address = address
         self._cluster = address.partition("@")[2]
         self._now_ms = now_ms
-        self._knowing = Beliefs(home, address, now_ms, visible)
+        self._beliefs = Beliefs(home, address, now_ms, visible)
 
-    def answer(self, asked: Query, progress: Progress, size: Size) -> Recall:
+    def run(self, query: Query, progress: Progress, measure_bytes: SizeFunction) -> RecallResult:
         """The hits, where to go on, and how much was left out; within the budget by `size`."""
-        found = self._find(asked, progress)
-        with self._home.db.glance():
-            hits = self._hits(asked, found)
-        frame = Recall(
+        found = self._find(query, progress)
+        with self._home.db.pin_data_version():
+            hits = self._build_hits(query, found)
+        frame = RecallResult(
             hits=(),
-            cursor=cursor(self._home, found.newest),
+            cursor=encode_cursor(self._home, found.newest_row_id),
             left_out=found.total,
             unembedded=found.unembedded,
             by="words" if found.cosines is None else "words and meaning",
         )
-        if asked.budget_tokens is not None:
-            hits = fitting(frame, hits, asked.budget_tokens * token_bytes, size)
+        if query.budget_tokens is not None:
+            hits = fit_to_budget(frame, hits, query.budget_tokens * BYTES_PER_TOKEN, measure_bytes)
         left = found.total - len(hits)
-        if found.in_order and hits and left > 0:
-            last = found.hits[len(hits) - 1].node.n
-            frame = replace(frame, cursor=cursor(self._home, last))
+        if found.in_arrival_order and hits and left > 0:
+            last = found.hits[len(hits) - 1].node.row_id
+            frame = replace(frame, cursor=encode_cursor(self._home, last))
         return replace(frame, hits=tuple(hits), left_out=left)
 
     # ----------------------------------------------------------------------------------- finding
 
-    def _find(self, asked: Query, progress: Progress) -> _Found:
-        newest = self._home.knowledge.newest()  # before looking: what comes meanwhile is new
-        which, pool = self._filter(asked), max(pool_hits, asked.limit)
-        cosines, left = self._search_by_meaning(asked, which, pool, progress)
-        if not asked.text.strip():
-            return replace(self._unasked(asked, which, newest), unembedded=left)
+    def _find(self, query: Query, progress: Progress) -> _Matches:
+        newest = (
+            self._home.knowledge.get_newest_row_id()
+        )  # before looking: what comes meanwhile is new
+        which, pool = self._build_filter(query), max(MIN_RANKED_CANDIDATES, query.limit)
+        cosines, left = self._search_semantically(query, which, pool, progress)
+        if not query.text.strip():
+            return replace(self._list_without_text(query, which, newest), unembedded=left)
         recalled = self._home.knowledge_index
-        recalled.catch_up(progress)
-        words = query_words(asked.text)
+        recalled.update(progress)
+        words = split_query_words(query.text)
         if cosines is None:
-            lists: list[Sequence[int]] = [recalled.find(words, which, pool)]
+            lists: list[Sequence[int]] = [recalled.search(words, which, pool)]
         else:
-            lists = [recalled.find(words, which, pool, least=WORDS_LEAST), list(cosines)]
-        with self._home.db.glance():
-            hits = self._knowing.ranked(lists)
-        return _Found(hits, len(hits), newest, cosines=cosines, unembedded=left)
+            lists = [
+                recalled.search(words, which, pool, min_relative_score=MIN_RELATIVE_TEXT_SCORE),
+                list(cosines),
+            ]
+        with self._home.db.pin_data_version():
+            hits = self._beliefs.fuse_rankings(lists)
+        return _Matches(hits, len(hits), newest, cosines=cosines, unembedded=left)
 
-    def _unasked(self, asked: Query, which: Filter, newest: int) -> _Found:
+    def _list_without_text(
+        self, query: Query, search_filter: Filter, newest_row_id: int
+    ) -> _Matches:
         """Without words: what is new in the order in which it came, or else what is newest."""
-        if asked.embed_all and which.nothing:
-            return _Found([], 0, newest)  # it was the vectors that were asked for
-        recalled, knowing = self._home.knowledge_index, self._knowing
-        total = recalled.count(which)
-        if asked.cursor is None:
-            hits = knowing.ranked([recalled.newest(which, asked.limit)])
-            return _Found(hits, total, newest)
-        hits = knowing.ranked([recalled.oldest(which, asked.limit)])
-        hits.sort(key=lambda hit: hit.node.n)
-        return _Found(hits, total, newest, in_order=True)
+        if query.embed_all and search_filter.is_empty:
+            return _Matches([], 0, newest_row_id)  # it was the vectors that were asked for
+        recalled, knowing = self._home.knowledge_index, self._beliefs
+        total = recalled.count(search_filter)
+        if query.cursor is None:
+            hits = knowing.fuse_rankings([recalled.list_newest(search_filter, query.limit)])
+            return _Matches(hits, total, newest_row_id)
+        hits = knowing.fuse_rankings([recalled.list_oldest(search_filter, query.limit)])
+        hits.sort(key=lambda hit: hit.node.row_id)
+        return _Matches(hits, total, newest_row_id, in_arrival_order=True)
 
-    def _search_by_meaning(
-        self, query: Query, which: Filter, max_hits: int, progress: Progress
+    def _search_semantically(
+        self, query: Query, search_filter: Filter, max_hits: int, progress: Progress
     ) -> tuple[dict[int, float] | None, int]:
         """Embed new items and run the semantic search, or warn if the model fails.
 
@@ -211,13 +228,17 @@ class KnowledgeSearch:
         """
         try:
             with embedding.wrap_model_errors():
-                index = self._by_meaning(query)
+                index = self._open_semantic_index(query)
                 if index is None:
                     return None, 0
-                unembedded = index.catch_up(10**9 if query.embed_all else embedded_max, progress)
+                unembedded = index.embed_pending(
+                    10**9 if query.embed_all else MAX_EMBEDDINGS_PER_SEARCH, progress
+                )
                 if not query.text.strip():
                     return None, unembedded
-                return index.find(index.vector(query.text), which, max_hits), unembedded
+                return index.find_similar(
+                    index.embed_text(query.text), search_filter, max_hits
+                ), unembedded
         except embedding.ModelError as error:
             if query.meaning or query.embed_all:
                 raise
@@ -226,44 +247,49 @@ class KnowledgeSearch:
             logging.getLogger(__name__).warning("peer: searching by words only, because %s", error)
             return None, 0
 
-    def _by_meaning(self, asked: Query) -> SemanticIndex | None:
-        wanted = asked.meaning or asked.embed_all
-        if asked.meaning is False or (not wanted and embedding.missing()):
+    def _open_semantic_index(self, query: Query) -> SemanticIndex | None:
+        wanted = query.meaning or query.embed_all
+        if query.meaning is False or (not wanted and embedding.list_missing_requirements()):
             return None
         # Without words there is nothing to compare.
-        return SemanticIndex(self._home) if asked.text.strip() or wanted else None
+        return SemanticIndex(self._home) if query.text.strip() or wanted else None
 
-    def _filter(self, asked: Query) -> Filter:
-        author, since_ms, above = asked.author, None, None
+    def _build_filter(self, query: Query) -> Filter:
+        author, since_ms, above = query.author, None, None
         if author is not None:
-            author = full(author, self._cluster)
-        if asked.cursor is not None:
-            above = place(self._home, asked.cursor)
-        elif asked.since is not None:
-            since_ms = self._now_ms - duration(asked.since, "--since (a time, or a cursor)")
+            author = to_full_address(author, self._cluster)
+        if query.cursor is not None:
+            above = decode_cursor(self._home, query.cursor)
+        elif query.since is not None:
+            since_ms = self._now_ms - parse_duration_ms(
+                query.since, "--since (a time, or a cursor)"
+            )
         until_ms = None
-        if asked.until is not None:
-            until_ms = self._now_ms - duration(asked.until, "--until")
+        if query.until is not None:
+            until_ms = self._now_ms - parse_duration_ms(query.until, "--until")
         return Filter(
-            kinds=asked.kinds, topic=asked.topic, author=author, cluster=asked.cluster,
-            since_ms=since_ms, until_ms=until_ms, above=above, muted=muted(self._home),
-            public=self._knowing.is_restricted,
+            kinds=query.kinds, topic=query.topic, author=author, cluster=query.cluster,
+            since_ms=since_ms, until_ms=until_ms, above=above, muted=list_muted(self._home),
+            public=self._beliefs.is_restricted,
         )  # fmt: skip
 
     # -------------------------------------------------------------------------------------- hits
 
-    def _hits(self, asked: Query, found: _Found) -> list[Remembered]:
-        hits = found.hits[: asked.limit]
-        words = query_words(asked.text)
-        found_words = self._home.knowledge_index.standing_in(words, [hit.node.n for hit in hits])
-        cosines = found.cosines or {}
+    def _build_hits(self, query: Query, matches: _Matches) -> list[RecallHit]:
+        hits = matches.hits[: query.limit]
+        words = split_query_words(query.text)
+        found_words = self._home.knowledge_index.get_matched_words(
+            words, [hit.node.row_id for hit in hits]
+        )
+        cosines = matches.cosines or {}
         return [
-            self._hit(hit, found_words.get(hit.node.n, []), cosines.get(hit.node.n)) for hit in hits
+            self._build_hit(hit, found_words.get(hit.node.row_id, []), cosines.get(hit.node.row_id))
+            for hit in hits
         ]
 
-    def _hit(self, hit: Hit, words: list[str], cosine: float | None) -> Remembered:
-        return Remembered(
-            **claims.members(self._knowing, hit.node, hit.belief, hit.topics),
+    def _build_hit(self, hit: SearchHit, words: list[str], cosine: float | None) -> RecallHit:
+        return RecallHit(
+            **claims.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),
             score=round(hit.score, 5),
             re=hit.node.item.head.re,
             words=tuple(words),
@@ -272,24 +298,29 @@ class KnowledgeSearch:
         )
 
 
-def fitting(
-    frame: Recall, hits: Sequence[Remembered], bytes_max: int, size: Size
-) -> list[Remembered]:
+def fit_to_budget(
+    empty_result: RecallResult,
+    hits: Sequence[RecallHit],
+    max_bytes: int,
+    measure_bytes: SizeFunction,
+) -> list[RecallHit]:
     """As many hits as fit into an answer of so many bytes, from the first on, and at least one.
 
     The last of them may be cut. `size` tells the bytes of a whole answer.
     """
-    empty = size(frame)
-    used, kept = empty, list[Remembered]()
+    empty = measure_bytes(empty_result)
+    used, kept = empty, list[RecallHit]()
 
-    def cost(hit: Remembered) -> int:
-        return size(replace(frame, hits=(hit,))) - empty + 2  # and ", " before the next
+    def cost(hit: RecallHit) -> int:
+        return (
+            measure_bytes(replace(empty_result, hits=(hit,))) - empty + 2
+        )  # and ", " before the next
 
     for hit in hits:
-        room = bytes_max - used
+        room = max_bytes - used
         whole = cost(hit)
         if whole > room:
-            shorter = _shortened(hit, room, cost, least=_CUT_CHARS_MIN if kept else 0)
+            shorter = _truncate_hit(hit, room, cost, min_chars=_MIN_TRUNCATED_CHARS if kept else 0)
             kept += [] if shorter is None else [shorter]
             break
         kept.append(hit)
@@ -297,21 +328,21 @@ def fitting(
     return kept
 
 
-def _shortened(
-    hit: Remembered, room: int, cost: Callable[[Remembered], int], least: int
-) -> Remembered | None:
+def _truncate_hit(
+    hit: RecallHit, max_bytes: int, cost: Callable[[RecallHit], int], min_chars: int
+) -> RecallHit | None:
     """A hit with as much of its text as there is room for; None where that is less than `least`."""
 
-    def begin(chars: int) -> Remembered:
-        return replace(hit, text=hit.text[:chars] + _CUT, cut=True)
+    def begin(chars: int) -> RecallHit:
+        return replace(hit, text=hit.text[:chars] + _TRUNCATION_MARKER, cut=True)
 
-    if cost(begin(0)) > room:
-        if least:
+    if cost(begin(0)) > max_bytes:
+        if min_chars:
             return None
         # The first hit stays, whatever its frame: what can be asked again goes.
         hit = replace(hit, topics=(), words=())
     low, high = 0, len(hit.text)
     while low < high:
         middle = (low + high + 1) // 2
-        low, high = (middle, high) if cost(begin(middle)) <= room else (low, middle - 1)
-    return begin(low) if low >= least else None
+        low, high = (middle, high) if cost(begin(middle)) <= max_bytes else (low, middle - 1)
+    return begin(low) if low >= min_chars else None

@@ -10,66 +10,71 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from peer.core.rows import one_line
 from peer.knowledge import claims
-from peer.knowledge.beliefs import TOPIC_NODES_MAX, Beliefs, Hit
+from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.beliefs import SearchHit
 from peer.storage.neighbours import Neighbour
 from protocol import limits
-from protocol.expertise import whom_to_ask
+from protocol.expertise import select_experts
 from protocol.governance.documents import Goal
-from protocol.mentoring import Prospect, Starter
+from protocol.mentoring import MentorCandidate
+from protocol.mentoring import OnboardingDigest
 from protocol.messages import Announcement, Insight, Question
 
-TOPICS_MAX = 8
-PER_TOPIC = 3
-EXPERTS_MAX = 3
-CLAIMS_MAX = min(16, limits.claims_max)
+MAX_TOPICS = 8
+MAX_CLAIMS_PER_TOPIC = 3
+MAX_EXPERTS_PER_TOPIC = 3
+MAX_CLAIMS = min(16, limits.claims_max)
 
 
-def interests(knowing: Beliefs) -> tuple[str, ...]:
+def list_interests(beliefs: Beliefs) -> tuple[str, ...]:
     """What this peer itself announced, asked or learned about, the newest first."""
     kinds = (Announcement.kind, Question.kind, Insight.kind)
-    nodes = knowing.home.knowledge.of(knowing.address, kinds, 20)
-    topics = knowing.home.knowledge.topics_of([node.n for node in nodes])
-    named = dict.fromkeys(topic for node in nodes for topic in topics.get(node.n, ()))
-    return tuple(named)[:TOPICS_MAX]
+    nodes = beliefs.home.knowledge.list_by_author(beliefs.address, kinds, 20)
+    topics = beliefs.home.knowledge.get_topics([node.row_id for node in nodes])
+    named = dict.fromkeys(topic for node in nodes for topic in topics.get(node.row_id, ()))
+    return tuple(named)[:MAX_TOPICS]
 
 
-def prospects(knowing: Beliefs, among: Iterable[Neighbour]) -> tuple[list[Prospect], int]:
+def score_mentor_candidates(
+    beliefs: Beliefs, neighbours: Iterable[Neighbour]
+) -> tuple[list[MentorCandidate], int]:
     """Who could guide this peer, with what it knows of its interests and of what all talk about.
 
     The number is how many insights this peer has published on that itself.
     """
-    topics = _topics(knowing, interests(knowing))
-    scores = knowing.scores(topics)
-    cluster = knowing.address.partition("@")[2]
-    known = knowing.home.knowledge.about(topics, TOPIC_NODES_MAX) if topics else []
-    shared = Counter(node.author for node in known if node.public)
+    topics = _select_topics(beliefs, list_interests(beliefs))
+    scores = beliefs.score_expertise(topics)
+    cluster = beliefs.address.partition("@")[2]
+    known = beliefs.home.knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC) if topics else []
+    shared = Counter(node.author for node in known if node.is_public)
     found = [
-        Prospect(address, scores.get(address, 0.0), shared[address], row.next_ms, row.tick)
-        for row in among
+        MentorCandidate(address, scores.get(address, 0.0), shared[address], row.next_ms, row.tick)
+        for row in neighbours
         for address in (f"{row.name}@{cluster}",)
     ]
-    return found, shared[knowing.address]
+    return found, shared[beliefs.address]
 
 
-def starter(
-    knowing: Beliefs, goals: Sequence[Goal], wanted: Sequence[str], reader: str,
-    alive: Collection[str],
-) -> Starter | None:  # fmt: skip
+def build_onboarding_digest(
+    beliefs: Beliefs, goals: Sequence[Goal], requested_topics: Sequence[str], recipient: str,
+    live_members: Collection[str],
+) -> OnboardingDigest | None:  # fmt: skip
     """What `reader` should know first, on the topics that it wants and on the main ones.
 
     Of others only those `alive` (full addresses) are named as who knows something. None where
     nothing is known that holds and everybody may know.
     """
-    topics = _topics(knowing, wanted)
-    chosen: dict[str, list[Hit]] = {}
+    topics = _select_topics(beliefs, requested_topics)
+    chosen: dict[str, list[SearchHit]] = {}
     taken: set[str] = set()
     for topic in topics:
         hits = [
             hit
-            for hit in knowing.on_topic([topic], PER_TOPIC * 4)
+            for hit in beliefs.list_topic_insights([topic], MAX_CLAIMS_PER_TOPIC * 4)
             if hit.belief.state == "current" and hit.belief.opinion.certainty >= 0.5
-            and hit.node.author != reader and hit.node.id not in taken
-        ][: min(PER_TOPIC, CLAIMS_MAX - len(taken))]  # fmt: skip
+            and hit.node.author != recipient and hit.node.id not in taken
+        ][: min(MAX_CLAIMS_PER_TOPIC, MAX_CLAIMS - len(taken))]  # fmt: skip
         if hits:
             chosen[topic] = hits
             taken |= {hit.node.id for hit in hits}
@@ -77,40 +82,45 @@ def starter(
         return None
     claims = tuple(hit.node.id for hits in chosen.values() for hit in hits)
     lines = [
-        *(line for found in chosen.items() for line in _claims(knowing, *found)),
-        *_experts(knowing, list(chosen), {*alive, knowing.address} - {reader}),
-        *_goals(goals),
+        *(line for found in chosen.items() for line in _format_claims(beliefs, *found)),
+        *_format_experts(beliefs, list(chosen), {*live_members, beliefs.address} - {recipient}),
+        *_format_goals(goals),
         "Ask me with `peer send NAME --kind question TEXT`, or all with `peer ask TEXT --topic T`.",
     ]
-    return Starter("\n".join(lines), tuple(chosen), claims)
+    return OnboardingDigest("\n".join(lines), tuple(chosen), claims)
 
 
-def _topics(knowing: Beliefs, first: Sequence[str]) -> list[str]:
+def _select_topics(beliefs: Beliefs, preferred: Sequence[str]) -> list[str]:
     """These topics, and then those with most insights."""
-    main = (topic for topic, _ in knowing.home.knowledge.topics())
-    return list(dict.fromkeys([*first, *main]))[:TOPICS_MAX]
+    main = (topic for topic, _ in beliefs.home.knowledge.count_by_topic())
+    return list(dict.fromkeys([*preferred, *main]))[:MAX_TOPICS]
 
 
-def _claims(knowing: Beliefs, topic: str, hits: Sequence[Hit]) -> Iterator[str]:
+def _format_claims(beliefs: Beliefs, topic: str, hits: Sequence[SearchHit]) -> Iterator[str]:
     yield f"{topic}:"
     for hit in hits:
-        author = claims.named(knowing, hit.node.author)
-        sure = claims.certainty_text(hit.belief)
-        yield f"- {claims.line(hit.node)} ({author}, {sure}, {hit.node.id[:8]})"
+        author = claims.shorten_address(beliefs, hit.node.author)
+        sure = claims.format_certainty(hit.belief)
+        yield f"- {claims.summarize_item(hit.node)} ({author}, {sure}, {hit.node.id[:8]})"
 
 
-def _experts(knowing: Beliefs, topics: Sequence[str], among: Collection[str]) -> list[str]:
+def _format_experts(
+    beliefs: Beliefs, topics: Sequence[str], addresses: Collection[str]
+) -> list[str]:
     """Who of these knows what; of myself only what others say."""
     lines = []
     for topic in topics:
-        names = whom_to_ask(knowing.experts([topic], among), EXPERTS_MAX)
+        names = select_experts(beliefs.find_experts([topic], addresses), MAX_EXPERTS_PER_TOPIC)
         if names:
-            lines.append(f"- {topic}: {', '.join(claims.named(knowing, name) for name in names)}")
+            lines.append(
+                f"- {topic}: {', '.join(claims.shorten_address(beliefs, name) for name in names)}"
+            )
     return ["Who knows what:", *lines] if lines else []
 
 
-def _goals(goals: Sequence[Goal]) -> list[str]:
+def _format_goals(goals: Sequence[Goal]) -> list[str]:
     lines = [
-        f"- {goal.id}: {one_line(goal.text, claims.LINE_CHARS)}" for goal in goals[:TOPICS_MAX]
+        f"- {goal.id}: {one_line(goal.text, claims.MAX_SUMMARY_CHARS)}"
+        for goal in goals[:MAX_TOPICS]
     ]
     return ["Goals in force:", *lines] if lines else []

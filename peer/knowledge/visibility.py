@@ -24,15 +24,18 @@ from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
 from peer.core.context import Context
-from peer.governance.goals import policy_for
-from peer.governance.in_force import authorization
+from peer.governance.goals import load_policy
+from peer.governance.in_force import get_authorization
 from peer.knowledge.beliefs import Beliefs
-from peer.storage.knowledge import Node
+from peer.storage.knowledge import KnowledgeNode
 from protocol.messages import Answer, Item, Question, Retraction
-from protocol.relay import STAYS, cluster_of
+from protocol.relay import LOCAL_TOPIC
+from protocol.relay import cluster_of
 
 
-def filter_visible(peer: Context, readers: Collection[str], nodes: Iterable[Node]) -> list[Node]:
+def filter_visible(
+    peer: Context, readers: Collection[str], nodes: Iterable[KnowledgeNode]
+) -> list[KnowledgeNode]:
     """Return the items that all of the readers may see, in their original order.
 
     Args:
@@ -46,13 +49,13 @@ def filter_visible(peer: Context, readers: Collection[str], nodes: Iterable[Node
     answers = [node for node in candidates if node.kind == Answer.kind]
     citations = {answer.id: _list_citations(answer) for answer in answers}
     cited_ids = {item_id for cited in citations.values() for item_id in cited}
-    items = [*candidates, *knowledge.many(cited_ids).values()]
+    items = [*candidates, *knowledge.get_many(cited_ids).values()]
 
-    hidden = {node.id for node in items if not node.public}
+    hidden = {node.id for node in items if not node.is_public}
     hidden |= peer.home.messages.find_withheld({*cited_ids, *(node.id for node in candidates)})
     hidden |= _find_retracted(peer, items)
     if any(is_external(peer, reader) for reader in readers):
-        hidden |= knowledge.find_topic_closure(STAYS)
+        hidden |= knowledge.find_topic_closure(LOCAL_TOPIC)
         hidden |= _find_blocked_by_charter(peer, items)
     return [
         node for node in candidates if hidden.isdisjoint((node.id, *citations.get(node.id, ())))
@@ -78,16 +81,16 @@ def is_external(peer: Context, address: str) -> bool:
     return cluster_of(address) != peer.identity.cluster
 
 
-def _list_citations(answer: Node) -> tuple[str, ...]:
+def _list_citations(answer: KnowledgeNode) -> tuple[str, ...]:
     body = answer.item.body
     return body.claims if isinstance(body, Answer) else ()
 
 
-def _find_retracted(peer: Context, nodes: Sequence[Node]) -> set[str]:
+def _find_retracted(peer: Context, nodes: Sequence[KnowledgeNode]) -> set[str]:
     """Return the ids of the items that their own authors retracted."""
     # A retraction cannot itself be retracted (KNOW-6).
     authors = {node.id: node.author for node in nodes if node.kind != Retraction.kind}
-    retractions = peer.home.knowledge.said_of(authors, ("retracts",))
+    retractions = peer.home.knowledge.get_incoming_links(authors, ("retracts",))
     return {
         item_id
         for item_id, links in retractions.items()
@@ -95,17 +98,20 @@ def _find_retracted(peer: Context, nodes: Sequence[Node]) -> set[str]:
     }
 
 
-def _find_blocked_by_charter(peer: Context, nodes: Sequence[Node]) -> set[str]:
+def _find_blocked_by_charter(peer: Context, nodes: Sequence[KnowledgeNode]) -> set[str]:
     """Return the ids of the items that this peer's charters, or the author's, keep in the cluster.
 
     The verdict `approve` blocks an item too, because no steward is asked about stored items.
     """
     blocked: set[tuple[str, str]] = set()
     for author, kind in {(node.author, node.kind) for node in nodes}:
-        policies = [authorization(peer).policy]
+        policies = [get_authorization(peer).policy]
         if not is_external(peer, author):
-            policies.append(policy_for(peer.home, peer.identity.network, author))
+            policies.append(load_policy(peer.home, peer.identity.network, author))
         for policy in policies:
-            if not policy.is_known or policy.rule("carry", kind).verdict not in ("free", "notice"):
+            if not policy.has_network_charter or policy.evaluate("carry", kind).verdict not in (
+                "free",
+                "notice",
+            ):
                 blocked.add((author, kind))
     return {node.id for node in nodes if (node.author, node.kind) in blocked}

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from peer.governance.in_force import Authorization
-from protocol.relay import daily, linked_clusters
+from protocol.relay import daily_forwarding_limit
+from protocol.relay import linked_clusters
 
 
-def weekly(holds: Authorization, source: str, days: int = 7) -> int:
+def get_forwarding_budget(authorization: Authorization, source_cluster: str, days: int = 7) -> int:
     """How many items one member may carry from a cluster in so many days, by the roster in force.
 
     What is not used adds up, for whoever meets only once a week.
     """
-    members = holds.roster.members if holds.roster else ()
+    members = authorization.roster.members if authorization.roster else ()
     links = [linked_clusters(member.roles) for member in members if member.active]
     others = {cluster for several in links for cluster in several}
-    return days * daily(len(others), sum(source in several for several in links))
+    return days * daily_forwarding_limit(
+        len(others), sum(source_cluster in several for several in links)
+    )

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.governance.in_force import authorization
+from peer.governance.in_force import get_authorization
 from peer.links.link import Link
 from peer.storage import remember
 from protocol import canonical
-from protocol.messages import Dispute, Item, Relay, stored_item
+from protocol.messages import Dispute
+from protocol.messages import Item
+from protocol.messages import Relay
+from protocol.messages import load_stored_item
 from protocol.page import ALL, TYPE, Stream
 from protocol.relay import cluster_of
-from protocol.signing import pae
+from protocol.signing import pre_auth_encode
 
-looks_max = 1_000  # at relays, in a tick
+MAX_RELAYS_PER_TICK = 1_000  # at relays, in a tick
 
 
-def check_others(link: Link) -> int:
+def audit_other_bridges(link: Link) -> int:
     """Dispute what others say they brought from there and cannot be true; how much that was.
 
     A key that its author never had, or another page than the one that stands there. That I do
@@ -24,29 +27,31 @@ def check_others(link: Link) -> int:
     """
     home, name = link.peer.home, f"link-checked:{link.source}"
     # What came after my other self looked last may rest on a list of members that it has not seen.
-    until_ms = link.other.home.state.number("tick_began")
-    relays = home.relays.brought_by_others(home.state.number(name), until_ms, looks_max)
+    until_ms = link.remote.home.state.get_int("tick_began")
+    relays = home.relays.list_received_relays(
+        home.state.get_int(name), until_ms, MAX_RELAYS_PER_TICK
+    )
     if not relays:
         return 0
     said: list[Item] = []
     told: list[tuple[str, str]] = []
     for _, data in relays:
-        item = stored_item(data, understood=True)
+        item = load_stored_item(data, understood=True)
         assert isinstance(item.body, Relay)
         signed = item.body.page["signed"]
-        why = _fault(link, signed) if cluster_of(signed["author"]) == link.source else None
+        why = _detect_forgery(link, signed) if cluster_of(signed["author"]) == link.source else None
         if why is not None:  # of what is known over there only who brought it so is to blame
-            inside = home.relays.inside(item.id)
-            false = sorted(set(inside) - link.other.home.knowledge.many(inside).keys())
+            inside = home.relays.list_relay_items(item.id)
+            false = sorted(set(inside) - link.remote.home.knowledge.get_many(inside).keys())
             disputes = [link.compose(Dispute(because=why), re=id_) for id_ in false]
             said += [one for one in disputes if one is not None]
             told.append((item.head.author, why))
     with home.transaction(durable=bool(said)):
         home.sent.add(said, ALL, link.peer.clock.wall_ms())
         for one in said:
-            remember.keep_knowledge(link.peer, one, ALL)
+            remember.ingest_knowledge(link.peer, one, ALL)
         for carrier, why in told:
-            home.concerns.open(
+            home.notices.open(
                 f"carried:{carrier}", "human", f"{carrier} brought what cannot be true: {why}",
                 f"ask its owner; a steward ends it with `peer link remove {link.source}`",
                 link.peer.clock.wall_ms(),
@@ -55,20 +60,20 @@ def check_others(link: Link) -> int:
     return len(said)
 
 
-def _fault(link: Link, signed: dict[str, Any]) -> str | None:
+def _detect_forgery(link: Link, signed: dict[str, Any]) -> str | None:
     """Why a page, that is said to be of my other cluster, cannot be."""
-    author, key, known = signed["author"], signed["key"], link.other.home
-    stream = known.received.stream(Stream(author, key, signed["epoch"], ALL))
-    held = stream and known.received.page(stream.n, signed["seq"])
+    author, key, known = signed["author"], signed["key"], link.remote.home
+    stream = known.received.get_stream(Stream(author, key, signed["epoch"], ALL))
+    held = stream and known.received.get_page(stream.row_id, signed["seq"])
     if held:
-        digest = canonical.sha256_hex(pae(TYPE, canonical.encode(signed)))
+        digest = canonical.sha256_hex(pre_auth_encode(TYPE, canonical.encode(signed)))
         is_same = held.digest == digest
         return None if is_same else f"{author} published another page at that place"
-    if any(one.key == key for one in known.received.streams(author, ALL)):
+    if any(one.key == key for one in known.received.list_streams(author, ALL)):
         return None  # it had this key, whoever is a member now
-    member = authorization(link.other).find(link.other.bare(author))
-    state = None if member is None else member.state_of(key)
-    if author == link.other.address and key == link.other.signer.key:
+    member = get_authorization(link.remote).find_member(link.remote.short_name(author))
+    state = None if member is None else member.get_key_state(key)
+    if author == link.remote.address and key == link.remote.signer.key:
         state = "active"
     if state is None:
         return f"{author} never had the key that signed it"

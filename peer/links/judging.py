@@ -3,27 +3,29 @@
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.governance.in_force import authorization
+from peer.governance.in_force import get_authorization
 from peer.knowledge.beliefs import CLAIM_KINDS, Beliefs
-from peer.links.link import other_identity
-from peer.storage.knowledge import Node
-from protocol.relay import telling
+from peer.links.link import open_linked_identity
+from peer.storage.knowledge import KnowledgeNode
+from protocol.relay import review_sort_key
 
-JUDGED_MAX = 3
+MAX_REVIEW_CLAIMS = 3
 
 
-def worth_judging(peer: Context, most: int = JUDGED_MAX) -> list[Node]:
+def select_claims_to_review(
+    peer: Context, max_claims: int = MAX_REVIEW_CLAIMS
+) -> list[KnowledgeNode]:
     """Claims of my cluster that I shall carry soon, and on which I have said nothing.
 
     Who carries vouches, so its word decides what other clusters hear.
     """
     waiting: set[str] = set()
-    for cluster in authorization(peer).carries:
-        with other_identity(peer, cluster) as other:
-            crossings = other.home.relays.crossings() if other else []
+    for cluster in get_authorization(peer).linked_clusters:
+        with open_linked_identity(peer, cluster) as other:
+            crossings = other.home.relays.list_pending() if other else []
             waiting |= {one.id for source, one in crossings if source == peer.identity.cluster}
-    nodes = peer.home.knowledge.many(waiting)
-    said = peer.home.knowledge.said_of(list(nodes))
+    nodes = peer.home.knowledge.get_many(waiting)
+    said = peer.home.knowledge.get_incoming_links(list(nodes))
     open_ = [
         node
         for node in nodes.values()
@@ -33,10 +35,12 @@ def worth_judging(peer: Context, most: int = JUDGED_MAX) -> list[Node]:
     ]
     known = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
 
-    def order(node: Node) -> tuple[int, float, int]:
+    def order(node: KnowledgeNode) -> tuple[int, float, int]:
         disputes = [
-            known.trust(one.author) for one in said.get(node.id, ()) if one.link == "refutes"
+            known.get_trust(one.author) for one in said.get(node.id, ()) if one.link == "refutes"
         ]
-        return *telling(disputes, known.evidence.as_author(node.author)), -node.n
+        return *review_sort_key(
+            disputes, known.evidence.get_author_reputation(node.author)
+        ), -node.row_id
 
-    return sorted(open_, key=order)[:most]
+    return sorted(open_, key=order)[:max_claims]

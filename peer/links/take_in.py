@@ -3,46 +3,52 @@
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.governance.in_force import authorization
-from peer.links.budget import weekly
+from peer.governance.in_force import get_authorization
+from peer.links.budget import get_forwarding_budget
 from peer.storage import remember
 from protocol.effect import Effect, Publish, Send
 from protocol.errors import RuleError
 from protocol.messages import Answer, Item, Relay
 from protocol.page import ALL
-from protocol.relay import cluster_of, items_of, open_relay
+from protocol.relay import cluster_of
+from protocol.relay import list_knowledge_items
+from protocol.relay import verify_feed_relay
 
-READ_DAYS = 38  # a week and a day, and what waits for a newcomer in feeds of a month
+INGEST_BUDGET_DAYS = 38  # a week and a day, and what waits for a newcomer in feeds of a month
 
 
-def take_in(peer: Context, relay: Item) -> list[Item]:
+def ingest_relay(peer: Context, relay: Item) -> list[Item]:
     """The items in a relay that are new here; inside a transaction.
 
     RuleError where it does not count: LINK-1, LINK-2, LINK-12, or what the page in it breaks.
     """
     assert isinstance(relay.body, Relay)
-    holds, by = authorization(peer), relay.head.author
-    carrier = holds.find(peer.bare(by))
-    page, source = open_relay(relay.body, carrier.roles if carrier else ())
-    items = [one for one in items_of(page) if cluster_of(one.head.author) != peer.identity.cluster]
-    day = peer.home.state.days_lived
-    brought = peer.home.relays.count(by, source, day - 7) + len(items)
-    if brought > weekly(holds, source, days=READ_DAYS):
+    holds, by = get_authorization(peer), relay.head.author
+    carrier = holds.find_member(peer.short_name(by))
+    page, source = verify_feed_relay(relay.body, carrier.roles if carrier else ())
+    items = [
+        one
+        for one in list_knowledge_items(page)
+        if cluster_of(one.head.author) != peer.identity.cluster
+    ]
+    day = peer.home.state.age_days
+    brought = peer.home.relays.count_forwarded(by, source, day - 7) + len(items)
+    if brought > get_forwarding_budget(holds, source, days=INGEST_BUDGET_DAYS):
         raise RuleError("LINK-12", f"{by} brings more than its part from {source}")
     ids = [one.id for one in items]
-    known, were_here = peer.home.knowledge.many(ids), peer.home.relays.were_here(ids)
-    peer.home.relays.note(ids, page.header.key, relay.id, by, source, day)
+    known, were_here = peer.home.knowledge.get_many(ids), peer.home.relays.filter_seen(ids)
+    peer.home.relays.record_forwarded(ids, page.header.key, relay.id, by, source, day)
     for one in items:
         if one.id in were_here and one.id not in known:  # it is back, and was answered before
-            remember.keep_knowledge(peer, one, ALL)
+            remember.ingest_knowledge(peer, one, ALL)
     new = [one for one in items if one.id not in known and one.id not in were_here]
     for one in new:
-        if isinstance(one.body, Answer) and one.head.re and peer.home.sent.is_mine(one.head.re):
+        if isinstance(one.body, Answer) and one.head.re and peer.home.sent.is_local(one.head.re):
             peer.home.received.add_answer(one, peer.address, peer.clock.wall_ms())
     return new
 
 
-def said_aloud(effects: list[Effect]) -> list[Effect]:
+def convert_answers_to_broadcasts(effects: list[Effect]) -> list[Effect]:
     """What follows from an item of another cluster: an answer is published, and carried back.
 
     Nothing else can reach its author.

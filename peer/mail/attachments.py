@@ -12,20 +12,20 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from peer.core.context import Context
-from peer.storage.blobs import part_bytes
+from peer.storage.blobs import CHUNK_BYTES
 from protocol import canonical, limits
 from protocol.errors import HomeError, UsageError
 from protocol.messages import Attachment, Item
 from protocol.records import record
 
 if TYPE_CHECKING:
-    from protocol.encryption import Enclosed
+    from protocol.encryption import EncryptedAttachment
 
-name_chars_max = 200
+MAX_NAME_CHARS = 200
 
 
 @record
-class Source:
+class AttachmentSource:
     """Something to attach: what to call it, and its content, from the beginning at each call."""
 
     name: str
@@ -33,49 +33,52 @@ class Source:
 
 
 @record
-class KeptAttachment:
+class StoredAttachment:
     """An attachment whose bytes are in the home; `key` is there where they are encrypted."""
 
     attachment: Attachment
-    enclosed: Enclosed | None
+    enclosed: EncryptedAttachment | None
 
 
-def file_source(path: str) -> Source:
+def make_file_source(path: str) -> AttachmentSource:
     """A file of this machine; it is looked at when it is read."""
     name = os.fsencode(os.path.basename(path)).decode("utf-8", "replace")
     shown = "".join("_" if ord(c) < 32 or 127 <= ord(c) < 160 else c for c in name)
-    return Source(shown[-name_chars_max:], lambda: _read(path))
+    return AttachmentSource(shown[-MAX_NAME_CHARS:], lambda: _read_chunks(path))
 
 
-def keep_attachments(
-    peer: Context, sources: Sequence[Source], *, encrypted: bool
-) -> list[KeptAttachment]:
+def store_attachments(
+    peer: Context, sources: Sequence[AttachmentSource], *, encrypted: bool
+) -> list[StoredAttachment]:
     """Put every content into the home; UsageError where one cannot be attached."""
     if len(sources) > limits.attachments_max:
         raise UsageError(
             f"{len(sources)} files; at most {limits.attachments_max} go with a message"
         )
-    return [_keep_encrypted(peer, one) if encrypted else _keep(peer, one) for one in sources]
+    return [
+        _store_encrypted(peer, one) if encrypted else _store_plain(peer, one) for one in sources
+    ]
 
 
-def remember_attachments(peer: Context, items: Sequence[Item]) -> None:
+def register_attachments(peer: Context, items: Sequence[Item]) -> None:
     """These items of mine have attachments; inside the transaction that keeps the items."""
-    peer.home.attachments.add(items, mine=True)
+    peer.home.attachments.add(items, is_local=True)
     for item in items:
         for file in item.head.attachments:
-            if peer.blobs.size(file.sha256) is None:  # taken for a remnant by a tick just now
+            if peer.blobs.get_size(file.sha256) is None:  # taken for a remnant by a tick just now
                 raise HomeError("an attachment vanished from the home; send it again")
 
 
-def _keep(peer: Context, source: Source) -> KeptAttachment:
-    sha256, size = peer.blobs.put(_limited(source.read(), source.name))
-    return KeptAttachment(Attachment(sha256=sha256, size=size, name=source.name), None)
+def _store_plain(peer: Context, source: AttachmentSource) -> StoredAttachment:
+    sha256, size = peer.blobs.put(_enforce_size_limit(source.read(), source.name))
+    return StoredAttachment(Attachment(sha256=sha256, size=size, name=source.name), None)
 
 
-def _keep_encrypted(peer: Context, source: Source) -> KeptAttachment:
-    from protocol.encryption import Enclosed, encrypt_parts
+def _store_encrypted(peer: Context, source: AttachmentSource) -> StoredAttachment:
+    from protocol.encryption import EncryptedAttachment
+    from protocol.encryption import encrypt_parts
 
-    key, plain = peer.entropy.draw(32), 0
+    key, plain = peer.entropy.random_bytes(32), 0
 
     def counted() -> Iterator[bytes]:
         nonlocal plain
@@ -83,12 +86,14 @@ def _keep_encrypted(peer: Context, source: Source) -> KeptAttachment:
             plain += len(part)
             yield part
 
-    sha256, size = peer.blobs.put(_limited(encrypt_parts(key, counted()), source.name))
-    enclosed = Enclosed(sha256=sha256, size=plain, name=source.name, key=canonical.b64(key))
-    return KeptAttachment(Attachment(sha256=sha256, size=size), enclosed)
+    sha256, size = peer.blobs.put(_enforce_size_limit(encrypt_parts(key, counted()), source.name))
+    enclosed = EncryptedAttachment(
+        sha256=sha256, size=plain, name=source.name, key=canonical.encode_base64(key)
+    )
+    return StoredAttachment(Attachment(sha256=sha256, size=size), enclosed)
 
 
-def _limited(parts: Iterable[bytes], name: str) -> Iterator[bytes]:
+def _enforce_size_limit(parts: Iterable[bytes], name: str) -> Iterator[bytes]:
     size = 0
     for part in parts:
         size += len(part)
@@ -99,7 +104,7 @@ def _limited(parts: Iterable[bytes], name: str) -> Iterator[bytes]:
         yield part
 
 
-def _read(path: str) -> Iterator[bytes]:
+def _read_chunks(path: str) -> Iterator[bytes]:
     try:
         # Whoever names a FIFO must not wait for its writer.
         flags = os.O_RDONLY | getattr(os, "O_NONBLOCK", 0) | getattr(os, "O_BINARY", 0)
@@ -108,7 +113,7 @@ def _read(path: str) -> Iterator[bytes]:
             if not stat.S_ISREG(before.st_mode):
                 raise UsageError(f"{path} is no file that can be attached")
             read = 0
-            while part := file.read(part_bytes):
+            while part := file.read(CHUNK_BYTES):
                 read += len(part)
                 yield part
             after = os.fstat(file.fileno())

@@ -9,28 +9,29 @@ from __future__ import annotations
 
 from typing import Literal
 
-from peer.core.rows import Row, Shown
+from peer.core.rows import Row
+from peer.core.rows import JsonModel
 from peer.mail.inbox import ALL
 from peer.storage import Home
-from peer.storage.messages import Message
+from peer.storage.messages import StoredMessage
 from protocol.errors import SomaError, UsageError
-from protocol.messages import Task
+from protocol.messages import TaskOffer
 from protocol.records import record
 
 
 @record
-class Cancelled(Shown):
+class Cancelled(JsonModel):
     """What `cancel` did: a `queued` message was taken back, or an `expired` one put away."""
 
     id: str
     was: Literal["queued", "expired"]
 
-    def as_json(self) -> Row:
+    def to_json(self) -> Row:
         """What the command line prints of it with `--json`."""
-        return Shown.as_json(self) | {"state": "cancelled"}
+        return JsonModel.to_json(self) | {"state": "cancelled"}
 
 
-def cancel(home: Home, prefix: str, now_ms: int) -> Cancelled:
+def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
     """Take back the message whose id begins with `prefix`.
 
     NotFoundError for an unknown one, UsageError for one of somebody else, SomaError where it is on
@@ -39,29 +40,29 @@ def cancel(home: Home, prefix: str, now_ms: int) -> Cancelled:
     with home.transaction():
         message = home.messages.get(prefix)
         short = message.id[:8]
-        if message.kind == Task.kind:
+        if message.kind == TaskOffer.kind:
             raise UsageError(f"{short} asks to run a task; `peer task stop ID` ends that")
-        if not message.mine:
+        if not message.is_local:
             raise UsageError(f"{short} is not yours; only its author can take it back")
-        if not home.retention.put_away(message.id, now_ms):
-            raise SomaError(f"{short} cannot be taken back, it {_still_possible(message, short)}")
+        if not home.retention.cancel_item(message.id, now_ms):
+            raise SomaError(f"{short} cannot be taken back, it {_explain_too_late(message, short)}")
         expired = message.state == "expired"
         if message.state == "asked":
             home.approvals.withdraw(message.id, now_ms)
-        if expired and not home.expiry.expired(message.audience):
-            home.concerns.resolve(f"expired:{message.audience}", now_ms)
+        if expired and not home.expiry.count_expired(message.audience):
+            home.notices.resolve(f"expired:{message.audience}", now_ms)
     return Cancelled(message.id, "expired" if expired else "queued")
 
 
-def _still_possible(message: Message, short: str) -> str:
+def _explain_too_late(message: StoredMessage, short_id: str) -> str:
     """Why a message that is in a page stays there, and what its author can do instead."""
     if message.audience == ALL:
-        return f"is published; `peer erase {short}` takes its content away again"
+        return f"is published; `peer erase {short_id}` takes its content away again"
     if message.covered_at is not None or message.processed_at is not None:
         done = "was received"
     else:
         done = "is signed and on its way"
     return (
-        f"{done}; write another one (`--reply-to {short}`), and next time say `--expires` where it"
+        f"{done}; write another one (`--reply-to {short_id}`), and next time say `--expires` where it"
         " need not come late"
     )

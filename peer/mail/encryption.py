@@ -10,44 +10,59 @@ from peer.core import keys
 from peer.core.context import Context
 from peer.governance import in_force
 from peer.storage import Home
-from peer.storage.correspondents import known
-from protocol.encryption import Opened, Opener, can_encrypt, decrypt, opener_of, read_plain
+from peer.storage.correspondents import load_remote_peer
+from protocol.encryption import DecryptedItem
+from protocol.encryption import DecryptionKey
+from protocol.encryption import can_encrypt
+from protocol.encryption import decrypt_item as decrypt
+from protocol.encryption import derive_decryption_key
+from protocol.encryption import parse_plaintext
 from protocol.messages import Item
 
 
-def openers(peer: Context) -> list[Opener]:
+def load_decryption_keys(peer: Context) -> list[DecryptionKey]:
     """The keys of a peer, newest first."""
-    return [opener_of(peer.signer)] if peer.folder is None else keys.encryption_keys(peer.folder)
+    return (
+        [derive_decryption_key(peer.signer)]
+        if peer.folder is None
+        else keys.load_decryption_keys(peer.folder)
+    )
 
 
-def open_item(peer: Context, item: Item, audience: str) -> Opened | None:
+def decrypt_item(peer: Context, item: Item, audience: str) -> DecryptedItem | None:
     """What is in an encrypted item that came to `audience`, or that this peer wrote, or None."""
-    return opened(peer.home, item, peer.identity.network, audience, openers(peer))
+    return decrypt_with_keys(
+        peer.home, item, peer.identity.network, audience, load_decryption_keys(peer)
+    )
 
 
-def opened(
-    home: Home, item: Item, network: str, audience: str, mine: list[Opener]
-) -> Opened | None:
+def decrypt_with_keys(
+    home: Home, item: Item, network: str, audience: str, decryption_keys: list[DecryptionKey]
+) -> DecryptedItem | None:
     """The same for whoever has a home and keys only."""
-    by = known(home.state, item.head.author)
+    by = load_remote_peer(home.state, item.head.author)
     network = by.network if by else network
-    plain = home.attachments.plain(item.id)
-    return decrypt(item, network, audience, mine) if plain is None else read_plain(item, plain)
+    plain = home.attachments.get_plaintext(item.id)
+    return (
+        decrypt(item, network, audience, decryption_keys)
+        if plain is None
+        else parse_plaintext(item, plain)
+    )
 
 
-def reader_key(peer: Context, address: str) -> str | None:
+def find_encryption_key(peer: Context, address: str) -> str | None:
     """The key to encrypt with for a member, by the roster in force; None where it names none.
 
     Of a peer of another cluster it is the one that its stewards signed, or that it told me under
     a key that they signed: any other one may be that of who carries.
     """
-    if "@" in peer.bare(address):
-        from peer.governance.members_abroad import member_abroad  # few clusters are linked
+    if "@" in peer.short_name(address):
+        from peer.governance.members_abroad import get_remote_member  # few clusters are linked
 
-        told, member = known(peer.home.state, address), member_abroad(peer, address)
+        told, member = load_remote_peer(peer.home.state, address), get_remote_member(peer, address)
     else:
-        told, member = None, in_force.authorization(peer).find(peer.bare(address))
+        told, member = None, in_force.get_authorization(peer).find_member(peer.short_name(address))
     keys = [one.encryption for one in (member.keys if member else ()) if one.state == "active"]
-    if told and member and member.state_of(told.key) == "active":
+    if told and member and member.get_key_state(told.key) == "active":
         keys.append(told.encryption)
     return next((key for key in keys if key and can_encrypt(key)), None)

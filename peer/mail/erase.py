@@ -10,11 +10,11 @@ from __future__ import annotations
 from typing import Literal
 
 from peer.core.context import Context
-from peer.core.report import Report
+from peer.core.report import TickReport
 from peer.delivery import offer_attachments
-from peer.delivery.outbox import put_back_feed
-from peer.mail.send import send
-from peer.storage.messages import Message
+from peer.delivery.outbox import repair_feed
+from peer.mail.send import send_items
+from peer.storage.messages import StoredMessage
 from protocol.errors import ShareError, UsageError
 from protocol.messages import Certificate, Erasure, Vote
 from protocol.page import ALL
@@ -34,48 +34,52 @@ class Erased:
         return {"id": self.id, "by": self.by, "state": "erased", "share": self.state}
 
 
-def erase(peer: Context, prefix: str) -> Erased:
+def erase_item(peer: Context, prefix: str) -> Erased:
     """Take back the published item whose id begins with `prefix`.
 
     NotFoundError for an unknown one, UsageError for what cannot be taken back, and as `send`.
     """
     message = peer.home.messages.get(prefix)
-    _check(message)
-    digest = peer.home.erasures.hash_of(message.id)
+    _check_erasable(message)
+    digest = peer.home.erasures.get_item_hash(message.id)
     if digest is None:
         return Erased(message.id, None, "delivered")
 
     def along() -> None:
-        peer.home.erasures.take_back(peer.address, [digest], peer.home.state.days_lived, mine=True)
+        peer.home.erasures.erase(peer.address, [digest], peer.home.state.age_days, is_local=True)
 
     body = Erasure(items=(digest,))
-    sent = send(peer, [ALL], [body], re=message.id, thread=message.thread, along=along)
+    sent = send_items(
+        peer, [ALL], [body], re=message.id, thread=message.thread, in_transaction=along
+    )
     state: Literal["queued", "delivered"] = "queued" if sent.state == "queued" else "delivered"
-    _drop_files(peer, message.id)
-    peer.home.erasures.scrub()
+    _delete_attachments(peer, message.id)
+    peer.home.erasures.purge_if_needed()
     try:
-        put_back_feed(peer, Report(peer.name))
-        offer_attachments.audit(peer, Report(peer.name))
+        repair_feed(peer, TickReport(peer.name))
+        offer_attachments.reconcile_attachments(peer, TickReport(peer.name))
     except ShareError:
         state = "queued"
     return Erased(message.id, sent.ids[0], state)
 
 
-def _drop_files(peer: Context, item: str) -> None:
+def _delete_attachments(peer: Context, item_id: str) -> None:
     """Its attachments leave this home, where nothing else needs them."""
     with peer.home.transaction(durable=False):  # whoever sends one meanwhile looks for it in its
-        for name in peer.home.attachments.of(item) - peer.home.attachments.wanted():
-            peer.blobs.drop(name)
+        for name in (
+            peer.home.attachments.list_for_item(item_id) - peer.home.attachments.list_needed()
+        ):
+            peer.blobs.delete(name)
 
 
-def _check(message: Message) -> None:
+def _check_erasable(message: StoredMessage) -> None:
     short = message.id[:8]
     if message.state in ("asked", "dropped"):
         raise UsageError(
             f"{short} was never published; where it still waits for a steward's yes"
             f" `peer outbox cancel {short}` takes it back"
         )
-    if not message.mine:
+    if not message.is_local:
         raise UsageError(
             f"{short} is not yours; only its author can take it back. You can contradict it:"
             f" `peer knowledge dispute {short} --because TEXT`"

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from peer.core.rows import Row, Shown
+from peer.core.rows import Row
+from peer.core.rows import JsonModel
 from protocol.records import record, replace
 
 if TYPE_CHECKING:
@@ -12,7 +13,7 @@ if TYPE_CHECKING:
 
 
 @record
-class Message(Shown):
+class Message(JsonModel):
     """A message, or something published; `to` is a name or `all`.
 
     `trust` is what the members' list says of the key that signed: own, admitted, retired,
@@ -43,13 +44,13 @@ class Message(Shown):
     attachments: tuple[Row, ...]
     more: Row
 
-    def as_json(self) -> Row:
+    def to_json(self) -> Row:
         """What the command line prints of it with `--json`."""
-        row = Shown.as_json(self)
+        row = JsonModel.to_json(self)
         del row["more"]
         return row | self.more
 
-    def and_more(self, **more: Any) -> Message:
+    def with_fields(self, **more: Any) -> Message:
         """The same with further members."""
         return replace(self, more=self.more | more)
 

@@ -14,28 +14,24 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Literal
 
 from peer.core.context import Context
-from peer.core.share import NEXT_TICK
-from peer.core.validation import (
-    check_utf8,
-    checked_goals,
-    checked_lines,
-    checked_text,
-    checked_topics,
-    permille,
-)
+from peer.core.share import DEFAULT_STALL_HINT
+from peer.core.validation import check_utf8
+from peer.core.validation import validate_goal_ids
+from peer.core.validation import validate_evidence
+from peer.core.validation import validate_text
+from peer.core.validation import validate_topics
+from peer.core.validation import to_permille
 from peer.delivery import own_key
-from peer.delivery.outbox import (
-    Listing,
-    build_pages,
-    has_room,
-    place,
-    place_feed,
-    send_messages,
-    survey,
-)
+from peer.delivery.outbox import InboxListing
+from peer.delivery.outbox import build_pages
+from peer.delivery.outbox import has_window_space
+from peer.delivery.outbox import write_pages
+from peer.delivery.outbox import write_feed_pages
+from peer.delivery.outbox import send_messages
+from peer.delivery.outbox import sync_recipient_state
 from peer.governance import in_force, policy
-from peer.storage.paths import signed_here
-from peer.storage.sent import OwnPage
+from peer.storage.paths import find_local_steward_documents
+from peer.storage.sent import SentPage
 from protocol import canonical, limits, names, wire
 from protocol.errors import (
     HumanNeededError,
@@ -46,37 +42,38 @@ from protocol.errors import (
     UsageError,
     WrongShareError,
 )
-from protocol.governance.in_force import Flag
-from protocol.messages import (
-    Alert,
-    Announcement,
-    Attachment,
-    Body,
-    Certificate,
-    Dispute,
-    Head,
-    Insight,
-    Item,
-    Note,
-    Proposal,
-    Question,
-    Severity,
-    Vote,
-    compose,
-)
+from protocol.governance.in_force import GoalWarning
+from protocol.messages import Alert
+from protocol.messages import Announcement
+from protocol.messages import Attachment
+from protocol.messages import Body
+from protocol.messages import Certificate
+from protocol.messages import Dispute
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import Item
+from protocol.messages import Note
+from protocol.messages import Proposal
+from protocol.messages import Question
+from protocol.messages import Severity
+from protocol.messages import Vote
+from protocol.messages import build_item
 from protocol.page import ALL
 from protocol.records import record
 from registry import steward_documents
 
 if TYPE_CHECKING:
-    from peer.mail.attachments import KeptAttachment, Source
+    from peer.mail.attachments import StoredAttachment
+    from peer.mail.attachments import AttachmentSource
 
 Kind = Literal["note", "question", "alert"]
 
 
-def made(kind: Kind, text: str, topics: Iterable[str] = ()) -> Note | Question | Alert:
+def build_message_body(
+    kind: Kind, text: str, topics: Iterable[str] = ()
+) -> Note | Question | Alert:
     """A message of a kind; only a question has topics."""
-    said, about = checked_text(text), checked_topics(topics)
+    said, about = validate_text(text), validate_topics(topics)
     if kind == "question":
         return Question(text=said, topics=about)
     if about:
@@ -86,7 +83,7 @@ def made(kind: Kind, text: str, topics: Iterable[str] = ()) -> Note | Question |
     return Alert(text=said) if kind == "alert" else Note(text=said)
 
 
-def insight(
+def build_insight(
     text: str,
     topics: Iterable[str],
     confidence: float,
@@ -98,47 +95,47 @@ def insight(
     derived: tuple[str, ...] = (),
 ) -> Insight:
     """Something learned, with a probability from 0 to 1; ids are whole."""
-    about, sure = checked_topics(topics), permille(confidence)
+    about, sure = validate_topics(topics), to_permille(confidence)
     if valid_from_ms is not None and valid_until_ms is not None and valid_until_ms <= valid_from_ms:
         raise UsageError("it ends to hold before it begins; change the two times")
-    lines = checked_lines(evidence)
+    lines = validate_evidence(evidence)
     if max(len(supersedes), len(derived)) > limits.claims_max:
         raise UsageError(f"name at most {limits.claims_max} insights")
     return Insight(
-        text=checked_text(text), topics=about, confidence=sure, evidence=lines,
+        text=validate_text(text), topics=about, confidence=sure, evidence=lines,
         valid_from=valid_from_ms, valid_until=valid_until_ms, supersedes=supersedes,
         derived=derived,
     )  # fmt: skip
 
 
-def announcement(text: str, topics: Iterable[str], goals: Iterable[str] = ()) -> Announcement:
+def build_announcement(text: str, topics: Iterable[str], goals: Iterable[str] = ()) -> Announcement:
     """What is being worked on, and the ids of the goals that it serves."""
-    about, serves = checked_topics(topics), checked_goals(goals)
-    return Announcement(text=checked_text(text), topics=about, serves=serves)
+    about, serves = validate_topics(topics), validate_goal_ids(goals)
+    return Announcement(text=validate_text(text), topics=about, serves=serves)
 
 
-def alert(text: str, severity: Severity) -> Alert:
+def build_alert(text: str, severity: Severity) -> Alert:
     """Trouble of one's own."""
     if severity not in ("info", "warn", "critical"):
         raise UsageError(f"{severity!r} is no severity; they are info, warn and critical")
-    return Alert(text=checked_text(text), severity=severity)
+    return Alert(text=validate_text(text), severity=severity)
 
 
-def dispute(because: str) -> Dispute:
+def build_dispute(reason: str) -> Dispute:
     """A contradiction."""
-    return Dispute(because=checked_text(because))
+    return Dispute(because=validate_text(reason))
 
 
-def proposal_words(key: str, value: str, because: str) -> tuple[str, str, str]:
+def validate_proposal(key: str, value: str, reason: str) -> tuple[str, str, str]:
     """What is to be proposed, why: the key, one line, and a text that may be empty."""
-    checked_topics([key])
+    validate_topics([key])
     check_utf8(value, "the value")
     if not value.strip() or len(value) > limits.line_chars_max or not value.isprintable():
         raise UsageError(f"a value is one line of 1 to {limits.line_chars_max} characters")
-    return key, value, checked_text(because) if because else ""
+    return key, value, validate_text(reason) if reason else ""
 
 
-def checked(body: Body) -> Body:
+def validate_body(body: Body) -> Body:
     """A body that a program made itself; what nobody would understand is not signed."""
     if isinstance(body, Proposal | Vote | Certificate):
         raise UsageError(f"{type(body).__name__} is not sent as such; use `propose` and `vote`")
@@ -149,19 +146,19 @@ def checked(body: Body) -> Body:
 
 
 @record(kw_only=True)
-class Draft:
+class ItemOptions:
     """What all items of one sending have in common; `term_ms`: for how long it is offered."""
 
     re: str | None = None
     thread: str | None = None
     priority: int = 2
-    term_ms: int | None = None
-    files: Sequence[KeptAttachment] = ()
+    ttl_ms: int | None = None
+    files: Sequence[StoredAttachment] = ()
     depth: int = 0  # of automatic replies; 0: a person wrote it
 
 
 @record
-class Composed:
+class ComposedItem:
     """An item, and of an encrypted one what is in its box, and the thread it belongs to.
 
     `kinds` are what policy is asked about: its kind, and that of what is in its box.
@@ -169,80 +166,90 @@ class Composed:
 
     item: Item
     kinds: tuple[str, ...]
-    plain: bytes | None = None
+    plaintext: bytes | None = None
     thread: str | None = None
 
 
-def check_encryption(peer: Context, readers: Sequence[str], *, look: bool) -> None:
+def check_encryption(peer: Context, recipients: Sequence[str], *, folder_reachable: bool) -> None:
     """UsageError or HumanNeededError where something cannot be encrypted for one of these.
 
     `look`: the shared folder can be asked who belongs to another cluster.
     """
     from peer.mail import encryption
 
-    if ALL in readers:
+    if ALL in recipients:
         raise UsageError(
             "what goes to all cannot be encrypted; name the readers, or leave out --encrypt"
         )
-    for address in readers:
-        name = peer.bare(address)
+    for address in recipients:
+        name = peer.short_name(address)
         if "@" in name:
-            from peer.delivery.abroad import find_members, why_unknown  # few clusters are linked
+            from peer.delivery.abroad import refresh_remote_roster
+            from peer.delivery.abroad import (
+                describe_missing_encryption_key,
+            )  # few clusters are linked
 
-            if look:
-                find_members(peer, address)
-            if encryption.reader_key(peer, address) is None:
-                raise HumanNeededError(why_unknown(peer, address))
-        elif encryption.reader_key(peer, address) is None:
+            if folder_reachable:
+                refresh_remote_roster(peer, address)
+            if encryption.find_encryption_key(peer, address) is None:
+                raise HumanNeededError(describe_missing_encryption_key(peer, address))
+        elif encryption.find_encryption_key(peer, address) is None:
             raise HumanNeededError(
                 f"no encryption key of {name} is known yet; {name} runs `peer tick`, and then a"
                 f" steward `peer admit {name}` (again)"
             )
 
 
-def write(peer: Context, body: Body, draft: Draft) -> Composed:
+def compose_item(peer: Context, body: Body, options: ItemOptions) -> ComposedItem:
     """An item as everybody can read it."""
-    head = _head(peer, body, draft, tuple(one.attachment for one in draft.files))
+    head = _build_head(peer, body, options, tuple(one.attachment for one in options.files))
     try:
-        return Composed(compose(head, body), (body.kind,))
+        return ComposedItem(build_item(head, body), (body.kind,))
     except ValueError as error:
-        raise _too_large(error) from error
+        raise _make_size_error(error) from error
 
 
-def write_encrypted(peer: Context, body: Body, draft: Draft, reader: str) -> Composed:
+def compose_encrypted_item(
+    peer: Context, body: Body, options: ItemOptions, recipient: str
+) -> ComposedItem:
     """An item that only `reader` (a full address) can open; `check_encryption` was asked."""
     from peer.mail import encryption
-    from protocol.encryption import encrypt
+    from protocol.encryption import encrypt_item
 
-    head, key = _head(peer, body, draft, ()), encryption.reader_key(peer, reader)
+    head, key = (
+        _build_head(peer, body, options, ()),
+        encryption.find_encryption_key(peer, recipient),
+    )
     assert key is not None
-    files = [(one.enclosed, one.attachment.size) for one in draft.files if one.enclosed]
-    seed = peer.entropy.draw(32)
+    files = [(one.enclosed, one.attachment.size) for one in options.files if one.enclosed]
+    seed = peer.entropy.random_bytes(32)
     try:
-        item, plain = encrypt(head, body, files, peer.identity.network, reader, key, seed)
+        item, plain = encrypt_item(head, body, files, peer.identity.network, recipient, key, seed)
     except ValueError as error:
-        raise _too_large(error) from error
-    return Composed(item, (item.head.kind, body.kind), plain, draft.thread)
+        raise _make_size_error(error) from error
+    return ComposedItem(item, (item.head.kind, body.kind), plain, options.thread)
 
 
-def _head(peer: Context, body: Body, draft: Draft, attachments: tuple[Attachment, ...]) -> Head:
+def _build_head(
+    peer: Context, body: Body, options: ItemOptions, attachments: tuple[Attachment, ...]
+) -> ItemHead:
     now = peer.clock.wall_ms()
-    return Head(
+    return ItemHead(
         author=peer.address,
         kind=body.kind,
-        salt=canonical.b32(peer.entropy.draw(16)),
+        salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
         at=now,
-        auto=draft.depth > 0,
-        depth=draft.depth,
-        expires=None if draft.term_ms is None else now + draft.term_ms,
-        priority=draft.priority,
-        re=draft.re,
-        thread=draft.thread,
+        auto=options.depth > 0,
+        depth=options.depth,
+        expires=None if options.ttl_ms is None else now + options.ttl_ms,
+        priority=options.priority,
+        re=options.re,
+        thread=options.thread,
         attachments=attachments,
     )
 
 
-def _too_large(error: ValueError) -> UsageError:
+def _make_size_error(error: ValueError) -> UsageError:
     return UsageError(f"{error}; shorten it, or send it in parts")
 
 
@@ -257,13 +264,13 @@ class Sent:
     ids: tuple[str, ...]
     to: tuple[str, ...]
     state: Literal["queued", "delivered", "held"]
-    flag: Flag | None = None
+    flag: GoalWarning | None = None
     waiting: tuple[str, ...] = ()
     first: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
 
 
-def send(
+def send_items(
     peer: Context,
     to: Sequence[str],
     bodies: Sequence[Body],
@@ -272,10 +279,10 @@ def send(
     thread: str | None = None,
     priority: int = 2,
     expires_ms: int | None = None,
-    files: Sequence[Source] = (),
+    files: Sequence[AttachmentSource] = (),
     encrypt: bool = False,
     depth: int = 0,
-    along: Callable[[], None] | None = None,
+    in_transaction: Callable[[], None] | None = None,
 ) -> Sent:
     """Write every body, with these files, to every recipient (bare names, or `all`).
 
@@ -286,86 +293,100 @@ def send(
     it is over their budget, WrongShareError where the folder is another network; then nothing is
     written.
     """
-    peer.foresee("nothing was sent")  # what is said if a frozen shared folder ends the process
+    peer.set_stall_hint(
+        "nothing was sent"
+    )  # what is said if a frozen shared folder ends the process
     try:
-        reachable = _reachable(peer)
-        with peer.home.db.glance():
-            own_key.check_paused(peer)
-            authorization = check_allowed(peer)
+        reachable = _refresh_if_reachable(peer)
+        with peer.home.db.pin_data_version():
+            own_key.require_not_paused(peer)
+            authorization = check_may_send(peer)
             if authorization.member is None:  # stewards made another key mine
-                reachable = reachable and own_key.change_alone(peer)
-                authorization = check_allowed(peer)
-            recipients = list(dict.fromkeys(recipient(peer, authorization, name) for name in to))
+                reachable = reachable and own_key.try_rotate_key(peer)
+                authorization = check_may_send(peer)
+            recipients = list(
+                dict.fromkeys(resolve_recipient(peer, authorization, name) for name in to)
+            )
             if encrypt:
-                check_encryption(peer, recipients, look=reachable)
-            kept, term_ms = _enclosed(peer, files, encrypt), peer.term_ms(expires_ms)
-            draft = Draft(
-                re=re, thread=thread, priority=priority, term_ms=term_ms, files=kept, depth=depth
+                check_encryption(peer, recipients, folder_reachable=reachable)
+            kept, term_ms = _store_files(peer, files, encrypt), peer.resolve_ttl_ms(expires_ms)
+            draft = ItemOptions(
+                re=re, thread=thread, priority=priority, ttl_ms=term_ms, files=kept, depth=depth
             )
             written = {
-                a: [_write(peer, body, draft, a if encrypt else None) for body in bodies]
+                a: [_compose_for(peer, body, draft, a if encrypt else None) for body in bodies]
                 for a in recipients
             }
-            _check_size(peer, written)
+            _check_cross_cluster_size(peer, written)
             _check_forbidden(peer, written)
             sent, epoch = peer.home.sent, peer.home.state.epoch
-            full = [a for a in recipients if not has_room(peer, sent.line(epoch, a))]
+            full = [a for a in recipients if not has_window_space(peer, sent.get_stream(epoch, a))]
         warnings: tuple[str, ...] = ()
-        if abroad := [a for a in recipients if "@" in peer.bare(a)]:
-            from peer.delivery.abroad import doubt  # few clusters are linked
+        if abroad := [a for a in recipients if "@" in peer.short_name(a)]:
+            from peer.delivery.abroad import describe_unknown_address  # few clusters are linked
 
-            warnings = tuple(filter(None, (doubt(peer, a, look=reachable) for a in abroad)))
-        views = {a: _look_around(peer, a, a in full) if reachable else None for a in recipients}
-        pages, complete, waiting = _keep(peer, written, views, peer.due_ms(term_ms), along)
-        peer.foresee("what was written is kept, and the next tick sends it")
-        delivered = [_bring(peer, audience, views[audience], pages[audience]) for audience in pages]
+            warnings = tuple(
+                filter(None, (describe_unknown_address(peer, a, refresh=reachable) for a in abroad))
+            )
+        views = {
+            a: _scan_before_signing(peer, a, a in full) if reachable else None for a in recipients
+        }
+        pages, complete, waiting = _store_items(
+            peer, written, views, peer.expiry_age_ms(term_ms), in_transaction
+        )
+        peer.set_stall_hint("what was written is kept, and the next tick sends it")
+        delivered = [
+            _write_pages(peer, audience, views[audience], pages[audience]) for audience in pages
+        ]
         if waiting and reachable:
-            _ask_now(peer)
+            _flush_approval_requests(peer)
         state: Literal["queued", "delivered", "held"] = "held" if waiting else "queued"
         if not waiting and complete and len(pages) == len(recipients) and all(delivered):
             state = "delivered"
         ids = tuple(one.item.id for audience in recipients for one in written[audience])
-        to = tuple(peer.bare(audience) for audience in recipients)
+        to = tuple(peer.short_name(audience) for audience in recipients)
         return Sent(ids, to, state, waiting=waiting, warnings=warnings)
     finally:
-        peer.foresee(NEXT_TICK)
+        peer.set_stall_hint(DEFAULT_STALL_HINT)
 
 
-def _enclosed(peer: Context, files: Sequence[Source], encrypt: bool) -> list[KeptAttachment]:
+def _store_files(
+    peer: Context, files: Sequence[AttachmentSource], encrypt: bool
+) -> list[StoredAttachment]:
     if not files:
         return []
-    from peer.mail.attachments import keep_attachments
+    from peer.mail.attachments import store_attachments
 
-    return keep_attachments(peer, files, encrypted=encrypt)
+    return store_attachments(peer, files, encrypted=encrypt)
 
 
-def _ask_now(peer: Context) -> None:
+def _flush_approval_requests(peer: Context) -> None:
     """Bring requests to stewards at once; where that fails the next tick does."""
-    for mailbox in in_force.authorization(peer).mailboxes:
+    for mailbox in in_force.get_authorization(peer).mailboxes:
         with suppress(ShareError):
-            send_messages(peer, peer.full(mailbox))
+            send_messages(peer, peer.full_address(mailbox))
 
 
-def check_allowed(peer: Context) -> in_force.Authorization:
+def check_may_send(peer: Context) -> in_force.Authorization:
     """What holds; HumanNeededError where it does not let this peer send."""
-    authorization = in_force.authorization(peer)
-    if authorization.member is None and not own_key.is_change_due(peer):
+    authorization = in_force.get_authorization(peer)
+    if authorization.member is None and not own_key.is_rotation_due(peer):
         raise HumanNeededError(
             f"{peer.name} is not admitted as far as this home knows; a steward runs"
             f" `peer admit {peer.name}`, then run `peer tick --as {peer.name}`"
         )
     if authorization.halted:
         raise HumanNeededError("halted by a steward; nothing is sent until `peer resume`")
-    if authorization.hidden_orders:
+    if authorization.withheld_orders:
         raise HumanNeededError("an order is hidden in the shared folder; see `peer attention`")
     return authorization
 
 
-def recipient(peer: Context, authorization: in_force.Authorization, name: str) -> str:
+def resolve_recipient(peer: Context, authorization: in_force.Authorization, name: str) -> str:
     """The full address of a recipient who is a member, or `all`."""
     if name == ALL:
         return ALL
-    address = peer.full(name)
+    address = peer.full_address(name)
     if authorization.admits(address):
         if address == peer.address:
             raise UsageError("a peer does not write to itself; name another one, or `all`")
@@ -376,9 +397,9 @@ def recipient(peer: Context, authorization: in_force.Authorization, name: str) -
         raise UsageError(f"{name!r} is no name of a peer: {error.reason}") from error
     mine = peer.identity.cluster
     if to.cluster != mine:
-        from peer.delivery.abroad import ways  # few clusters are linked
+        from peer.delivery.abroad import rank_bridges  # few clusters are linked
 
-        if ways(peer, str(to)):
+        if rank_bridges(peer, str(to)):
             return str(to)
         raise NotFoundError(
             f"no link leads from {mine} to {to.cluster}; `peer link add FOLDER` makes one, where"
@@ -387,18 +408,18 @@ def recipient(peer: Context, authorization: in_force.Authorization, name: str) -
     raise NotFoundError(f"no peer {name} in {mine}; `peer peers` lists them")
 
 
-def _reachable(peer: Context) -> bool:
+def _refresh_if_reachable(peer: Context) -> bool:
     """Whether the shared folder is there; then its steward documents are heard first.
 
     One that is frozen is not: whoever writes must not wait for it. Another network's folder is an
     error (WrongShareError), not an absence.
     """
     try:
-        if _has_heard_all(peer):
+        if _are_documents_current(peer):
             return True
         from peer.governance import refresh
 
-        refresh.refresh_documents(peer, hasty=True)
+        refresh.refresh_documents(peer, fail_fast=True)
     except WrongShareError:
         raise
     except ShareError:
@@ -406,19 +427,19 @@ def _reachable(peer: Context) -> bool:
     return True
 
 
-def _has_heard_all(peer: Context) -> bool:
+def _are_documents_current(peer: Context) -> bool:
     """Whether this home knows all in the shared folder that is named like a steward document.
 
     Whether those that it knows are whole there, ticks look.
     """
-    if peer.saw_lately("stewards"):
+    if peer.should_skip_poll("stewards"):
         return True
-    lately = peer.looked.pop("stewards")
-    own_key.check_paused(peer)  # who is paused puts nothing back
-    known = in_force.paths(peer.home)
-    if not known.issuperset(signed_here(peer.folder, peer.identity.network)):
+    lately = peer.last_polled_ms.pop("stewards")
+    own_key.require_not_paused(peer)  # who is paused puts nothing back
+    known = in_force.get_known_paths(peer.home)
+    if not known.issuperset(find_local_steward_documents(peer.folder, peer.identity.network)):
         return False
-    share, marker = peer.share, peer.home.state.data("marker")
+    share, marker = peer.share, peer.home.state.get_bytes("marker")
 
     def rank(path: str) -> tuple[bool, str]:
         return path in known, path
@@ -427,170 +448,193 @@ def _has_heard_all(peer: Context) -> bool:
         # One look for both: the cache of a frozen drive may still answer for the marker.
         if steward_documents.fetch_marker(share) != marker:
             return False
-        return known.issuperset(steward_documents.listed(share, len(known) + 1, rank))
+        return known.issuperset(steward_documents.list_document_paths(share, len(known) + 1, rank))
 
     try:
-        if not peer.quick_look(is_known):
+        if not peer.call_with_timeout(is_known):
             return False
     except WrongShareError:  # somebody may have deleted the marker
         return False
-    peer.looked["stewards"] = lately
+    peer.last_polled_ms["stewards"] = lately
     return True
 
 
-def _write(peer: Context, body: Body, draft: Draft, reader: str | None) -> Composed:
+def _compose_for(
+    peer: Context, body: Body, options: ItemOptions, encrypt_for: str | None
+) -> ComposedItem:
     return (
-        write(peer, body, draft) if reader is None else write_encrypted(peer, body, draft, reader)
+        compose_item(peer, body, options)
+        if encrypt_for is None
+        else compose_encrypted_item(peer, body, options, encrypt_for)
     )
 
 
 @record
-class _Seen:
+class _FolderScan:
     """What a look at the shared folder brought: it can be used, and what lies in the inbox."""
 
-    listing: Listing | None
+    listing: InboxListing | None
 
 
-def _look_around(peer: Context, audience: str, is_full: bool) -> _Seen | None:
+def _scan_before_signing(peer: Context, audience: str, is_full: bool) -> _FolderScan | None:
     """What must be seen before anything is signed, if it was not lately; None: out of reach.
 
     `is_full`: no further page may be open, unless a receipt has come.
     """
     try:
-        if not peer.saw_lately("heartbeat"):
-            own_key.check_heartbeat(peer)
+        if not peer.should_skip_poll("heartbeat"):
+            own_key.detect_clone_in_heartbeat(peer)
         if audience == ALL:
-            own_key.check_feed(peer)
-        if audience == ALL or "@" in peer.bare(audience):
-            return _Seen(None)
-        if peer.saw_lately(audience) and not is_full:
-            return _Seen({})  # nothing of what is about to be formed lies there
-        return _Seen(survey(peer, audience))
+            own_key.detect_clone_in_feed(peer)
+        if audience == ALL or "@" in peer.short_name(audience):
+            return _FolderScan(None)
+        if peer.should_skip_poll(audience) and not is_full:
+            return _FolderScan({})  # nothing of what is about to be formed lies there
+        return _FolderScan(sync_recipient_state(peer, audience))
     except ShareError:
-        peer.looked.pop(audience, None)
+        peer.last_polled_ms.pop(audience, None)
         return None
     except HumanNeededError:
-        peer.looked.clear()
+        peer.last_polled_ms.clear()
         raise
 
 
-def _keep(
+def _store_items(
     peer: Context,
-    written: dict[str, list[Composed]],
-    views: dict[str, _Seen | None],
+    composed_by_audience: dict[str, list[ComposedItem]],
+    scans: dict[str, _FolderScan | None],
     due_ms: int | None,
-    along: Callable[[], None] | None,
-) -> tuple[dict[str, list[OwnPage]], bool, tuple[str, ...]]:
+    in_transaction: Callable[[], None] | None,
+) -> tuple[dict[str, list[SentPage]], bool, tuple[str, ...]]:
     """Keep all items in one transaction, and form pages for whoever is in reach.
 
     Returns the pages, whether every item of theirs is in one, and the ids of what waits for a yes.
     """
-    pages: dict[str, list[OwnPage]] = {}
+    pages: dict[str, list[SentPage]] = {}
     waiting: list[str] = []
     complete = True
     sent = peer.home.sent
     with peer.home.transaction():
-        if along is not None:
-            along()  # first: what it takes back must enter no page
-        for audience, composed in written.items():
+        if in_transaction is not None:
+            in_transaction()  # first: what it takes back must enter no page
+        for audience, composed in composed_by_audience.items():
             due = None if audience == ALL else due_ms  # a feed has days and pages of its own
-            held = _hold(peer, audience, composed, due)
+            held = _hold_for_approval(peer, audience, composed, due)
             waiting += held
             mine = [one.item for one in composed if one.item.id not in held]
-            if mine and views[audience] is None:
+            if mine and scans[audience] is None:
                 sent.add(mine, audience, peer.clock.wall_ms(), due_ms=due)
             elif mine:
                 pages[audience], rest = build_pages(peer, audience, mine, due)
                 complete = complete and not rest
-            _remember_own(peer, audience, mine)
-            _remember_files(peer, composed)
+            _index_own_items(peer, audience, mine)
+            _register_files(peer, composed)
         if waiting:
             from peer.governance import approvals
 
-            approvals.send_requests(peer)
+            approvals.send_approval_requests(peer)
     return pages, complete, tuple(waiting)
 
 
-def _check_size(peer: Context, written: dict[str, list[Composed]]) -> None:
+def _check_cross_cluster_size(
+    peer: Context, composed_by_audience: dict[str, list[ComposedItem]]
+) -> None:
     """UsageError where something is too large to be carried to another cluster."""
     most = max(
-        (len(one.item.data) for a in written if "@" in peer.bare(a) for one in written[a]),
+        (
+            len(one.item.data)
+            for a in composed_by_audience
+            if "@" in peer.short_name(a)
+            for one in composed_by_audience[a]
+        ),
         default=0,
     )
     if most > limits.carried_bytes_max:
-        raise _too_large(
+        raise _make_size_error(
             ValueError(f"{most} bytes; {limits.carried_bytes_max} may go to another cluster")
         )
 
 
-def _check_forbidden(peer: Context, written: dict[str, list[Composed]]) -> None:
+def _check_forbidden(peer: Context, composed_by_audience: dict[str, list[ComposedItem]]) -> None:
     """HumanNeededError where stewards forbid some of it; that is counted, whoever tried."""
-    for audience, composed in written.items():
-        for permit in policy.judge_all(peer, [one.kinds for one in composed], audience):
+    for audience, composed in composed_by_audience.items():
+        for permit in policy.evaluate_policy_batch(peer, [one.kinds for one in composed], audience):
             if permit.verdict == "forbidden":
                 with peer.home.transaction(durable=False):
-                    peer.home.approvals.count("forbidden", permit.effect, permit.kind)
+                    peer.home.approvals.count_action("forbidden", permit.effect, permit.kind)
                 raise HumanNeededError(f"{permit.rule}; only a steward can change that")
 
 
-def _hold(peer: Context, audience: str, composed: list[Composed], due_ms: int | None) -> list[str]:
+def _hold_for_approval(
+    peer: Context, audience: str, composed: list[ComposedItem], due_ms: int | None
+) -> list[str]:
     """Keep what needs a yes, and return the ids of that; SomaError where it is too much."""
-    permits = policy.judge_all(peer, [one.kinds for one in composed], audience)
+    permits = policy.evaluate_policy_batch(peer, [one.kinds for one in composed], audience)
     bound = sum(not permit.exempt for permit in permits)
-    if bound and (reason := policy.over_budget(peer, permits[0].effect, bound)):
+    if bound and (reason := policy.find_exceeded_budget(peer, permits[0].effect, bound)):
         raise SomaError(reason)
     held = []
     for one, permit in zip(composed, permits, strict=True):
         if permit.verdict == "notice":
-            peer.home.approvals.count("notice", permit.effect, permit.kind)
+            peer.home.approvals.count_action("notice", permit.effect, permit.kind)
         if permit.verdict != "approve":
             continue
         from peer.governance import approvals
 
-        if reason := approvals.refusal(peer, [one.item]):
-            raise HumanNeededError(reason) if approvals.is_full(peer, 1) else SomaError(reason)
-        approvals.keep_request(peer, one.item, audience, permit, due_ms=due_ms)
+        if reason := approvals.find_refusal_reason(peer, [one.item]):
+            raise (
+                HumanNeededError(reason)
+                if approvals.is_request_queue_full(peer, 1)
+                else SomaError(reason)
+            )
+        approvals.hold_for_approval(peer, one.item, audience, permit, due_ms=due_ms)
         held.append(one.item.id)
     return held
 
 
-def _bring(peer: Context, audience: str, seen: _Seen | None, pages: list[OwnPage]) -> bool:
+def _write_pages(
+    peer: Context, audience: str, scan: _FolderScan | None, pages: list[SentPage]
+) -> bool:
     """Put formed pages in the shared folder; whether that worked. The next tick tries again."""
     try:
         if audience == ALL:
-            place_feed(peer, pages)
-        elif "@" in peer.bare(audience):
+            write_feed_pages(peer, pages)
+        elif "@" in peer.short_name(audience):
             return bool(send_messages(peer, audience))
-        elif not place(peer, peer.bare(audience), pages, seen.listing if seen else None).pulled:
+        elif not write_pages(
+            peer, peer.short_name(audience), pages, scan.listing if scan else None
+        ).pulled:
             return True
-        from peer.delivery.heartbeat import beat  # which says that there is something to fetch
+        from peer.delivery.heartbeat import (
+            publish_heartbeat,
+        )  # which says that there is something to fetch
 
-        beat(peer, "idle")
+        publish_heartbeat(peer, "idle")
     except ShareError:
         return False
     return True
 
 
-def _remember_own(peer: Context, audience: str, items: list[Item]) -> None:
+def _index_own_items(peer: Context, audience: str, items: list[Item]) -> None:
     """My own insights answer questions too, and my own votes count; inside a transaction."""
     for item in items:
         if not isinstance(item.body, Note):  # which is about nothing
             from peer.storage import remember
 
-            remember.keep_knowledge(peer, item, audience)
+            remember.ingest_knowledge(peer, item, audience)
         if audience == ALL and isinstance(item.body, Proposal | Vote | Certificate):
             from peer.storage import votes  # few items vote
 
-            if votes.fault(peer, item) is None:
-                votes.keep_vote(peer, item)
+            if votes.find_vote_error(peer, item) is None:
+                votes.store_vote(peer, item)
 
 
-def _remember_files(peer: Context, composed: list[Composed]) -> None:
+def _register_files(peer: Context, composed: list[ComposedItem]) -> None:
     """What belongs to items and stands beside them; inside the transaction that keeps them."""
     if attached := [one.item for one in composed if one.item.head.attachments]:
-        from peer.mail.attachments import remember_attachments
+        from peer.mail.attachments import register_attachments
 
-        remember_attachments(peer, attached)
+        register_attachments(peer, attached)
     for one in composed:
-        if one.plain is not None:
-            peer.home.attachments.keep_plain(one.item.id, one.plain, one.thread)
+        if one.plaintext is not None:
+            peer.home.attachments.save_plaintext(one.item.id, one.plaintext, one.thread)

@@ -12,12 +12,17 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from peer.core.rows import Shown, moment
-from peer.core.share import quick_look
+from peer.core.rows import JsonModel
+from peer.core.rows import format_timestamp
+from peer.core.share import call_with_timeout
 from peer.mail.inbox import ALL, Mailbox
-from peer.storage import Home, home_in, statistics
-from peer.storage.messages import Message
-from peer.storage.paths import Identity, home_of, identities
+from peer.storage import Home
+from peer.storage import open_home_in
+from peer.storage import statistics
+from peer.storage.messages import StoredMessage
+from peer.storage.paths import Identity
+from peer.storage.paths import get_home_root
+from peer.storage.paths import list_identities
 from protocol import canonical
 from protocol.errors import (
     HomeError,
@@ -28,19 +33,20 @@ from protocol.errors import (
     ShareError,
     SpecialFileError,
 )
-from protocol.names import short
+from protocol.names import to_short_name
 from protocol.records import record
-from protocol.self_signed import Receipt, open_receipt
+from protocol.self_signed import Receipt
+from protocol.self_signed import verify_receipt
 from registry import inbox, layout, outbox
 from registry.layout import PageName
-from registry.peer_folder import fetch_receipt
+from registry.peer_folder import try_read_receipt
 from registry.share import Share
 
-_ENDED = ("expired", "cancelled", "dropped")  # nobody offers it any more
+_FINAL_STATES = ("expired", "cancelled", "dropped")  # nobody offers it any more
 
 
 @record
-class Event(Shown):
+class Event(JsonModel):
     """Something that happened to a message: `what`, `where`, and when (UTC)."""
 
     at: str
@@ -49,7 +55,7 @@ class Event(Shown):
 
 
 @record
-class Side(Shown):
+class PeerTrace(JsonModel):
     """What the home of another `peer` says; no events where the message has not arrived."""
 
     peer: str
@@ -57,7 +63,7 @@ class Side(Shown):
 
 
 @record
-class Fact(Shown):
+class FolderFact(JsonModel):
     """What lies in the shared folder now.
 
     `what` is placed, missing, gone, received, processed, refused or waits; `where` is a path there.
@@ -69,15 +75,15 @@ class Fact(Shown):
 
 
 @record
-class Looked(Shown):
+class FolderInspection(JsonModel):
     """The facts, or why the shared folder cannot be looked at."""
 
     fault: str | None
-    facts: tuple[Fact, ...]
+    facts: tuple[FolderFact, ...]
 
 
 @record
-class Trace(Shown):
+class Trace(JsonModel):
     """The way of a message, the oldest event first; `share`: None where nobody was to look there.
 
     Events are queued, delivered, acknowledged, received, processed, read, answered, quarantined,
@@ -91,30 +97,30 @@ class Trace(Shown):
     to: str
     state: str
     events: tuple[Event, ...]
-    other_sides: tuple[Side, ...]
-    share: Looked | None
+    other_sides: tuple[PeerTrace, ...]
+    share: FolderInspection | None
     way: tuple[str, ...] = ()
 
 
-def trace(home: Home, identity: Identity, message: Message) -> Trace:
+def trace_message(home: Home, identity: Identity, message: StoredMessage) -> Trace:
     """What this home knows of the way of an item."""
-    answered: list[_At] = [
+    answered: list[_RawEvent] = [
         (stored.stored_at, "answered", f"by {said.sender}, {stored.id[:8]}")
-        for stored, said in Mailbox(home, identity).answers(message)
+        for stored, said in Mailbox(home, identity).list_replies(message)
     ]
-    way, carried = _way(home, identity, message)
-    if message.mine and _is_abroad(identity, message):
-        carried = _given(home, identity, message)
-    events = _events(identity, message, [*answered, *carried])
+    way, carried = _reconstruct_route(home, identity, message)
+    if message.is_local and _is_cross_cluster(identity, message):
+        carried = _list_bridge_events(home, identity, message)
+    events = _build_events(identity, message, [*answered, *carried])
     told = [one.what for one in events]
     if {"acknowledged", "quarantined"} & set(told):  # a carrier may be heard of after the reader
         told = [one for one in told if one not in ("delivered", "carried")]
     held = "held" if message.state == "asked" else None
     return Trace(
         id=message.id,
-        sender=short(message.author, identity.cluster),
-        to=short(message.audience, identity.cluster),
-        state=held or (message.state if message.state in _ENDED else told[-1]),
+        sender=to_short_name(message.author, identity.cluster),
+        to=to_short_name(message.audience, identity.cluster),
+        state=held or (message.state if message.state in _FINAL_STATES else told[-1]),
         events=events,
         other_sides=(),
         share=None,
@@ -122,146 +128,168 @@ def trace(home: Home, identity: Identity, message: Message) -> Trace:
     )
 
 
-def _is_abroad(identity: Identity, message: Message) -> bool:
-    return "@" in short(message.audience, identity.cluster)
+def _is_cross_cluster(identity: Identity, message: StoredMessage) -> bool:
+    return "@" in to_short_name(message.audience, identity.cluster)
 
 
-def _given(home: Home, identity: Identity, message: Message) -> list[_At]:
+def _list_bridge_events(home: Home, identity: Identity, message: StoredMessage) -> list[_RawEvent]:
     """Which members got a message to bring it to another cluster, and have it."""
-    found: list[_At] = []
-    for to, placed, received in home.relays.given(message.id):
-        by = short(to, identity.cluster)
+    found: list[_RawEvent] = []
+    for to, placed, received in home.relays.list_outgoing_relays(message.id):
+        by = to_short_name(to, identity.cluster)
         found += [(placed, "delivered", f"shared folder, for {by}"), (received, "carried", by)]
     return found
 
 
-def _way(home: Home, identity: Identity, message: Message) -> tuple[tuple[str, ...], list[_At]]:
+def _reconstruct_route(
+    home: Home, identity: Identity, message: StoredMessage
+) -> tuple[tuple[str, ...], list[_RawEvent]]:
     """Over whom an item came from another cluster, and when; nothing where it is from here."""
     if message.author.endswith(f"@{identity.cluster}"):
         return (), []
-    relay = home.relays.bringer(message.id)
+    relay = home.relays.get_first_relay(message.id)
     if relay is None:
         return (), []
     said, brought = canonical.decode(message.data), canonical.decode(relay)
     path = [message.author, *brought["body"].get("path", ()), brought["author"]]
-    way = tuple(short(one, identity.cluster) for one in path)
+    way = tuple(to_short_name(one, identity.cluster) for one in path)
     first = "published" if message.audience == ALL else "queued"
     return way, [(said["at"], first, way[0]), (brought["at"], "carried", f"by {way[-1]}")]
 
 
-def all_sides(
-    home: Home, identity: Identity, folder: str, message: Message, *, look: bool
+def build_full_trace(
+    home: Home, identity: Identity, folder: str, message: StoredMessage, *, check_folder: bool
 ) -> Trace:
     """The same with what other homes say, and with what lies in the shared folder, if to `look`.
 
     `folder` is the identity's directory.
     """
-    root, looked = home_of(folder), None
-    if look:
+    root, looked = get_home_root(folder), None
+    if check_folder:
         from peer.core.share import open_share
 
-        looked = on_share(open_share(identity.share, identity.name), home, identity, message)
-    sides = tuple(other_sides(root, identity, message))
-    return replace(trace(home, identity, message), other_sides=sides, share=looked)
+        looked = inspect_shared_folder(
+            open_share(identity.share, identity.name), home, identity, message
+        )
+    sides = tuple(trace_other_identities(root, identity, message))
+    return replace(trace_message(home, identity, message), other_sides=sides, share=looked)
 
 
-def other_sides(where: str, identity: Identity, message: Message) -> Iterator[Side]:
+def trace_other_identities(
+    home_dir: str, identity: Identity, message: StoredMessage
+) -> Iterator[PeerTrace]:
     """What other identities of the same home say of an item that they wrote or should receive."""
     faults: list[HomeError] = []
-    for folder, other in identities(where, "peers", faults=faults):
-        wanted = message.audience in (ALL, other.address) if message.mine else True
-        is_party = wanted and (message.mine or other.address == message.author)
+    for folder, other in list_identities(home_dir, "peers", errors=faults):
+        wanted = message.audience in (ALL, other.address) if message.is_local else True
+        is_party = wanted and (message.is_local or other.address == message.author)
         if other.network != identity.network or other.address == identity.address or not is_party:
             continue
         try:
-            seen = home_in(folder).messages.get(message.id)
+            seen = open_home_in(folder).messages.get(message.id)
         except NotFoundError:
-            yield Side(other.name, ())
+            yield PeerTrace(other.name, ())
         except HomeError:
             continue
         else:
-            events = _events(other, seen, [])
-            yield Side(other.name, tuple(event for event in events if event.what != "read"))
+            events = _build_events(other, seen, [])
+            yield PeerTrace(other.name, tuple(event for event in events if event.what != "read"))
 
 
-def on_share(share: Share, home: Home, identity: Identity, message: Message) -> Looked:
+def inspect_shared_folder(
+    share: Share, home: Home, identity: Identity, message: StoredMessage
+) -> FolderInspection:
     """What lies in the shared folder now of a message to one reader."""
-    position = statistics.position(home.db, message.n)
-    if position is None or message.audience == ALL or _is_abroad(identity, message):
-        return Looked(None, ())
+    position = statistics.get_item_position(home.db, message.row_id)
+    if position is None or message.audience == ALL or _is_cross_cluster(identity, message):
+        return FolderInspection(None, ())
     try:
-        facts = quick_look(lambda: _look(share, identity, message, position))
+        facts = call_with_timeout(lambda: _collect_facts(share, identity, message, position))
     except ShareError as error:
-        return Looked(str(error), ())
-    trusted = Mailbox(home, identity).vouched
-    return Looked(None, tuple(_judged(fact, trusted) for fact in facts))
+        return FolderInspection(str(error), ())
+    trusted = Mailbox(home, identity).get_key_trust
+    return FolderInspection(None, tuple(_verify_fact(fact, trusted) for fact in facts))
 
 
-_At = tuple[int | None, str, str]  # when, what, where
-_Seen = tuple[str, str, str, tuple[str, str] | None]  # what, where, text, who must have signed it
+_RawEvent = tuple[int | None, str, str]  # when, what, where
+_RawFact = tuple[
+    str, str, str, tuple[str, str] | None
+]  # what, where, text, who must have signed it
 
 
-def _judged(seen: _Seen, trusted: Any) -> Fact:
-    what, where, text, signer = seen
-    if signer is not None and trusted(*signer) not in ("admitted", "retired"):
+def _verify_fact(fact: _RawFact, get_key_trust: Any) -> FolderFact:
+    what, where, text, signer = fact
+    if signer is not None and get_key_trust(*signer) not in ("admitted", "retired"):
         what, text = "refused", "the receipt there is signed by a key that is not its reader's"
-    return Fact(what, where, text)
+    return FolderFact(what, where, text)
 
 
-def _look(
-    share: Share, identity: Identity, message: Message, position: tuple[str, int]
-) -> list[_Seen]:
-    author, reader = (short(a, identity.cluster) for a in (message.author, message.audience))
+def _collect_facts(
+    share: Share, identity: Identity, message: StoredMessage, position: tuple[str, int]
+) -> list[_RawFact]:
+    author, reader = (
+        to_short_name(a, identity.cluster) for a in (message.author, message.audience)
+    )
     page = PageName(author, position[0][:8], position[1])
-    said = list(_receipt(share, identity.network, message, reader, position))
-    files = list(_files(share, reader, page))
+    said = list(_inspect_receipt(share, identity.network, message, reader, position))
+    files = list(_find_page_files(share, reader, page))
     waits = said[0][0] not in ("received", "processed", "refused")
-    if message.state in _ENDED:
+    if message.state in _FINAL_STATES:
         if not files and waits:
             text = "its page was removed from the shared folder, because it had expired"
-            files.append(("gone", inbox.path(reader, page), text, None))
+            files.append(("gone", inbox.page_path(reader, page), text, None))
         return [*files, *([] if waits else said)]
     if not files and waits:
         text = "its page is not there; the next tick of its author puts it there again"
-        files.append(("missing", inbox.path(reader, page), text, None))
+        files.append(("missing", inbox.page_path(reader, page), text, None))
     return [*files, *said]
 
 
-def _files(share: Share, reader: str, page: PageName) -> Iterator[_Seen]:
+def _find_page_files(share: Share, recipient: str, page: PageName) -> Iterator[_RawFact]:
     """The page in its reader's inbox, or in its author's outbox to be fetched."""
     try:
-        sizes = inbox.written_by(share, reader, page.author).sizes
+        sizes = inbox.list_author_pages(share, recipient, page.author).sizes
         if page in sizes:
-            text = f"its page is in the inbox of {reader}, {sizes[page]} bytes"
-            yield "placed", inbox.path(reader, page), text, None
+            text = f"its page is in the inbox of {recipient}, {sizes[page]} bytes"
+            yield "placed", inbox.page_path(recipient, page), text, None
     except (ShareDeniedError, MissingError, SpecialFileError) as error:
-        yield "missing", layout.inbox(reader), f"the inbox cannot be listed: {error}", None
-    if page in outbox.pages(share, page.author, reader):
-        text = f"its page is in the outbox of {page.author}, for {reader} to fetch"
-        yield "placed", f"{layout.mail(page.author, reader)}/{layout.page_file(page)}", text, None
+        yield (
+            "missing",
+            layout.inbox_folder(recipient),
+            f"the inbox cannot be listed: {error}",
+            None,
+        )
+    if page in outbox.list_pages(share, page.author, recipient):
+        text = f"its page is in the outbox of {page.author}, for {recipient} to fetch"
+        yield (
+            "placed",
+            f"{layout.mail_folder(page.author, recipient)}/{layout.outbox_file_name(page)}",
+            text,
+            None,
+        )
 
 
-def _receipt(
-    share: Share, network: str, message: Message, reader: str, position: tuple[str, int]
-) -> Iterator[_Seen]:
+def _inspect_receipt(
+    share: Share, network: str, message: StoredMessage, recipient: str, position: tuple[str, int]
+) -> Iterator[_RawFact]:
     """What the reader's receipt for the author says of the page."""
     author, cluster = message.author.split("@", 1)
-    where = layout.receipt(reader, cluster, author)
-    data = fetch_receipt(share, reader, cluster, author)
+    where = layout.receipt_path(recipient, cluster, author)
+    data = try_read_receipt(share, recipient, cluster, author)
     if data is None:
-        yield "waits", where, f"{reader} has not confirmed anything of {author} yet", None
+        yield "waits", where, f"{recipient} has not confirmed anything of {author} yet", None
         return
     try:
-        receipt = open_receipt(data, network, message.audience, message.author)
+        receipt = verify_receipt(data, network, message.audience, message.author)
     except RuleError as error:
         yield "refused", where, f"the file there is no receipt: {error}", None
         return
-    what, text = _covers(receipt, *position)
-    text = f"receipt {receipt.n} of {reader} says {text}"
+    what, text = _describe_page_status(receipt, *position)
+    text = f"receipt {receipt.n} of {recipient} says {text}"
     yield what, where, text, (receipt.reader, receipt.key)
 
 
-def _covers(receipt: Receipt, epoch: str, seq: int) -> tuple[str, str]:
+def _describe_page_status(receipt: Receipt, epoch: str, seq: int) -> tuple[str, str]:
     for line in receipt.streams:
         if (line.epoch, line.audience) != (epoch, receipt.reader):
             continue
@@ -276,19 +304,27 @@ def _covers(receipt: Receipt, epoch: str, seq: int) -> tuple[str, str]:
     return "waits", "nothing about it yet"
 
 
-def _events(identity: Identity, message: Message, more: list[_At]) -> tuple[Event, ...]:
-    found = _sent(identity, message) if message.mine else _received(identity, message)
-    events = sorted((e for e in [*found, *more] if e[0] is not None), key=lambda e: e[0] or 0)
-    return tuple(Event(moment(at or 0), what, where) for at, what, where in events)
+def _build_events(
+    identity: Identity, message: StoredMessage, extra_events: list[_RawEvent]
+) -> tuple[Event, ...]:
+    found = (
+        _list_sender_events(identity, message)
+        if message.is_local
+        else _list_recipient_events(identity, message)
+    )
+    events = sorted(
+        (e for e in [*found, *extra_events] if e[0] is not None), key=lambda e: e[0] or 0
+    )
+    return tuple(Event(format_timestamp(at or 0), what, where) for at, what, where in events)
 
 
-def _sent(identity: Identity, message: Message) -> list[_At]:
-    to = short(message.audience, identity.cluster)
+def _list_sender_events(identity: Identity, message: StoredMessage) -> list[_RawEvent]:
+    to = to_short_name(message.audience, identity.cluster)
     place = "feed" if message.audience == ALL else f"shared folder, for {to}"
-    events: list[_At] = [
+    events: list[_RawEvent] = [
         (message.stored_at, "queued", f"home of {identity.name}"),
     ]
-    if not _is_abroad(identity, message):
+    if not _is_cross_cluster(identity, message):
         events.append((message.placed_at, "delivered", place))
     if message.refused:
         events.append(
@@ -305,7 +341,7 @@ def _sent(identity: Identity, message: Message) -> list[_At]:
     return events
 
 
-def _received(identity: Identity, message: Message) -> list[_At]:
+def _list_recipient_events(identity: Identity, message: StoredMessage) -> list[_RawEvent]:
     home = f"home of {identity.name}"
     done = "quarantined" if message.state == "set-aside" else "processed"
     return [

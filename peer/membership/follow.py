@@ -7,45 +7,47 @@ a peer may follow late, and the old place is needed only until it has.
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.core.share import WatchedShare
-from peer.delivery.card import place_card
-from peer.delivery.own_key import asked_key
-from peer.governance.in_force import authorization
-from peer.governance.moved import move_stewards, moved
-from peer.storage.paths import home_of, save_identity
+from peer.core.share import WatchdogShare
+from peer.delivery.card import publish_card
+from peer.delivery.own_key import load_pending_key
+from peer.governance.in_force import get_authorization
+from peer.governance.moved import relocate_stewards
+from peer.governance.moved import find_new_location
+from peer.storage.paths import get_home_root
+from peer.storage.paths import save_identity
 from protocol.errors import ShareUnavailableError
 from registry import peer_folder
 
-AWAY = "moved-away"  # of what a person is told
+UNREACHABLE_NOTICE_KEY = "moved-away"  # of what a person is told
 
 
-def follow(peer: Context) -> bool:
+def follow_relocation(peer: Context) -> bool:
     """Whether this peer works in another place from now on; again is harmless.
 
     One that this machine cannot use changes nothing, and a person is told.
     """
     before, now = peer.identity, peer.clock.wall_ms()
     try:
-        found = moved(before, authorization(peer).roster, peer.entropy)
+        found = find_new_location(before, get_authorization(peer).roster, peer.entropy)
     except ShareUnavailableError as error:
         what, _, mend = str(error).rpartition("; ")
         with peer.home.transaction():
-            peer.home.concerns.renew(AWAY, "human", what, mend, now)
+            peer.home.notices.open_or_update(UNREACHABLE_NOTICE_KEY, "human", what, mend, now)
         return False
     with peer.home.transaction(durable=False):
-        peer.home.concerns.resolve(AWAY, now)
+        peer.home.notices.resolve(UNREACHABLE_NOTICE_KEY, now)
     if found is None or peer.folder is None:
         return False
-    peer_folder.make_folders(found.share, peer.name)
+    peer_folder.ensure_peer_folders(found.share, peer.name)
     # The card must repeat a pending key request. Without it, an invited peer disputes its own code.
-    place_card(found.identity, found.share, peer.signer, peer.clock, asked_key(peer))
-    home = home_of(peer.folder)
-    move_stewards(home, before, found.identity.share)
+    publish_card(found.identity, found.share, peer.signer, peer.clock, load_pending_key(peer))
+    home = get_home_root(peer.folder)
+    relocate_stewards(home, before, found.identity.share)
     save_identity(home, "peers", found.identity)
     peer.identity = found.identity
-    if isinstance(peer.share, WatchedShare):
-        peer.share.move_to(found.share)
+    if isinstance(peer.share, WatchdogShare):
+        peer.share.switch_backend(found.share)
     else:
         peer.share = found.share
-    peer.looked.clear()
+    peer.last_polled_ms.clear()
     return True

@@ -12,31 +12,37 @@ from peer.core.clock import Clock, Entropy
 from peer.core.context import Context, open_peer
 from peer.core.share import open_share
 from peer.delivery import own_key
-from peer.delivery.card import CARD, place_card
-from peer.delivery.heartbeat import beat
+from peer.delivery.card import CARD_VERSION
+from peer.delivery.card import publish_card
+from peer.delivery.heartbeat import publish_heartbeat
 from peer.governance import in_force
-from peer.governance.in_force import authorization
-from peer.governance.moved import Moved, moved
-from peer.governance.pinning import check_pinned, check_root, root_fingerprint
-from peer.governance.refresh import read_marker, refresh_documents
+from peer.governance.in_force import get_authorization
+from peer.governance.moved import NewLocation
+from peer.governance.moved import find_new_location
+from peer.governance.pinning import check_pinned_root
+from peer.governance.pinning import check_root_fingerprint
+from peer.governance.pinning import format_root_fingerprint
+from peer.governance.refresh import verify_marker
+from peer.governance.refresh import refresh_documents
 from peer.governance.verify import open_marker
-from peer.membership.follow import AWAY
-from peer.stewards.create_network import Founded, create_cluster, create_network
-from peer.stewards.invitations import read_code, use_of
-from peer.stewards.known import gather_documents
+from peer.membership.follow import UNREACHABLE_NOTICE_KEY
+from peer.stewards.create_network import CreatedNetwork
+from peer.stewards.create_network import create_cluster
+from peer.stewards.create_network import create_network
+from peer.stewards.invitations import parse_code
+from peer.stewards.invitations import find_code_usage
+from peer.stewards.known import build_catalog
 from peer.storage import Home, create_home
-from peer.storage.filesystem import check_home
-from peer.storage.paths import (
-    DATABASE,
-    Identity,
-    directory,
-    full_path,
-    identities,
-    is_stream,
-    make_private_folder,
-    read_identity,
-    save_identity,
-)
+from peer.storage.filesystem import check_home_location
+from peer.storage.paths import DATABASE_FILE
+from peer.storage.paths import Identity
+from peer.storage.paths import get_identity_dir
+from peer.storage.paths import normalize_share_path
+from peer.storage.paths import list_identities
+from peer.storage.paths import is_nats_url
+from peer.storage.paths import make_private_folder
+from peer.storage.paths import read_identity
+from peer.storage.paths import save_identity
 from protocol import limits, names
 from protocol.errors import (
     HomeError,
@@ -51,17 +57,19 @@ from protocol.governance.authority import StewardDocument
 from protocol.governance.documents import ROSTER, Roster
 from protocol.records import record, replace
 from protocol.relay import linked_clusters
-from protocol.self_signed import open_card
-from protocol.signing import Signer, fingerprint, show_fingerprint
+from protocol.self_signed import verify_card
+from protocol.signing import Signer
+from protocol.signing import compute_fingerprint
+from protocol.signing import format_fingerprint
 from registry import peer_folder, steward_documents
 from registry.share import Share
 
 if TYPE_CHECKING:
-    from peer.stewards.signing import Signing
+    from peer.stewards.signing import SigningSession
 
 
 @record
-class Joined:
+class JoinResult:
     """Who joined which network; `pinned`: the root's fingerprint was given, not taken on trust.
 
     `admit` is what a steward has to run, None where the key is admitted; `links` are the clusters
@@ -77,30 +85,30 @@ class Joined:
     links: tuple[str, ...] = ()
 
 
-def found(
+def create_network_with_mailbox(
     home: str, share_path: str, cluster: str, steward: str, passphrase: bytes | None, clock: Clock,
     entropy: Entropy,
-) -> Founded:  # fmt: skip
+) -> CreatedNetwork:  # fmt: skip
     """`create_network`, with a mailbox: a peer of the steward's name, in the same home.
 
     It has a key of its own, as agents have; the steward's key signs no messages.
     """
     made = create_network(
         home, share_path, cluster, steward, passphrase, clock, entropy,
-        mailbox=entropy.draw(limits.seed_bytes),
+        mailbox_seed=entropy.random_bytes(limits.seed_bytes),
     )  # fmt: skip
-    join(home, share_path, steward, made.network, clock, entropy)
+    join_network(home, share_path, steward, made.network, clock, entropy)
     return made
 
 
-def found_under(signing: Signing, share_path: str, cluster: str) -> None:
+def create_cluster_with_mailbox(signing: SigningSession, share_path: str, cluster: str) -> None:
     """`create_cluster`, with a mailbox in it for the steward who signs."""
-    create_cluster(signing, share_path, cluster, signing.entropy.draw(limits.seed_bytes))
+    create_cluster(signing, share_path, cluster, signing.entropy.random_bytes(limits.seed_bytes))
     me = signing.identity
-    join(signing.home, share_path, me.name, me.network, signing.clock, signing.entropy)
+    join_network(signing.home, share_path, me.name, me.network, signing.clock, signing.entropy)
 
 
-def join(
+def join_network(
     home: str,
     share_path: str,
     name: str,
@@ -112,7 +120,7 @@ def join(
     rekey: bool = False,
     by_code: bool = False,
     for_link: bool = False,
-) -> Joined:
+) -> JoinResult:
     """Make an identity in the home, and place its folder with a card; again is harmless.
 
     `rekey`: it is who has this name already, and lost the home with the key. `by_code`: `seed` came
@@ -125,93 +133,101 @@ def join(
         names.check_name(name)
     except RuleError as error:
         raise UsageError(f"{name!r} cannot be a name: {error.reason}") from error
-    path = full_path(share_path)
+    path = normalize_share_path(share_path)
     share = open_share(path, name, entropy)
     marker = steward_documents.fetch_marker(share)
-    warning = check_home(home, path)  # of a shared folder, and not of any that somebody is in
+    warning = check_home_location(
+        home, path
+    )  # of a shared folder, and not of any that somebody is in
     cluster, document = open_marker(marker, None)
-    check_root(document.digest, root)
-    check_pinned(home, path, document.digest, root)
-    members = _check_cluster(share, document, cluster, clock)
+    check_root_fingerprint(document.digest, root)
+    check_pinned_root(home, path, document.digest, root)
+    members = _load_verified_roster(share, document, cluster, clock)
     here = Identity(name=name, cluster=cluster, network=document.digest, share=path, key="")
-    there, warning = _moved_on(here, members, entropy, warning)
+    there, warning = _resolve_relocation(here, members, entropy, warning)
     if there is not None:  # should it have moved on from there, ticks follow
         path, share = there.identity.share, there.share
-        warning = check_home(home, path)
-        members = replace(_check_cluster(share, document, cluster, clock), share=path)
+        warning = check_home_location(home, path)
+        members = replace(_load_verified_roster(share, document, cluster, clock), share=path)
     if by_code:
         assert seed is not None
-        _check_unused(home, share, members, there.identity if there else here, seed)
+        _check_code_unused(home, share, members, there.identity if there else here, seed)
     elif not rekey:
-        _check_free(home, path, share, members, name, document.digest)
-    identity, folder = _identity(
+        _check_name_available(home, path, share, members, name, document.digest)
+    identity, folder = _ensure_identity(
         home, path, name, members, document.digest, entropy, seed, for_link=for_link
     )
     signer = keys.load_key(folder)
     invited = by_code and seed is not None and signer.key == Signer(seed).key
-    if invited and keys.load_next(folder) is None:
-        keys.store_key(folder, entropy.draw(limits.seed_bytes), keys.NEXT)
-    _take_steward_along(home, identity, path, members)
-    stored = create_home(os.path.join(folder, DATABASE), entropy.draw)
+    if invited and keys.load_next_key(folder) is None:
+        keys.store_key(folder, entropy.random_bytes(limits.seed_bytes), keys.NEXT_KEY_FILE)
+    _relocate_mailbox_steward(home, identity, path, members)
+    stored = create_home(os.path.join(folder, DATABASE_FILE), entropy.random_bytes)
     if invited:
         with stored.transaction():
             stored.state.put("code", 1)
-    enter(identity, stored, share, signer, clock, keys.load_next(folder))
+    register_peer(identity, stored, share, signer, clock, keys.load_next_key(folder))
     if rekey:  # so that its home knows that the name has another key, and asks for the right thing
         refresh_documents(open_peer(folder, identity, clock=clock, entropy=entropy, home=stored))
     stored.close()
-    shown = show_fingerprint(fingerprint(signer.public))
-    admit, pinned = _admission(members, name, signer.key, shown), root is not None
-    return Joined(identity, shown, root_fingerprint(document.digest), pinned, admit, warning)
+    shown = format_fingerprint(compute_fingerprint(signer.public))
+    admit, pinned = _build_admit_command(members, name, signer.key, shown), root is not None
+    return JoinResult(
+        identity, shown, format_root_fingerprint(document.digest), pinned, admit, warning
+    )
 
 
-def _moved_on(
-    here: Identity, members: Roster, entropy: Entropy, warning: str | None
-) -> tuple[Moved | None, str | None]:
+def _resolve_relocation(
+    identity: Identity, roster: Roster, entropy: Entropy, warning: str | None
+) -> tuple[NewLocation | None, str | None]:
     """Where a network went; a warning instead where `here` may be that under another name."""
     try:
-        return moved(here, members, entropy), warning
+        return find_new_location(identity, roster, entropy), warning
     except ShareUnavailableError as error:
-        if is_stream(members.share or "") != is_stream(here.share):
+        if is_nats_url(roster.share or "") != is_nats_url(identity.share):
             raise
-        return None, f"make sure that {here.share} is in use: {error}"
+        return None, f"make sure that {identity.share} is in use: {error}"
 
 
-def _admission(members: Roster, name: str, key: str, shown: str) -> str | None:
+def _build_admit_command(roster: Roster, name: str, key: str, key_fingerprint: str) -> str | None:
     """What a steward has to run for a key; None where it is admitted."""
-    member = members.member(name)
-    if member is not None and member.state_of(key) == "active":
+    member = roster.get_member(name)
+    if member is not None and member.get_key_state(key) == "active":
         return None
     again = " --rekey" if member is not None and member.active else ""
-    return f"peer admit {name}{again} --fingerprint {shown}"
+    return f"peer admit {name}{again} --fingerprint {key_fingerprint}"
 
 
-def join_by_code(home: str, share_path: str, text: str, clock: Clock, entropy: Entropy) -> Joined:
+def join_by_code(
+    home: str, share_path: str, text: str, clock: Clock, entropy: Entropy
+) -> JoinResult:
     """Become the member that `peer invite` made, in the very network that it means.
 
     UsageError where it is no code, HumanNeededError where it has ended or somebody used it.
     """
-    code = read_code(text)
-    if clock.wall_ms() >= code.until and not identities(home, "peers", code.name):
+    code = parse_code(text)
+    if clock.wall_ms() >= code.expires_ms and not list_identities(home, "peers", code.name):
         raise HumanNeededError(
             f"the code for {code.name} has ended; ask a steward for a new one:"
             f" `peer invite {code.name}`"
         )
-    joined = join(
+    joined = join_network(
         home, share_path, code.name, code.root, clock, entropy, code.seed, by_code=True
     )  # fmt: skip
-    folder = directory(home, "peers", joined.identity.address, joined.identity.network)
+    folder = get_identity_dir(home, "peers", joined.identity.address, joined.identity.network)
     peer = open_peer(folder, joined.identity, clock=clock, entropy=entropy)
     with closing(peer.home):
         refresh_documents(peer)  # it is a member, and its home knows that before the first tick
-        member = authorization(peer).member
+        member = get_authorization(peer).member
     links = linked_clusters(member.roles if member else ())
     if links:
         save_identity(home, "peers", replace(joined.identity, for_link=True))
     return replace(joined, links=links)
 
 
-def _check_unused(home: str, share: Share, members: Roster, invitee: Identity, seed: bytes) -> None:
+def _check_code_unused(
+    home: str, share: Share, roster: Roster, invitee: Identity, seed: bytes
+) -> None:
     """Check that an invitation key is active and that no other home has used it.
 
     Raises:
@@ -219,50 +235,54 @@ def _check_unused(home: str, share: Share, members: Roster, invitee: Identity, s
     """
     name = invitee.name
     key = Signer(seed).key
-    folder = directory(home, "peers", invitee.address, invitee.network)
-    if os.path.exists(folder) and key in keys.own_keys(folder):
+    folder = get_identity_dir(home, "peers", invitee.address, invitee.network)
+    if os.path.exists(folder) and key in keys.list_public_keys(folder):
         return  # it was this home
-    member = members.member(name)
-    state = None if member is None else member.state_of(key)
+    member = roster.get_member(name)
+    state = None if member is None else member.get_key_state(key)
     if state is None:
         raise HumanNeededError(
             f"the code for {name} has ended, or other stewards have yet to sign it; ask one, or for"
             f" a new one: `peer invite {name}`"
         )
-    if state != "active" or use_of(share, replace(invitee, key=key)) is not None:
+    if state != "active" or find_code_usage(share, replace(invitee, key=key)) is not None:
         raise HumanNeededError(
             f"somebody has joined as {name} with this code already; if that was not you, tell a"
             f" steward, who runs `peer revoke {name}` and invites you again"
         )
 
 
-def taken(home: str, path: str, name: str, clock: Clock, entropy: Entropy) -> str | None:
+def find_name_conflict(
+    home: str, path: str, name: str, clock: Clock, entropy: Entropy
+) -> str | None:
     """Whether a key that is not of this home has the name, or asks for it: in words, else None."""
     share = open_share(path, name, entropy)
     cluster, document = open_marker(steward_documents.fetch_marker(share), None)
-    members = _check_cluster(share, document, cluster, clock)
-    return _taken(home, share, members, name, document.digest)
+    members = _load_verified_roster(share, document, cluster, clock)
+    return _find_name_conflict(home, share, members, name, document.digest)
 
 
-def _taken(home: str, share: Share, members: Roster, name: str, network: str) -> str | None:
-    member = members.member(name)
+def _find_name_conflict(
+    home: str, share: Share, roster: Roster, name: str, network: str
+) -> str | None:
+    member = roster.get_member(name)
     theirs = {known.key for known in member.keys} if member is not None and member.active else set()
     said = "is a member already"
     if not theirs:
         with suppress(ShareError, RuleError):  # where there is no card nobody asks
             data = peer_folder.fetch_card(share, name)
-            theirs = {open_card(data, network, name, members.cluster).key}
+            theirs = {verify_card(data, network, name, roster.cluster).key}
             said = "has joined already"
-    folder = directory(home, "peers", f"{name}@{members.cluster}", network)
-    mine = keys.own_keys(folder) if os.path.exists(folder) else []
+    folder = get_identity_dir(home, "peers", f"{name}@{roster.cluster}", network)
+    mine = keys.list_public_keys(folder) if os.path.exists(folder) else []
     return said if theirs and theirs.isdisjoint(mine) else None
 
 
-def _check_free(
-    home: str, path: str, share: Share, members: Roster, name: str, network: str
+def _check_name_available(
+    home: str, path: str, share: Share, roster: Roster, name: str, network: str
 ) -> None:
     """UsageError where a key that is not of this home has the name, or asks for it."""
-    said = _taken(home, share, members, name, network)
+    said = _find_name_conflict(home, share, roster, name, network)
     if said is not None:
         raise UsageError(
             f"{name} {said}, with a key that is not in this home. Another peer takes another name;"
@@ -271,20 +291,20 @@ def _check_free(
         )
 
 
-def _take_steward_along(home: str, mailbox: Identity, path: str, members: Roster) -> None:
+def _relocate_mailbox_steward(home: str, mailbox: Identity, path: str, roster: Roster) -> None:
     """The steward of a mailbox follows it to where the drive is now."""
-    for _, steward in identities(home, "stewards", mailbox.name):
+    for _, steward in list_identities(home, "stewards", mailbox.name):
         if (steward.network, steward.cluster) == (mailbox.network, mailbox.cluster):
-            save_identity(home, "stewards", steward.moved_to(path, members.share))
+            save_identity(home, "stewards", steward.with_share(path, roster.share))
 
 
-def enter(
+def register_peer(
     identity: Identity,
     home: Home,
     share: Share,
     signer: Signer,
     clock: Clock,
-    asked: Signer | None = None,
+    next_signer: Signer | None = None,
 ) -> None:
     """Pin the root in a home, and place its folder with a card; again is harmless.
 
@@ -293,75 +313,79 @@ def enter(
     marker = steward_documents.fetch_marker(share)
     _, document = open_marker(marker, identity.network, identity.cluster)
     with home.transaction():
-        home.documents.remember(document, clock.wall_ms())
+        home.documents.save(document, clock.wall_ms())
         home.state.put("marker", marker)
-        home.state.forget("left")
-        home.state.put("card", CARD)
-        home.concerns.resolve(AWAY, clock.wall_ms())
-    peer_folder.make_folders(share, identity.name)
-    place_card(identity, share, signer, clock, asked)
+        home.state.delete("left")
+        home.state.put("card", CARD_VERSION)
+        home.notices.resolve(UNREACHABLE_NOTICE_KEY, clock.wall_ms())
+    peer_folder.ensure_peer_folders(share, identity.name)
+    publish_card(identity, share, signer, clock, next_signer)
 
 
 @record
-class Rekeyed:
+class RekeyResult:
     """Who asked for a new key, and the fingerprints of both; `again`: it had asked before."""
 
     name: str
-    former: str
+    old_fingerprint: str
     fingerprint: str
-    again: bool
+    already_requested: bool
 
 
-def rekey(peer: Context) -> Rekeyed:
+def request_new_key(peer: Context) -> RekeyResult:
     """Ask for a new key; the peer goes on under the present one until a steward admits it.
 
     Again is harmless, and places the card again. HumanNeededError where the peer is paused,
     ShareError where the card cannot be written: then asking again is all that is needed.
     """
-    own_key.check_paused(peer)
-    read_marker(peer)
+    own_key.require_not_paused(peer)
+    verify_marker(peer)
     assert peer.folder is not None
-    with lock.held(peer.folder) as mine:  # so that two at once do not ask for two keys
+    with lock.try_acquire(peer.folder) as mine:  # so that two at once do not ask for two keys
         if not mine:
             raise HomeError("a tick of this peer is running; try again when it has ended")
-        asked = keys.load_next(peer.folder)
+        asked = keys.load_next_key(peer.folder)
         again = asked is not None
         if asked is None:
-            asked = keys.store_key(peer.folder, peer.entropy.draw(limits.seed_bytes), keys.NEXT)
+            asked = keys.store_key(
+                peer.folder, peer.entropy.random_bytes(limits.seed_bytes), keys.NEXT_KEY_FILE
+            )
         peer.next_signer = asked
-        shown = show_fingerprint(fingerprint(asked.public))
+        shown = format_fingerprint(compute_fingerprint(asked.public))
         with peer.home.transaction():
-            peer.home.concerns.open(
+            peer.home.notices.open(
                 "rekey",
                 "human",
                 f"{peer.name} asks for a new key, {shown}, and goes on under the old one",
                 f"a steward: `peer admit {peer.name} --rekey --fingerprint {shown}`",
                 peer.clock.wall_ms(),
             )
-        place_card(peer.identity, peer.share, peer.signer, peer.clock, asked)
-    return Rekeyed(peer.name, peer.fingerprint, shown, again)
+        publish_card(peer.identity, peer.share, peer.signer, peer.clock, asked)
+    return RekeyResult(peer.name, peer.fingerprint, shown, again)
 
 
-def _check_cluster(share: Share, first: StewardDocument, cluster: str, clock: Clock) -> Roster:
+def _load_verified_roster(
+    share: Share, first_root: StewardDocument, cluster: str, clock: Clock
+) -> Roster:
     """The roster in force of the cluster that the marker names; a hint alone is not enough."""
-    known = gather_documents((), share, first, clock.wall_ms())
-    found = known.newest(ROSTER, cluster)
+    known = build_catalog((), share, first_root, clock.wall_ms())
+    found = known.get_effective(ROSTER, cluster)
     if found is None:
         raise WrongShareError(
             f"no steward signed who belongs to {cluster} here, though NETWORK.json names it;"
             " ask a steward"
         )
     assert isinstance(found.body, Roster)
-    return in_force.without_void_keys(known.trust, found.body)
+    return in_force.apply_revocations(known.trust, found.body)
 
 
-def _identity(
-    home: str, path: str, name: str, members: Roster, network: str, entropy: Entropy,
+def _ensure_identity(
+    home: str, path: str, name: str, roster: Roster, network: str, entropy: Entropy,
     seed: bytes | None, *, for_link: bool = False,
 ) -> tuple[Identity, str]:  # fmt: skip
     """The identity and its directory, made if need be; an existing key is never replaced."""
-    folder = directory(home, "peers", f"{name}@{members.cluster}", network)
-    known = _known(folder)
+    folder = get_identity_dir(home, "peers", f"{name}@{roster.cluster}", network)
+    known = _read_existing_identity(folder)
     if known is not None:
         signer = keys.load_key(folder)
         if known.network != network or known.key != signer.key:
@@ -371,18 +395,18 @@ def _identity(
         if os.path.exists(os.path.join(folder, "key")):
             signer = keys.load_key(folder)  # an earlier join was interrupted
         else:
-            signer = keys.store_key(folder, seed or entropy.draw(32))
+            signer = keys.store_key(folder, seed or entropy.random_bytes(32))
     if known is None:
         known = Identity(
-            name=name, cluster=members.cluster, network=network, share=path, key=signer.key,
+            name=name, cluster=roster.cluster, network=network, share=path, key=signer.key,
             for_link=for_link,
         )  # fmt: skip
-    identity = known.moved_to(path, members.share)
+    identity = known.with_share(path, roster.share)
     save_identity(home, "peers", identity)
     return identity, folder
 
 
-def _known(folder: str) -> Identity | None:
+def _read_existing_identity(folder: str) -> Identity | None:
     """Who a directory belongs to; None where it is new, or lost that and kept its key."""
     if not os.path.exists(os.path.join(folder, "identity.json")):
         return None
@@ -394,12 +418,12 @@ def _known(folder: str) -> Identity | None:
         return None
 
 
-def leave(peer: Context) -> int:
+def leave_network(peer: Context) -> int:
     """Say goodbye in a last heartbeat; returns its seq. The home keeps everything."""
-    own_key.check_paused(peer)
-    read_marker(peer)
+    own_key.require_not_paused(peer)
+    verify_marker(peer)
     # Said first, then remembered: who could not say it has not left.
-    seq = beat(peer, "left", halted=authorization(peer).halted)
+    seq = publish_heartbeat(peer, "left", halted=get_authorization(peer).halted)
     with peer.home.transaction():
         peer.home.state.put("left", 1)
     return seq

@@ -16,16 +16,22 @@ from pathlib import Path
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
 from peer.core.share import open_share
-from peer.delivery.own_epochs import KnownEpochs, begin_epoch, known_epochs
+from peer.delivery.own_epochs import EpochHistory
+from peer.delivery.own_epochs import start_new_epoch
+from peer.delivery.own_epochs import load_epoch_history
 from peer.storage import create_home, open_home
 from peer.storage.database import Database
-from peer.storage.paths import DATABASE, Identity, forget_database, put_in_place, set_aside
+from peer.storage.paths import DATABASE_FILE
+from peer.storage.paths import Identity
+from peer.storage.paths import delete_database
+from peer.storage.paths import replace_durably
+from peer.storage.paths import archive_database
 from protocol.errors import DamagedHomeError, HomeError
 from protocol.records import record
 
-_RESCUED = ".rescued"
+_RESCUED_SUFFIX = ".rescued"
 # What may be better in a moment: nothing may be given up for it.
-_NOT_DAMAGE = (
+_TRANSIENT_ERROR_CODES = (
     sqlite3.SQLITE_BUSY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_FULL, sqlite3.SQLITE_LOCKED,
     sqlite3.SQLITE_NOMEM, sqlite3.SQLITE_PERM, sqlite3.SQLITE_READONLY,
 )  # fmt: skip
@@ -41,7 +47,7 @@ _TABLES = (
 
 
 @record
-class Repaired:
+class RepairResult:
     """What repair did; `salvaged` is None where the database was sound."""
 
     epoch: str
@@ -50,90 +56,94 @@ class Repaired:
     set_aside: str | None
 
 
-def repair(folder: str, identity: Identity, clock: Clock, entropy: Entropy) -> Repaired:
+def repair_home(folder: str, identity: Identity, clock: Clock, entropy: Entropy) -> RepairResult:
     """Begin a new epoch for the identity in `folder`, over a sound or a rescued database."""
-    with lock.held(folder) as mine:
+    with lock.try_acquire(folder) as mine:
         if not mine:
             raise HomeError("a tick of this peer is running; try again when it has ended")
         try:
-            return _repair(folder, identity, clock, entropy)
+            return _repair_database(folder, identity, clock, entropy)
         except OSError as error:
             raise HomeError(f"{folder} cannot be repaired ({error.strerror}); try again") from error
 
 
-def _repair(folder: str, identity: Identity, clock: Clock, entropy: Entropy) -> Repaired:
-    path = os.path.join(folder, DATABASE)
+def _repair_database(
+    folder: str, identity: Identity, clock: Clock, entropy: Entropy
+) -> RepairResult:
+    path = os.path.join(folder, DATABASE_FILE)
     share = open_share(identity.share, identity.name, entropy)
-    lives = known_epochs(share, identity, keys.own_keys(folder))
+    lives = load_epoch_history(share, identity, keys.list_public_keys(folder))
     try:
-        if not os.path.exists(path) and os.path.exists(path + _RESCUED):
-            _swap(path)  # a repair died between two names; what it saved is whole
+        if not os.path.exists(path) and os.path.exists(path + _RESCUED_SUFFIX):
+            _swap_in_rescued(path)  # a repair died between two names; what it saved is whole
         with closing(open_home(path)) as home:
-            home.db.check()
-            epoch, again = begin_epoch(home, lives, clock, entropy)
-            return Repaired(epoch, again, None, None)
+            home.db.check_integrity()
+            epoch, again = start_new_epoch(home, lives, clock, entropy)
+            return RepairResult(epoch, again, None, None)
     except DamagedHomeError:
         pass  # the error must be gone: what it holds open cannot be renamed on Windows
-    return _rescue(path, lives, clock, entropy)
+    return _rebuild_database(path, lives, clock, entropy)
 
 
-def _rescue(path: str, lives: KnownEpochs, clock: Clock, entropy: Entropy) -> Repaired:
+def _rebuild_database(
+    path: str, epochs: EpochHistory, clock: Clock, entropy: Entropy
+) -> RepairResult:
     """A new database beside the damaged one takes its place once it has all that can be saved.
 
     A death or a full disk on the way leaves the damaged one where it was, to be read again.
     """
-    forget_database(path + _RESCUED)
-    with closing(create_home(path + _RESCUED, entropy.draw)) as home:
-        salvaged = _salvage(path, home.db) if os.path.exists(path) else 0
-        epoch, again = begin_epoch(home, lives, clock, entropy)
-        home.db.gather()  # closing would keep quiet about what it cannot bring over
-    return Repaired(epoch, again, salvaged, _swap(path))
+    delete_database(path + _RESCUED_SUFFIX)
+    with closing(create_home(path + _RESCUED_SUFFIX, entropy.random_bytes)) as home:
+        salvaged = _salvage_rows(path, home.db) if os.path.exists(path) else 0
+        epoch, again = start_new_epoch(home, epochs, clock, entropy)
+        home.db.merge_wal()  # closing would keep quiet about what it cannot bring over
+    return RepairResult(epoch, again, salvaged, _swap_in_rescued(path))
 
 
-def _swap(path: str) -> str | None:
-    aside = set_aside(path, "damaged")
-    put_in_place(path + _RESCUED, path)
+def _swap_in_rescued(path: str) -> str | None:
+    aside = archive_database(path, "damaged")
+    replace_durably(path + _RESCUED_SUFFIX, path)
     return aside
 
 
-def _salvage(damaged: str, fresh: Database) -> int:
+def _salvage_rows(damaged: str, fresh: Database) -> int:
     """Copy every row that a damaged database still gives; returns how many."""
     try:
         # As a URI of its own: a path may hold what a URI has other meanings for.
         old = sqlite3.connect(f"{Path(damaged).absolute().as_uri()}?mode=ro", uri=True)
     except sqlite3.Error as error:
         raise HomeError(f"{damaged} cannot be read now ({error}); try again") from error
-    old.text_factory = _text
+    old.text_factory = _decode_text
     with closing(old), fresh.transaction():
-        return sum(_copy(old, fresh, table) for table in _TABLES)
+        return sum(_copy_table(old, fresh, table) for table in _TABLES)
 
 
-def _copy(old: sqlite3.Connection, fresh: Database, table: str) -> int:
+def _copy_table(old: sqlite3.Connection, fresh: Database, table: str) -> int:
     copied = 0
     known = [row[1] for row in fresh.read(f"PRAGMA table_info({table})")]
-    columns = [name for name in known if name in _columns(old, table, known)]
+    columns = [name for name in known if name in _read_old_columns(old, table, known)]
     for direction in ("ASC", "DESC"):
         # From both ends: a bad page in the middle hides neither what is before nor after it.
         select = f"SELECT {', '.join(columns)} FROM {table} ORDER BY 1 {direction}"
         try:
-            for row in _rows(old, select):
-                copied += _insert(fresh, table, columns, row)
+            for row in _iter_rows(old, select):
+                copied += _insert_row(fresh, table, columns, row)
         except _UnreadableError:
             continue
         break
     return copied
 
 
-def _columns(old: sqlite3.Connection, table: str, known: list[str]) -> list[str]:
+def _read_old_columns(old: sqlite3.Connection, table: str, current_columns: list[str]) -> list[str]:
     """What a table had when the damaged database was last opened; later ones have defaults."""
     try:
-        found = [str(row[1]) for row in _rows(old, f"PRAGMA table_info({table})")]
+        found = [str(row[1]) for row in _iter_rows(old, f"PRAGMA table_info({table})")]
     except _UnreadableError:
         found = []
-    return found or known
+    return found or current_columns
 
 
-def _text(data: bytes) -> str | None:
+def _decode_text(data: bytes) -> str | None:
     """A cell of text, None where it is none any more: then its row alone is lost, or no value."""
     try:
         return data.decode()
@@ -145,19 +155,22 @@ class _UnreadableError(Exception):
     """From here on a table of the damaged database gives nothing."""
 
 
-def _rows(old: sqlite3.Connection, select: str) -> Iterator[tuple[object, ...]]:
+def _iter_rows(old: sqlite3.Connection, select: str) -> Iterator[tuple[object, ...]]:
     try:
         cursor = old.execute(select)
         while (row := cursor.fetchone()) is not None:
             yield row
     except sqlite3.Error as error:
         # Faults that Python finds itself, in what SQLite gave it, have no code.
-        if getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF in _NOT_DAMAGE:
+        if (
+            getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF
+            in _TRANSIENT_ERROR_CODES
+        ):
             raise HomeError(f"the database cannot be read now ({error}); try again") from error
         raise _UnreadableError from error
 
 
-def _insert(fresh: Database, table: str, columns: list[str], row: tuple[object, ...]) -> int:
+def _insert_row(fresh: Database, table: str, columns: list[str], row: tuple[object, ...]) -> int:
     marks = ", ".join("?" * len(row))
     # The new database has an epoch already; the old one, if it can be read, is the true one.
     verb = "REPLACE" if table == "self" else "IGNORE"

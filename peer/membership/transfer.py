@@ -18,28 +18,29 @@ from typing import IO
 
 from peer.core import keys, lock
 from peer.core.clock import Clock
-from peer.storage import home_in, open_home
-from peer.storage.blobs import FOLDER, FolderBlobs, part_bytes
-from peer.storage.paths import (
-    DATABASE,
-    Identity,
-    directory,
-    full_path,
-    make_private_folder,
-    save_identity,
-    set_aside,
-    unwritten,
-    write_private,
-    writing_private,
-)
+from peer.storage import open_home_in
+from peer.storage import open_home
+from peer.storage.blobs import BLOB_FOLDER
+from peer.storage.blobs import FolderBlobStore
+from peer.storage.blobs import CHUNK_BYTES
+from peer.storage.paths import DATABASE_FILE
+from peer.storage.paths import Identity
+from peer.storage.paths import get_identity_dir
+from peer.storage.paths import normalize_share_path
+from peer.storage.paths import make_private_folder
+from peer.storage.paths import save_identity
+from peer.storage.paths import archive_database
+from peer.storage.paths import make_write_error
+from peer.storage.paths import write_private
+from peer.storage.paths import open_atomic_private
 from protocol import canonical, names, wire
 from protocol.errors import HomeError, RuleError, UsageError
 
-MEMBERS = ("identity.json", "key", DATABASE)
-_KEYS = re.compile(r"key\.(next|[1-9][0-9]{0,3})\Z").match  # asked for, and former ones
-_BLOB = re.compile(rf"{FOLDER}/([0-9a-f]{{64}})\Z").match  # attachments
-_MOVED = "moved"
-member_bytes_max = 8 * 1024**3
+REQUIRED_ENTRIES = ("identity.json", "key", DATABASE_FILE)
+_match_extra_key = re.compile(r"key\.(next|[1-9][0-9]{0,3})\Z").match  # asked for, and former ones
+_match_blob = re.compile(rf"{BLOB_FOLDER}/([0-9a-f]{{64}})\Z").match  # attachments
+_MOVED_SUFFIX = "moved"
+MAX_ENTRY_BYTES = 8 * 1024**3
 
 
 def export_peer(folder: str, identity: Identity, path: str, clock: Clock) -> None:
@@ -51,18 +52,18 @@ def export_peer(folder: str, identity: Identity, path: str, clock: Clock) -> Non
     """
     if os.path.exists(path):
         raise UsageError(f"{path} exists already; name another file, or remove it")
-    with lock.held(folder) as mine:
+    with lock.try_acquire(folder) as mine:
         if not mine:
             raise HomeError("a tick of this peer is running; try again when it has ended")
-        with closing(home_in(folder)) as home, home.transaction():
-            if home.state.text("moved") is None:
+        with closing(open_home_in(folder)) as home, home.transaction():
+            if home.state.get_text("moved") is None:
                 home.state.put("moved", clock.wall_ms())
         try:
-            parts = _parts_of(folder, identity)
+            parts = _collect_entries(folder, identity)
         except OSError as error:
-            raise unwritten(folder, error) from error
-        with writing_private(path) as file:
-            _pack(file, parts, FolderBlobs(os.path.join(folder, FOLDER)))
+            raise make_write_error(folder, error) from error
+        with open_atomic_private(path) as file:
+            _write_archive(file, parts, FolderBlobStore(os.path.join(folder, BLOB_FOLDER)))
 
 
 def import_peer(home: str, path: str, share: str | None) -> tuple[str, Identity]:
@@ -71,72 +72,77 @@ def import_peer(home: str, path: str, share: str | None) -> tuple[str, Identity]
     `share` is where the shared folder is on this machine, if that is another place. UsageError
     where the file is none, or the peer lives here already.
     """
-    parts = _unpacked(path)
+    parts = _read_archive(path)
     try:
         identity = wire.trusted(Identity, canonical.decode(parts["identity.json"]))
         names.Address.parse(identity.address)  # they name a folder here
         bytes.fromhex(identity.network)
     except (RuleError, ValueError, TypeError) as error:
-        raise _no_export(path, f"its identity.json says {error}") from error
-    folder = directory(home, "peers", identity.address, identity.network)
+        raise _make_invalid_export_error(path, f"its identity.json says {error}") from error
+    folder = get_identity_dir(home, "peers", identity.address, identity.network)
     if share is not None:
-        identity = replace(identity, share=full_path(share))
+        identity = replace(identity, share=normalize_share_path(share))
     make_private_folder(folder)
-    with lock.held(folder) as mine:
-        if not mine or not _may_come(folder):
+    with lock.try_acquire(folder) as mine:
+        if not mine or not _can_import_into(folder):
             raise UsageError(
                 f"{identity.name} lives in {home} already; import it into another home"
                 " (`--home DIR`), or export it from here first"
             )
-        set_aside(os.path.join(folder, DATABASE), _MOVED)
-        for name in [*filter(_KEYS, os.listdir(folder))]:
+        archive_database(os.path.join(folder, DATABASE_FILE), _MOVED_SUFFIX)
+        for name in [*filter(_match_extra_key, os.listdir(folder))]:
             os.unlink(os.path.join(folder, name))  # of a life here that went on elsewhere
         for name in parts.keys() - {"identity.json"}:
             write_private(os.path.join(folder, name), parts[name])
-        _unpack_blobs(path, FolderBlobs(os.path.join(folder, FOLDER)))
+        _unpack_blobs(path, FolderBlobStore(os.path.join(folder, BLOB_FOLDER)))
         save_identity(home, "peers", identity)  # last: what is half there is nobody
     return folder, identity
 
 
-def _parts_of(folder: str, identity: Identity) -> dict[str, bytes]:
+def _collect_entries(folder: str, identity: Identity) -> dict[str, bytes]:
     """All that is exported but for attachments, by name; keys also of earlier days."""
-    parts = {"identity.json": canonical.encode(wire.dump(identity)), DATABASE: _image(folder)}
-    for name in keys.key_files(folder):
+    parts = {
+        "identity.json": canonical.encode(wire.dump(identity)),
+        DATABASE_FILE: _snapshot_database(folder),
+    }
+    for name in keys.list_key_files(folder):
         with open(os.path.join(folder, name), "rb") as file:
             parts[name] = file.read()
     return parts
 
 
-def _pack(whole: IO[bytes], parts: dict[str, bytes], blobs: FolderBlobs) -> None:
-    with zipfile.ZipFile(whole, "w", zipfile.ZIP_DEFLATED) as archive:
-        for name, data in parts.items():
+def _write_archive(file: IO[bytes], entries: dict[str, bytes], blobs: FolderBlobStore) -> None:
+    with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, data in entries.items():
             archive.writestr(name, data)
-        for name in sorted(blobs.sizes()):
-            if _BLOB(f"{FOLDER}/{name}"):  # the rest is begun, and begins again
-                with archive.open(f"{FOLDER}/{name}", "w") as out:
-                    out.writelines(blobs.parts(name))
+        for name in sorted(blobs.list_sizes()):
+            if _match_blob(f"{BLOB_FOLDER}/{name}"):  # the rest is begun, and begins again
+                with archive.open(f"{BLOB_FOLDER}/{name}", "w") as out:
+                    out.writelines(blobs.read_chunks(name))
 
 
-def _unpack_blobs(path: str, blobs: FolderBlobs) -> None:
+def _unpack_blobs(path: str, blobs: FolderBlobStore) -> None:
     with zipfile.ZipFile(path) as archive:
-        for name in filter(_BLOB, archive.namelist()):
-            blobs.put(_parts(archive, name))  # under the name of what it is, whatever it is called
+        for name in filter(_match_blob, archive.namelist()):
+            blobs.put(
+                _iter_chunks(archive, name)
+            )  # under the name of what it is, whatever it is called
 
 
-def _parts(archive: zipfile.ZipFile, name: str) -> Iterator[bytes]:
+def _iter_chunks(archive: zipfile.ZipFile, name: str) -> Iterator[bytes]:
     with archive.open(name) as file:
-        while part := file.read(part_bytes):
+        while part := file.read(CHUNK_BYTES):
             yield part
 
 
-def _image(folder: str) -> bytes:
+def _snapshot_database(folder: str) -> bytes:
     """The database as it is, except that it has not moved."""
-    temporary = os.path.join(folder, f"{DATABASE}.{os.getpid()}.export")
+    temporary = os.path.join(folder, f"{DATABASE_FILE}.{os.getpid()}.export")
     try:
-        with closing(home_in(folder)) as home:
+        with closing(open_home_in(folder)) as home:
             home.db.copy_to(temporary)
         with closing(open_home(temporary)) as copy, copy.transaction():
-            copy.state.forget("moved")
+            copy.state.delete("moved")
         with closing(sqlite3.connect(temporary)) as database:
             database.execute("PRAGMA journal_mode = DELETE")  # so that one file is all of it
         with open(temporary, "rb") as file:
@@ -147,35 +153,39 @@ def _image(folder: str) -> bytes:
                 os.unlink(temporary + suffix)
 
 
-def _unpacked(path: str) -> dict[str, bytes]:
+def _read_archive(path: str) -> dict[str, bytes]:
     try:
         with zipfile.ZipFile(path) as archive:
             sizes = {
                 info.filename: info.file_size
                 for info in archive.infolist()
-                if not _BLOB(info.filename)
+                if not _match_blob(info.filename)
             }
-            if sorted(name for name in sizes if not _KEYS(name)) != sorted(MEMBERS):
-                raise _no_export(path, f"it holds {', '.join(sorted(sizes))[:200] or 'nothing'}")
-            if max(sizes.values()) > member_bytes_max:
-                raise _no_export(path, "what it holds is too large")
+            if sorted(name for name in sizes if not _match_extra_key(name)) != sorted(
+                REQUIRED_ENTRIES
+            ):
+                raise _make_invalid_export_error(
+                    path, f"it holds {', '.join(sorted(sizes))[:200] or 'nothing'}"
+                )
+            if max(sizes.values()) > MAX_ENTRY_BYTES:
+                raise _make_invalid_export_error(path, "what it holds is too large")
             return {name: archive.read(name) for name in sizes}
     except (zipfile.BadZipFile, EOFError, NotImplementedError, RuntimeError) as error:
-        raise _no_export(path, str(error)) from error
+        raise _make_invalid_export_error(path, str(error)) from error
     except OSError as error:
         raise UsageError(f"{path} cannot be read ({error.strerror}); check the path") from error
 
 
-def _no_export(path: str, why: str) -> UsageError:
-    return UsageError(f"{path} is no exported peer ({why}); make one with `peer export FILE`")
+def _make_invalid_export_error(path: str, reason: str) -> UsageError:
+    return UsageError(f"{path} is no exported peer ({reason}); make one with `peer export FILE`")
 
 
-def _may_come(folder: str) -> bool:
+def _can_import_into(folder: str) -> bool:
     """Whether nobody lives in a directory, or whoever did has moved."""
-    path = os.path.join(folder, DATABASE)
+    path = os.path.join(folder, DATABASE_FILE)
     if not os.path.exists(os.path.join(folder, "identity.json")):
         return True
-    if not os.path.exists(path) and os.path.exists(f"{path}.{_MOVED}-1"):
+    if not os.path.exists(path) and os.path.exists(f"{path}.{_MOVED_SUFFIX}-1"):
         return True  # an import died after it had made way
     with closing(open_home(path)) as home:
-        return home.state.text("moved") is not None
+        return home.state.get_text("moved") is not None

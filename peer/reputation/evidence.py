@@ -17,22 +17,25 @@ from collections.abc import Iterable, Mapping
 
 from peer.governance import in_force
 from peer.storage import Home
-from peer.storage.database import Stamp
-from peer.storage.knowledge import Opined
-from peer.storage.proofs import Proof
+from peer.storage.database import ChangeStamp
+from peer.storage.knowledge import OpinionRecord
+from peer.storage.proofs import MisbehaviourProof
 from protocol.governance.documents import ROOT, Member
 from protocol.messages import Answer
 from protocol.records import record, replace
-from protocol.reputation import Experience, Reputation, answering, reputation
+from protocol.reputation import Experience
+from protocol.reputation import Reputation
+from protocol.reputation import score_stances
+from protocol.reputation import compute_reputation
 
 PROOF_WEIGHT = 5.0  # of a proof that a key was used twice, beside one bad experience
-OTHERS_MAX = 200  # of what others say of one peer so much is listed, the newest
-NOTHING = Reputation()
+MAX_LISTED_REMOTE_OPINIONS = 200  # of what others say of one peer so much is listed, the newest
+NEUTRAL_REPUTATION = Reputation()
 
-OF_OTHERS = "said by others"
-AGAIN = "said again since"
-FORMER = "of a former holder of the name"
-DECLARED = "a steward declared the key compromised"
+REASON_THIRD_PARTY = "said by others"
+REASON_SUPERSEDED = "said again since"
+REASON_FORMER_HOLDER = "of a former holder of the name"
+REASON_KEY_COMPROMISED = "a steward declared the key compromised"
 _TABLES = ("node", "edge", "evidence", "document", "carried")
 
 
@@ -48,20 +51,20 @@ class Evidence:
     good: bool
     witness: str
     item: str | None
-    of: str
+    subject: str
     age_days: int
-    why_not: str = ""
+    ignored_reason: str = ""
     weight: float = 1.0
 
     @property
     def counts(self) -> bool:
         """Whether it is an experience of this home itself."""
-        return not self.why_not
+        return not self.ignored_reason
 
     @property
-    def left(self) -> float:
+    def remaining_weight(self) -> float:
         """What of it has not faded; 0 where it counts nothing."""
-        return self.experience.left if self.counts else 0.0
+        return self.experience.decayed_weight if self.counts else 0.0
 
     @property
     def experience(self) -> Experience:
@@ -69,165 +72,177 @@ class Evidence:
         return Experience(self.good, self.age_days, self.weight)
 
 
-class ReputationEvidence:
+class ReputationScorer:
     """What one home experienced; `address` is its peer's own."""
 
     def __init__(self, home: Home, address: str) -> None:
         self.home = home
         self.address = address
-        self._made: tuple[tuple[Stamp, int], _Scores, _Scores] | None = None
+        self._cache: tuple[tuple[ChangeStamp, int], _ScoreCache, _ScoreCache] | None = None
 
-    def of(self, author: str) -> Reputation:
+    def get_reputation(self, author: str) -> Reputation:
         """The reputation of somebody (full address)."""
-        return self._scores()[0].of(author)
+        return self._get_scores()[0].get(author)
 
-    def as_author(self, author: str) -> Reputation:
+    def get_author_reputation(self, author: str) -> Reputation:
         """The same by what somebody said, or brought from another cluster, and by no opinions."""
-        return self._scores()[1].of(author)
+        return self._get_scores()[1].get(author)
 
-    def everybody(self) -> dict[str, Reputation]:
+    def list_reputations(self) -> dict[str, Reputation]:
         """The reputation of all with whom there was anything, by full address."""
-        scores = self._scores()[0]
-        return {author: scores.of(author) for author in scores.evidence}
+        scores = self._get_scores()[0]
+        return {author: scores.get(author) for author in scores.evidence}
 
-    def _scores(self) -> tuple[_Scores, _Scores]:
+    def _get_scores(self) -> tuple[_ScoreCache, _ScoreCache]:
         """Those by everything, and those as authors."""
-        stamp = (self.home.db.stamp(*_TABLES), self.home.state.days_lived)
-        if self._made is None or self._made[0] != stamp:
+        stamp = (self.home.db.get_change_stamp(*_TABLES), self.home.state.age_days)
+        if self._cache is None or self._cache[0] != stamp:
             found: dict[str, list[Evidence]] = defaultdict(list)
-            mine = self.home.knowledge.opinions_by(self.address)
-            weighed = self._weighed(mine)
+            mine = self.home.knowledge.list_opinions_by(self.address)
+            weighed = self._weigh_own_opinions(mine)
             for opined, one in zip(mine, weighed, strict=True):
                 found[opined.author].append(one)
-            for proof in self.home.proofs.everything():
-                found[proof.about].append(self._proved(proof))
-            own = _Scores(self._with_brought(found, weighed))
-            for author, several in self._along(weighed).items():
+            for proof in self.home.misbehaviour.list_all():
+                found[proof.offender].append(self._from_proof(proof))
+            own = _ScoreCache(self._include_bridges(found, weighed))
+            for author, several in self._derive_endorser_evidence(weighed).items():
                 found[author] += several
-            self._made = (stamp, _Scores(found), own)
-        return self._made[1:]
+            self._cache = (stamp, _ScoreCache(found), own)
+        return self._cache[1:]
 
-    def _with_brought(
-        self, found: Mapping[str, list[Evidence]], weighed: list[Evidence]
+    def _include_bridges(
+        self, by_author: Mapping[str, list[Evidence]], own_evidence: list[Evidence]
     ) -> dict[str, list[Evidence]]:
         """What speaks of authors, and the same of who brought it from another cluster."""
-        brought = self.home.knowledge.carriers({one.of for one in weighed if one.counts})
-        both = defaultdict(list, {author: [*several] for author, several in found.items()})
-        for one in weighed if brought else ():
-            for carrier in brought.get(one.of, ()):
+        brought = self.home.knowledge.get_bridges(
+            {one.subject for one in own_evidence if one.counts}
+        )
+        both = defaultdict(list, {author: [*several] for author, several in by_author.items()})
+        for one in own_evidence if brought else ():
+            for carrier in brought.get(one.subject, ()):
                 both[carrier].append(one)
         return both
 
-    def _along(self, weighed: list[Evidence]) -> dict[str, list[Evidence]]:
+    def _derive_endorser_evidence(self, own_evidence: list[Evidence]) -> dict[str, list[Evidence]]:
         """What my judgements say of those who had spoken before me on the same claims (REP-7)."""
-        judged = {one.of: one for one in weighed if one.counts}
+        judged = {one.subject: one for one in own_evidence if one.counts}
         spoke: dict[str, dict[str, bool | None]] = defaultdict(dict)
-        for target, author, good in self.home.knowledge.said_before(self.address):
+        for target, author, good in self.home.knowledge.list_prior_opinions(self.address):
             said = spoke[target]
             said[author] = good if said.get(author, good) == good else None  # both count nothing
-        for target, carriers in self.home.knowledge.carriers(judged).items():
+        for target, carriers in self.home.knowledge.get_bridges(judged).items():
             spoke[target][carriers[0]] = True  # others only said again what was here
         found: dict[str, list[Evidence]] = defaultdict(list)
         for target, mine in judged.items():
             if not (words := spoke[target].items()):
                 continue
             stances = {author: stance for author, stance in words if stance is not None}
-            for author, one in answering(stances, mine.experience).items():
+            for author, one in score_stances(stances, mine.experience).items():
                 if author != self.address:
                     kind = "vouched" if stances[author] else "contradicted"
                     found[author].append(replace(mine, kind=kind, good=one.good, weight=one.weight))
         return found
 
-    def evidence(self, author: str) -> list[Evidence]:
+    def list_evidence(self, author: str) -> list[Evidence]:
         """Everything that is known about somebody, the newest first; of what others said a part."""
-        opinions = self.home.knowledge.opinions_of(author)
+        opinions = self.home.knowledge.list_opinions_about(author)
         mine = [one for one in opinions if one.witness == self.address]
-        others = [one for one in opinions if one.witness != self.address][-OTHERS_MAX:]
-        today = self.home.state.days_lived
-        told = [self._opinion(one, today, OF_OTHERS) for one in others]
-        proofs = [self._proved(proof) for proof in self.home.proofs.of(author)]
-        weighed = self._weighed(self.home.knowledge.opinions_by(self.address))
-        found = [*self._weighed(mine), *told, *proofs, *self._along(weighed).get(author, ())]
-        return sorted(found, key=lambda one: (one.age_days, not one.counts, one.item or "", one.of))
+        others = [one for one in opinions if one.witness != self.address][
+            -MAX_LISTED_REMOTE_OPINIONS:
+        ]
+        today = self.home.state.age_days
+        told = [self._from_opinion(one, today, REASON_THIRD_PARTY) for one in others]
+        proofs = [self._from_proof(proof) for proof in self.home.misbehaviour.list_for_peer(author)]
+        weighed = self._weigh_own_opinions(self.home.knowledge.list_opinions_by(self.address))
+        found = [
+            *self._weigh_own_opinions(mine),
+            *told,
+            *proofs,
+            *self._derive_endorser_evidence(weighed).get(author, ()),
+        ]
+        return sorted(
+            found, key=lambda one: (one.age_days, not one.counts, one.item or "", one.subject)
+        )
 
-    def of_others(self, author: str) -> int:
+    def count_third_party_opinions(self, author: str) -> int:
         """How many opinions of others there are about what somebody said."""
-        opinions = self.home.knowledge.opinions_of(author)
+        opinions = self.home.knowledge.list_opinions_about(author)
         return sum(one.witness != self.address for one in opinions)
 
-    def _weighed(self, mine: list[Opined]) -> list[Evidence]:
+    def _weigh_own_opinions(self, opinions: list[OpinionRecord]) -> list[Evidence]:
         """My own opinions, the oldest first, each with why it does not count."""
-        newest = {one.target: one.opinion for one in mine}
-        foreign, today = self.of_former_holders(mine), self.home.state.days_lived
+        newest = {one.target: one.opinion for one in opinions}
+        foreign, today = self.find_former_holder_items(opinions), self.home.state.age_days
         return [
-            self._opinion(
+            self._from_opinion(
                 one, today,
-                FORMER if one.target in foreign
-                else "" if newest[one.target] == one.opinion else AGAIN,
+                REASON_FORMER_HOLDER if one.target in foreign
+                else "" if newest[one.target] == one.opinion else REASON_SUPERSEDED,
             )
-            for one in mine
+            for one in opinions
         ]  # fmt: skip
 
-    def of_former_holders(self, opinions: list[Opined]) -> set[str]:
+    def find_former_holder_items(self, opinions: list[OpinionRecord]) -> set[str]:
         """Those of the items spoken of that the present holder of their author's name did not sign.
 
         Where it is not known any more who did, it need not have.
         """
-        held = {author: self._member(author) for author in {one.author for one in opinions}}
+        held = {author: self._find_member(author) for author in {one.author for one in opinions}}
         doubtful = [one for one in opinions if (m := held[one.author]) is not None and m.reused]
-        keys = self.home.knowledge.signed_by({one.target for one in doubtful})
+        keys = self.home.knowledge.get_signing_keys({one.target for one in doubtful})
         return {
             one.target
             for one in doubtful
             if (member := held[one.author]) is not None
-            and member.state_of(keys.get(one.target, "")) in (None, "compromised")
+            and member.get_key_state(keys.get(one.target, "")) in (None, "compromised")
         }
 
-    def _opinion(self, one: Opined, today: int, why_not: str) -> Evidence:
-        accepted = one.kind == Answer.kind and one.good
+    def _from_opinion(self, opinion: OpinionRecord, today: int, ignored_reason: str) -> Evidence:
+        accepted = opinion.kind == Answer.kind and opinion.is_positive
         return Evidence(
-            "acceptance" if accepted else "endorsement" if one.good else "dispute",
-            one.good, one.witness, one.opinion, one.target, max(today - one.seen, 0), why_not,
+            "acceptance" if accepted else "endorsement" if opinion.is_positive else "dispute",
+            opinion.is_positive, opinion.witness, opinion.opinion, opinion.target, max(today - opinion.received_day, 0), ignored_reason,
         )  # fmt: skip
 
-    def _proved(self, proof: Proof) -> Evidence:
-        member = self._member(proof.about)
-        declared = member is not None and member.state_of(proof.by) == "compromised"
+    def _from_proof(self, proof: MisbehaviourProof) -> Evidence:
+        member = self._find_member(proof.offender)
+        declared = member is not None and member.get_key_state(proof.key) == "compromised"
         return Evidence(
-            proof.kind, False, self.address, None, proof.by,
-            max(self.home.state.days_lived - proof.day, 0),
-            DECLARED if declared else "", PROOF_WEIGHT,
+            proof.kind, False, self.address, None, proof.key,
+            max(self.home.state.age_days - proof.day, 0),
+            REASON_KEY_COMPROMISED if declared else "", PROOF_WEIGHT,
         )  # fmt: skip
 
-    def _member(self, address: str) -> Member | None:
+    def _find_member(self, address: str) -> Member | None:
         """What the roster in force says of somebody of my own cluster."""
         name, _, cluster = address.partition("@")
         network = self._network
         if network is None or cluster != self.address.partition("@")[2]:
             return None
-        found = in_force.roster_in_force(self.home, network, cluster)
-        return None if found is None else found.member(name)
+        found = in_force.load_effective_roster(self.home, network, cluster)
+        return None if found is None else found.get_member(name)
 
     @property
     def _network(self) -> str | None:
         """The network of this home: the hash of the first version of its root."""
-        return self.home.documents.derived(
+        return self.home.documents.get_derived(
             "network",
             lambda: next(
-                (one.digest for one in self.home.documents.all(ROOT) if one.number == 1), None
+                (one.digest for one in self.home.documents.list_by_type(ROOT) if one.number == 1),
+                None,
             ),
         )
 
 
-class _Scores:
+class _ScoreCache:
     """Reputations by some evidence, each worked out when it is first asked for."""
 
     def __init__(self, evidence: Mapping[str, Iterable[Evidence]]) -> None:
         self.evidence = evidence
-        self._known: dict[str, Reputation] = {}
+        self._reputations: dict[str, Reputation] = {}
 
-    def of(self, author: str) -> Reputation:
-        if author in self.evidence and author not in self._known:
+    def get(self, author: str) -> Reputation:
+        if author in self.evidence and author not in self._reputations:
             counting = (one.experience for one in self.evidence[author] if one.counts)
-            self._known[author] = reputation(counting)
-        return self._known.get(author, NOTHING)
+            self._reputations[author] = compute_reputation(counting)
+        return self._reputations.get(author, NEUTRAL_REPUTATION)

@@ -19,7 +19,7 @@ from peer.core.programs import find_program, require_program
 from peer.sandbox.environment import PROXY_VARIABLES
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.toolchains import program_paths, system_directories
-from peer.storage.paths import default_home
+from peer.storage.paths import get_default_home
 from protocol.errors import UsageError
 from protocol.records import record, replace
 
@@ -45,7 +45,7 @@ def tools_directory() -> str:
     Raises:
         UsageError: The user has no home directory.
     """
-    return f"{default_home()}-tools"
+    return f"{get_default_home()}-tools"
 
 
 def find_srt() -> str | None:

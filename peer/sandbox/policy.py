@@ -22,7 +22,9 @@ from peer.core.context import Context
 from peer.core.deletion import delete_tree
 from peer.sandbox import indexes, toolchains
 from peer.sandbox.environment import allowed_environment
-from peer.storage.paths import default_home, home_of, identities
+from peer.storage.paths import get_default_home
+from peer.storage.paths import get_home_root
+from peer.storage.paths import list_identities
 from protocol.errors import UsageError
 from protocol.records import record
 
@@ -148,7 +150,7 @@ def _select_readable_paths(
     ]
     readable = list(system)
     for path in sorted(resolved):
-        if _innermost(path, [*readable, *hidden]) not in readable:
+        if _find_innermost(path, [*readable, *hidden]) not in readable:
             readable.append(path)
     # A link on the way to a path is hidden unless the sandbox is given that spelling too.
     readable += [path for path in (*derived, *configured) if not _has_prefix(path, readable)]
@@ -157,13 +159,13 @@ def _select_readable_paths(
 
 def _peer_paths(peer: Context) -> list[str]:
     """Return the peer's home, the default home and the shared folders of all their identities."""
-    homes = [home_of(peer.folder)] if peer.folder else []
+    homes = [get_home_root(peer.folder)] if peer.folder else []
     with suppress(UsageError):
-        homes.append(default_home())
+        homes.append(get_default_home())
     shares = [peer.identity.share]
     for home in homes:
         for part in ("peers", "stewards"):
-            shares += [identity.share for _, identity in identities(home, part, faults=[])]
+            shares += [identity.share for _, identity in list_identities(home, part, errors=[])]
     return _resolve_existing([*homes, *shares])
 
 
@@ -195,10 +197,10 @@ def _is_below(path: str, directories: Iterable[str]) -> bool:
 
 
 def _has_prefix(path: str, directories: Iterable[str]) -> bool:
-    return _innermost(path, directories) is not None
+    return _find_innermost(path, directories) is not None
 
 
-def _innermost(path: str, directories: Iterable[str]) -> str | None:
+def _find_innermost(path: str, directories: Iterable[str]) -> str | None:
     """Return the longest of the directories that is the path itself or one of its parents."""
     matches = [
         directory

@@ -25,7 +25,7 @@ from protocol.records import record, replace
 _PROBE_TIMEOUT_S = 120
 _INSTALL_TIMEOUT_S = 600
 _LAST_SUCCESS_KEY = "sandbox-probe"
-_CONCERN_KEY = "sandbox"
+_NOTICE_KEY = "sandbox"
 _SUCCESS_VALID_MS = HOUR_MS
 # Programs and the packages that provide them.
 _LINUX_PACKAGES = {"bwrap": "bubblewrap", "socat": "socat", "rg": "ripgrep"}
@@ -69,25 +69,27 @@ def find_sandbox_problem(peer: Context) -> SandboxProblem | None:
         return missing[0]
     fingerprint = _fingerprint(peer)
     success = f"{peer.clock.wall_ms() // _SUCCESS_VALID_MS}:{fingerprint}"
-    last_success = peer.home.state.text(_LAST_SUCCESS_KEY) or ""
+    last_success = peer.home.state.get_text(_LAST_SUCCESS_KEY) or ""
     if last_success == success:
         return None
     if problem := run_probe(peer):
         return replace(problem, has_worked_before=last_success.endswith(fingerprint))
-    with peer.home.db.part():
+    with peer.home.db.atomic():
         peer.home.state.put(_LAST_SUCCESS_KEY, success)
     return None
 
 
-def update_sandbox_concern(peer: Context, *, is_restricting: bool) -> None:
+def update_sandbox_notice(peer: Context, *, is_restricting: bool) -> None:
     """Tell the owner that tasks are restricted for lack of a sandbox, or that this has ended."""
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
         if is_restricting:
             text = "no sandbox is available, so a task was declined or its agent had no shell"
-            peer.home.concerns.renew(_CONCERN_KEY, "warn", text, "run `peer doctor --fix`", now_ms)
+            peer.home.notices.open_or_update(
+                _NOTICE_KEY, "warn", text, "run `peer doctor --fix`", now_ms
+            )
         else:
-            peer.home.concerns.resolve(_CONCERN_KEY, now_ms)
+            peer.home.notices.resolve(_NOTICE_KEY, now_ms)
 
 
 def find_missing_programs() -> list[SandboxProblem]:

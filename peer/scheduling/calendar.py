@@ -11,18 +11,19 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
-from peer.core.timetable import check_cron, hours
+from peer.core.timetable import check_cron
+from peer.core.timetable import parse_active_hours
 from protocol.errors import UsageError
 from protocol.records import record
 
 # Low and high of minute, hour, day of the month, month, weekday (0 is Sunday), as in cron.
 RANGES = ((0, 59), (0, 23), (1, 31), (1, 12), (0, 6))
-_DAYS_MAX = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
+_MAX_DAYS_PER_MONTH = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 Numbers = tuple[int, ...]
 
 
 @record
-class Slots:
+class CronFields:
     """Every one of `minutes` in every one of `hours` on the days that fit; None: all there are.
 
     A day fits that is in `months` and, where both are given, in `days` or in `weekdays`.
@@ -35,18 +36,18 @@ class Slots:
     weekdays: Numbers | None
 
 
-def read(cron: str, active_hours: str = "") -> tuple[Slots, ...]:
+def parse_cron(cron: str, active_hours: str = "") -> tuple[CronFields, ...]:
     """The minutes of an expression that lie in a span of hours; UsageError where there are none.
 
     Several where the span begins or ends inside an hour.
     """
-    whole = _whole(cron)
-    if whole.days is not None and whole.weekdays is None and not _ever(whole):
+    whole = _expand_cron(cron)
+    if whole.days is not None and whole.weekdays is None and not _has_valid_date(whole):
         raise UsageError(f"{cron} names a day that no month has; peer config set schedule.cron")
-    begin, end = hours(active_hours) or (0, 24 * 60)
+    begin, end = parse_active_hours(active_hours) or (0, 24 * 60)
     found: dict[Numbers, list[int]] = {}
     for hour in whole.hours:
-        inside = tuple(m for m in whole.minutes if _within(hour * 60 + m, begin, end))
+        inside = tuple(m for m in whole.minutes if _is_within(hour * 60 + m, begin, end))
         if inside:
             found.setdefault(inside, []).append(hour)
     if not found:
@@ -54,25 +55,25 @@ def read(cron: str, active_hours: str = "") -> tuple[Slots, ...]:
     return tuple(replace(whole, minutes=m, hours=tuple(h)) for m, h in found.items())
 
 
-def nearest(cron: str, can: Callable[[tuple[Slots, ...]], bool]) -> str:
+def find_nearest_cron(cron: str, is_supported: Callable[[tuple[CronFields, ...]], bool]) -> str:
     """A plainer expression that a scheduler can be told; `can` says whether."""
-    for other in _plainer(_whole(cron)):
-        if can((other,)):
-            return " ".join(fields(other))
+    for other in _list_simplifications(_expand_cron(cron)):
+        if is_supported((other,)):
+            return " ".join(format_cron_fields(other))
     raise AssertionError("every scheduler can be told `once a day`")
 
 
-def fields(slots: Slots) -> list[str]:
+def format_cron_fields(slots: CronFields) -> list[str]:
     """The five fields of cron that mean these slots, to every cron there is.
 
     No day begins with `*` unless it is one: with `*/2` there, many crons AND the two.
     """
     days, weekdays = (
-        "*" if numbers is None else listed(numbers, *span, "-")
+        "*" if numbers is None else format_numbers(numbers, *span, "-")
         for numbers, span in ((slots.days, RANGES[2]), (slots.weekdays, RANGES[4]))
     )
     minute, hour, month = (
-        "*" if numbers is None else _starred(numbers, *span)
+        "*" if numbers is None else _format_with_step(numbers, *span)
         for numbers, span in zip(
             (slots.minutes, slots.hours, slots.months), (*RANGES[:2], RANGES[3]), strict=True
         )
@@ -80,13 +81,13 @@ def fields(slots: Slots) -> list[str]:
     return [minute, hour, days, month, weekdays]
 
 
-def listed(numbers: Sequence[int], low: int, high: int, to: str) -> str:
+def format_numbers(numbers: Sequence[int], low: int, high: int, range_separator: str) -> str:
     """Ascending numbers as `*`, `1-9/2` or `1-3,7`; `to` stands between two ends."""
     if len(numbers) == high - low + 1:
         return "*"
     step = numbers[1] - numbers[0] if len(numbers) > 2 else 0
     if step > 1 and list(numbers) == list(range(numbers[0], numbers[-1] + 1, step)):
-        return f"{numbers[0]}{to}{numbers[-1]}/{step}"
+        return f"{numbers[0]}{range_separator}{numbers[-1]}/{step}"
     parts: list[list[int]] = []
     for number in numbers:
         if parts and number == parts[-1][-1] + 1:
@@ -94,19 +95,20 @@ def listed(numbers: Sequence[int], low: int, high: int, to: str) -> str:
         else:
             parts.append([number])
     return ",".join(
-        f"{run[0]}{to}{run[-1]}" if len(run) > 2 else ",".join(map(str, run)) for run in parts
+        f"{run[0]}{range_separator}{run[-1]}" if len(run) > 2 else ",".join(map(str, run))
+        for run in parts
     )
 
 
-def _starred(numbers: Numbers, low: int, high: int) -> str:
+def _format_with_step(numbers: Numbers, low: int, high: int) -> str:
     """As `listed`, but `*/6` where that is shorter."""
     step = numbers[1] - numbers[0] if len(numbers) > 2 else 0
     if step > 1 and numbers == tuple(range(low, high + 1, step)):
         return f"*/{step}"
-    return listed(numbers, low, high, "-")
+    return format_numbers(numbers, low, high, "-")
 
 
-def _whole(cron: str) -> Slots:
+def _expand_cron(cron: str) -> CronFields:
     from croniter import croniter
 
     try:
@@ -115,10 +117,10 @@ def _whole(cron: str) -> Slots:
         raise UsageError(f"{cron!r} is no schedule: {error}") from error
     found, nth = croniter.expand(cron)
     plain = all(n == "*" or isinstance(n, int) for numbers in found for n in numbers)
-    if nth or not plain or {"w", "r", "h"} & set(_messages(cron)):
+    if nth or not plain or {"w", "r", "h"} & set(_find_single_letters(cron)):
         raise UsageError(
             f"{cron} says more than plain cron (L, W, # …), which schedulers are not told exactly;"
-            f' the nearest that can: --cron "{_plain(cron)}", or let `peer run` stay'
+            f' the nearest that can: --cron "{_remove_extensions(cron)}", or let `peer run` stay'
         )
     sets = [None if numbers == ["*"] else tuple(sorted(numbers)) for numbers in found]
     every = [tuple(range(low, high + 1)) for low, high in RANGES]
@@ -127,10 +129,10 @@ def _whole(cron: str) -> Slots:
     )
     if every[2] == sets[2] or every[4] == sets[4]:
         days = weekdays = None  # `1-31` or `0-6` is no `*`: beside it, either day is every day
-    return Slots(minutes or every[0], hour or every[1], days, months, weekdays)
+    return CronFields(minutes or every[0], hour or every[1], days, months, weekdays)
 
 
-def _plain(cron: str) -> str:
+def _remove_extensions(cron: str) -> str:
     """The same without what only croniter knows: L is the 28th, W its day, # every week."""
     minute, hour, day, month, weekday = cron.lower().split()
     parts = [minute, hour, re.sub(r"\bl\b", "28", day.replace("w", "")), month]
@@ -142,7 +144,7 @@ def _plain(cron: str) -> str:
     )
 
 
-def _messages(cron: str) -> Iterator[str]:
+def _find_single_letters(cron: str) -> Iterator[str]:
     """Messages that stand alone, as R, H and W do; names of months and days do not."""
     text = f" {cron.lower()} "
     for before, message, after in zip(text, text[1:], text[2:], strict=False):
@@ -150,16 +152,16 @@ def _messages(cron: str) -> Iterator[str]:
             yield message
 
 
-def _ever(slots: Slots) -> bool:
+def _has_valid_date(slots: CronFields) -> bool:
     months = slots.months or range(1, 13)
-    return any(min(slots.days or (1,)) <= _DAYS_MAX[month - 1] for month in months)
+    return any(min(slots.days or (1,)) <= _MAX_DAYS_PER_MONTH[month - 1] for month in months)
 
 
-def _within(minute: int, begin: int, end: int) -> bool:
-    return begin <= minute < end if begin < end else minute >= begin or minute < end
+def _is_within(minute: int, start: int, end: int) -> bool:
+    return start <= minute < end if start < end else minute >= start or minute < end
 
 
-def _plainer(slots: Slots) -> Iterator[Slots]:
+def _list_simplifications(slots: CronFields) -> Iterator[CronFields]:
     """From what loses least to what loses most."""
     if slots.weekdays and slots.days:
         yield replace(slots, weekdays=None)
@@ -173,4 +175,4 @@ def _plainer(slots: Slots) -> Iterator[Slots]:
         yield one
         yield replace(one, weekdays=None)
         yield replace(one, weekdays=None, months=None)
-    yield Slots(slots.minutes[:1], slots.hours[:1], None, None, None)
+    yield CronFields(slots.minutes[:1], slots.hours[:1], None, None, None)

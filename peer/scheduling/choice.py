@@ -11,22 +11,26 @@ import sys
 from collections.abc import Sequence
 from dataclasses import replace
 
-from peer.core.settings import Schedule
+from peer.core.settings import ScheduleSettings
 from peer.core.version import PEER_COMMAND
 from peer.scheduling import log
 from peer.scheduling.crontab import Crontab
 from peer.scheduling.launchd import Launchd
-from peer.scheduling.machine import Machine
-from peer.scheduling.plan import Installed, Plan, Scheduler, SchedulerError, Step
+from peer.scheduling.machine import Host
+from peer.scheduling.plan import Installation
+from peer.scheduling.plan import SchedulePlan
+from peer.scheduling.plan import Scheduler
+from peer.scheduling.plan import SchedulerError
+from peer.scheduling.plan import InstallStep
 from peer.scheduling.systemd import Systemd
 from peer.scheduling.windows import TaskScheduler
 from peer.storage.paths import Identity
 from protocol.errors import UsageError
 
-_USUAL = {"darwin": ("launchd", "cron"), "win32": ("windows",)}
+_PLATFORM_SCHEDULERS = {"darwin": ("launchd", "cron"), "win32": ("windows",)}
 
 
-def scheduler(name: str, machine: Machine, folder: str) -> Scheduler:
+def get_scheduler(name: str, machine: Host, folder: str) -> Scheduler:
     """The adapter of a name, for the identity of a directory."""
     found: dict[str, Scheduler] = {
         "systemd": Systemd(machine),
@@ -37,29 +41,33 @@ def scheduler(name: str, machine: Machine, folder: str) -> Scheduler:
     return found[name]
 
 
-def usual(machine: Machine, folder: str, platform: str = sys.platform) -> list[Scheduler]:
+def list_platform_schedulers(
+    machine: Host, folder: str, platform: str = sys.platform
+) -> list[Scheduler]:
     """The schedulers of a platform, the best first."""
-    names = _USUAL.get(platform, ("systemd", "cron"))
-    return [scheduler(name, machine, folder) for name in names]
+    names = _PLATFORM_SCHEDULERS.get(platform, ("systemd", "cron"))
+    return [get_scheduler(name, machine, folder) for name in names]
 
 
-def choose(candidates: Sequence[Scheduler]) -> tuple[Scheduler, list[str]]:
+def select_scheduler(candidates: Sequence[Scheduler]) -> tuple[Scheduler, list[str]]:
     """The first that can be used, and why those before it cannot; SchedulerError where none can."""
     troubles: list[str] = []
     for candidate in candidates:
-        trouble = candidate.trouble()
+        trouble = candidate.find_problem()
         if trouble is None:
             return candidate, troubles
         troubles.append(trouble)
     raise SchedulerError(f"no scheduler can be used: {'; '.join(troubles)}")
 
 
-def present(candidates: Sequence[Scheduler], label: str) -> list[tuple[Scheduler, Installed]]:
+def find_installations(
+    candidates: Sequence[Scheduler], label: str
+) -> list[tuple[Scheduler, Installation]]:
     """Where a unit is installed now; a scheduler that cannot be asked has none."""
     found = []
     for candidate in candidates:
         try:
-            state = candidate.installed(label)
+            state = candidate.find_installation(label)
         except SchedulerError:
             continue
         if state is not None:
@@ -67,52 +75,58 @@ def present(candidates: Sequence[Scheduler], label: str) -> list[tuple[Scheduler
     return found
 
 
-def installing(plan: Plan, chosen: Scheduler, candidates: Sequence[Scheduler]) -> list[Step]:
+def plan_install_steps(
+    plan: SchedulePlan, chosen: Scheduler, candidates: Sequence[Scheduler]
+) -> list[InstallStep]:
     """All that is left to do until a plan is installed with one scheduler and with no other."""
-    steps = chosen.installing(plan)
-    others = [one for one, _ in present(candidates, plan.label) if one.name != chosen.name]
-    return [step for other in others for step in other.removing(plan.label)] + steps
+    steps = chosen.plan_install(plan)
+    others = [
+        one for one, _ in find_installations(candidates, plan.label) if one.name != chosen.name
+    ]
+    return [step for other in others for step in other.plan_removal(plan.label)] + steps
 
 
-def is_installed(plan: Plan, chosen: Scheduler) -> bool:
+def is_installed(plan: SchedulePlan, chosen: Scheduler) -> bool:
     """Whether nothing is left to do; a plan that the scheduler refuses is not installed."""
     try:
-        return not chosen.installing(plan)
+        return not chosen.plan_install(plan)
     except UsageError:
         return False
 
 
-def removing(label: str, candidates: Sequence[Scheduler]) -> list[Step]:
+def plan_removal_steps(label: str, candidates: Sequence[Scheduler]) -> list[InstallStep]:
     """All that takes away what is installed of a unit; nothing where nothing is."""
-    return [step for one, _ in present(candidates, label) for step in one.removing(label)]
+    return [
+        step for one, _ in find_installations(candidates, label) for step in one.plan_removal(label)
+    ]
 
 
-def plan_of(
+def build_plan(
     folder: str,
     identity: Identity,
-    schedule: Schedule,
+    schedule: ScheduleSettings,
     *,
     home: str,
-    resident: bool = False,
-) -> Plan:
+    is_daemon: bool = False,
+) -> SchedulePlan:
     """What to install for an identity; its shared folder is named, as its name may come twice."""
     who = ("--home", os.path.abspath(home), "--as", identity.name, "--network", identity.share)
-    words = ("run",) if resident else ("tick", "--spread")
-    return Plan(
+    words = ("run",) if is_daemon else ("tick", "--spread")
+    return SchedulePlan(
         name=identity.name,
         address=identity.address,
         network=identity.network,
         command=(*PEER_COMMAND, *words, *who),
-        trial=(*PEER_COMMAND, "tick", *who),
+        test_command=(*PEER_COMMAND, "tick", *who),
         cron=schedule.cron,
         zone=schedule.zone,
         active_hours=schedule.active_hours,
-        resident=resident,
+        is_daemon=is_daemon,
         folder=folder,
-        log=os.path.join(folder, log.NAME),
+        log=os.path.join(folder, log.LOG_FILE_NAME),
     )
 
 
-def with_cron(schedule: Schedule, cron: str | None) -> Schedule:
+def override_cron(schedule: ScheduleSettings, cron: str | None) -> ScheduleSettings:
     """The same settings with another cron expression, where one was typed."""
     return schedule if cron is None else replace(schedule, cron=cron)

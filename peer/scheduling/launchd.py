@@ -11,21 +11,20 @@ import plistlib
 from itertools import product
 from typing import Any
 
-from peer.scheduling.calendar import RANGES, Slots
-from peer.scheduling.machine import Machine
-from peer.scheduling.plan import (
-    Advice,
-    Installed,
-    Plan,
-    Remove,
-    Run,
-    Step,
-    Write,
-    refuse_times,
-    refuse_zone,
-)  # fmt: skip
+from peer.scheduling.calendar import RANGES
+from peer.scheduling.calendar import CronFields
+from peer.scheduling.machine import Host
+from peer.scheduling.plan import ScheduleAdvice
+from peer.scheduling.plan import Installation
+from peer.scheduling.plan import SchedulePlan
+from peer.scheduling.plan import RemoveFile
+from peer.scheduling.plan import RunCommand
+from peer.scheduling.plan import InstallStep
+from peer.scheduling.plan import WriteFile
+from peer.scheduling.plan import require_expressible_times
+from peer.scheduling.plan import require_local_time_zone  # fmt: skip
 
-entries_max = 1_440
+MAX_ENTRIES = 1_440
 Entry = dict[str, int]
 
 
@@ -34,76 +33,80 @@ class Launchd:
 
     name = "launchd"
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Host) -> None:
         self._machine = machine
-        self._domain = f"gui/{machine.user}"
+        self._domain = f"gui/{machine.user_id}"
 
-    def trouble(self) -> str | None:
+    def find_problem(self) -> str | None:
         """See `Scheduler.trouble`."""
-        if not self._machine.has("launchctl"):
+        if not self._machine.has_tool("launchctl"):
             return "no `launchctl` here: this is no macOS; --with systemd or --with cron"
         return None
 
-    def can(self, slots: tuple[Slots, ...]) -> bool:
+    def can_express(self, slots: tuple[CronFields, ...]) -> bool:
         """See `Scheduler.can`."""
         if any(one.weekdays and one.months for one in slots):
             return False
-        return sum(_count(one) for one in slots) <= entries_max
+        return sum(_count_entries(one) for one in slots) <= MAX_ENTRIES
 
-    def units(self, plan: Plan) -> dict[str, str]:
+    def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """See `Scheduler.units`."""
-        if not plan.resident:
-            refuse_zone(plan, "launchd")
-            refuse_times(
+        if not plan.is_daemon:
+            require_local_time_zone(plan, "launchd")
+            require_expressible_times(
                 plan,
                 self,
-                f"launchd takes weekdays in all months only, and {entries_max:,} entries",
+                f"launchd takes weekdays in all months only, and {MAX_ENTRIES:,} entries",
             )
-        return {self._path(plan.label): plistlib.dumps(agent(plan), sort_keys=False).decode()}
+        return {self._path(plan.label): plistlib.dumps(build_plist(plan), sort_keys=False).decode()}
 
-    def installing(self, plan: Plan) -> list[Step]:
+    def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
         """See `Scheduler.installing`."""
-        ((path, text),) = self.units(plan).items()
-        loaded, same = self._loaded(plan.label), self._machine.read(path) == text
-        steps: list[Step] = []
+        ((path, text),) = self.render_units(plan).items()
+        loaded, same = self._is_loaded(plan.label), self._machine.read_file(path) == text
+        steps: list[InstallStep] = []
         if loaded and same:
             return steps
         if loaded:
-            steps.append(self._run("bootout", f"{self._domain}/{plan.label}", may_fail=True))
+            steps.append(
+                self._build_command("bootout", f"{self._domain}/{plan.label}", may_fail=True)
+            )
         if not same:
-            steps.append(Write(path, text))
-        return [*steps, self._run("bootstrap", self._domain, path)]
+            steps.append(WriteFile(path, text))
+        return [*steps, self._build_command("bootstrap", self._domain, path)]
 
-    def removing(self, label: str) -> list[Step]:
+    def plan_removal(self, label: str) -> list[InstallStep]:
         """See `Scheduler.removing`."""
-        steps: list[Step] = []
-        if self._loaded(label):
-            steps.append(self._run("bootout", f"{self._domain}/{label}", may_fail=True))
-        if self._machine.read(self._path(label)) is not None:
-            steps.append(Remove(self._path(label)))
+        steps: list[InstallStep] = []
+        if self._is_loaded(label):
+            steps.append(self._build_command("bootout", f"{self._domain}/{label}", may_fail=True))
+        if self._machine.read_file(self._path(label)) is not None:
+            steps.append(RemoveFile(self._path(label)))
         return steps
 
-    def installed(self, label: str) -> Installed | None:
+    def find_installation(self, label: str) -> Installation | None:
         """See `Scheduler.installed`."""
-        if self._machine.read(self._path(label)) is None:
+        if self._machine.read_file(self._path(label)) is None:
             return None
-        return Installed(files=(self._path(label),), running=self._loaded(label))
+        return Installation(files=(self._path(label),), running=self._is_loaded(label))
 
-    def advice(self, plan: Plan) -> Advice:
+    def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
         """See `Scheduler.advice`."""
-        return Advice(log=plan.log, test=plan.typed)
+        return ScheduleAdvice(log=plan.log, test=plan.test_command_line)
 
     def _path(self, label: str) -> str:
         return f"{self._machine.home}/Library/LaunchAgents/{label}.plist"
 
-    def _loaded(self, label: str) -> bool:
-        return self._machine.ask(["launchctl", "print", f"{self._domain}/{label}"]).code == 0
+    def _is_loaded(self, label: str) -> bool:
+        return (
+            self._machine.run_tool(["launchctl", "print", f"{self._domain}/{label}"]).exit_code == 0
+        )
 
-    def _run(self, *words: str, may_fail: bool = False) -> Run:
-        return Run(("launchctl", *words), may_fail=may_fail)
+    def _build_command(self, *arguments: str, may_fail: bool = False) -> RunCommand:
+        return RunCommand(("launchctl", *arguments), may_fail=may_fail)
 
 
-def agent(plan: Plan) -> dict[str, Any]:
+def build_plist(plan: SchedulePlan) -> dict[str, Any]:
     """The property list as Python values."""
     found: dict[str, Any] = {
         "Label": plan.label,
@@ -113,27 +116,30 @@ def agent(plan: Plan) -> dict[str, Any]:
         "ProcessType": "Background",
         "AbandonProcessGroup": True,  # the workers that it starts go on
     }
-    if plan.resident:
+    if plan.is_daemon:
         return found | {"RunAtLoad": True, "KeepAlive": {"SuccessfulExit": False}}
-    times = [entry for slots in plan.slots() for entry in entries(slots)]
+    times = [entry for slots in plan.expand_cron() for entry in build_calendar_entries(slots)]
     return found | {"StartCalendarInterval": times}
 
 
-def entries(slots: Slots) -> list[Entry]:
+def build_calendar_entries(slots: CronFields) -> list[Entry]:
     """The dictionaries that together mean some slots; a key that is missing means every one."""
     found = []
-    for times in product(*_times(slots)):
+    for times in product(*_build_time_entries(slots)):
         time = {key: n for part in times for key, n in part.items()}
-        found += [{**day, **time} for day in _days(slots)]
+        found += [{**day, **time} for day in _build_day_entries(slots)]
     return found
 
 
-def _times(slots: Slots) -> list[list[Entry]]:
-    return [_each("Hour", slots.hours, RANGES[1]), _each("Minute", slots.minutes, RANGES[0])]
+def _build_time_entries(slots: CronFields) -> list[list[Entry]]:
+    return [
+        _build_field_entries("Hour", slots.hours, RANGES[1]),
+        _build_field_entries("Minute", slots.minutes, RANGES[0]),
+    ]
 
 
-def _days(slots: Slots) -> list[Entry]:
-    months = _each("Month", slots.months, RANGES[3])
+def _build_day_entries(slots: CronFields) -> list[Entry]:
+    months = _build_field_entries("Month", slots.months, RANGES[3])
     if slots.days is None and slots.weekdays is None:
         return months
     days = [
@@ -142,12 +148,14 @@ def _days(slots: Slots) -> list[Entry]:
     return days + [{**month, "Weekday": n} for month, n in product(months, slots.weekdays or ())]
 
 
-def _each(key: str, numbers: tuple[int, ...] | None, span: tuple[int, int]) -> list[Entry]:
+def _build_field_entries(
+    key: str, numbers: tuple[int, ...] | None, span: tuple[int, int]
+) -> list[Entry]:
     if numbers is None or len(numbers) == span[1] - span[0] + 1:
         return [{}]
     return [{key: number} for number in numbers]
 
 
-def _count(slots: Slots) -> int:
-    hours, minutes = _times(slots)
-    return len(hours) * len(minutes) * len(_days(slots))
+def _count_entries(slots: CronFields) -> int:
+    hours, minutes = _build_time_entries(slots)
+    return len(hours) * len(minutes) * len(_build_day_entries(slots))

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import os
 
-NAME = "schedule.log"
-bytes_max, bytes_kept = 1 << 20, 1 << 19
+LOG_FILE_NAME = "schedule.log"
+MAX_LOG_BYTES, RETAINED_BYTES = 1 << 20, 1 << 19
 
 
-def keep_small(folder: str) -> None:
+def trim_log(folder: str) -> None:
     """Let an identity's log keep its newest half where it is too long; else do nothing.
 
     Whoever appends to it goes on behind what is kept. That it cannot be shortened is no fault of a
     tick.
     """
-    path = os.path.join(folder, NAME)
+    path = os.path.join(folder, LOG_FILE_NAME)
     try:
         with open(path, "r+b") as file:
-            if file.seek(0, os.SEEK_END) <= bytes_max:
+            if file.seek(0, os.SEEK_END) <= MAX_LOG_BYTES:
                 return
-            file.seek(-bytes_kept, os.SEEK_END)
+            file.seek(-RETAINED_BYTES, os.SEEK_END)
             file.readline()  # a part of a line
             kept = file.read()
             file.seek(0)

@@ -11,19 +11,21 @@ import shlex
 from dataclasses import field
 from typing import Protocol
 
-from peer.scheduling.calendar import Slots, nearest, read
-from peer.storage.paths import folder_name
+from peer.scheduling.calendar import CronFields
+from peer.scheduling.calendar import find_nearest_cron
+from peer.scheduling.calendar import parse_cron
+from peer.storage.paths import get_identity_dir_name
 from protocol.errors import SomaError, UsageError
 from protocol.records import record
 
 
-def label(address: str, network: str) -> str:
+def build_unit_name(address: str, network: str) -> str:
     """The name of the unit of an identity."""
-    return f"soma-peer-{folder_name(address, network)}"
+    return f"soma-peer-{get_identity_dir_name(address, network)}"
 
 
 @record(kw_only=True)
-class Plan:
+class SchedulePlan:
     """One identity's heartbeat. `log`: where output goes; a service manager has its own.
 
     `trial` is one tick at once, whatever `command` is.
@@ -33,40 +35,40 @@ class Plan:
     address: str
     network: str
     command: tuple[str, ...]
-    trial: tuple[str, ...]
+    test_command: tuple[str, ...]
     cron: str
     zone: str
     active_hours: str
-    resident: bool
+    is_daemon: bool
     folder: str
     log: str
 
     @property
     def label(self) -> str:
         """The name of the unit: this identity's and no other's."""
-        return label(self.address, self.network)
+        return build_unit_name(self.address, self.network)
 
     @property
-    def words(self) -> str:
+    def description(self) -> str:
         """What a person reads beside it."""
         return f"Heartbeat of {self.address} (soma-network)"
 
     @property
-    def typed(self) -> str:
+    def test_command_line(self) -> str:
         """Return the trial command as a shell line."""
-        return shlex.join(self.trial)
+        return shlex.join(self.test_command)
 
-    def slots(self) -> tuple[Slots, ...]:
+    def expand_cron(self) -> tuple[CronFields, ...]:
         """The minutes of its cron that lie in its active hours."""
-        return read(self.cron, self.active_hours)
+        return parse_cron(self.cron, self.active_hours)
 
-    def nearest(self, scheduler: Scheduler) -> str:
+    def find_nearest_cron(self, scheduler: Scheduler) -> str:
         """The nearest expression that a scheduler can be told."""
-        return nearest(self.cron, scheduler.can)
+        return find_nearest_cron(self.cron, scheduler.can_express)
 
 
 @record
-class Write:
+class WriteFile:
     """Write a file, with its folder; `encoding` as Python names it."""
 
     path: str
@@ -75,14 +77,14 @@ class Write:
 
 
 @record
-class Remove:
+class RemoveFile:
     """Remove a file."""
 
     path: str
 
 
 @record
-class Run:
+class RunCommand:
     """Run a tool, which reads `stdin`; `may_fail`: what it undoes may not be there."""
 
     argv: tuple[str, ...]
@@ -90,11 +92,11 @@ class Run:
     may_fail: bool = False
 
 
-Step = Write | Remove | Run
+InstallStep = WriteFile | RemoveFile | RunCommand
 
 
 @record(kw_only=True)
-class Installed:
+class Installation:
     """What a scheduler says about a unit. `next_run` where it tells."""
 
     files: tuple[str, ...]
@@ -103,7 +105,7 @@ class Installed:
 
 
 @record(kw_only=True)
-class Advice:
+class ScheduleAdvice:
     """What a person wants to know of an installed heartbeat."""
 
     log: str
@@ -120,34 +122,34 @@ class Scheduler(Protocol):
 
     name: str
 
-    def trouble(self) -> str | None:
+    def find_problem(self) -> str | None:
         """Why it cannot be used here, with the next step; None where it can."""
 
-    def can(self, slots: tuple[Slots, ...]) -> bool:
+    def can_express(self, slots: tuple[CronFields, ...]) -> bool:
         """Whether these times can be told to it exactly."""
 
-    def units(self, plan: Plan) -> dict[str, str]:
+    def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """The texts it is given, by path or by the name of where they go.
 
         UsageError for what it cannot express, with the nearest that it can.
         """
 
-    def installing(self, plan: Plan) -> list[Step]:
+    def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
         """What is left to do until the plan is installed; nothing where it is."""
 
-    def removing(self, label: str) -> list[Step]:
+    def plan_removal(self, label: str) -> list[InstallStep]:
         """What takes a unit of ours away; nothing where there is none."""
 
-    def installed(self, label: str) -> Installed | None:
+    def find_installation(self, label: str) -> Installation | None:
         """What there is of a unit."""
 
-    def advice(self, plan: Plan) -> Advice:
+    def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
         """Where its log is and how to try it now."""
 
 
-def refuse_zone(plan: Plan, tool: str) -> None:
+def require_local_time_zone(plan: SchedulePlan, tool: str) -> None:
     """UsageError for a time zone of its own where a scheduler knows this machine's only."""
-    if plan.zone and not plan.resident:
+    if plan.zone and not plan.is_daemon:
         raise UsageError(
             f"{tool} counts in this machine's time zone, not in {plan.zone}; empty schedule.zone"
             " (`peer config set schedule.zone --default`), or take a scheduler that knows zones:"
@@ -155,10 +157,10 @@ def refuse_zone(plan: Plan, tool: str) -> None:
         )
 
 
-def refuse_times(plan: Plan, scheduler: Scheduler, why: str) -> None:
+def require_expressible_times(plan: SchedulePlan, scheduler: Scheduler, limitation: str) -> None:
     """UsageError where a scheduler cannot be told the times of a plan."""
-    if not scheduler.can(plan.slots()):
+    if not scheduler.can_express(plan.expand_cron()):
         raise UsageError(
-            f"{why}, so {plan.cron} cannot be told exactly;"
-            f' the nearest that can: --cron "{plan.nearest(scheduler)}"'
+            f"{limitation}, so {plan.cron} cannot be told exactly;"
+            f' the nearest that can: --cron "{plan.find_nearest_cron(scheduler)}"'
         )

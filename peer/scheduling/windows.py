@@ -14,21 +14,19 @@ from collections.abc import Sequence
 from typing import NamedTuple
 from xml.etree import ElementTree
 
-from peer.scheduling.calendar import Slots
-from peer.scheduling.machine import Machine
-from peer.scheduling.plan import (
-    Advice,
-    Installed,
-    Plan,
-    Remove,
-    Run,
-    Step,
-    Write,
-    refuse_times,
-    refuse_zone,
-)  # fmt: skip
+from peer.scheduling.calendar import CronFields
+from peer.scheduling.machine import Host
+from peer.scheduling.plan import ScheduleAdvice
+from peer.scheduling.plan import Installation
+from peer.scheduling.plan import SchedulePlan
+from peer.scheduling.plan import RemoveFile
+from peer.scheduling.plan import RunCommand
+from peer.scheduling.plan import InstallStep
+from peer.scheduling.plan import WriteFile
+from peer.scheduling.plan import require_expressible_times
+from peer.scheduling.plan import require_local_time_zone  # fmt: skip
 
-triggers_max = 48
+MAX_TRIGGERS = 48
 NAMESPACE = "http://schemas.microsoft.com/windows/2004/02/mit/task"
 ENCODING = "utf-16"
 START = "2026-01-01"  # days are counted from here; any day that is over will do
@@ -39,11 +37,11 @@ MONTHS = (
 DAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 
 
-class Beats(NamedTuple):
+class Repetition(NamedTuple):
     """Minutes of the day in equal steps: `times` of them, from `first` on."""
 
-    first: int
-    step: int
+    first_minute: int
+    step_minutes: int
     times: int
 
 
@@ -52,180 +50,188 @@ class TaskScheduler:
 
     name = "windows"
 
-    def __init__(self, machine: Machine, folder: str) -> None:
+    def __init__(self, machine: Host, folder: str) -> None:
         """`folder`: the identity's, where the document that was given is kept."""
         self._machine = machine
         self._folder = folder
 
-    def trouble(self) -> str | None:
+    def find_problem(self) -> str | None:
         """See `Scheduler.trouble`."""
-        if not self._machine.has("schtasks"):
+        if not self._machine.has_tool("schtasks"):
             return "no `schtasks` here: this is no Windows; --with systemd or --with cron"
         return None
 
-    def can(self, slots: tuple[Slots, ...]) -> bool:
+    def can_express(self, slots: tuple[CronFields, ...]) -> bool:
         """See `Scheduler.can`."""
-        return triggers(slots) is not None
+        return plan_triggers(slots) is not None
 
-    def units(self, plan: Plan) -> dict[str, str]:
+    def render_units(self, plan: SchedulePlan) -> dict[str, str]:
         """See `Scheduler.units`."""
-        if not plan.resident:
-            refuse_zone(plan, "Task Scheduler")
-            refuse_times(plan, self, f"a task has at most {triggers_max} triggers")
-        return {self._path(): document(plan)}
+        if not plan.is_daemon:
+            require_local_time_zone(plan, "Task Scheduler")
+            require_expressible_times(plan, self, f"a task has at most {MAX_TRIGGERS} triggers")
+        return {self._path(): render_task_xml(plan)}
 
-    def installing(self, plan: Plan) -> list[Step]:
+    def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
         """See `Scheduler.installing`."""
-        ((path, text),) = self.units(plan).items()
-        if self._machine.read(path, ENCODING) == text and self._there(plan.label):
+        ((path, text),) = self.render_units(plan).items()
+        if self._machine.read_file(path, ENCODING) == text and self._is_registered(plan.label):
             return []
         create = ("schtasks", "/Create", "/TN", plan.label, "/XML", path, "/F")
-        return [Write(path, text, ENCODING), Run(create)]
+        return [WriteFile(path, text, ENCODING), RunCommand(create)]
 
-    def removing(self, label: str) -> list[Step]:
+    def plan_removal(self, label: str) -> list[InstallStep]:
         """See `Scheduler.removing`."""
-        steps: list[Step] = []
-        if self._there(label):
-            steps.append(Run(("schtasks", "/Delete", "/TN", label, "/F")))
-        if self._machine.read(self._path(), ENCODING) is not None:
-            steps.append(Remove(self._path()))
+        steps: list[InstallStep] = []
+        if self._is_registered(label):
+            steps.append(RunCommand(("schtasks", "/Delete", "/TN", label, "/F")))
+        if self._machine.read_file(self._path(), ENCODING) is not None:
+            steps.append(RemoveFile(self._path()))
         return steps
 
-    def installed(self, label: str) -> Installed | None:
+    def find_installation(self, label: str) -> Installation | None:
         """See `Scheduler.installed`."""
-        done = self._machine.ask(["schtasks", "/Query", "/TN", label, "/FO", "LIST"])
-        if done.code:
+        done = self._machine.run_tool(["schtasks", "/Query", "/TN", label, "/FO", "LIST"])
+        if done.exit_code:
             return None
-        lines = dict(line.split(":", 1) for line in done.out.splitlines() if ":" in line)
+        lines = dict(line.split(":", 1) for line in done.stdout.splitlines() if ":" in line)
         next_run = lines.get("Next Run Time", "").strip()
-        return Installed(files=(self._path(),), next_run=next_run or None)
+        return Installation(files=(self._path(),), next_run=next_run or None)
 
-    def advice(self, plan: Plan) -> Advice:
+    def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
         """See `Scheduler.advice`."""
-        return Advice(
+        return ScheduleAdvice(
             log=f"`peer log --as {plan.name}`; that it was called: Event Viewer,"
             f" TaskScheduler/Operational, task {plan.label}",
-            test=subprocess.list2cmdline(plan.trial),
+            test=subprocess.list2cmdline(plan.test_command),
             notes=("the schedule runs only while you are logged in",),
         )
 
     def _path(self) -> str:
         return f"{self._folder}/schedule.xml"
 
-    def _there(self, label: str) -> bool:
-        return self._machine.ask(["schtasks", "/Query", "/TN", label]).code == 0
+    def _is_registered(self, label: str) -> bool:
+        return self._machine.run_tool(["schtasks", "/Query", "/TN", label]).exit_code == 0
 
 
-def triggers(slots: tuple[Slots, ...]) -> list[tuple[Beats, Slots]] | None:
+def plan_triggers(slots: tuple[CronFields, ...]) -> list[tuple[Repetition, CronFields]] | None:
     """The times and days of each trigger; None where they are too many."""
     by_hour = [
-        [Beats(hour * 60 + b.first, b.step, b.times) for hour in one.hours for b in _steps(one)]
+        [
+            Repetition(hour * 60 + b.first_minute, b.step_minutes, b.times)
+            for hour in one.hours
+            for b in _split_hour_into_runs(one)
+        ]
         for one in slots
     ]
     whole = [
-        _in_steps(sorted(hour * 60 + minute for hour in one.hours for minute in one.minutes))
+        _split_into_runs(sorted(hour * 60 + minute for hour in one.hours for minute in one.minutes))
         for one in slots
     ]
     for way in (by_hour, whole):
         found = [(b, one) for one, beats in zip(slots, way, strict=True) for b in beats]
-        if sum(_kinds(one) for _, one in found) <= triggers_max:
+        if sum(_count_day_rules(one) for _, one in found) <= MAX_TRIGGERS:
             return found
     return None
 
 
-def document(plan: Plan) -> str:
+def render_task_xml(plan: SchedulePlan) -> str:
     """The XML of a task, elements in the order of the schema."""
     task = ElementTree.Element("Task", {"version": "1.2", "xmlns": NAMESPACE})
     about = ElementTree.SubElement(task, "RegistrationInfo")
-    _add(about, "Description", plan.words)
-    _triggers(ElementTree.SubElement(task, "Triggers"), plan)
+    _add_text_element(about, "Description", plan.description)
+    _add_triggers(ElementTree.SubElement(task, "Triggers"), plan)
     principal = ElementTree.SubElement(
         ElementTree.SubElement(task, "Principals"), "Principal", {"id": "Author"}
     )
-    _add(principal, "LogonType", "InteractiveToken")
-    _add(principal, "RunLevel", "LeastPrivilege")
-    _settings(ElementTree.SubElement(task, "Settings"), plan)
+    _add_text_element(principal, "LogonType", "InteractiveToken")
+    _add_text_element(principal, "RunLevel", "LeastPrivilege")
+    _add_settings(ElementTree.SubElement(task, "Settings"), plan)
     actions = ElementTree.SubElement(task, "Actions", {"Context": "Author"})
     action = ElementTree.SubElement(actions, "Exec")
-    _add(action, "Command", _windowless(plan.command[0]))
-    _add(action, "Arguments", subprocess.list2cmdline(plan.command[1:]))
+    _add_text_element(action, "Command", _prefer_pythonw(plan.command[0]))
+    _add_text_element(action, "Arguments", subprocess.list2cmdline(plan.command[1:]))
     ElementTree.indent(task)
     head = '<?xml version="1.0" encoding="UTF-16"?>\n'
     return head + ElementTree.tostring(task, encoding="unicode") + "\n"
 
 
-def _settings(parent: ElementTree.Element, plan: Plan) -> None:
-    if plan.resident:
+def _add_settings(parent: ElementTree.Element, plan: SchedulePlan) -> None:
+    if plan.is_daemon:
         restart = ElementTree.SubElement(parent, "RestartOnFailure")
-        _add(restart, "Interval", "PT1M")
-        _add(restart, "Count", "255")
-    _add(parent, "MultipleInstancesPolicy", "IgnoreNew")
-    _add(parent, "DisallowStartIfOnBatteries", "false")
-    _add(parent, "StopIfGoingOnBatteries", "false")
-    _add(parent, "StartWhenAvailable", "true")
-    _add(parent, "ExecutionTimeLimit", "PT0S" if plan.resident else "PT12H")
+        _add_text_element(restart, "Interval", "PT1M")
+        _add_text_element(restart, "Count", "255")
+    _add_text_element(parent, "MultipleInstancesPolicy", "IgnoreNew")
+    _add_text_element(parent, "DisallowStartIfOnBatteries", "false")
+    _add_text_element(parent, "StopIfGoingOnBatteries", "false")
+    _add_text_element(parent, "StartWhenAvailable", "true")
+    _add_text_element(parent, "ExecutionTimeLimit", "PT0S" if plan.is_daemon else "PT12H")
 
 
-def _triggers(parent: ElementTree.Element, plan: Plan) -> None:
-    if plan.resident:
-        _add(ElementTree.SubElement(parent, "LogonTrigger"), "Enabled", "true")
+def _add_triggers(parent: ElementTree.Element, plan: SchedulePlan) -> None:
+    if plan.is_daemon:
+        _add_text_element(ElementTree.SubElement(parent, "LogonTrigger"), "Enabled", "true")
         return
-    for beats, slots in triggers(plan.slots()) or []:
+    for beats, slots in plan_triggers(plan.expand_cron()) or []:
         if slots.days is None and slots.weekdays is None and slots.months is None:
-            day = ElementTree.SubElement(_trigger(parent, beats), "ScheduleByDay")
-            _add(day, "DaysInterval", "1")
+            day = ElementTree.SubElement(_add_calendar_trigger(parent, beats), "ScheduleByDay")
+            _add_text_element(day, "DaysInterval", "1")
             continue
         if slots.days is not None or slots.weekdays is None:
-            month = ElementTree.SubElement(_trigger(parent, beats), "ScheduleByMonth")
-            _days_of_month(month, slots)
-            _months(month, slots)
+            month = ElementTree.SubElement(_add_calendar_trigger(parent, beats), "ScheduleByMonth")
+            _add_days_of_month(month, slots)
+            _add_months(month, slots)
         if slots.weekdays is not None:
-            _weekdays(_trigger(parent, beats), slots)
+            _add_weekdays(_add_calendar_trigger(parent, beats), slots)
 
 
-def _trigger(parent: ElementTree.Element, beats: Beats) -> ElementTree.Element:
+def _add_calendar_trigger(parent: ElementTree.Element, run: Repetition) -> ElementTree.Element:
     """What all triggers have: the first beat of a day, and how it is repeated."""
     trigger = ElementTree.SubElement(parent, "CalendarTrigger")
-    _add(trigger, "Enabled", "true")
-    _add(trigger, "StartBoundary", f"{START}T{beats.first // 60:02}:{beats.first % 60:02}:00")
-    if beats.times > 1:
+    _add_text_element(trigger, "Enabled", "true")
+    _add_text_element(
+        trigger,
+        "StartBoundary",
+        f"{START}T{run.first_minute // 60:02}:{run.first_minute % 60:02}:00",
+    )
+    if run.times > 1:
         repetition = ElementTree.SubElement(trigger, "Repetition")
-        _add(repetition, "Interval", f"PT{beats.step}M")
+        _add_text_element(repetition, "Interval", f"PT{run.step_minutes}M")
         # Half a minute more than up to the last: at an end of its own nothing is promised.
-        _add(repetition, "Duration", f"PT{beats.step * (beats.times - 1)}M30S")
-        _add(repetition, "StopAtDurationEnd", "false")
+        _add_text_element(repetition, "Duration", f"PT{run.step_minutes * (run.times - 1)}M30S")
+        _add_text_element(repetition, "StopAtDurationEnd", "false")
     return trigger
 
 
-def _days_of_month(parent: ElementTree.Element, slots: Slots) -> None:
+def _add_days_of_month(parent: ElementTree.Element, slots: CronFields) -> None:
     days = ElementTree.SubElement(parent, "DaysOfMonth")
     for day in slots.days or range(1, 32):
-        _add(days, "Day", str(day))
+        _add_text_element(days, "Day", str(day))
 
 
-def _months(parent: ElementTree.Element, slots: Slots) -> None:
+def _add_months(parent: ElementTree.Element, slots: CronFields) -> None:
     months = ElementTree.SubElement(parent, "Months")
     for month in slots.months or range(1, 13):
         ElementTree.SubElement(months, MONTHS[month - 1])
 
 
-def _weekdays(trigger: ElementTree.Element, slots: Slots) -> None:
+def _add_weekdays(trigger: ElementTree.Element, slots: CronFields) -> None:
     if slots.months is None:
         week = ElementTree.SubElement(trigger, "ScheduleByWeek")
-        _add(week, "WeeksInterval", "1")
+        _add_text_element(week, "WeeksInterval", "1")
     else:
         week = ElementTree.SubElement(trigger, "ScheduleByMonthDayOfWeek")
         weeks = ElementTree.SubElement(week, "Weeks")
         for number in ("1", "2", "3", "4", "Last"):
-            _add(weeks, "Week", number)
+            _add_text_element(weeks, "Week", number)
     days = ElementTree.SubElement(week, "DaysOfWeek")
     for day in slots.weekdays or ():
         ElementTree.SubElement(days, DAYS[day])
     if slots.months is not None:
-        _months(week, slots)
+        _add_months(week, slots)
 
 
-def _windowless(program: str) -> str:
+def _prefer_pythonw(program: str) -> str:
     """The Python that opens no console, where it stands beside the other one.
 
     A task of a user who is logged in runs on the screen, where each beat would show a window.
@@ -235,27 +241,27 @@ def _windowless(program: str) -> str:
     return other if name.lower() == "python.exe" and os.path.exists(other) else program
 
 
-def _kinds(slots: Slots) -> int:
+def _count_day_rules(slots: CronFields) -> int:
     """How many triggers each time needs: two where cron means either day."""
     return 2 if slots.days is not None and slots.weekdays is not None else 1
 
 
-def _steps(slots: Slots) -> list[Beats]:
-    return _in_steps(slots.minutes)
+def _split_hour_into_runs(slots: CronFields) -> list[Repetition]:
+    return _split_into_runs(slots.minutes)
 
 
-def _in_steps(minutes: Sequence[int]) -> list[Beats]:
+def _split_into_runs(minutes: Sequence[int]) -> list[Repetition]:
     """Ascending minutes as few runs of equal steps, each as long as it can be."""
-    found, rest = list[Beats](), list(minutes)
+    found, rest = list[Repetition](), list(minutes)
     while rest:
         step = rest[1] - rest[0] if len(rest) > 1 else 1
         count = 1
         while count < len(rest) and rest[count] - rest[count - 1] == step:
             count += 1
-        found.append(Beats(rest[0], step, count))
+        found.append(Repetition(rest[0], step, count))
         del rest[:count]
     return found
 
 
-def _add(parent: ElementTree.Element, name: str, text: str) -> None:
+def _add_text_element(parent: ElementTree.Element, name: str, text: str) -> None:
     ElementTree.SubElement(parent, name).text = text

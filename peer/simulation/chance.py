@@ -15,81 +15,81 @@ T = TypeVar("T")
 
 BLOCK_BYTES = 64
 # Two bytes are a number below 65,536, of which 65,000 are shared out fairly among 1,000.
-_FAIR = 65_000
+_UNBIASED_LIMIT = 65_000
 
 
-class Chance:
+class SeededRng:
     """BLAKE2b of the words and a counter, block after block; it is a `peer.core.clock.Entropy`."""
 
-    __slots__ = ("_at", "_block", "_blocks", "_words")
+    __slots__ = ("_offset", "_block", "_block_count", "_hash_state")
 
-    def __init__(self, *words: str | int) -> None:
+    def __init__(self, *labels: str | int) -> None:
         """Words in order; `Chance(1, "a")` and `Chance("1", "a")` have nothing in common."""
-        self._words = blake2b(_spelled(words), digest_size=BLOCK_BYTES)
-        self._blocks = 0
+        self._hash_state = blake2b(_encode_labels(labels), digest_size=BLOCK_BYTES)
+        self._block_count = 0
         self._block = b""
-        self._at = 0
+        self._offset = 0
 
-    def fork(self, *words: str | int) -> Chance:
+    def fork(self, *labels: str | int) -> SeededRng:
         """The chance of these words and `words`, however much was drawn here before."""
-        child = Chance.__new__(Chance)
-        child._words = self._words.copy()
-        child._words.update(_spelled(words))
-        child._blocks = child._at = 0
+        child = SeededRng.__new__(SeededRng)
+        child._hash_state = self._hash_state.copy()
+        child._hash_state.update(_encode_labels(labels))
+        child._block_count = child._offset = 0
         child._block = b""
         return child
 
-    def draw(self, size: int) -> bytes:
+    def random_bytes(self, size: int) -> bytes:
         """The next `size` bytes."""
-        while len(self._block) - self._at < size:
-            self._block = self._block[self._at :] + self._next()
-            self._at = 0
-        self._at += size
-        return self._block[self._at - size : self._at]
+        while len(self._block) - self._offset < size:
+            self._block = self._block[self._offset :] + self._next_block()
+            self._offset = 0
+        self._offset += size
+        return self._block[self._offset - size : self._offset]
 
-    def below(self, n: int) -> int:
+    def randrange(self, stop: int) -> int:
         """A number from 0 to n - 1, each all equally likely; ValueError unless n is positive."""
-        if n <= 0:
-            raise ValueError(f"there is no number below {n}")
-        bits = (n - 1).bit_length()
+        if stop <= 0:
+            raise ValueError(f"there is no number below {stop}")
+        bits = (stop - 1).bit_length()
         size, mask = (bits + 7) // 8, (1 << bits) - 1
-        while (number := int.from_bytes(self.draw(size), "big") & mask) >= n:
+        while (number := int.from_bytes(self.random_bytes(size), "big") & mask) >= stop:
             pass
         return number
 
-    def hits(self, permille: int) -> bool:
+    def roll_permille(self, permille: int) -> bool:
         """True `permille` times in a thousand."""
         while True:
-            at = self._at
+            at = self._offset
             if len(self._block) - at < 2:
-                self._block = self._next()
+                self._block = self._next_block()
                 at = 0
-            self._at = at + 2
+            self._offset = at + 2
             number = self._block[at] << 8 | self._block[at + 1]
-            if number < _FAIR:
+            if number < _UNBIASED_LIMIT:
                 return number % 1_000 < permille
 
-    def pick(self, among: Sequence[T]) -> T:
+    def choice(self, options: Sequence[T]) -> T:
         """One of them; ValueError where there is none."""
-        return among[self.below(len(among))]
+        return options[self.randrange(len(options))]
 
-    def sample(self, among: Sequence[T], k: int) -> list[T]:
+    def sample(self, options: Sequence[T], count: int) -> list[T]:
         """`k` of them, none twice, in the order drawn; ValueError where there are fewer."""
-        if not 0 <= k <= len(among):
-            raise ValueError(f"{k} cannot be drawn from {len(among)}")
-        left = list(among)
-        for place in range(k):
-            other = place + self.below(len(left) - place)
+        if not 0 <= count <= len(options):
+            raise ValueError(f"{count} cannot be drawn from {len(options)}")
+        left = list(options)
+        for place in range(count):
+            other = place + self.randrange(len(left) - place)
             left[place], left[other] = left[other], left[place]
-        return left[:k]
+        return left[:count]
 
-    def _next(self) -> bytes:
-        block = self._words.copy()
-        block.update(b"#%d" % self._blocks)
-        self._blocks += 1
+    def _next_block(self) -> bytes:
+        block = self._hash_state.copy()
+        block.update(b"#%d" % self._block_count)
+        self._block_count += 1
         return block.digest()
 
 
-def _spelled(words: tuple[str | int, ...]) -> bytes:
+def _encode_labels(labels: tuple[str | int, ...]) -> bytes:
     # ascii(), because which characters repr() shows as they are changes with Python's Unicode.
-    return "".join([f"{word!a}," for word in words]).encode("ascii")
+    return "".join([f"{word!a}," for word in labels]).encode("ascii")

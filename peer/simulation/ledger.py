@@ -24,8 +24,8 @@ class Message:
     kind: str
     auto: bool
     round: int
-    readers: tuple[str, ...]  # who they were when it was written
-    sure: bool = True
+    recipients: tuple[str, ...]  # who they were when it was written
+    guaranteed: bool = True
 
 
 @dataclass(slots=True)
@@ -37,62 +37,66 @@ class Ledger:
     signed: dict[str, bytes] = field(default_factory=dict)  # by digest
     waiting: set[tuple[str, str]] = field(default_factory=set)  # (reader, id) that is still to come
     promised: int = 0
-    taken_back: int = 0
-    waits: list[int] = field(default_factory=list)
+    waived: int = 0
+    latencies: list[int] = field(default_factory=list)
 
-    def collect(
-        self, instance: Instance, active: Callable[[], list[Instance]], round_: int
+    def collect_new_items(
+        self, instance: Instance, active: Callable[[], list[Instance]], round_number: int
     ) -> list[tuple[str, str]]:
         """What is new in a home: its own messages are promised; (id, author) of those of others."""
-        if not instance.news("ledger", "item"):
+        if not instance.has_changed("ledger", "item"):
             return []
         rows = instance.home.db.read(
             "SELECT n, id, audience, kind, auto FROM item WHERE mine = 1 AND n > ? ORDER BY n",
-            instance.own_seen,
+            instance.last_own_row_id,
         )
         for n, id_, audience, kind, auto in rows:
-            instance.own_seen = n
+            instance.last_own_row_id = n
             if audience != ALL and (
-                instance.is_from_elsewhere(audience) or audience == instance.identity.address
+                instance.is_remote_address(audience) or audience == instance.identity.address
             ):
                 continue  # see the checker `Abroad`; what I carry myself waits for my other self
             to = ALL if audience == ALL else audience.partition("@")[0]
             readers = (
                 tuple(o.name for o in active() if o.name != instance.name) if to == ALL else (to,)
             )
-            self.promise(Message(id_, instance.name, to, kind, bool(auto), round_, readers))
+            self.record_sent(
+                Message(id_, instance.name, to, kind, bool(auto), round_number, readers)
+            )
         rows = instance.home.db.read(
             "SELECT n, id, author FROM item WHERE mine = 0 AND n > ? ORDER BY n",
-            instance.others_seen,
+            instance.last_received_row_id,
         )
         if rows:
-            instance.others_seen = rows[-1][0]
-        return [(row[1], row[2]) for row in rows if not instance.is_from_elsewhere(row[2])]
+            instance.last_received_row_id = rows[-1][0]
+        return [(row[1], row[2]) for row in rows if not instance.is_remote_address(row[2])]
 
-    def promise(self, message: Message) -> None:
+    def record_sent(self, message: Message) -> None:
         """An author's home holds one more message."""
         if message.id not in self.messages:
             self.messages[message.id] = message
-            self.promised += len(message.readers)
-            pairs = {(reader, message.id) for reader in message.readers}
+            self.promised += len(message.recipients)
+            pairs = {(reader, message.id) for reader in message.recipients}
             self.waiting |= pairs - self.processed.keys()
 
-    def act(self, reader: str, id_: str, round_: int) -> None:
+    def record_processed(self, recipient: str, item_id: str, round_number: int) -> None:
         """A reader's home holds the effects of a message; the first time counts for the waits."""
-        if (reader, id_) in self.processed:
+        if (recipient, item_id) in self.processed:
             return
-        self.processed[reader, id_] = round_
-        self.waiting.discard((reader, id_))
-        message = self.messages.get(id_)
+        self.processed[recipient, item_id] = round_number
+        self.waiting.discard((recipient, item_id))
+        message = self.messages.get(item_id)
         # Who acts while its author still sends did not wait.
-        self.waits.append(0 if message is None else round_ - message.round)
+        self.latencies.append(0 if message is None else round_number - message.round)
 
-    def take_back(self, author: str, held: Iterable[str], *, automatic: bool = False) -> int:
+    def waive_lost_messages(
+        self, author: str, stored_ids: Iterable[str], *, automatic: bool = False
+    ) -> int:
         """A home went back in time: what it does not hold is promised no more.
 
         `automatic`: only what it answers by itself, and will again; what was sent stays promised.
         """
-        kept = set(held)
+        kept = set(stored_ids)
         lost = [
             message
             for message in self.messages.values()
@@ -101,25 +105,25 @@ class Ledger:
             and (message.auto or not automatic)
         ]
         for message in lost:
-            self._forgo(message)
+            self._waive(message)
         return len(lost)
 
-    def give_up(self, reader: str) -> None:
+    def waive_messages_to(self, recipient: str) -> None:
         """What was written to a reader so far need not reach it: it is hostile, or another one."""
         for message in self.messages.values():
-            if message.to == reader:
-                self._forgo(message)
-        self._stop_waiting({pair for pair in self.waiting if pair[0] == reader})
+            if message.to == recipient:
+                self._waive(message)
+        self._stop_waiting({pair for pair in self.waiting if pair[0] == recipient})
 
-    def forgo(self, id_: str) -> None:
+    def waive_message(self, item_id: str) -> None:
         """A steward said no to a message, or nobody answered in time: it need not arrive."""
-        if (message := self.messages.get(id_)) is not None:
-            self._forgo(message)
+        if (message := self.messages.get(item_id)) is not None:
+            self._waive(message)
 
-    def _forgo(self, message: Message) -> None:
-        message.sure = False
-        self._stop_waiting({(reader, message.id) for reader in message.readers} & self.waiting)
+    def _waive(self, message: Message) -> None:
+        message.guaranteed = False
+        self._stop_waiting({(reader, message.id) for reader in message.recipients} & self.waiting)
 
     def _stop_waiting(self, pairs: set[tuple[str, str]]) -> None:
-        self.taken_back += len(pairs)
+        self.waived += len(pairs)
         self.waiting -= pairs

@@ -27,7 +27,7 @@ class Violation:
 
 
 @record
-class Strike:
+class InjectedFault:
     """One fault that happened. `until_ms` is when it ended, None where it took no time."""
 
     key: str  # instance, slot and fault, such as "core:12:kill"
@@ -40,7 +40,7 @@ class Strike:
 
 
 @record
-class Round:
+class RoundStats:
     """The world at the end of one interval of the schedule, in true time.
 
     `health` has one letter for each name in the order of `Outcome.names`, by observer: a(live)
@@ -67,7 +67,7 @@ class Round:
 
 
 @record
-class Outcome:
+class RunResult:
     """One run from its first tick to the end of its quiet phase."""
 
     scenario: str
@@ -78,10 +78,10 @@ class Outcome:
     quiet: int  # rounds without faults after these
     every_ms: int  # how long a round is
     violations: tuple[Violation, ...]
-    strikes: tuple[Strike, ...]
+    strikes: tuple[InjectedFault, ...]
     # Fault → what was seen at peers in its round and the next → how often.
     answers: dict[str, dict[str, int]]
-    rounds: tuple[Round, ...]
+    rounds: tuple[RoundStats, ...]
     waits: tuple[int, ...]  # rounds from promise to act of every message processed, ascending
     totals: dict[str, int]
     digest: str  # BLAKE2b over everything that happened, hex
@@ -91,18 +91,18 @@ class Outcome:
         """Whether every checker was content."""
         return not self.violations
 
-    def as_json(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Everything, for `--json`."""
         return {"ok": self.ok, **asdict(self)}
 
 
-_SUMS = (
+_SUMMED_FIELDS = (
     "promised", "under_way", "ticks", "calls", "read_bytes", "written_bytes", "files",
     "share_bytes", "home_bytes", "quarantined", "problems", "paused",
 )  # fmt: skip
 
 
-def together(rounds: Sequence[Round]) -> Round:
+def merge_rounds(rounds: Sequence[RoundStats]) -> RoundStats:
     """One round of several clusters; nobody sees who is alive in another one."""
     everybody = sum(len(one.health) for one in rounds)
     health, before = dict[str, str](), 0
@@ -110,29 +110,29 @@ def together(rounds: Sequence[Round]) -> Round:
         for who, seen in one.health.items():
             health[who] = ("-" * before + seen).ljust(everybody, "-")
         before += len(one.health)
-    sums = {name: sum(getattr(one, name) for one in rounds) for name in _SUMS}
+    sums = {name: sum(getattr(one, name) for one in rounds) for name in _SUMMED_FIELDS}
     return replace(rounds[0], at_ms=max(one.at_ms for one in rounds), health=health, **sums)
 
 
-def joined(outcomes: Sequence[Outcome]) -> Outcome:
+def merge_results(results: Sequence[RunResult]) -> RunResult:
     """The outcome of a run of several clusters, from theirs."""
-    longest = max(len(one.rounds) for one in outcomes)
+    longest = max(len(one.rounds) for one in results)
     answers: dict[str, Counter[str]] = {}
-    for one in outcomes:
+    for one in results:
         for fault, seen in one.answers.items():
             answers.setdefault(fault, Counter()).update(seen)
-    digests = "".join(one.digest for one in outcomes)
+    digests = "".join(one.digest for one in results)
     return replace(
-        outcomes[0],
-        names=tuple(name for one in outcomes for name in one.names),
-        strikes=tuple(sorted((s for one in outcomes for s in one.strikes), key=lambda s: s.round)),
+        results[0],
+        names=tuple(name for one in results for name in one.names),
+        strikes=tuple(sorted((s for one in results for s in one.strikes), key=lambda s: s.round)),
         answers={fault: dict(sorted(seen.items())) for fault, seen in sorted(answers.items())},
         # The run may have ended before all had played its last round.
         rounds=tuple(
-            together([one.rounds[min(number, len(one.rounds) - 1)] for one in outcomes])
+            merge_rounds([one.rounds[min(number, len(one.rounds) - 1)] for one in results])
             for number in range(longest)
         ),
-        waits=tuple(sorted(wait for one in outcomes for wait in one.waits)),
-        totals=dict(sorted(sum((Counter(one.totals) for one in outcomes), Counter()).items())),
+        waits=tuple(sorted(wait for one in results for wait in one.waits)),
+        totals=dict(sorted(sum((Counter(one.totals) for one in results), Counter()).items())),
         digest=blake2b(digests.encode(), digest_size=32).hexdigest(),
     )

@@ -8,12 +8,18 @@ yes.
 
 from __future__ import annotations
 
-from peer.simulation.chance import Chance
+from peer.simulation.chance import SeededRng
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
 from peer.simulation.world import World
 from protocol import DAY_MS
-from protocol.messages import Alert, Announcement, Body, Insight, Note, Question, Task
+from protocol.messages import Alert
+from protocol.messages import Announcement
+from protocol.messages import Body
+from protocol.messages import Insight
+from protocol.messages import Note
+from protocol.messages import Question
+from protocol.messages import TaskOffer
 from protocol.tasks import AGENT
 
 TOPICS = ("copper", "tin", "iron", "salt")
@@ -21,96 +27,98 @@ TOPICS = ("copper", "tin", "iron", "salt")
 
 def plan_messages(world: World, instance: Instance) -> list[tuple[int, list[str], Body]]:
     """(ms since the round began, to whom, what) of the messages it writes in this round."""
-    if not world.plan.writes(f"{world.called(instance.name)}:{world.round}"):
+    if not world.plan.allows_messages(f"{world.display_name(instance.name)}:{world.round}"):
         return []
-    chance = world.chance("messages", instance.name, world.round)
+    chance = world.make_rng("messages", instance.name, world.round)
     found = []
     for kind, percent in world.plan.scenario.traffic.items():
-        count = percent // 100 + chance.hits(percent % 100 * 10)
+        count = percent // 100 + chance.roll_permille(percent % 100 * 10)
         for number in range(count):
-            at = chance.below(world.every_ms)
+            at = chance.randrange(world.every_ms)
             words = f"{kind} {number} of {instance.name} in round {world.round}"
-            to = _readers(world, instance, kind, chance)
+            to = _choose_recipients(world, instance, kind, chance)
             if to:
-                found.append((at, to, _body(kind, words, chance)))
+                found.append((at, to, _make_body(kind, words, chance)))
     return found
 
 
-def _readers(world: World, instance: Instance, kind: str, chance: Chance) -> list[str]:
-    others = [one.name for one in world.active() if one.name != instance.name]
+def _choose_recipients(world: World, instance: Instance, kind: str, rng: SeededRng) -> list[str]:
+    others = [one.name for one in world.list_members() if one.name != instance.name]
     if kind in ("insight", "announcement") or not others:
         return [ALL]
-    if kind == "question" and chance.hits(500):
+    if kind == "question" and rng.roll_permille(500):
         return [ALL]
-    if kind == "note" and world.linked and chance.hits(300):
-        there = world.linked[chance.pick(sorted(world.linked))]
-        return [f"{chance.pick([one.name for one in there.active()])}@{there.cluster}"]
-    if len(others) > 2 and chance.hits(150):
-        return sorted(chance.sample(others, 2))
-    return [chance.pick(others)]
+    if kind == "note" and world.linked and rng.roll_permille(300):
+        there = world.linked[rng.choice(sorted(world.linked))]
+        return [f"{rng.choice([one.name for one in there.list_members()])}@{there.cluster}"]
+    if len(others) > 2 and rng.roll_permille(150):
+        return sorted(rng.sample(others, 2))
+    return [rng.choice(others)]
 
 
-def _body(kind: str, words: str, chance: Chance) -> Body:
-    topics = (chance.pick(TOPICS),)
+def _make_body(kind: str, text: str, rng: SeededRng) -> Body:
+    topics = (rng.choice(TOPICS),)
     if kind == "insight":
-        return Insight(text=words, topics=topics, confidence=500 + chance.below(500))
+        return Insight(text=text, topics=topics, confidence=500 + rng.randrange(500))
     if kind == "announcement":
-        return Announcement(text=words, topics=topics)
+        return Announcement(text=text, topics=topics)
     if kind == "question":
-        return Question(text=words, topics=topics)
+        return Question(text=text, topics=topics)
     if kind == "task":
-        return Task(task="", method=AGENT, text=words)
+        return TaskOffer(task="", method=AGENT, text=text)
     if kind == "alert":
-        return Alert(text=words, severity=chance.pick(("info", "warn", "critical")))
-    return Note(text=words)
+        return Alert(text=text, severity=rng.choice(("info", "warn", "critical")))
+    return Note(text=text)
 
 
-patience_slots = 3
-answered_permille, yes_permille = 300, 750  # how soon the steward answers, and how
-asked_days_max = 6  # what waits longer may lapse before anybody answers (ASK-6)
-repairs_max = 6  # of one instance in the quiet phase; more would hide what never settles
+MAX_OPERATOR_DELAY_SLOTS = 3
+DECISION_PERMILLE, APPROVAL_PERMILLE = 300, 750  # how soon the steward answers, and how
+MAX_REQUEST_AGE_DAYS = 6  # what waits longer may lapse before anybody answers (ASK-6)
+MAX_REPAIRS = 6  # of one instance in the quiet phase; more would hide what never settles
 
 
-def mend(world: World, instance: Instance) -> None:
+def simulate_operator(world: World, instance: Instance) -> None:
     """Look after one instance before its next tick."""
-    if world.steward.asked and instance.honest:
-        _show_what_waits(world, instance)
+    if world.steward.has_required_approval and instance.honest:
+        _decide_pending_requests(world, instance)
     if world.quiet and _needs_repair(world, instance):
-        _repair(world, instance)
+        _repair_instance(world, instance)
         return
     if world.quiet and _is_halted(instance):
         # The steward sees what holds and lifts it, also what no folder remembers.
         world.steward.resume("*")
     if instance.report is None or instance.report.human is None:
-        instance.unwell = 0
+        instance.paused_slots = 0
         return
-    instance.unwell += 1
-    slow = world.chance("operator", instance.name, instance.slot).below(patience_slots)
-    if not world.quiet and instance.unwell <= slow:
+    instance.paused_slots += 1
+    slow = world.make_rng("operator", instance.name, instance.slot).randrange(
+        MAX_OPERATOR_DELAY_SLOTS
+    )
+    if not world.quiet and instance.paused_slots <= slow:
         return
     if "not admitted" in instance.report.human:
-        if world.enter(instance):
-            world.steward.admit(instance.name, instance.signer, reuse=instance.takes_over)
+        if world.join_network(instance):
+            world.steward.admit(instance.name, instance.signer, reuse=instance.reuses_name)
     elif "repair" in instance.report.human:
-        _repair(world, instance)
+        _repair_instance(world, instance)
 
 
-def _show_what_waits(world: World, instance: Instance) -> None:
+def _decide_pending_requests(world: World, instance: Instance) -> None:
     """The steward says yes to some of it and no to some; a few things wait."""
     address = instance.identity.address
     rows = instance.home.db.read("SELECT item, hash FROM ask WHERE state = 'open' ORDER BY item")
     for item, digest in rows:
         message = world.ledger.messages.get(item)
         rounds = 0 if message is None else world.round - message.round
-        if rounds * world.every_ms >= asked_days_max * DAY_MS:
-            world.ledger.forgo(item)
-        now = world.chance("answered", instance.name, item, instance.slot)
-        if not (world.quiet or now.hits(answered_permille)):
+        if rounds * world.every_ms >= MAX_REQUEST_AGE_DAYS * DAY_MS:
+            world.ledger.waive_message(item)
+        now = world.make_rng("answered", instance.name, item, instance.slot)
+        if not (world.quiet or now.roll_permille(DECISION_PERMILLE)):
             continue
-        yes = world.chance("yes", instance.name, item).hits(yes_permille)
-        if world.steward.decide(digest, address, yes=yes) and not yes:
-            world.ledger.forgo(item)
-            world.answer("denied")
+        yes = world.make_rng("yes", instance.name, item).roll_permille(APPROVAL_PERMILLE)
+        if world.steward.decide(digest, address, approve=yes) and not yes:
+            world.ledger.waive_message(item)
+            world.record_reaction("denied")
 
 
 def _is_halted(instance: Instance) -> bool:
@@ -118,18 +126,18 @@ def _is_halted(instance: Instance) -> bool:
     return any(problem.startswith("halted: ") for problem in problems)
 
 
-def _repair(world: World, instance: Instance) -> None:
-    if world.twins.get(instance.name) is not None:
-        world.stop_twin(instance.name)  # which repairs the first
+def _repair_instance(world: World, instance: Instance) -> None:
+    if world.clones.get(instance.name) is not None:
+        world.stop_clone(instance.name)  # which repairs the first
     else:
         world.repair(instance)
 
 
 def _needs_repair(world: World, instance: Instance) -> bool:
     """Whether a concern of its own home, or of a neighbour about it, asks for a repair."""
-    if instance.repairs >= repairs_max or not instance.honest:
+    if instance.repairs >= MAX_REPAIRS or not instance.honest:
         return False
-    own = _open_concerns(instance)
+    own = _list_open_notices(instance)
     if any(key.startswith(("claim:", "refused:")) for key in own):
         return any(
             world.instances[name].honest
@@ -139,9 +147,13 @@ def _needs_repair(world: World, instance: Instance) -> bool:
         )
     address, epoch = instance.identity.address, instance.home.state.epoch
     told = {f"frozen:{address}:{epoch}", f"returned:{address}"}
-    return any(told & {*_open_concerns(other)} for other in world.honest() if other is not instance)
+    return any(
+        told & {*_list_open_notices(other)}
+        for other in world.list_honest_members()
+        if other is not instance
+    )
 
 
-def _open_concerns(instance: Instance) -> list[str]:
+def _list_open_notices(instance: Instance) -> list[str]:
     rows = instance.home.db.read("SELECT key FROM concern WHERE resolved IS NULL ORDER BY key")
     return [row[0] for row in rows]

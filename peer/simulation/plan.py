@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import shlex
 
-from peer.simulation.chance import Chance
-from peer.simulation.faults import known
+from peer.simulation.chance import SeededRng
+from peer.simulation.faults import load_faults
 from peer.simulation.scenario import Scenario
 from protocol.records import record
 
 # They come only where a scenario names them: any weather is of drives, machines and people.
-OF_CARRIERS = ("false-relay", "receipt-from-abroad", "withheld-mail", "doubled-mail")
-ONLY_NAMED = ("unwell", "talkative", "lost-machine", *OF_CARRIERS)
+BRIDGE_FAULTS = ("false-relay", "receipt-from-abroad", "withheld-mail", "doubled-mail")
+OPT_IN_FAULTS = ("unwell", "talkative", "lost-machine", *BRIDGE_FAULTS)
 # As good as log-uniform, and without floating point, which machines round differently.
 RATES_PERMILLE = (1, 2, 3, 4, 6, 8, 11, 15, 20, 27, 36, 46, 60)
 
@@ -40,28 +40,28 @@ class Plan:
     messages: frozenset[str] | None = None
     names: tuple[str, ...] | None = None
 
-    def rounds(self) -> tuple[int, int]:
+    def count_rounds(self) -> tuple[int, int]:
         """Rounds in which faults may strike, and quiet ones after them."""
         ticks = self.scenario.ticks if self.ticks is None else self.ticks
         return ticks, self.scenario.quiet if self.quiet is None else self.quiet
 
-    def instances(self) -> tuple[str, ...]:
+    def list_peer_names(self) -> tuple[str, ...]:
         """The names of those who are there from the beginning; addresses in several clusters."""
         least, most = self.scenario.peers
         # The least of three draws: few peers find as much as many do, in less time.
-        chance = Chance(self.seed, "peers")
-        drawn = least + min(chance.below(most - least + 1) for _ in range(3))
+        chance = SeededRng(self.seed, "peers")
+        drawn = least + min(chance.randrange(most - least + 1) for _ in range(3))
         count = drawn if self.peers is None else self.peers
-        names = self.scenario.instances(count)
+        names = self.scenario.list_peer_names(count)
         if self.scenario.links:
             names = tuple(
                 f"{name}@{cluster}"
                 for cluster in self.scenario.clusters
-                for name in (*names, *self.scenario.bridges(cluster))
+                for name in (*names, *self.scenario.list_bridges(cluster))
             )
         return tuple(name for name in names if self.names is None or name in self.names)
 
-    def faults_in_force(self) -> dict[str, int]:
+    def get_fault_rates(self) -> dict[str, int]:
         """Rates in permille by fault, in sorted order.
 
         Where the scenario leaves it to the seed, each fault is on or off by a coin of its own, and
@@ -73,19 +73,25 @@ class Plan:
         if self.scenario.faults != "drawn":
             return dict(sorted(self.scenario.faults.items()))
         coins = {
-            name: Chance(self.seed, "faults", name) for name in known() if name not in ONLY_NAMED
+            name: SeededRng(self.seed, "faults", name)
+            for name in load_faults()
+            if name not in OPT_IN_FAULTS
         }
-        return {name: coin.pick(RATES_PERMILLE) for name, coin in coins.items() if coin.hits(500)}
+        return {
+            name: coin.choice(RATES_PERMILLE)
+            for name, coin in coins.items()
+            if coin.roll_permille(500)
+        }
 
-    def strikes(self, key: str) -> bool:
+    def allows_fault(self, key: str) -> bool:
         """Whether the strike of this key may strike."""
         return self.only is None or key in self.only
 
-    def writes(self, slot: str) -> bool:
+    def allows_messages(self, slot: str) -> bool:
         """Whether messages may be written in this slot."""
         return self.messages is None or slot in self.messages
 
-    def command(self) -> str:
+    def format_command(self) -> str:
         """What to type to run it again; what was left out by hand no option says."""
         words = ["peer simulate", shlex.quote(self.scenario.name), f"--seed {self.seed}"]
         words += [f"--peers {self.peers}"] if self.peers is not None else []

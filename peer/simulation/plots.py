@@ -6,18 +6,19 @@ import os
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from peer.core.version import how_to_install
-from peer.simulation.outcome import Outcome, Round
+from peer.core.version import format_install_command
+from peer.simulation.outcome import RunResult
+from peer.simulation.outcome import RoundStats
 from protocol.errors import UsageError
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-labels_max = 60
+MAX_LABELS = 60
 STATES = "alshd"  # alive, late, suspect, halted, dead: the worse, the darker
 
 # Heading → lines: what a line is called, and its value in a round.
-PANELS: dict[str, dict[str, Callable[[Round], float]]] = {
+PANELS: dict[str, dict[str, Callable[[RoundStats], float]]] = {
     "messages": {"promised": lambda r: r.promised, "on their way": lambda r: r.under_way},
     "calls a tick": {"": lambda r: r.calls / (r.ticks or 1)},
     "kB a tick": {
@@ -34,12 +35,12 @@ PANELS: dict[str, dict[str, Callable[[Round], float]]] = {
 }
 
 
-def check(path: str) -> None:
+def validate_plot_path(path: str) -> None:
     """UsageError where `draw` could not write there: said before a run that may take minutes."""
     try:
         from matplotlib.backend_bases import FigureCanvasBase
     except ImportError as error:
-        raise UsageError(f"plots need matplotlib: {how_to_install('plot')}") from error
+        raise UsageError(f"plots need matplotlib: {format_install_command('plot')}") from error
     kinds = FigureCanvasBase.get_supported_filetypes()
     if os.path.splitext(path)[1].removeprefix(".") not in kinds:
         raise UsageError(f"--plot {path}: end it in .{', .'.join(sorted(kinds))}")
@@ -47,7 +48,7 @@ def check(path: str) -> None:
         raise UsageError(f"--plot {path}: that is a folder, or its folder does not exist")
 
 
-def draw(outcome: Outcome, path: str) -> None:
+def plot_result(result: RunResult, path: str) -> None:
     """Write a picture of a run; the end of `path` says of which kind."""
     from matplotlib.figure import Figure
 
@@ -55,23 +56,23 @@ def draw(outcome: Outcome, path: str) -> None:
     axes: Sequence[Axes] = figure.subplots(
         len(PANELS) + 2, sharex=True, height_ratios=[3, 2] + [1.6] * len(PANELS)
     )
-    _strikes(axes[0], outcome)
-    _health(axes[1], outcome)
-    rounds = [one.number for one in outcome.rounds]
+    _plot_faults(axes[0], result)
+    _plot_liveness(axes[1], result)
+    rounds = [one.number for one in result.rounds]
     for panel, (heading, lines) in zip(axes[2:], PANELS.items(), strict=True):
         for label, value in lines.items():
-            panel.plot(rounds, [value(one) for one in outcome.rounds], label=label or heading)
+            panel.plot(rounds, [value(one) for one in result.rounds], label=label or heading)
         panel.set_ylabel(heading)
         panel.set_ylim(bottom=0)
         if len(lines) > 1:
             panel.legend(loc="best", frameon=False)
     for panel in axes:
-        panel.axvspan(outcome.ticks, outcome.ticks + outcome.quiet, color="0.94", zorder=0)
-    for violation in outcome.violations:
+        panel.axvspan(result.ticks, result.ticks + result.quiet, color="0.94", zorder=0)
+    for violation in result.violations:
         axes[0].axvline(violation.round, color="red")
-    verdict = "; ".join(one.checker for one in outcome.violations) or "every promise was kept"
-    figure.suptitle(f"{outcome.scenario}, seed {outcome.seed}: {verdict}", parse_math=False)
-    axes[-1].set_xlim(-0.5, outcome.ticks + outcome.quiet - 0.5)
+    verdict = "; ".join(one.checker for one in result.violations) or "every promise was kept"
+    figure.suptitle(f"{result.scenario}, seed {result.seed}: {verdict}", parse_math=False)
+    axes[-1].set_xlim(-0.5, result.ticks + result.quiet - 0.5)
     axes[-1].set_xlabel("round; no faults in the grey ones")
     try:
         figure.savefig(path)
@@ -79,30 +80,30 @@ def draw(outcome: Outcome, path: str) -> None:
         raise UsageError(f"--plot {path}: {error.strerror}; choose another") from error
 
 
-def _strikes(panel: Axes, outcome: Outcome) -> None:
+def _plot_faults(panel: Axes, result: RunResult) -> None:
     """A row for each fault, a mark for each strike, as long as it lasted."""
-    names = sorted({one.fault for one in outcome.strikes}, reverse=True)
-    for one in outcome.strikes:
-        lasted = ((one.until_ms or one.at_ms) - one.at_ms) / outcome.every_ms
+    names = sorted({one.fault for one in result.strikes}, reverse=True)
+    for one in result.strikes:
+        lasted = ((one.until_ms or one.at_ms) - one.at_ms) / result.every_ms
         row = names.index(one.fault)
         panel.plot([one.round, one.round + lasted], [row, row], marker="|", color="C3", lw=2)
     panel.set_yticks(range(len(names)), names, fontsize=7)
 
 
-def _health(panel: Axes, outcome: Outcome) -> None:
+def _plot_liveness(panel: Axes, result: RunResult) -> None:
     """For each peer and round the worst that anybody believes of it."""
 
-    def worst(one: Round, place: int) -> float:
+    def worst(one: RoundStats, place: int) -> float:
         seen = max(STATES.find(states[place]) for states in one.health.values())
         return seen if seen >= 0 else float("nan")  # nobody knows
 
-    places = range(len(outcome.names))
-    table: Any = [[worst(one, place) for one in outcome.rounds] for place in places]
-    if outcome.rounds:
+    places = range(len(result.names))
+    table: Any = [[worst(one, place) for one in result.rounds] for place in places]
+    if result.rounds:
         panel.imshow(
             table, aspect="auto", interpolation="nearest", cmap="YlOrRd", vmin=0, vmax=4, zorder=1,
-            extent=(-0.5, len(outcome.rounds) - 0.5, len(table) - 0.5, -0.5),
+            extent=(-0.5, len(result.rounds) - 0.5, len(table) - 0.5, -0.5),
         )  # fmt: skip
-    if len(places) <= labels_max:
-        panel.set_yticks(places, outcome.names, fontsize=7)
+    if len(places) <= MAX_LABELS:
+        panel.set_yticks(places, result.names, fontsize=7)
     panel.set_ylabel("peers (dead: red)")

@@ -11,131 +11,155 @@ from dataclasses import dataclass
 from io import StringIO
 
 from peer.core.context import Context
-from peer.simulation.faults.machines import killed
+from peer.simulation.faults.machines import make_kill_action
 from peer.simulation.instance import ENGINE, Instance
 from peer.simulation.world import World
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import queue, rights, team
 from peer.worker import loop, resting
-from peer.worker.attempt import Attempt, obstacle
-from peer.worker.choice import choose
-from peer.worker.outcome import Outcome
+from peer.worker.attempt import Attempt
+from peer.worker.attempt import find_work_blocker
+from peer.worker.choice import select_engine
+from peer.worker.outcome import AttemptOutcome
 from protocol.tasks import AGENT
 
 SQUAD = "dev"  # everybody who is there from the beginning
-looks = 3  # of a worker in a round
-rounds_max = 5  # that an agent needs
-for_one_permille, fails_permille, limit_permille, stops_permille = 250, 80, 60, 150
-look_tokens = 1_000  # that an agent uses up between two looks
-_steps_max = 20  # a look passes about as many
+POLLS_PER_ROUND = 3  # of a worker in a round
+MAX_TASK_ROUNDS = 5  # that an agent needs
+DIRECT_TASK_PERMILLE, FAILURE_PERMILLE, RATE_LIMIT_PERMILLE, CANCEL_PERMILLE = 250, 80, 60, 150
+TOKENS_PER_POLL = 1_000  # that an agent uses up between two looks
+_MAX_POLL_STEPS = 20  # a look passes about as many
 
 
 @dataclass(slots=True, eq=False)
-class Agent:
+class ScriptedAgent:
     """One at work. `grant`: "ID:ATTEMPT" as the task's keeper calls it; `over_ms`: by then done."""
 
     attempt: Attempt
-    grant: str
-    began_ms: int
-    over_ms: int
+    lease_id: str
+    started_ms: int
+    finish_ms: int
     session: int
     tokens: int = 0
 
 
-def want(world: World, who: Instance, to: list[str], text: str) -> None:
+def submit_task(world: World, instance: Instance, to: list[str], text: str) -> None:
     """One `peer do`, for the squad or for one of its members."""
-    for_one = world.chance("for one", text).hits(for_one_permille)
-    options = Options(on=to[0]) if for_one and to[0] in world.instances else Options(squad=SQUAD)
-    world.live(who, "do", lambda: _want(world, who.process(), text, options))
+    for_one = world.make_rng("for one", text).roll_permille(DIRECT_TASK_PERMILLE)
+    options = (
+        TaskOptions(on=to[0]) if for_one and to[0] in world.instances else TaskOptions(squad=SQUAD)
+    )
+    world.run_operation(
+        instance, "do", lambda: _submit_task(world, instance.get_context(), text, options)
+    )
 
 
-def _want(world: World, peer: Context, text: str, options: Options) -> None:
-    under_way = peer.home.tasks.with_others()
-    if under_way and not obstacle(peer) and world.chance("stops", text).hits(stops_permille):
-        queue.stop(peer, under_way[-1].id)
+def _submit_task(world: World, peer: Context, text: str, options: TaskOptions) -> None:
+    under_way = peer.home.tasks.list_dispatched()
+    if (
+        under_way
+        and not find_work_blocker(peer)
+        and world.make_rng("stops", text).roll_permille(CANCEL_PERMILLE)
+    ):
+        queue.cancel_task(peer, under_way[-1].id)
         world.totals["tasks_stopped"] += 1
     # Outside the squad an agent needs a yes, and the stewards here say no.
-    is_free = rights.squads_with(peer, peer.full(options.on or peer.name))
-    queue.add(peer, text, method=AGENT if is_free else "noop", options=options)
+    is_free = rights.list_shared_squads(peer, peer.full_address(options.on or peer.name))
+    queue.add_task(peer, text, method=AGENT if is_free else "noop", options=options)
     world.totals["tasks"] += 1
 
 
-def work(world: World, who: Instance, number: int, dies_permille: int) -> None:
+def poll_worker(world: World, instance: Instance, number: int, crash_permille: int) -> None:
     """A worker looks after its agents, gives tasks away and begins others; it may die at that."""
-    chance = world.chance("work", who.view.who, world.round, number)
-    who.look(world.beats)
+    chance = world.make_rng("work", instance.view.owner, world.round, number)
+    instance.snapshot_heartbeats(world.heartbeat_log)
     for checker in world.checkers:
-        checker.before(who, "work")
-    with who.unharmed():
-        if not world.quiet and chance.hits(dies_permille):
-            who.arm(1 + chance.below(_steps_max), killed(world, who.view, torn=False))
-        world.live(who, "work", lambda: _work(world, who))
+        checker.before_operation(instance, "work")
+    with instance.suspend_armed_actions():
+        if not world.quiet and chance.roll_permille(crash_permille):
+            instance.arm_action(
+                1 + chance.randrange(_MAX_POLL_STEPS),
+                make_kill_action(world, instance.view, torn=False),
+            )
+        world.run_operation(instance, "work", lambda: _poll_worker(world, instance))
     for checker in world.checkers:
-        checker.after(who, "work", 0)
-    who.look_away()
+        checker.after_operation(instance, "work", 0)
+    instance.release_snapshot()
 
 
-def _work(world: World, who: Instance) -> None:
-    peer = who.process()
-    for agent in who.agents[:]:
-        outcome = agent.attempt.over()
+def _poll_worker(world: World, instance: Instance) -> None:
+    peer = instance.get_context()
+    for agent in instance.agents[:]:
+        outcome = agent.attempt.check_interrupt()
         if outcome is None:
-            agent.tokens += look_tokens
+            agent.tokens += TOKENS_PER_POLL
             with peer.home.transaction(durable=False):
-                peer.home.tasks.heard(agent.session, None, agent.tokens, 0)
-        if outcome is None and world.now_ms >= agent.over_ms:
-            outcome = _outcome(world, peer, agent.grant)
+                peer.home.tasks.update_session(agent.session, None, agent.tokens, 0)
+        if outcome is None and world.now_ms >= agent.finish_ms:
+            outcome = _draw_outcome(world, peer, agent.lease_id)
         if outcome is not None:
-            who.agents.remove(agent)
-            _settle(peer, agent.attempt.task, outcome)
-    for one in peer.home.tasks.of_others():  # who took over a name is in no squad, and has to ask
-        if one.held:
+            instance.agents.remove(agent)
+            _finish_task(peer, agent.attempt.task, outcome)
+    for (
+        one
+    ) in peer.home.tasks.list_received():  # who took over a name is in no squad, and has to ask
+        if one.awaiting_approval:
             with peer.home.transaction():
-                peer.home.tasks.refuse(one.id, "a steward said no", peer.clock.wall_ms())
-    left = {one.n for one in peer.home.tasks.running()} - {one.attempt.task.n for one in who.agents}
+                peer.home.tasks.deny(one.id, "a steward said no", peer.clock.wall_ms())
+    left = {one.row_id for one in peer.home.tasks.list_running()} - {
+        one.attempt.task.row_id for one in instance.agents
+    }
     for n in sorted(left):
-        loop.take_over(peer, peer.home.tasks.of(n))
-    team.send_to(peer, team.hand_out(peer))
-    while not obstacle(peer) and len(who.agents) < peer.settings.work.slots:
-        queue.add_due(peer)
+        loop.recover_task(peer, peer.home.tasks.get_by_row_id(n))
+    team.flush_outbox(peer, team.dispatch_pending(peer))
+    while not find_work_blocker(peer) and len(instance.agents) < peer.settings.work.slots:
+        queue.enqueue_due_tasks(peer)
         with peer.home.transaction(durable=False):
-            task = peer.home.tasks.claim(len(who.agents), peer.clock.wall_ms())
+            task = peer.home.tasks.claim(len(instance.agents), peer.clock.wall_ms())
         if task is None:
             return
-        if rights.may_begin(peer, task):
-            _begin(world, who, peer, task)
+        if rights.authorize_start(peer, task):
+            _start_agent(world, instance, peer, task)
 
 
-def _begin(world: World, who: Instance, peer: Context, task: Task) -> None:
-    if task.method == AGENT and isinstance(nobody := choose(peer, task, "on"), Outcome):
-        _settle(peer, task, nobody)
+def _start_agent(world: World, instance: Instance, peer: Context, task: Task) -> None:
+    if task.method == AGENT and isinstance(
+        nobody := select_engine(peer, task, "on"), AttemptOutcome
+    ):
+        _finish_task(peer, task, nobody)
         return
-    chance, now = world.chance("agent", who.name, task.id, task.attempt), world.now_ms
-    over_ms = now + chance.below(rounds_max * 1_000) * chance.below(world.every_ms) // 1_000
+    chance, now = world.make_rng("agent", instance.name, task.id, task.attempt), world.now_ms
+    over_ms = (
+        now + chance.randrange(MAX_TASK_ROUNDS * 1_000) * chance.randrange(world.every_ms) // 1_000
+    )
     with peer.home.transaction():
-        session = peer.home.tasks.begin(task, ENGINE, "", None, peer.clock.wall_ms())
+        session = peer.home.tasks.start_session(task, ENGINE, "", None, peer.clock.wall_ms())
     attempt = Attempt(peer, task, None, StringIO())
-    who.agents.append(Agent(attempt, task.grant, now, over_ms, session))
+    instance.agents.append(ScriptedAgent(attempt, task.lease_id, now, over_ms, session))
 
 
-def _outcome(world: World, peer: Context, grant: str) -> Outcome:
-    if world.chance("fails", grant, peer.name).hits(fails_permille):
-        return Outcome(fault="it failed")
-    if not world.quiet and world.chance("limit", grant, world.round).hits(limit_permille):
+def _draw_outcome(world: World, peer: Context, lease_id: str) -> AttemptOutcome:
+    if world.make_rng("fails", lease_id, peer.name).roll_permille(FAILURE_PERMILLE):
+        return AttemptOutcome(error="it failed")
+    if not world.quiet and world.make_rng("limit", lease_id, world.round).roll_permille(
+        RATE_LIMIT_PERMILLE
+    ):
         now = peer.clock.wall_ms()
-        resting.rest(peer, ENGINE, "usage limit", now + rounds_max * world.every_ms, "")
+        resting.start_cooldown(
+            peer, ENGINE, "usage limit", now + MAX_TASK_ROUNDS * world.every_ms, ""
+        )
         world.totals["agents_at_limit"] += 1
-        return Outcome(fault="usage limit", rest_ms=now)
-    return Outcome(result=result_of(grant, peer.address))
+        return AttemptOutcome(error="usage limit", retry_at_ms=now)
+    return AttemptOutcome(result=format_result(lease_id, peer.address))
 
 
-def _settle(peer: Context, task: Task, outcome: Outcome) -> None:
-    loop.settle(peer, task, outcome)
+def _finish_task(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
+    loop.commit_outcome(peer, task, outcome)
     if task.options.keeper:
-        team.send_to(peer, [task.options.keeper])
+        team.flush_outbox(peer, [task.options.keeper])
 
 
-def result_of(grant: str, worker: str) -> str:
+def format_result(lease_id: str, worker: str) -> str:
     """What an agent hands in."""
-    return f"{grant} by {worker}"
+    return f"{lease_id} by {worker}"

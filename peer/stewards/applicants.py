@@ -6,19 +6,19 @@ person compares with what the owner says, and of a crowd of them only the first 
 
 from __future__ import annotations
 
-from peer.stewards.words import key_fingerprint
+from peer.stewards.words import format_key_fingerprint
 from peer.storage.paths import Identity
 from protocol import canonical, limits
 from protocol.errors import MissingError, RuleError
 from protocol.governance.documents import Roster
 from protocol.names import check_name
 from protocol.records import record
-from protocol.self_signed import open_card
+from protocol.self_signed import verify_card
 from registry import layout
 from registry.share import Share
 
-names_max = 5_000
-applicants_max = 50
+MAX_SCANNED_NAMES = 5_000
+MAX_APPLICANTS = 50
 
 
 @record
@@ -37,36 +37,40 @@ class Applicant:
         return f"peer admit {self.name}{more} --fingerprint {self.fingerprint}"
 
 
-def applicants(share: Share, identity: Identity, roster: Roster) -> list[Applicant]:
+def list_applicants(share: Share, identity: Identity, roster: Roster) -> list[Applicant]:
     """By name; ShareError where the folder cannot be read."""
     known = {member.name: {key.key for key in member.keys} for member in roster.members}
     try:
-        names = [name for name in share.names(layout.PEERS, names_max) if _is_name(name)]
+        names = [
+            name
+            for name in share.list_names(layout.PEERS, MAX_SCANNED_NAMES)
+            if _is_valid_name(name)
+        ]
     except MissingError:
         return []
-    cards = share.read_many([layout.card(name) for name in names], limits.document_bytes_max)
+    cards = share.read_many([layout.card_path(name) for name in names], limits.document_bytes_max)
     found: list[Applicant] = []
     for name, data in zip(names, cards, strict=True):
-        if not isinstance(data, bytes) or _key(data) in known.get(name, ()):
+        if not isinstance(data, bytes) or _read_unverified_key(data) in known.get(name, ()):
             continue
         try:
-            card = open_card(data, identity.network, name, identity.cluster)
+            card = verify_card(data, identity.network, name, identity.cluster)
         except RuleError:
             continue  # nobody who could be admitted
-        found.append(Applicant(name, key_fingerprint(card.key), name in known, card.at))
-        if len(found) == applicants_max:
+        found.append(Applicant(name, format_key_fingerprint(card.key), name in known, card.at))
+        if len(found) == MAX_APPLICANTS:
             break
     return found
 
 
-def _is_name(name: str) -> bool:
+def _is_valid_name(name: str) -> bool:
     try:
         return bool(check_name(name))
     except RuleError:
         return False
 
 
-def _key(data: bytes) -> object:
+def _read_unverified_key(data: bytes) -> object:
     try:
         return canonical.decode(data)["signed"]["key"]
     except (RuleError, KeyError, TypeError):

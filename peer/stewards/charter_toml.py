@@ -17,21 +17,25 @@ from dataclasses import asdict, fields
 from typing import Annotated, Any, Final
 
 from peer.core.validation import UNITS_MS
-from peer.stewards.words import span
+from peer.stewards.words import format_exact_duration
 from protocol import limits, wire
 from protocol.errors import RuleError, UsageError
-from protocol.governance.documents import Budget, Charter, Goal, Rule, Votable
+from protocol.governance.documents import Budget
+from protocol.governance.documents import Charter
+from protocol.governance.documents import Goal
+from protocol.governance.documents import Rule
+from protocol.governance.documents import VotableKey
 from protocol.governance.in_force import STRICTNESS
 from protocol.records import record
 from protocol.wire import AtMost, Count, Line, Scope
 
-STATES: Final = ("active", "retired")
+GOAL_STATES: Final = ("active", "retired")
 _RULE: Final = "AUTH-1"
 _MISSING: Final = object()
 
 
 @record(kw_only=True)
-class Draft:
+class CharterDraft:
     """What a person wrote. `scope` None: the file does not say; `replaces`: the version it changes.
 
     None as `replaces` is whatever is the newest; 0 is none yet.
@@ -43,10 +47,10 @@ class Draft:
     goals: Annotated[tuple[Goal, ...], AtMost(limits.goals_max)] = ()
     policy: Annotated[tuple[Rule, ...], AtMost(limits.rules_max)] = ()
     budgets: Annotated[tuple[Budget, ...], AtMost(limits.rules_max)] = ()
-    votable: Annotated[tuple[Votable, ...], AtMost(limits.rules_max)] = ()
+    votable: Annotated[tuple[VotableKey, ...], AtMost(limits.rules_max)] = ()
 
     @property
-    def parts(self) -> dict[str, Any]:
+    def sections(self) -> dict[str, Any]:
         """The members of a charter that it says."""
         names = ("goals", "values", "policy", "budgets", "votable")
         return {name: getattr(self, name) for name in names}
@@ -54,13 +58,13 @@ class Draft:
 
 # ------------------------------------------------------------------------------------ writing
 
-_HEAD = """\
+_FILE_HEADER = """\
 # The charter: what the network is for, and what agents may do. Change it, then
 #   peer charter diff FILE    says in plain words what would change
 #   peer charter sign FILE    signs it, with a steward's key
 # A missing table says nothing: what no rule forbids is free.
 """
-_ABOUT = {
+_SECTION_COMMENTS = {
     "values": "Why: one line each.",
     "goals": "What is wanted. Agents name a goal by its id, so keep ids as they are; what is over\n"
     '# has state = "retired", and may say because = "…".',
@@ -82,62 +86,64 @@ _EXAMPLES: Final[dict[str, dict[str, Any]]] = {
 }
 
 
-def render(charter: Charter) -> str:
+def render_charter(charter: Charter) -> str:
     """A draft that says what a charter says."""
     blocks = [
-        _HEAD,
-        f"scope = {_quoted(charter.scope)}\n"
+        _FILE_HEADER,
+        f"scope = {_quote_string(charter.scope)}\n"
         f"replaces = {charter.version}  # the version that this was made from\n",
-        _about("values") + _array("values", charter.values),
-        _tables("goals", [_said(goal) for goal in charter.goals]),
-        _tables("policy", [_said(rule) for rule in charter.policy]),
-        _tables("budgets", [_budget(budget) for budget in charter.budgets]),
-        _tables("votable", [_said(votable) for votable in charter.votable]),
+        _render_comment("values") + _render_array("values", charter.values),
+        _render_tables("goals", [_to_table(goal) for goal in charter.goals]),
+        _render_tables("policy", [_to_table(rule) for rule in charter.policy]),
+        _render_tables("budgets", [_budget_to_table(budget) for budget in charter.budgets]),
+        _render_tables("votable", [_to_table(votable) for votable in charter.votable]),
     ]
     return "\n".join(blocks)
 
 
-def _about(name: str) -> str:
-    return f"# {_ABOUT[name]}\n"
+def _render_comment(name: str) -> str:
+    return f"# {_SECTION_COMMENTS[name]}\n"
 
 
-def _array(name: str, texts: tuple[str, ...]) -> str:
+def _render_array(name: str, texts: tuple[str, ...]) -> str:
     if not texts:
         return f"{name} = []\n"
-    return f"{name} = [\n" + "".join(f"    {_quoted(text)},\n" for text in texts) + "]\n"
+    return f"{name} = [\n" + "".join(f"    {_quote_string(text)},\n" for text in texts) + "]\n"
 
 
-def _said(part: Goal | Rule | Votable) -> dict[str, Any]:
+def _to_table(part: Goal | Rule | VotableKey) -> dict[str, Any]:
     return {name: value for name, value in asdict(part).items() if value is not None}
 
 
-def _budget(budget: Budget) -> dict[str, Any]:
-    return {"what": budget.what, "amount": budget.amount, "per": span(budget.ms)}
+def _budget_to_table(budget: Budget) -> dict[str, Any]:
+    return {"what": budget.what, "amount": budget.amount, "per": format_exact_duration(budget.ms)}
 
 
-def _tables(name: str, rows: list[dict[str, Any]]) -> str:
+def _render_tables(name: str, rows: list[dict[str, Any]]) -> str:
     if not rows:
-        return _about(name) + "".join(f"# {line}\n" for line in _table(name, _EXAMPLES[name]))
-    return _about(name) + "\n".join(
-        "".join(f"{line}\n" for line in _table(name, row)) for row in rows
+        return _render_comment(name) + "".join(
+            f"# {line}\n" for line in _render_table(name, _EXAMPLES[name])
+        )
+    return _render_comment(name) + "\n".join(
+        "".join(f"{line}\n" for line in _render_table(name, row)) for row in rows
     )
 
 
-def _table(name: str, row: dict[str, Any]) -> Iterator[str]:
+def _render_table(name: str, row: dict[str, Any]) -> Iterator[str]:
     yield f"[[{name}]]"
-    yield from (f"{key} = {_value(value)}" for key, value in row.items())
+    yield from (f"{key} = {_render_value(value)}" for key, value in row.items())
 
 
-def _value(value: str | int) -> str:
-    return str(value) if isinstance(value, int) else _quoted(value)
+def _render_value(value: str | int) -> str:
+    return str(value) if isinstance(value, int) else _quote_string(value)
 
 
-def _quoted(text: str) -> str:
+def _quote_string(text: str) -> str:
     """A basic string of TOML, in which everything that cannot be seen is an escape."""
-    return '"' + "".join(map(_escaped, text)) + '"'
+    return '"' + "".join(map(_escape_char, text)) + '"'
 
 
-def _escaped(char: str) -> str:
+def _escape_char(char: str) -> str:
     if char in '"\\':
         return "\\" + char
     if char == "\n":
@@ -149,14 +155,14 @@ def _escaped(char: str) -> str:
 
 # ------------------------------------------------------------------------------------ reading
 
-_TABLES: Final = {"goals": Goal, "policy": Rule, "budgets": Budget, "votable": Votable}
+_TABLES: Final = {"goals": Goal, "policy": Rule, "budgets": Budget, "votable": VotableKey}
 _WORD: Final = (
     "a word of a-z, 0-9 and . _ / - that begins with a letter or digit, at most"
     f" {limits.word_chars_max} long"
 )
 _LINE: Final = f"one line of at most {limits.line_chars_max} characters"
 # What would be right, by the name of a member.
-_RIGHT: Final = {
+_EXPECTED_VALUES: Final = {
     **dict.fromkeys(("id", "what", "key"), _WORD),
     **dict.fromkeys(("effect", "kind"), f"* or {_WORD}"),
     "because": _LINE,
@@ -164,7 +170,7 @@ _RIGHT: Final = {
     **dict.fromkeys(("amount", "replaces"), "a whole number from 0 on"),
     "roster": "a whole number from 1 on",
     "text": f"a text of at most {limits.text_chars_max} characters",
-    "state": f"one of {', '.join(STATES)}",
+    "state": f"one of {', '.join(GOAL_STATES)}",
     "verdict": f"one of {', '.join(STRICTNESS)}",
     "per": 'a time such as "30m", "1h" or "7d"',
     "cluster": "the address of a cluster, such as lab.eu",
@@ -177,80 +183,84 @@ _RIGHT: Final = {
 }
 
 
-def read(text: str) -> Draft:
+def parse_draft(text: str) -> CharterDraft:
     """What a draft says; UsageError, with the line or the key, where it cannot be understood."""
     if len(text) > limits.steward_bytes_max:
         raise UsageError(f"it is longer than {limits.steward_bytes_max} characters")
     try:
         text.encode()
         value = tomllib.loads(text)
-        said = json.dumps(_prepared(value), default=lambda _: {})  # a date is never right
+        said = json.dumps(_to_wire_fields(value), default=lambda _: {})  # a date is never right
     except RecursionError as error:
         raise UsageError("it is no TOML that anybody would write: nested too deep") from error
     except ValueError as error:
-        raise UsageError(f"it is no TOML: {_printable(str(error))}") from error
+        raise UsageError(f"it is no TOML: {_sanitize_excerpt(str(error))}") from error
     try:
-        draft = wire.validate(Draft, said.encode(), _RULE)
+        draft = wire.validate(CharterDraft, said.encode(), _RULE)
     except RuleError as error:
-        raise _explained(json.loads(said), error) from error
-    fault = Charter(network="", version=1, at=0, **draft.parts).fault()
+        raise _explain_validation_error(json.loads(said), error) from error
+    fault = Charter(network="", version=1, at=0, **draft.sections).find_inconsistency()
     if fault is not None:
         raise UsageError(fault)
     return draft
 
 
-def _prepared(value: Mapping[str, Any]) -> dict[str, Any]:
+def _to_wire_fields(value: Mapping[str, Any]) -> dict[str, Any]:
     """As the protocol writes it; UsageError for what this version does not know."""
-    _check_keys("", value, [field.name for field in fields(Draft)])
+    _check_keys("", value, [field.name for field in fields(CharterDraft)])
     found = dict(value)
     for name, form in _TABLES.items():
         rows, known = value.get(name), [field.name for field in fields(form)]
         if isinstance(rows, list):
             found[name] = [
-                _row(f"{name}, entry {n}: ", row, known) for n, row in enumerate(rows, 1)
+                _convert_table(f"{name}, entry {n}: ", row, known) for n, row in enumerate(rows, 1)
             ]
     return found
 
 
-def _row(where: str, row: Any, known: list[str]) -> Any:
+def _convert_table(location: str, row: Any, allowed_keys: list[str]) -> Any:
     if not isinstance(row, dict):
         return row
-    _check_keys(where, row, ["per" if name == "ms" else name for name in known])
-    for key, words in (("state", STATES), ("verdict", STRICTNESS)):
+    _check_keys(location, row, ["per" if name == "ms" else name for name in allowed_keys])
+    for key, words in (("state", GOAL_STATES), ("verdict", STRICTNESS)):
         if key in row and row[key] not in words:
-            raise _wrong(where, key, row[key])
+            raise _make_value_error(location, key, row[key])
     if "per" not in row:
         return row
     per = re.fullmatch(r"([0-9]{1,16})(ms|s|m|h|d)", str(row["per"]))
     if per is None or not int(per[1]):
-        raise _wrong(where, "per", row["per"])
+        raise _make_value_error(location, "per", row["per"])
     return {**row, "ms": int(per[1]) * UNITS_MS[per[2]]}
 
 
-def _check_keys(where: str, row: Mapping[str, Any], known: list[str]) -> None:
+def _check_keys(location: str, row: Mapping[str, Any], allowed_keys: list[str]) -> None:
     for key in row:
-        if key not in known:
-            raise UsageError(f"{where}`{_printable(key)}` is none of {', '.join(known)}")
+        if key not in allowed_keys:
+            raise UsageError(
+                f"{location}`{_sanitize_excerpt(key)}` is none of {', '.join(allowed_keys)}"
+            )
 
 
-def _explained(value: Any, error: RuleError) -> UsageError:
+def _explain_validation_error(value: Any, error: RuleError) -> UsageError:
     """What the protocol refuses, with its place in the file, and what would be right there."""
     place = error.reason.partition(": ")[0].split(".")
     if error.rule != _RULE or place[0] not in value:
-        return UsageError(_printable(error.reason))
+        return UsageError(_sanitize_excerpt(error.reason))
     where = f"{place[0]}, entry {int(place[1]) + 1}: " if len(place) > 1 else ""
     for step in place:
         value = value[int(step)] if isinstance(value, list) else value.get(step, _MISSING)
     key = "per" if place[-1] == "ms" else place[-1]
-    return _wrong(where, key if key in _RIGHT else place[0], value)
+    return _make_value_error(where, key if key in _EXPECTED_VALUES else place[0], value)
 
 
-def _wrong(where: str, key: str, value: Any) -> UsageError:
+def _make_value_error(location: str, key: str, value: Any) -> UsageError:
     if value is _MISSING:
-        return UsageError(f"{where}`{key}` is missing")
-    return UsageError(f"{where}`{key}` is {_printable(repr(value))}; it is {_RIGHT[key]}")
+        return UsageError(f"{location}`{key}` is missing")
+    return UsageError(
+        f"{location}`{key}` is {_sanitize_excerpt(repr(value))}; it is {_EXPECTED_VALUES[key]}"
+    )
 
 
-def _printable(text: str) -> str:
+def _sanitize_excerpt(text: str) -> str:
     short = text if len(text) <= 120 else f"{text[:120]}…"
     return "".join(char if char.isprintable() else f"<{ord(char):02x}>" for char in short)

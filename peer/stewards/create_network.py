@@ -11,44 +11,42 @@ from peer.core import keys
 from peer.core.clock import Clock, Entropy
 from peer.core.share import create_share, fetch_marker, open_share
 from peer.governance.verify import open_marker
-from peer.stewards.signed_documents import DocumentFolder, SignedDocuments
-from peer.storage.filesystem import check_home
-from peer.storage.paths import (
-    Identity,
-    directory,
-    full_path,
-    is_stream,
-    make_private_folder,
-    save_identity,
-)
+from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.signed_documents import DocumentArchive
+from peer.storage.filesystem import check_home_location
+from peer.storage.paths import Identity
+from peer.storage.paths import get_identity_dir
+from peer.storage.paths import normalize_share_path
+from peer.storage.paths import is_nats_url
+from peer.storage.paths import make_private_folder
+from peer.storage.paths import save_identity
 from protocol import limits, names
-from protocol.encryption import opener_of
+from protocol.encryption import derive_decryption_key
 from protocol.errors import HumanNeededError, MissingError, RuleError, ShareError, UsageError
 from protocol.governance import authority
-from protocol.governance.authority import form_marker
-from protocol.governance.documents import (
-    ROSTER,
-    STEWARD,
-    Charter,
-    Member,
-    MemberKey,
-    Role,
-    Root,
-    Roster,
-    Steward,
-)
-from protocol.governance.trust import ROLES, trust_of
+from protocol.governance.authority import build_marker
+from protocol.governance.documents import ROSTER
+from protocol.governance.documents import STEWARD_ROLE
+from protocol.governance.documents import Charter
+from protocol.governance.documents import Member
+from protocol.governance.documents import MemberKey
+from protocol.governance.documents import Role
+from protocol.governance.documents import Root
+from protocol.governance.documents import Roster
+from protocol.governance.documents import Steward
+from protocol.governance.trust import ROLES
+from protocol.governance.trust import build_root_trust
 from protocol.records import record
 from protocol.signing import Signer
 from registry import layout, steward_documents
 from registry.share import Share
 
 if TYPE_CHECKING:
-    from peer.stewards.signing import Signing
+    from peer.stewards.signing import SigningSession
 
 
 @record
-class Founded:
+class CreatedNetwork:
     """A new network; `network` is the full id, 64 hex digits."""
 
     network: str
@@ -67,25 +65,25 @@ def create_network(
     entropy: Entropy,
     seed: bytes | None = None,
     *,
-    mailbox: bytes | None = None,
-) -> Founded:
+    mailbox_seed: bytes | None = None,
+) -> CreatedNetwork:
     """Make a folder a network whose only steward's key lies in this home.
 
     `mailbox`: the seed of another key, an agent's, for a peer of the steward's name, which is a
-    member from the beginning and still has to join (`peer.membership.join.found`).
+    member from the beginning and still has to join (`peer.membership.join.create_network_with_mailbox`).
 
     Raises UsageError for bad names, or where the folder already holds something, MissingError
     where it would lie in none.
     """
     _check_names(cluster, steward)
-    path, share = _new_share(home, share_path, steward, entropy)
-    seed = seed or entropy.draw(limits.seed_bytes)
+    path, share = _create_empty_share(home, share_path, steward, entropy)
+    seed = seed or entropy.random_bytes(limits.seed_bytes)
     signer = Signer(seed)
     now = clock.wall_ms()
-    first = authority.sign_document(first_root(steward, signer, now), "", signer)
-    network = authority.open_root(first).digest
+    first = authority.sign_document(build_first_root(steward, signer, now), "", signer)
+    network = authority.verify_first_root(first).digest
     identity = Identity(name=steward, cluster=cluster, network=network, share=path, key=signer.key)
-    folder = directory(home, "stewards", identity.address, network)
+    folder = get_identity_dir(home, "stewards", identity.address, network)
     make_private_folder(folder)
     if passphrase is None:
         keys.store_key(folder, seed)
@@ -93,14 +91,16 @@ def create_network(
         keys.store_encrypted_key(folder, seed, passphrase, entropy)
     save_identity(home, "stewards", identity)
     members: tuple[Member, ...] = ()
-    if mailbox is not None:
-        _keep_key(home, identity.address, network, mailbox)
-        members = (_mailbox(steward, Signer(mailbox)),)
-    lay_out(share, DocumentFolder(folder), cluster, first, signer, now, members)
-    return Founded(network, cluster, steward, folder)
+    if mailbox_seed is not None:
+        _store_peer_key(home, identity.address, network, mailbox_seed)
+        members = (_make_mailbox_member(steward, Signer(mailbox_seed)),)
+    initialize_share(share, FolderArchive(folder), cluster, first, signer, now, members)
+    return CreatedNetwork(network, cluster, steward, folder)
 
 
-def create_cluster(signing: Signing, share_path: str, cluster: str, mailbox: bytes) -> None:
+def create_cluster(
+    signing: SigningSession, share_path: str, cluster: str, mailbox_seed: bytes
+) -> None:
     """Make a folder the shared folder of one more cluster, under the root of the steward who signs.
 
     Its members' list goes to the steward's own shared folder, too, so that nobody founds it again.
@@ -109,48 +109,48 @@ def create_cluster(signing: Signing, share_path: str, cluster: str, mailbox: byt
     """
     steward, network = signing.identity.name, signing.identity.network
     _check_names(cluster, steward)
-    known, now = signing.known(), signing.clock.wall_ms()
-    if known.newest(ROSTER, cluster) is not None:
+    known, now = signing.load_catalog(), signing.clock.wall_ms()
+    if known.get_effective(ROSTER, cluster) is not None:
         raise UsageError(
             f"there is a cluster {cluster} under this root already; choose another name"
         )
-    members = (_mailbox(steward, Signer(mailbox)),)
+    members = (_make_mailbox_member(steward, Signer(mailbox_seed)),)
     body = Roster(network=network, cluster=cluster, version=1, at=now, members=members)
-    signing.tell(body, known)
-    parts = signing.parts(body, known.trust, [signing.unlock()])
+    signing.preview(body, known)
+    parts = signing.sign_parts(body, known.trust, [signing.unlock()])
     try:
-        roster = authority.open_document(parts[0].data, known.trust)
+        roster = authority.verify_document(parts[0].data, known.trust)
     except RuleError as error:
         raise HumanNeededError(
             f"{steward} cannot found {cluster} alone ({error.reason}); with the others, delegate it"
             " first: `peer steward delegate --help`"
         ) from error
-    _, share = _new_share(signing.home, share_path, steward, signing.entropy)
-    _keep_key(signing.home, f"{steward}@{cluster}", network, mailbox)
-    steward_documents.make_folders(share)
-    steward_documents.place_document(share, roster)
-    steward_documents.place_missing(share, known.binding(cluster))
-    share.place(layout.MARKER, form_marker(cluster, known.documents[network].data))
-    signing.put(parts, known, known.trust)
+    _, share = _create_empty_share(signing.home, share_path, steward, signing.entropy)
+    _store_peer_key(signing.home, f"{steward}@{cluster}", network, mailbox_seed)
+    steward_documents.create_network_folders(share)
+    steward_documents.publish_document(share, roster)
+    steward_documents.publish_missing_documents(share, known.iter_cluster_documents(cluster))
+    share.write(layout.MARKER, build_marker(cluster, known.documents[network].data))
+    signing.publish(parts, known, known.trust)
 
 
-def copy_network(signing: Signing, path: str) -> None:
+def prepare_new_location(signing: SigningSession, path: str) -> None:
     """Make a folder ready to become the shared folder of the steward's cluster.
 
     It may have been that before. UsageError where it holds anything else.
     """
-    me, known = signing.identity, signing.known()
+    me, known = signing.identity, signing.load_catalog()
     share = open_share(path, me.name, signing.entropy)
     try:
         open_marker(steward_documents.fetch_marker(share), me.network, me.cluster)
     except ShareError:
         if _has_marker(path):
             raise UsageError(f"{path} belongs to another team; name a new folder") from None
-        _, share = _new_share(signing.home, path, me.name, signing.entropy)
+        _, share = _create_empty_share(signing.home, path, me.name, signing.entropy)
         # First, so that what an interrupted command left is known to be ours.
-        share.place(layout.MARKER, form_marker(me.cluster, known.documents[me.network].data))
-    steward_documents.make_folders(share)
-    steward_documents.place_missing(share, known.binding(me.cluster))
+        share.write(layout.MARKER, build_marker(me.cluster, known.documents[me.network].data))
+    steward_documents.create_network_folders(share)
+    steward_documents.publish_missing_documents(share, known.iter_cluster_documents(me.cluster))
 
 
 def _check_names(cluster: str, steward: str) -> None:
@@ -161,36 +161,38 @@ def _check_names(cluster: str, steward: str) -> None:
         raise UsageError(f"{error.reason}; choose another name") from error
 
 
-def _new_share(home: str, share_path: str, steward: str, entropy: Entropy) -> tuple[str, Share]:
+def _create_empty_share(
+    home: str, share_path: str, steward: str, entropy: Entropy
+) -> tuple[str, Share]:
     """An empty folder that can become the shared folder of a cluster; UsageError, MissingError."""
-    path = full_path(share_path)
-    check_home(home, path)
-    if not is_stream(path) and not os.path.isdir(above := os.path.dirname(path)):
+    path = normalize_share_path(share_path)
+    check_home_location(home, path)
+    if not is_nats_url(path) and not os.path.isdir(above := os.path.dirname(path)):
         raise MissingError(
             f"there is no folder {above}, in which {os.path.basename(path)} would lie; make it, or"
             " mount the drive that belongs there"
         )
     share = create_share(path, steward, entropy)
-    if share.names("", 1):
-        check_new(path)
-        new = f"{path}-2" if is_stream(path) else f"{path}/soma_network"
+    if share.list_names("", 1):
+        check_not_a_network(path)
+        new = f"{path}-2" if is_nats_url(path) else f"{path}/soma_network"
         raise UsageError(f"{path} is not empty; name a new folder, for instance {new}")
     return path, share
 
 
-def _mailbox(steward: str, agent: Signer) -> Member:
-    key = MemberKey(key=agent.key, encryption=opener_of(agent).key)
-    return Member(name=steward, keys=(key,), roles=(STEWARD,))
+def _make_mailbox_member(steward: str, agent: Signer) -> Member:
+    key = MemberKey(key=agent.key, encryption=derive_decryption_key(agent).key)
+    return Member(name=steward, keys=(key,), roles=(STEWARD_ROLE,))
 
 
-def _keep_key(home: str, address: str, network: str, seed: bytes) -> None:
+def _store_peer_key(home: str, address: str, network: str, seed: bytes) -> None:
     """Keep the key of a peer that has yet to join."""
-    folder = directory(home, "peers", address, network)
+    folder = get_identity_dir(home, "peers", address, network)
     make_private_folder(folder)
     keys.store_key(folder, seed)
 
 
-def check_new(path: str) -> None:
+def check_not_a_network(path: str) -> None:
     """UsageError, with how to join, where a folder is a network already."""
     if _has_marker(path):
         raise UsageError(
@@ -201,38 +203,42 @@ def check_new(path: str) -> None:
 
 
 def _has_marker(path: str) -> bool:
-    if not is_stream(path):
+    if not is_nats_url(path):
         return os.path.exists(os.path.join(path, layout.MARKER))
     with suppress(ShareError):  # where the stream is still to be made
         return bool(fetch_marker(path))
     return False
 
 
-def first_root(steward: str, signer: Signer, at: int) -> Root:
+def build_first_root(steward: str, signer: Signer, now_ms: int) -> Root:
     """Root version 1: one steward whose key has every role."""
     return Root(
         version=1,
-        at=at,
+        at=now_ms,
         stewards=(Steward(name=steward, key=signer.key),),
         roles=tuple(Role(role=role, keys=(signer.key,)) for role in ROLES),
     )
 
 
-def lay_out(
-    share: Share, archive: SignedDocuments, cluster: str, first: bytes, signer: Signer, at: int,
+def initialize_share(
+    share: Share, archive: DocumentArchive, cluster: str, signed_root: bytes, signer: Signer, now_ms: int,
     members: tuple[Member, ...] = (),
 ) -> None:  # fmt: skip
     """Make an empty share the network whose signed first root this is; the marker comes last."""
-    root = authority.open_root(first)
+    root = authority.verify_first_root(signed_root)
     assert isinstance(root.body, Root)
-    steward_documents.make_folders(share)
+    steward_documents.create_network_folders(share)
     bodies = (
-        Charter(network=root.digest, version=1, at=at),
-        Roster(network=root.digest, cluster=cluster, version=1, at=at, members=members),
+        Charter(network=root.digest, version=1, at=now_ms),
+        Roster(network=root.digest, cluster=cluster, version=1, at=now_ms, members=members),
     )
-    encrypted = [first] + [authority.sign_document(body, root.digest, signer) for body in bodies]
+    encrypted = [signed_root] + [
+        authority.sign_document(body, root.digest, signer) for body in bodies
+    ]
     for data in encrypted:
-        document = authority.open_document(data, trust_of(root.digest, root.body, root.digest))
-        archive.keep(document)
-        steward_documents.place_document(share, document)
-    share.place(layout.MARKER, form_marker(cluster, first))
+        document = authority.verify_document(
+            data, build_root_trust(root.digest, root.body, root.digest)
+        )
+        archive.store(document)
+        steward_documents.publish_document(share, document)
+    share.write(layout.MARKER, build_marker(cluster, signed_root))

@@ -13,16 +13,20 @@ from typing import NamedTuple
 
 from protocol import canonical
 from protocol.errors import RuleError, ShareError, ShareUnavailableError
-from protocol.governance.authority import StewardDocument, open_document
+from protocol.governance.authority import StewardDocument
+from protocol.governance.authority import verify_document
 from protocol.governance.documents import ORDER
-from protocol.governance.in_force import CHANGES_TRUST, Held
-from protocol.governance.trust import FORMS, STOPS, Trust
+from protocol.governance.in_force import TRUST_DOCUMENT_TYPES
+from protocol.governance.in_force import StoredDocument
+from protocol.governance.trust import BODY_TYPES
+from protocol.governance.trust import STOP_ACTIONS
+from protocol.governance.trust import Trust
 
 # Opened documents take about six times their bytes.
-held_bytes_max = 8 * 1024 * 1024
-opened_bytes_max = 4 * 1024 * 1024
+MAX_CACHED_BYTES = 8 * 1024 * 1024
+MAX_PARSED_BYTES = 4 * 1024 * 1024
 
-Again = Callable[[], bytes]
+Reloader = Callable[[], bytes]
 
 
 class CachedFile(NamedTuple):
@@ -35,41 +39,41 @@ class CachedFile(NamedTuple):
     rank: int
     version: int
     digest: str
-    stops: bool
+    is_halt: bool
     size: int
 
     @property
-    def trusts(self) -> bool:
+    def changes_trust(self) -> bool:
         """Whether it would change who may sign."""
-        return self.rank < len(CHANGES_TRUST)
+        return self.rank < len(TRUST_DOCUMENT_TYPES)
 
 
 class DocumentCache:
     """The bytes of files, each once."""
 
     def __init__(self) -> None:
-        self._held: dict[bytes, bytes] = {}
-        self._again: dict[bytes, Again] = {}
+        self._contents: dict[bytes, bytes] = {}
+        self._reloaders: dict[bytes, Reloader] = {}
         self._size = 0
 
-    def add(self, data: bytes, again: Again | None = None) -> CachedFile | None:
+    def add(self, data: bytes, reload: Reloader | None = None) -> CachedFile | None:
         """Take in a file; None where it is of no known type. `again` reads it another time."""
-        file = _claims(data)
-        if file is None or file.key in self._held or file.key in self._again:
+        file = _read_unverified_metadata(data)
+        if file is None or file.key in self._contents or file.key in self._reloaders:
             return file
-        if again is not None and self._size + len(data) > held_bytes_max:
-            self._again[file.key] = again
+        if reload is not None and self._size + len(data) > MAX_CACHED_BYTES:
+            self._reloaders[file.key] = reload
         else:
-            self._held[file.key] = data
+            self._contents[file.key] = data
             self._size += len(data)
         return file
 
     def read(self, key: bytes) -> bytes:
         """The bytes again; ShareUnavailableError where others stand there now."""
-        data = self._held.get(key)
+        data = self._contents.get(key)
         if data is None:
             try:
-                data = self._again[key]()
+                data = self._reloaders[key]()
             except ShareError as error:
                 raise ShareUnavailableError(f"{error}; it was there before, try again") from error
             if sha256(data).digest() != key:
@@ -77,61 +81,61 @@ class DocumentCache:
         return data
 
 
-def _claims(data: bytes) -> CachedFile | None:
+def _read_unverified_metadata(data: bytes) -> CachedFile | None:
     try:
         value = canonical.decode(data)
         signed, digest = value["signed"], value["head"]["signed"]["hash"]
         type_, version = signed["type"], signed.get("version")
     except (RuleError, KeyError, TypeError, AttributeError):
         return None
-    if not isinstance(type_, str) or type_ not in FORMS:
+    if not isinstance(type_, str) or type_ not in BODY_TYPES:
         return None
-    changes = type_ in CHANGES_TRUST
+    changes = type_ in TRUST_DOCUMENT_TYPES
     return CachedFile(
         sha256(data).digest(),
-        CHANGES_TRUST.index(type_) if changes else len(CHANGES_TRUST),
+        TRUST_DOCUMENT_TYPES.index(type_) if changes else len(TRUST_DOCUMENT_TYPES),
         version if changes and isinstance(version, int) else 0,
         digest if isinstance(digest, str) else "",
-        type_ == ORDER and signed.get("order") in STOPS,
+        type_ == ORDER and signed.get("order") in STOP_ACTIONS,
         len(data),
     )
 
 
-class Entry(NamedTuple):
+class DocumentEntry(NamedTuple):
     """What a ruling weighs of a document, which `file` is under `trust`."""
 
-    held: Held
+    summary: StoredDocument
     file: CachedFile
     trust: Trust
 
 
-class Documents(Mapping[str, StewardDocument]):
+class VerifiedDocuments(Mapping[str, StewardDocument]):
     """Verified documents by their digest."""
 
     def __init__(self, cache: DocumentCache) -> None:
         self.cache = cache
-        self._entries: dict[str, Entry] = {}
-        self._opened: dict[str, StewardDocument] = {}
+        self._entries: dict[str, DocumentEntry] = {}
+        self._parsed: dict[str, StewardDocument] = {}
         self._size = 0
 
     def put(self, document: StewardDocument, file: CachedFile, trust: Trust) -> None:
         """Know a document, which the file `file` is under `trust`; a former form of it goes."""
         digest = document.digest
-        if (former := self._opened.pop(digest, None)) is not None:
+        if (former := self._parsed.pop(digest, None)) is not None:
             self._size -= len(former.data)
-        if self._size + len(document.data) <= opened_bytes_max:
-            self._opened[digest] = document
+        if self._size + len(document.data) <= MAX_PARSED_BYTES:
+            self._parsed[digest] = document
             self._size += len(document.data)
         place = document.type, document.scope, document.number
-        held = Held(*place, digest, document.keys, lambda: self[digest].body)
-        self._entries[digest] = Entry(held, file, trust)
+        held = StoredDocument(*place, digest, document.keys, lambda: self[digest].body)
+        self._entries[digest] = DocumentEntry(held, file, trust)
 
     def __getitem__(self, digest: str) -> StewardDocument:
         """ShareUnavailableError where it has to be read again, and is not there any more."""
-        found = self._opened.get(digest)
+        found = self._parsed.get(digest)
         if found is None:
             entry = self._entries[digest]
-            found = open_document(self.cache.read(entry.file.key), entry.trust)
+            found = verify_document(self.cache.read(entry.file.key), entry.trust)
         return found
 
     def __iter__(self) -> Iterator[str]:
@@ -143,20 +147,20 @@ class Documents(Mapping[str, StewardDocument]):
     def __contains__(self, digest: object) -> bool:
         return digest in self._entries
 
-    def entry(self, digest: str) -> Entry:
+    def get_entry(self, digest: str) -> DocumentEntry:
         """What is known of a document without opening it."""
         return self._entries[digest]
 
-    def files_under(self, trust: Trust) -> set[bytes]:
+    def get_files_verified_under(self, trust: Trust) -> set[bytes]:
         """The files of documents that verified under just this trust."""
         same = {id(one.trust): one.trust for one in self._entries.values()}
         equal = {key for key, other in same.items() if other == trust}
         return {one.file.key for one in self._entries.values() if id(one.trust) in equal}
 
-    def of(self, *types: str) -> Iterator[StewardDocument]:
+    def iter_by_type(self, *types: str) -> Iterator[StewardDocument]:
         """Those of some types, one after the other."""
-        return (self[one.digest] for one in self.held() if one.type in types)
+        return (self[one.digest] for one in self.list_summaries() if one.type in types)
 
-    def held(self) -> list[Held]:
+    def list_summaries(self) -> list[StoredDocument]:
         """What a ruling weighs, in the order in which the documents were put here."""
-        return [one.held for one in self._entries.values()]
+        return [one.summary for one in self._entries.values()]

@@ -19,43 +19,45 @@ from functools import partial
 from hashlib import sha256
 from typing import Any
 
-from peer.core.share import open_share, quick_look
-from peer.delivery.own_epochs import lives_on_share
-from peer.governance.pinning import root_fingerprint
-from peer.stewards.admission import (
-    link_role,
-    sign_members,
-    valid_member,
-    with_card,
-    with_role,
-    without_former,
-)
-from peer.stewards.signing import Signing, roster_base
-from peer.stewards.words import key_fingerprint
-from peer.storage import home_in
-from peer.storage.paths import (
-    Identity,
-    home_of,
-    identities,
-    read_private,
-    write_private,
-)
+from peer.core.share import open_share
+from peer.core.share import call_with_timeout
+from peer.delivery.own_epochs import count_active_epochs
+from peer.governance.pinning import format_root_fingerprint
+from peer.stewards.admission import make_link_role
+from peer.stewards.admission import sign_member_changes
+from peer.stewards.admission import get_valid_member
+from peer.stewards.admission import apply_card
+from peer.stewards.admission import add_role
+from peer.stewards.admission import compromise_former_keys
+from peer.stewards.signing import SigningSession
+from peer.stewards.signing import get_roster_and_draft
+from peer.stewards.words import format_key_fingerprint
+from peer.storage import open_home_in
+from peer.storage.paths import Identity
+from peer.storage.paths import get_home_root
+from peer.storage.paths import list_identities
+from peer.storage.paths import read_private
+from peer.storage.paths import write_private
 from protocol import canonical, names
-from protocol.encryption import opener_of
+from protocol.encryption import derive_decryption_key
 from protocol.errors import HomeError, MissingError, RuleError, ShareError, UsageError, WaitingError
-from protocol.governance.documents import INVITED, Member, Roster
+from protocol.governance.documents import INVITED_ROLE
+from protocol.governance.documents import Member
+from protocol.governance.documents import Roster
 from protocol.records import record, replace
-from protocol.self_signed import Card, open_card, predecessor
+from protocol.self_signed import Card
+from protocol.self_signed import verify_card
+from protocol.self_signed import find_predecessor_key
 from protocol.signing import Signer
 from registry import peer_folder
 from registry.share import Share
 
 _MINUTE_MS = 60_000
-_network_bytes, _secret_bytes, _until_bytes = 17, 16, 4
+_NETWORK_PREFIX_BYTES, _SECRET_BYTES, _EXPIRY_BYTES = 17, 16, 4
 
 
 @record
-class Code:
+class InvitationCode:
     """What an invitation says: who one is in which network, with which key, up to when (ms).
 
     As short as it may be, so that it fits on a line: the start of the network's id, which is all of
@@ -63,60 +65,62 @@ class Code:
     """
 
     name: str
-    start: bytes
+    network_prefix: bytes
     secret: bytes
-    until: int
+    expires_ms: int
 
     def __str__(self) -> str:
-        return f"{self.name}.{canonical.b64(self.start + self.secret + self._minutes)}"
+        return f"{self.name}.{canonical.encode_base64(self.network_prefix + self.secret + self._encoded_expiry)}"
 
     @property
     def root(self) -> str:
         """The fingerprint of the network's root."""
-        return root_fingerprint(self.start.hex())
+        return format_root_fingerprint(self.network_prefix.hex())
 
     @property
     def seed(self) -> bytes:
         """What the member's first key is made of; a code with another time has another key."""
-        return sha256(b"soma/invitation/1" + self.secret + self._minutes).digest()
+        return sha256(b"soma/invitation/1" + self.secret + self._encoded_expiry).digest()
 
     @property
-    def _minutes(self) -> bytes:
-        return (self.until // _MINUTE_MS).to_bytes(_until_bytes, "big")
+    def _encoded_expiry(self) -> bytes:
+        return (self.expires_ms // _MINUTE_MS).to_bytes(_EXPIRY_BYTES, "big")
 
 
-def read_code(text: str) -> Code:
+def parse_code(text: str) -> InvitationCode:
     """UsageError where it is no code, or not a whole one."""
     name, _, rest = text.strip().partition(".")
     try:
-        data = canonical.unb64(rest, _network_bytes + _secret_bytes + _until_bytes)
+        data = canonical.decode_base64(rest, _NETWORK_PREFIX_BYTES + _SECRET_BYTES + _EXPIRY_BYTES)
         names.check_name(name)
     except RuleError as error:
         raise UsageError(
             "that is no code, or not all of it; copy the whole line that `peer invite` printed"
         ) from error
-    rest_at = _network_bytes + _secret_bytes
+    rest_at = _NETWORK_PREFIX_BYTES + _SECRET_BYTES
     until = int.from_bytes(data[rest_at:], "big") * _MINUTE_MS
-    return Code(name, data[:_network_bytes], data[_network_bytes:rest_at], until)
+    return InvitationCode(
+        name, data[:_NETWORK_PREFIX_BYTES], data[_NETWORK_PREFIX_BYTES:rest_at], until
+    )
 
 
 @record
-class Use:
+class CodeUsage:
     """What the shared folder shows of a code's key: the card by it, and how many go on with it."""
 
     card: Card | None
-    lives: int
+    epoch_count: int
 
-    def successor(self, key: str) -> Card | None:
+    def get_successor_card(self, key: str) -> Card | None:
         """The card that asks for the key which follows the code's; None where there is none."""
         return self.card if self.card is not None and self.card.key != key else None
 
     def is_disputed(self, key: str) -> bool:
         """Whether two came: both go on, or one says so by taking its successor back."""
-        return self.lives > 1 or (self.card is not None and self.card.key == key)
+        return self.epoch_count > 1 or (self.card is not None and self.card.key == key)
 
 
-def use_of(share: Share, identity: Identity) -> Use | None:
+def find_code_usage(share: Share, identity: Identity) -> CodeUsage | None:
     """Return how an invitation key was used, in the shared folder and in its former locations.
 
     A peer that has not yet followed a move has left its traces only in a former location. Former
@@ -132,84 +136,89 @@ def use_of(share: Share, identity: Identity) -> Use | None:
     Raises:
         ShareError: The current shared folder cannot be read, so the key may have been used.
     """
-    use_by_location = [_read_use(share, identity)]
+    use_by_location = [_read_usage(share, identity)]
     for location in identity.former:
         with suppress(ShareError, UsageError):
             former_share = open_share(location, identity.name)
-            use_by_location.append(quick_look(partial(_read_use, former_share, identity)))
+            use_by_location.append(call_with_timeout(partial(_read_usage, former_share, identity)))
     uses = [use for use in use_by_location if use is not None]
     if not uses:
         return None
     cards = {use.card.key: use.card for use in uses if use.card is not None}
     # Cards that request different keys come from different homes.
-    lives = max(len(cards), *(use.lives for use in uses))
-    return Use(next(iter(cards.values()), None), lives)
+    lives = max(len(cards), *(use.epoch_count for use in uses))
+    return CodeUsage(next(iter(cards.values()), None), lives)
 
 
-def _read_use(share: Share, identity: Identity) -> Use | None:
+def _read_usage(share: Share, identity: Identity) -> CodeUsage | None:
     card = None
     try:
         data = peer_folder.fetch_card(share, identity.name)
-        found = open_card(data, identity.network, identity.name, identity.cluster)
-        card = found if identity.key in (found.key, predecessor(found)) else None
+        found = verify_card(data, identity.network, identity.name, identity.cluster)
+        card = found if identity.key in (found.key, find_predecessor_key(found)) else None
     except (MissingError, RuleError):
         pass  # what somebody else put there says nothing about this key
-    lives = lives_on_share(share, identity)
-    return Use(card, lives) if card is not None or lives else None
+    lives = count_active_epochs(share, identity)
+    return CodeUsage(card, lives) if card is not None or lives else None
 
 
-def _use(share: Share, home: str, identity: Identity, invitation: dict[str, Any]) -> Use | None:
+def _find_invitation_usage(
+    share: Share, home: str, identity: Identity, invitation: dict[str, Any]
+) -> CodeUsage | None:
     """`use_of` an invitation for `identity`; who was heard came, even if its folder is gone."""
-    use = use_of(share, replace(identity, key=invitation["key"]))
+    use = find_code_usage(share, replace(identity, key=invitation["key"]))
     if use is not None:
         return use
-    since = _heard(home, identity).difference(invitation.get("before", ()))
-    return Use(None, 1) if since else None
+    since = _find_observed_epochs(home, identity).difference(invitation.get("before", ()))
+    return CodeUsage(None, 1) if since else None
 
 
-def _heard(home: str, identity: Identity) -> set[str]:
+def _find_observed_epochs(home: str, identity: Identity) -> set[str]:
     """The epochs in which peers of a steward's home last heard who has the name of `identity`."""
     found = set()
-    for folder, mine in identities(home, "peers", faults=[]):
+    for folder, mine in list_identities(home, "peers", errors=[]):
         if (mine.network, mine.cluster) != (identity.network, identity.cluster):
             continue
-        with suppress(HomeError), closing(home_in(folder)) as known:
+        with suppress(HomeError), closing(open_home_in(folder)) as known:
             row = known.neighbours.all().get(identity.name)
             found |= {row.epoch} if row is not None else set()
     return found
 
 
-def invite(
-    signing: Signing, folder: str, name: str, for_ms: int, link: str | None = None
-) -> tuple[Code, WaitingError | None]:
+def create_invitation(
+    signing: SigningSession, folder: str, name: str, ttl_ms: int, link: str | None = None
+) -> tuple[InvitationCode, WaitingError | None]:
     """Make `name` a member with a new key; who brings the code that has it, is that member.
 
     `folder` is the steward's directory. UsageError where the name is in use. The code counts at
     once, or where others have to sign, too, as the error says, as soon as they did. `link`: it may
     bring knowledge from this cluster.
     """
-    role = None if link is None else link_role(link, signing.identity.cluster)
+    role = None if link is None else make_link_role(link, signing.identity.cluster)
     network, cluster = signing.identity.network, signing.identity.cluster
-    until = signing.clock.wall_ms() + for_ms + _MINUTE_MS  # the code says whole minutes
-    code = Code(
-        name, bytes.fromhex(network)[:_network_bytes], signing.entropy.draw(_secret_bytes), until
+    until = signing.clock.wall_ms() + ttl_ms + _MINUTE_MS  # the code says whole minutes
+    code = InvitationCode(
+        name,
+        bytes.fromhex(network)[:_NETWORK_PREFIX_BYTES],
+        signing.entropy.random_bytes(_SECRET_BYTES),
+        until,
     )
     signer = Signer(code.seed)
     card = Card(
         network=network, name=name, cluster=cluster, key=signer.key,
-        at=signing.clock.wall_ms(), encryption=opener_of(signer).key,
+        at=signing.clock.wall_ms(), encryption=derive_decryption_key(signer).key,
     )  # fmt: skip
     # Remembered first: a key that was signed and forgotten would count for ever.
-    before = sorted(_heard(signing.home, replace(signing.identity, name=name)))
-    invitation = {"key": signer.key, "until": code.until, "before": before}
-    open_ = _open(folder, cluster) | {name: invitation}
-    _remember(folder, cluster, open_)
+    before = sorted(_find_observed_epochs(signing.home, replace(signing.identity, name=name)))
+    invitation = {"key": signer.key, "until": code.expires_ms, "before": before}
+    open_ = _load_invitations(folder, cluster) | {name: invitation}
+    _save_invitations(folder, cluster, open_)
 
     def work() -> tuple[None, bool]:
-        known = signing.known()
-        current, draft = roster_base(signing, known)
-        member = valid_member(known, draft, name)
-        if member is not None and member.state_of(signer.key) == "active":
+        known = signing.load_catalog()
+        current, draft = get_roster_and_draft(signing, known)
+        member = get_valid_member(known, draft, name)
+        if member is not None and member.get_key_state(signer.key) == "active":
             return None, False
         if member is not None and member.active:
             raise UsageError(
@@ -217,46 +226,50 @@ def invite(
                 f" `peer join DIR --name {name} --rekey` on the new one; `peer revoke {name}` takes"
                 " it out"
             )
-        made = with_card(member, card, None)
-        made = replace(made, roles=tuple(dict.fromkeys((*made.roles, INVITED))))
-        made = made if role is None else with_role(made, role)
-        sign_members(signing, current, draft, {name: made})
+        made = apply_card(member, card, None)
+        made = replace(made, roles=tuple(dict.fromkeys((*made.roles, INVITED_ROLE))))
+        made = made if role is None else add_role(made, role)
+        sign_member_changes(signing, current, draft, {name: made})
         return None, True
 
     try:
-        signing.settled(work)
+        signing.retry_on_conflict(work)
     except WaitingError as error:
         return code, error
     return code, None
 
 
-def active_key(signing: Signing, name: str) -> str | None:
+def get_active_fingerprint(signing: SigningSession, name: str) -> str | None:
     """The fingerprint of the key with which `name` is a member; None where it is none."""
-    known = signing.known()
-    member = valid_member(known, roster_base(signing, known)[1], name)
+    known = signing.load_catalog()
+    member = get_valid_member(known, get_roster_and_draft(signing, known)[1], name)
     keys = () if member is None else member.keys
-    return next((key_fingerprint(one.key) for one in keys if one.state == "active"), None)
+    return next((format_key_fingerprint(one.key) for one in keys if one.state == "active"), None)
 
 
 @record
-class Due:
+class InvitationReminder:
     """An invitation whose code's key counts until something is signed; `level` as of a concern."""
 
     name: str
     text: str
-    mend: str
+    remedy: str
     level: str
-    since: int
+    since_ms: int
 
 
-def due(folder: str, share: Share, identity: Identity, roster: Roster, now_ms: int) -> list[Due]:
+def list_invitation_reminders(
+    folder: str, share: Share, identity: Identity, roster: Roster, now_ms: int
+) -> list[InvitationReminder]:
     """What the steward of a directory should sign for; ShareError where that cannot be seen."""
     found = []
-    for name, one in _open(folder, identity.cluster).items():
-        member = roster.member(name)
-        if member is None or member.state_of(one["key"]) != "active":
+    for name, one in _load_invitations(folder, identity.cluster).items():
+        member = roster.get_member(name)
+        if member is None or member.get_key_state(one["key"]) != "active":
             continue
-        use = _use(share, home_of(folder), replace(identity, name=name), one)
+        use = _find_invitation_usage(
+            share, get_home_root(folder), replace(identity, name=name), one
+        )
         since = one["until"] if use is None else use.card.at if use.card else now_ms
         level = "human"
         if use is None and now_ms < since:
@@ -271,11 +284,13 @@ def due(folder: str, share: Share, identity: Identity, roster: Roster, now_ms: i
             level = "info"
             text = f"{name} has joined; whoever saw the code can write as {name} until you sign"
             mend = f"whatever you sign next ends that, such as `peer admit {name} --rekey`"
-        found.append(Due(name, text, mend, level, since))
+        found.append(InvitationReminder(name, text, mend, level, since))
     return found
 
 
-def settle(signing: Signing, folder: str, over: Collection[str] = ()) -> list[str]:
+def finalize_invitations(
+    signing: SigningSession, folder: str, cancelled: Collection[str] = ()
+) -> list[str]:
     """Sign what is due for the open invitations; what a person should know of it, a line each.
 
     `over`: names whose codes end now, if nobody has used them.
@@ -285,61 +300,65 @@ def settle(signing: Signing, folder: str, over: Collection[str] = ()) -> list[st
     cluster = signing.identity.cluster
 
     def work() -> tuple[None, bool]:
-        known = signing.known()
-        current, draft = roster_base(signing, known)
+        known = signing.load_catalog()
+        current, draft = get_roster_and_draft(signing, known)
         changed: dict[str, Member | None] = {}
-        for name, invitation in _open(folder, cluster).items():
-            key, member = invitation["key"], valid_member(known, draft, name)
-            state = None if member is None else member.state_of(key)
+        for name, invitation in _load_invitations(folder, cluster).items():
+            key, member = invitation["key"], get_valid_member(known, draft, name)
+            state = None if member is None else member.get_key_state(key)
             if member is None or state in (None, "compromised"):
                 assert isinstance(current.body, Roster)
-                now = valid_member(known, current.body, name)
-                if now is None or now.state_of(key) != "active":  # else others have yet to sign
+                now = get_valid_member(known, current.body, name)
+                if (
+                    now is None or now.get_key_state(key) != "active"
+                ):  # else others have yet to sign
                     ended.add(name)
             elif state == "retired":  # a steward admitted the next key by hand
-                changed[name] = without_former(member)
+                changed[name] = compromise_former_keys(member)
             else:
-                is_over = name in over or signing.clock.wall_ms() >= invitation["until"]
-                after, text = _after(signing, member, invitation, is_over=is_over)
+                is_over = name in cancelled or signing.clock.wall_ms() >= invitation["until"]
+                after, text = _resolve_invitation(signing, member, invitation, is_expired=is_over)
                 if after != member:
                     changed[name], said[name] = after, text
         if changed:
-            sign_members(signing, current, draft, changed)
+            sign_member_changes(signing, current, draft, changed)
             ended.update(changed)
         return None, bool(changed)
 
-    if _open(folder, cluster):
-        signing.settled(work)
-        left = {n: one for n, one in _open(folder, cluster).items() if n not in ended}
-        _remember(folder, cluster, left)
+    if _load_invitations(folder, cluster):
+        signing.retry_on_conflict(work)
+        left = {n: one for n, one in _load_invitations(folder, cluster).items() if n not in ended}
+        _save_invitations(folder, cluster, left)
     return list(said.values())
 
 
-def _after(
-    signing: Signing, member: Member, invitation: dict[str, Any], *, is_over: bool
+def _resolve_invitation(
+    signing: SigningSession, member: Member, invitation: dict[str, Any], *, is_expired: bool
 ) -> tuple[Member | None, str]:
     """What becomes of a member that has the key of its code, and what a person is told of it."""
     name, key = member.name, invitation["key"]
-    use = _use(signing.share, signing.home, replace(signing.identity, name=name), invitation)
+    use = _find_invitation_usage(
+        signing.share, signing.home, replace(signing.identity, name=name), invitation
+    )
     if use is None:
-        if not is_over:
+        if not is_expired:
             return member, ""
-        return _without(member, key), f"nobody used the code for {name}, and it has ended"
+        return _remove_code_key(member, key), f"nobody used the code for {name}, and it has ended"
     if use.is_disputed(key):
-        return _without(member, key), (
+        return _remove_code_key(member, key), (
             f"the code for {name} was used twice, so nobody is {name} now; ask its owner which"
             f" fingerprint `peer tick --as {name}` shows there, and admit that one"
         )
-    card = use.successor(key)
+    card = use.get_successor_card(key)
     if card is None:
         return member, ""  # its card is missing; its next tick puts it back
-    return with_card(member, card, "compromised"), (
+    return apply_card(member, card, "compromised"), (
         f"{name} has joined with its code, and now has a key that nobody else saw:"
-        f" {key_fingerprint(card.key)}"
+        f" {format_key_fingerprint(card.key)}"
     )
 
 
-def _without(member: Member, key: str) -> Member | None:
+def _remove_code_key(member: Member, key: str) -> Member | None:
     """The member without the code's key; None where it never had another one."""
     if len(member.keys) == 1:
         return None
@@ -347,18 +366,18 @@ def _without(member: Member, key: str) -> Member | None:
     return replace(member, keys=tuple(lost))
 
 
-def _file(folder: str, cluster: str) -> str:
+def _get_invitations_path(folder: str, cluster: str) -> str:
     return os.path.join(folder, f"invitations.{cluster}.json")
 
 
-def _open(folder: str, cluster: str) -> dict[str, dict[str, Any]]:
+def _load_invitations(folder: str, cluster: str) -> dict[str, dict[str, Any]]:
     """The open invitations to a cluster: name → the code's key, and until when it counts, ms."""
-    path = _file(folder, cluster)
+    path = _get_invitations_path(folder, cluster)
     found = canonical.decode(read_private(path)) if os.path.exists(path) else {}
     assert isinstance(found, dict)
     return found
 
 
-def _remember(folder: str, cluster: str, invitations: dict[str, dict[str, Any]]) -> None:
-    if invitations != _open(folder, cluster):
-        write_private(_file(folder, cluster), canonical.encode(invitations))
+def _save_invitations(folder: str, cluster: str, invitations: dict[str, dict[str, Any]]) -> None:
+    if invitations != _load_invitations(folder, cluster):
+        write_private(_get_invitations_path(folder, cluster), canonical.encode(invitations))

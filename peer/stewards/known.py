@@ -13,33 +13,36 @@ from dataclasses import field
 from functools import partial
 from typing import NamedTuple
 
-from peer.governance.quotas import Quota
-from peer.stewards.document_cache import CachedFile, DocumentCache, Documents
+from peer.governance.quotas import StewardQuota
+from peer.stewards.document_cache import CachedFile
+from peer.stewards.document_cache import DocumentCache
+from peer.stewards.document_cache import VerifiedDocuments
 from protocol.errors import RuleError, ShareError, ShareUnavailableError
-from protocol.governance.authority import (
-    StewardDocument,
-    joined,
-    open_document,
-    open_next_root,
-    open_part,
-)
-from protocol.governance.documents import (
-    DECISION,
-    DELEGATION,
-    ORDER,
-    ROOT,
-    Delegation,
-    Root,
-    contains,
-)
-from protocol.governance.in_force import CHANGES_TRUST, Ruling, ruling_of
-from protocol.governance.trust import Signed, Trust, ever, trust_of
+from protocol.governance.authority import StewardDocument
+from protocol.governance.authority import merge_partial_documents
+from protocol.governance.authority import verify_document
+from protocol.governance.authority import verify_next_root
+from protocol.governance.authority import verify_partial_document
+from protocol.governance.documents import DECISION
+from protocol.governance.documents import DELEGATION
+from protocol.governance.documents import ORDER
+from protocol.governance.documents import ROOT
+from protocol.governance.documents import Delegation
+from protocol.governance.documents import Root
+from protocol.governance.documents import scope_contains
+from protocol.governance.in_force import TRUST_DOCUMENT_TYPES
+from protocol.governance.in_force import EffectiveDocuments
+from protocol.governance.in_force import compute_effective_documents
+from protocol.governance.trust import SignedDelegation
+from protocol.governance.trust import Trust
+from protocol.governance.trust import build_historical_trust
+from protocol.governance.trust import build_root_trust
 from protocol.records import record
 from registry import steward_documents
 from registry.share import Share
 
 
-class _Waiting(NamedTuple):
+class _MergedParts(NamedTuple):
     """What is signed by some who may and is not known as it is, put together."""
 
     incomplete: list[StewardDocument]
@@ -47,7 +50,7 @@ class _Waiting(NamedTuple):
 
 
 @record
-class Known:
+class DocumentCatalog:
     """What a steward knows: every document that verified, and what is in force of them.
 
     `files`: everything that can be read, documents and parts of them. `hearsay`: halts and pauses
@@ -55,103 +58,107 @@ class Known:
     obey them, so that they can be lifted, but nobody may sign them again for that.
     """
 
-    documents: Documents
-    ruling: Ruling
+    documents: VerifiedDocuments
+    effective: EffectiveDocuments
     files: tuple[CachedFile, ...]
     cache: DocumentCache
-    hearsay: frozenset[str] = frozenset()
-    _joined: dict[Trust, _Waiting] = field(init=False, default_factory=dict, compare=False)
+    unconfirmed_halts: frozenset[str] = frozenset()
+    _merged_by_trust: dict[Trust, _MergedParts] = field(
+        init=False, default_factory=dict, compare=False
+    )
 
     @property
     def trust(self) -> Trust:
         """Who may sign what now."""
-        return self.ruling.trust
+        return self.effective.trust
 
     @property
-    def parts(self) -> list[StewardDocument]:
+    def incomplete(self) -> list[StewardDocument]:
         """Documents that too few have signed yet, each as far as it is signed."""
-        return self.parts_under(self.trust)
+        return self.list_incomplete_under(self.trust)
 
-    def parts_under(self, trust: Trust) -> list[StewardDocument]:
+    def list_incomplete_under(self, trust: Trust) -> list[StewardDocument]:
         """The same as `trust` would have it, which is not in force yet.
 
         Whoever can write the shared folder can name any key in a root: one that nobody of the root
         before it has signed is nobody's proposal.
         """
-        return self._waiting(trust).incomplete
+        return self._get_merged_parts(trust).incomplete
 
     @property
     def ready(self) -> list[StewardDocument]:
         """Documents whose parts are enough, and which nobody has put together yet."""
-        return self._waiting(self.trust).ready
+        return self._get_merged_parts(self.trust).ready
 
-    def newest(self, type_: str, scope: str) -> StewardDocument | None:
+    def get_effective(self, type_: str, scope: str) -> StewardDocument | None:
         """What is in force of a type and scope, or None."""
-        digest = self.ruling.newest.get((type_, scope))
+        digest = self.effective.newest.get((type_, scope))
         return None if digest is None else self.documents[digest]
 
-    def binding(self, cluster: str) -> Iterator[StewardDocument]:
+    def iter_cluster_documents(self, cluster: str) -> Iterator[StewardDocument]:
         """What was signed for all of a cluster."""
-        held = self.documents.held()
-        return (self.documents[one.digest] for one in held if contains(one.scope, cluster))
+        held = self.documents.list_summaries()
+        return (self.documents[one.digest] for one in held if scope_contains(one.scope, cluster))
 
-    def _waiting(self, trust: Trust) -> _Waiting:
-        found = self._joined.get(trust)
+    def _get_merged_parts(self, trust: Trust) -> _MergedParts:
+        found = self._merged_by_trust.get(trust)
         if found is None:
-            found = self._joined[trust] = _waiting(self, trust)
+            found = self._merged_by_trust[trust] = _classify_parts(self, trust)
         return found
 
 
-def _waiting(known: Known, trust: Trust) -> _Waiting:
-    found, quota = _Waiting([], []), Quota(trust)
-    signed = {one.digest: one.keys for one in known.documents.held()}
-    for part in _put_together(known, trust):
-        lacks = not _whole(part, trust)
+def _classify_parts(catalog: DocumentCatalog, trust: Trust) -> _MergedParts:
+    found, quota = _MergedParts([], []), StewardQuota(trust)
+    signed = {one.digest: one.keys for one in catalog.documents.list_summaries()}
+    for part in _merge_parts(catalog, trust):
+        lacks = not _is_complete(part, trust)
         if lacks:
             of_interest = part.type != ROOT or any(
-                trust.has_right("root", "*", key) for key in part.keys
+                trust.may_sign("root", "*", key) for key in part.keys
             )
         else:
             of_interest = part.keys != signed.get(part.digest)
-        if of_interest and quota.takes(part.keys, len(part.data)):
+        if of_interest and quota.try_charge(part.keys, len(part.data)):
             (found.incomplete if lacks else found.ready).append(part)
-    found.incomplete.sort(key=order_of_signing)
-    found.ready.sort(key=order_of_signing)
+    found.incomplete.sort(key=signing_order_key)
+    found.ready.sort(key=signing_order_key)
     return found
 
 
-def _put_together(known: Known, trust: Trust) -> Iterator[StewardDocument]:
+def _merge_parts(catalog: DocumentCatalog, trust: Trust) -> Iterator[StewardDocument]:
     """What is signed by some who may; also what was enough under a former root."""
-    sure = known.documents.files_under(trust)
+    sure = catalog.documents.get_files_verified_under(trust)
     by_digest: dict[str, dict[bytes, None]] = {}
-    for file in known.files:
-        if file.key not in sure and (part := _part(known, file.key, trust)) is not None:
+    for file in catalog.files:
+        if file.key not in sure and (part := _try_open_part(catalog, file.key, trust)) is not None:
             by_digest.setdefault(part.digest, {})[file.key] = None
-    for file in known.files:
+    for file in catalog.files:
         if file.key in sure and file.digest in by_digest:
             by_digest[file.digest][file.key] = None
     for files in by_digest.values():
-        parts = [part for key in files if (part := _part(known, key, trust)) is not None]
+        parts = [part for key in files if (part := _try_open_part(catalog, key, trust)) is not None]
         if len(parts) == 1:
             yield parts[0]
         elif parts:
-            yield open_part(joined(parts), trust)
+            yield verify_partial_document(merge_partial_documents(parts), trust)
 
 
-def _part(known: Known, file: bytes, trust: Trust) -> StewardDocument | None:
+def _try_open_part(
+    catalog: DocumentCatalog, file_key: bytes, trust: Trust
+) -> StewardDocument | None:
     try:
-        return open_part(known.cache.read(file), trust)
+        return verify_partial_document(catalog.cache.read(file_key), trust)
     except (RuleError, ShareUnavailableError):  # a part that is complete meanwhile goes
         return None
 
 
-def gather_documents(
-    kept: Iterable[bytes],
+def build_catalog(
+    archived: Iterable[bytes],
     share: Share | None,
-    first: StewardDocument,
+    first_root: StewardDocument,
     now_ms: int,
     files: Iterable[bytes] = (),
-) -> Known:
+) -> DocumentCatalog:
     """Every valid document of home, shared folder and `files`; `first`: root version 1.
 
     None: the shared folder is out of reach. What a steward's home keeps was verified when it came
@@ -159,46 +166,59 @@ def gather_documents(
     """
     cache, paths = (
         DocumentCache(),
-        iter(()) if share is None else steward_documents.documents(share),
+        iter(()) if share is None else steward_documents.iter_document_paths(share),
     )
-    own = cache.add(first.data)
+    own = cache.add(first_root.data)
     assert own is not None
-    mine = {file.key: file for data in kept if (file := cache.add(data)) is not None}
-    others = {file.key: file for file in (*_read(share, paths, cache), *_given(files, cache))}
-    found = Documents(cache)
-    found.put(first, own, trust_of(first.digest, _root(first), first.digest))
+    mine = {file.key: file for data in archived if (file := cache.add(data)) is not None}
+    others = {
+        file.key: file
+        for file in (*_cache_shared_files(share, paths, cache), *_cache_files(files, cache))
+    }
+    found = VerifiedDocuments(cache)
+    found.put(
+        first_root,
+        own,
+        build_root_trust(first_root.digest, _get_root_body(first_root), first_root.digest),
+    )
     left = sorted(
-        (file for file in {**mine, **others}.values() if file.trusts),
+        (file for file in {**mine, **others}.values() if file.changes_trust),
         key=lambda file: (file.rank, file.version, file.digest, file.key),
     )
     while True:  # once for each root, and for each delegation that hangs on another
-        ruling = _ruled(found, first.digest, now_ms)
-        fresh = _learn_first(found, left, ruling.trust)
+        ruling = _compute_effective(found, first_root.digest, now_ms)
+        fresh = _add_next_trust_documents(found, left, ruling.trust)
         if not fresh:
             break
         left = [file for file in left if file.key not in fresh]
-    new = sorted((file for file in others.values() if file.key not in mine), key=_by_claim)
+    new = sorted((file for file in others.values() if file.key not in mine), key=_file_sort_key)
     for file in new:
-        _learn(found, file, ruling.trust)
-    former = former_trusts(found, ruling)
+        _add_if_valid(found, file, ruling.trust)
+    former = list_former_trusts(found, ruling)
     # All that hold come first: of what was signed again both forms may be kept.
-    for file in [file for file in mine.values() if not _learn(found, file, ruling.trust)]:
-        _recall(found, file, former)
+    for file in [file for file in mine.values() if not _add_if_valid(found, file, ruling.trust)]:
+        _add_if_formerly_valid(found, file, former)
     sure = found.keys() | set()
     for file in new:
-        if file.stops:  # peers that saw it obey it, whatever became of who signed it
-            _recall(found, file, former)
-    ruling = _ruled(found, first.digest, now_ms)
-    waiting = () if share is None else _read(share, steward_documents.parts(share), cache)
+        if file.is_halt:  # peers that saw it obey it, whatever became of who signed it
+            _add_if_formerly_valid(found, file, former)
+    ruling = _compute_effective(found, first_root.digest, now_ms)
+    waiting = (
+        ()
+        if share is None
+        else _cache_shared_files(share, steward_documents.iter_partial_document_paths(share), cache)
+    )
     every = (*others.values(), *mine.values(), *waiting)
-    return Known(found, ruling, every, cache, frozenset(found.keys() - sure))
+    return DocumentCatalog(found, ruling, every, cache, frozenset(found.keys() - sure))
 
 
-def _by_claim(file: CachedFile) -> tuple[str, bytes]:
+def _file_sort_key(file: CachedFile) -> tuple[str, bytes]:
     return file.digest, file.key
 
 
-def _read(share: Share | None, paths: Iterable[str], cache: DocumentCache) -> Iterator[CachedFile]:
+def _cache_shared_files(
+    share: Share | None, paths: Iterable[str], cache: DocumentCache
+) -> Iterator[CachedFile]:
     """What can be read of these files and is of a known type, valid or not."""
     for path in paths:
         assert share is not None
@@ -209,17 +229,21 @@ def _read(share: Share | None, paths: Iterable[str], cache: DocumentCache) -> It
                 yield file
 
 
-def _given(files: Iterable[bytes], cache: DocumentCache) -> Iterator[CachedFile]:
+def _cache_files(files: Iterable[bytes], cache: DocumentCache) -> Iterator[CachedFile]:
     return (file for data in files if (file := cache.add(data)) is not None)
 
 
-def _ruled(found: Documents, network: str, now_ms: int) -> Ruling:
-    ruling = ruling_of(network, found.held(), now_ms)
+def _compute_effective(
+    documents: VerifiedDocuments, network: str, now_ms: int
+) -> EffectiveDocuments:
+    ruling = compute_effective_documents(network, documents.list_summaries(), now_ms)
     assert ruling is not None
     return ruling
 
 
-def _learn_first(found: Documents, left: Iterable[CachedFile], trust: Trust) -> set[bytes]:
+def _add_next_trust_documents(
+    documents: VerifiedDocuments, remaining: Iterable[CachedFile], trust: Trust
+) -> set[bytes]:
     """The next root; else the delegations that hold; else revocations, those of the root's first.
 
     Those of one kind are weighed together: neither is worth less because another was read first.
@@ -229,11 +253,11 @@ def _learn_first(found: Documents, left: Iterable[CachedFile], trust: Trust) -> 
     opened: dict[bytes, CachedFile] = {}
     firm: set[bytes] = set()
     rank = None
-    for file in left:
+    for file in remaining:
         if opened and file.rank != rank:
             break
         try:
-            document = open_document(found.cache.read(file.key), trust)
+            document = verify_document(documents.cache.read(file.key), trust)
         except RuleError:
             continue  # peers quarantine and report it; a steward only must not build on it
         rank, opened[file.key] = file.rank, file
@@ -243,66 +267,71 @@ def _learn_first(found: Documents, left: Iterable[CachedFile], trust: Trust) -> 
             break
     chosen = firm or opened.keys()
     for key in chosen:
-        document = open_document(found.cache.read(key), trust)
-        if document.digest not in found:
-            found.put(document, opened[key], trust)
+        document = verify_document(documents.cache.read(key), trust)
+        if document.digest not in documents:
+            documents.put(document, opened[key], trust)
     return set(chosen)
 
 
-def _learn(found: Documents, file: CachedFile, trust: Trust) -> bool:
+def _add_if_valid(documents: VerifiedDocuments, file: CachedFile, trust: Trust) -> bool:
     """Whether a document verifies under `trust`; the form with more signatures is known."""
     try:
-        document = open_document(found.cache.read(file.key), trust)
+        document = verify_document(documents.cache.read(file.key), trust)
     except RuleError:
         return False
-    known = found.entry(document.digest) if document.digest in found else None
-    if known is None or len(document.keys) > len(known.held.keys) or file == known.file:
-        found.put(document, file, trust)
+    known = documents.get_entry(document.digest) if document.digest in documents else None
+    if known is None or len(document.keys) > len(known.summary.keys) or file == known.file:
+        documents.put(document, file, trust)
     return True
 
 
-def _recall(found: Documents, file: CachedFile, former: Iterable[Trust]) -> None:
+def _add_if_formerly_valid(
+    documents: VerifiedDocuments, file: CachedFile, former_trusts: Iterable[Trust]
+) -> None:
     """Know a document by what stewards could sign once, unless one is known that holds now."""
-    if file.digest in found:
+    if file.digest in documents:
         return
-    for trust in former:
+    for trust in former_trusts:
         with suppress(RuleError):
-            document = open_document(found.cache.read(file.key), trust)
-            found.put(document, file, trust)
+            document = verify_document(documents.cache.read(file.key), trust)
+            documents.put(document, file, trust)
             return
 
 
-def _whole(part: StewardDocument, trust: Trust) -> bool:
+def _is_complete(part: StewardDocument, trust: Trust) -> bool:
     try:
         if part.type == ROOT:
-            open_next_root(part.data, trust)
+            verify_next_root(part.data, trust)
         else:
-            open_document(part.data, trust)
+            verify_document(part.data, trust)
     except RuleError:
         return False
     return True
 
 
-def order_of_signing(document: StewardDocument) -> tuple[int, str, int, str]:
+def signing_order_key(document: StewardDocument) -> tuple[int, str, int, str]:
     """Roots first, then what says who may sign, then the rest."""
-    rank = {type_: place for place, type_ in enumerate(CHANGES_TRUST)}
+    rank = {type_: place for place, type_ in enumerate(TRUST_DOCUMENT_TYPES)}
     last = len(rank) + (document.type in (ORDER, DECISION))
     place = rank.get(document.type, last)
     return (place, document.scope, document.number, document.digest)
 
 
-def former_trusts(found: Documents, ruling: Ruling) -> list[Trust]:
+def list_former_trusts(documents: VerifiedDocuments, effective: EffectiveDocuments) -> list[Trust]:
     """What each root of the chain let its stewards do at any time, the last root first."""
     signed = [
-        Signed(one.body, one.keys, one.digest)
-        for one in found.of(DELEGATION)
+        SignedDelegation(one.body, one.keys, one.digest)
+        for one in documents.iter_by_type(DELEGATION)
         if isinstance(one.body, Delegation)
     ]
-    network = ruling.roots[0]
-    trusts = [trust_of(network, _root(found[digest]), digest) for digest in ruling.roots]
-    return [ever(trust, signed) for trust in reversed(trusts)]
+    network = effective.roots[0]
+    trusts = [
+        build_root_trust(network, _get_root_body(documents[digest]), digest)
+        for digest in effective.roots
+    ]
+    return [build_historical_trust(trust, signed) for trust in reversed(trusts)]
 
 
-def _root(document: StewardDocument) -> Root:
+def _get_root_body(document: StewardDocument) -> Root:
     assert isinstance(document.body, Root)
     return document.body

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.stewards.admission import sign_next
-from peer.stewards.confirmations import heads_of
-from peer.stewards.create_network import copy_network
-from peer.stewards.signing import Signing, newest_roster, roster_base
-from peer.storage.filesystem import lies_in
+from peer.stewards.admission import sign_next_roster
+from peer.stewards.confirmations import read_member_heads
+from peer.stewards.create_network import prepare_new_location
+from peer.stewards.signing import SigningSession
+from peer.stewards.signing import load_current_roster
+from peer.stewards.signing import get_roster_and_draft
+from peer.storage.filesystem import is_inside
 from protocol.errors import ShareError, UsageError
 from protocol.governance.documents import ROSTER, Roster
 from protocol.records import record
@@ -16,7 +18,7 @@ from registry.share import Share
 
 
 @record
-class Move:
+class MoveResult:
     """Where a cluster was and is, and whether that changed anything."""
 
     before: str
@@ -24,50 +26,54 @@ class Move:
     changed: bool
 
 
-def move_network(signing: Signing, to: str) -> Move:
+def move_network(signing: SigningSession, destination: str) -> MoveResult:
     """Sign that the shared folder is `to` from now on, once all is ready there; again is harmless.
 
     UsageError where `to` holds anything but this network, WaitingError where others sign it, too.
     """
-    if not to.isprintable():
-        raise UsageError(f"{to!r} cannot be shown to everybody; name a folder with a plain name")
-    signing.known()  # it may have moved since this home looked
+    if not destination.isprintable():
+        raise UsageError(
+            f"{destination!r} cannot be shown to everybody; name a folder with a plain name"
+        )
+    signing.load_catalog()  # it may have moved since this home looked
     before = signing.identity.share
-    if to != before and lies_in(to, before):
-        raise UsageError(f"{to} would be deleted with {before}; name a folder outside of it")
-    copy_network(signing, to)
-    _, changed = signing.settled(lambda: (None, _sign(signing, to)))
+    if destination != before and is_inside(destination, before):
+        raise UsageError(
+            f"{destination} would be deleted with {before}; name a folder outside of it"
+        )
+    prepare_new_location(signing, destination)
+    _, changed = signing.retry_on_conflict(lambda: (None, _sign_new_location(signing, destination)))
     if changed:
-        signing.known()  # follows, and leaves word in every place
+        signing.load_catalog()  # follows, and leaves word in every place
     else:
-        signing.leave_word(signing.known())
-    return Move(before, to, changed)
+        signing.announce_move(signing.load_catalog())
+    return MoveResult(before, destination, changed)
 
 
-def _sign(signing: Signing, to: str) -> bool:
-    current, draft = roster_base(signing, signing.known())
+def _sign_new_location(signing: SigningSession, destination: str) -> bool:
+    current, draft = get_roster_and_draft(signing, signing.load_catalog())
     assert isinstance(current.body, Roster)
-    if to in (current.body.share, signing.identity.share):
+    if destination in (current.body.share, signing.identity.share):
         return False
-    if draft.share == to:
-        raise signing.still_waits(draft)
-    sign_next(signing, current, draft, share=to)
+    if draft.share == destination:
+        raise signing.make_waiting_error(draft)
+    sign_next_roster(signing, current, draft, share=destination)
     return True
 
 
-def have_all_followed(signing: Signing) -> bool:
+def have_all_followed(signing: SigningSession) -> bool:
     """Whether it is certain that nobody looks into a former folder any more."""
     try:
-        roster = newest_roster(signing).body
+        roster = load_current_roster(signing).body
         assert isinstance(roster, Roster)
-        bodies = (one.body for one in reversed(signing.documents(ROSTER)))
+        bodies = (one.body for one in reversed(signing.list_documents(ROSTER)))
         earlier = (one for one in bodies if isinstance(one, Roster))
-        return not (roster.share and not_here(signing.share, roster, earlier))
+        return not (roster.share and list_unmoved_members(signing.share, roster, earlier))
     except ShareError:
         return False
 
 
-def not_here(share: Share, roster: Roster, earlier: Iterable[Roster]) -> list[str]:
+def list_unmoved_members(share: Share, roster: Roster, earlier: Iterable[Roster]) -> list[str]:
     """The bare names of members who have not followed a move; `earlier`: rosters, newest first.
 
     A heartbeat that knows nothing of the move is left from the last time that the team was here.
@@ -81,6 +87,6 @@ def not_here(share: Share, roster: Roster, earlier: Iterable[Roster]) -> list[st
     names = [one.name for one in roster.members if one.active]
     return [
         name
-        for name, heads in heads_of(share, roster, names).items()
+        for name, heads in read_member_heads(share, roster, names).items()
         if not any(head.of == ROSTER and head.number >= since for head in heads)
     ]

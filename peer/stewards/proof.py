@@ -11,44 +11,44 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from peer.core.context import Context
-from peer.core.rows import Row, Shown, moment
-from peer.governance.goals import goal_rows
-from peer.governance.in_force import authorization, body_of, ruling_now
-from peer.governance.pinning import root_fingerprint
+from peer.core.rows import Row
+from peer.core.rows import JsonModel
+from peer.core.rows import format_timestamp
+from peer.governance.goals import list_goals
+from peer.governance.in_force import get_authorization
+from peer.governance.in_force import parse_stored_body
+from peer.governance.in_force import get_effective_documents
+from peer.governance.pinning import format_root_fingerprint
 from protocol.errors import NotFoundError, RuleError, UsageError
-from protocol.governance.documents import (
-    CHARTER,
-    DECISION,
-    DELEGATION,
-    ROOT,
-    Decision,
-    Delegation,
-    Order,
-    Revocation,
-    Root,
-    within,
-)
-from protocol.governance.trust import (
-    Signed,
-    StewardBody,
-    Trust,
-    act_of,
-    ever,
-    fault_under,
-    trust_of,
-)
-from protocol.names import short
+from protocol.governance.documents import CHARTER
+from protocol.governance.documents import DECISION
+from protocol.governance.documents import DELEGATION
+from protocol.governance.documents import ROOT
+from protocol.governance.documents import Decision
+from protocol.governance.documents import Delegation
+from protocol.governance.documents import Order
+from protocol.governance.documents import Revocation
+from protocol.governance.documents import Root
+from protocol.governance.documents import is_in_scope
+from protocol.governance.trust import SignedDelegation
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import Trust
+from protocol.governance.trust import get_document_action
+from protocol.governance.trust import build_historical_trust
+from protocol.governance.trust import find_authorization_error
+from protocol.governance.trust import build_root_trust
+from protocol.names import to_short_name
 from protocol.records import record, replace
 
 if TYPE_CHECKING:
-    from peer.storage.documents import Stored
+    from peer.storage.documents import StoredDocument
     from protocol.governance.authority import StewardDocument
 
-id_chars_min = 4
+MIN_ID_CHARS = 4
 
 
 @record
-class Link(Shown):
+class ChainLink(JsonModel):
     """A document of a chain, and each steward who signed it, with the fingerprint of the key."""
 
     document: str
@@ -57,7 +57,7 @@ class Link(Shown):
 
 
 @record
-class Proof(Shown):
+class SignatureProof(JsonModel):
     """What stands behind an id. `proven`: stewards signed it, and it is in force.
 
     An item of this peer that needed a yes is proven by that, and never by a no. `says` is what they
@@ -69,191 +69,226 @@ class Proof(Shown):
     proven: bool
     says: str
     root: str
-    chain: tuple[Link, ...]
+    chain: tuple[ChainLink, ...]
 
 
-def signed(peer: Context, digest: str, id: str = "") -> str:
+def describe_signers(peer: Context, digest: str, display_id: str = "") -> str:
     """Who signed a document that this home holds, in a line to cite; `id` is what it is called."""
     stored = peer.home.documents.get(digest)
     assert stored is not None
-    names = _names(peer.home.documents.all(ROOT), ruling_now(peer).trust)
+    names = _map_steward_names(
+        peer.home.documents.list_by_type(ROOT), get_effective_documents(peer).trust
+    )
     who = sorted(names.get(key, f"{key[:8]}…") for key in stored.keys.split())
-    root = root_fingerprint(peer.identity.network)
+    root = format_root_fingerprint(peer.identity.network)
     by = f"steward{'s' * (len(who) > 1)} {', '.join(who)}"
-    return f"signed by {by} under root {root}; `peer verify {id or digest[:16]}` proves it"
+    return f"signed by {by} under root {root}; `peer verify {display_id or digest[:16]}` proves it"
 
 
-def signed_goals(peer: Context) -> list[Row]:
+def list_signed_goals(peer: Context) -> list[Row]:
     """The goals in force for this peer, each with who `signed` it."""
-    newest = ruling_now(peer).newest
+    newest = get_effective_documents(peer).newest
     return [
-        row | {"signed": signed(peer, newest[CHARTER, row["scope"]], row["id"])}
-        for row in goal_rows(authorization(peer).policy.charters)
+        row | {"signed": describe_signers(peer, newest[CHARTER, row["scope"]], row["id"])}
+        for row in list_goals(get_authorization(peer).policy.charters)
     ]
 
 
-def signed_halts(peer: Context) -> list[Row]:
+def list_signed_halts(peer: Context) -> list[Row]:
     """The halts that stop this peer, each with who `signed` it."""
-    holds = authorization(peer)
+    holds = get_authorization(peer)
     return [
-        halt_row(halt) | {"id": digest, "signed": signed(peer, digest)}
+        format_halt_row(halt) | {"id": digest, "signed": describe_signers(peer, digest)}
         for digest, halt in holds.all_halts.items()
-        if within(peer.address, halt.scope)
+        if is_in_scope(peer.address, halt.scope)
     ]
 
 
-def halt_row(halt: Order) -> Row:
+def format_halt_row(halt: Order) -> Row:
     """A halt in force."""
-    return {"scope": halt.scope, "because": halt.because, "at": moment(halt.at)}
+    return {"scope": halt.scope, "because": halt.because, "at": format_timestamp(halt.at)}
 
 
-def signed_answer(peer: Context, of: str, address: str) -> str | None:
+def describe_decision_signers(peer: Context, request_hash: str, address: str) -> str | None:
     """Who said yes or no to `address` of what has this hash; None where nobody did."""
-    said = authorization(peer).decided(of, address)
-    return None if said is None else signed(peer, _document_of(peer, said))
+    said = get_authorization(peer).get_decision(request_hash, address)
+    return None if said is None else describe_signers(peer, _find_decision_digest(peer, said))
 
 
-def prove(peer: Context, id: str) -> Proof:
+def verify_by_id(peer: Context, subject_id: str) -> SignatureProof:
     """What a goal, a document of stewards, a request or a message is, by its id or its beginning.
 
     NotFoundError for what this home does not know, UsageError where several fit.
     """
-    for row in goal_rows(authorization(peer).policy.charters, everything=True):
-        if row["id"] == id:
-            digest = ruling_now(peer).newest[CHARTER, row["scope"]]
-            says, active = f"goal {id}: {row['text']}", row["state"] == "active"
-            return _proof(peer, id, digest, says if active else f"{says} (retired)", active)
-    if len(id) < id_chars_min:
-        raise UsageError(f"give at least {id_chars_min} characters of the id, not {id!r}")
-    documents = sorted(one for one in peer.home.documents.digests() if one.startswith(id))
+    for row in list_goals(get_authorization(peer).policy.charters, include_inactive=True):
+        if row["id"] == subject_id:
+            digest = get_effective_documents(peer).newest[CHARTER, row["scope"]]
+            says, active = f"goal {subject_id}: {row['text']}", row["state"] == "active"
+            return _build_proof(
+                peer, subject_id, digest, says if active else f"{says} (retired)", active
+            )
+    if len(subject_id) < MIN_ID_CHARS:
+        raise UsageError(f"give at least {MIN_ID_CHARS} characters of the id, not {subject_id!r}")
+    documents = sorted(
+        one for one in peer.home.documents.get_digests() if one.startswith(subject_id)
+    )
     try:
-        item = peer.home.messages.get(id, cancelled=True)
+        item = peer.home.messages.get(subject_id, cancelled=True)
     except NotFoundError:
         item = None
     if len(documents) + (item is not None) > 1:
-        raise UsageError(f"{id} fits several; give more of the id")
+        raise UsageError(f"{subject_id} fits several; give more of the id")
     if documents:
-        return _proof(peer, id, documents[0])
+        return _build_proof(peer, subject_id, documents[0])
     if item is None:
         raise NotFoundError(
-            f"nothing called {id} is known here, so no steward is known to have signed it;"
+            f"nothing called {subject_id} is known here, so no steward is known to have signed it;"
             " `peer tick` fetches what is new"
         )
-    for ask in peer.home.approvals.all():
-        said = authorization(peer).decided(ask.hash, peer.address) if ask.item == item.id else None
+    for ask in peer.home.approvals.list_all():
+        said = (
+            get_authorization(peer).get_decision(ask.hash, peer.address)
+            if ask.item == item.id
+            else None
+        )
         if said is not None:
-            found = _proof(peer, id, _document_of(peer, said))
+            found = _build_proof(peer, subject_id, _find_decision_digest(peer, said))
             return replace(found, proven=found.proven and said.decision == "approve")
-    author = short(item.author, peer.identity.cluster)
-    return _nothing(peer, id, f"no steward signed this: it is text in a message of {author}")
+    author = to_short_name(item.author, peer.identity.cluster)
+    return _make_negative_proof(
+        peer, subject_id, f"no steward signed this: it is text in a message of {author}"
+    )
 
 
-def _nothing(peer: Context, id: str, why: str) -> Proof:
-    return Proof(id, False, why, root_fingerprint(peer.identity.network), ())
+def _make_negative_proof(peer: Context, subject_id: str, reason: str) -> SignatureProof:
+    return SignatureProof(
+        subject_id, False, reason, format_root_fingerprint(peer.identity.network), ()
+    )
 
 
-def _proof(
-    peer: Context, id: str, digest: str, says: str | None = None, active: bool = True
-) -> Proof:
-    from peer.stewards.audit import asked
-    from peer.stewards.words import describe
+def _build_proof(
+    peer: Context, subject_id: str, digest: str, summary: str | None = None, active: bool = True
+) -> SignatureProof:
+    from peer.stewards.audit import describe_decision_subjects
+    from peer.stewards.words import describe_document
 
     try:
-        chain = _chain(peer, digest)
+        chain = _verify_chain(peer, digest)
         if chain[-1].digest != digest:
             raise RuleError("AUTH-13", "another document stands in its place")
     except RuleError as error:
-        return _nothing(peer, id, f"the copy in this home is not what stewards signed ({error})")
+        return _make_negative_proof(
+            peer, subject_id, f"the copy in this home is not what stewards signed ({error})"
+        )
     body = chain[-1].body
-    if says is None:
-        about = dict(asked(peer.home, peer.identity)) if isinstance(body, Decision) else {}
-        says = "; ".join(describe(body, None, about)[: 1 + isinstance(body, Decision)])
-        active = _is_in_force(peer, chain[-1])
-        says += "" if active else " (no longer in force)"
-    trust = ruling_now(peer).trust
-    names = _names(peer.home.documents.all(ROOT), trust)
-    root = root_fingerprint(peer.identity.network)
-    return Proof(id, active, says, root, tuple(_link(one, names) for one in chain))
+    if summary is None:
+        about = (
+            dict(describe_decision_subjects(peer.home, peer.identity))
+            if isinstance(body, Decision)
+            else {}
+        )
+        summary = "; ".join(describe_document(body, None, about)[: 1 + isinstance(body, Decision)])
+        active = _is_effective(peer, chain[-1])
+        summary += "" if active else " (no longer in force)"
+    trust = get_effective_documents(peer).trust
+    names = _map_steward_names(peer.home.documents.list_by_type(ROOT), trust)
+    root = format_root_fingerprint(peer.identity.network)
+    return SignatureProof(
+        subject_id, active, summary, root, tuple(_make_chain_link(one, names) for one in chain)
+    )
 
 
-def _link(one: StewardDocument, names: dict[str, str]) -> Link:
-    from peer.stewards.words import key_fingerprint
+def _make_chain_link(document: StewardDocument, names: dict[str, str]) -> ChainLink:
+    from peer.stewards.words import format_key_fingerprint
 
-    what = one.type.split("/")[1] + (f" {one.number}" if one.number else "")
-    whose = "" if one.scope == "*" else f" of {one.scope}"
+    what = document.type.split("/")[1] + (f" {document.number}" if document.number else "")
+    whose = "" if document.scope == "*" else f" of {document.scope}"
     by = [
-        {"name": names.get(key, f"{key[:8]}…"), "fingerprint": key_fingerprint(key)}
-        for key in sorted(one.keys)
+        {"name": names.get(key, f"{key[:8]}…"), "fingerprint": format_key_fingerprint(key)}
+        for key in sorted(document.keys)
     ]
-    return Link(f"{what}{whose}", tuple(by), one.digest)
+    return ChainLink(f"{what}{whose}", tuple(by), document.digest)
 
 
-def _is_in_force(peer: Context, one: StewardDocument) -> bool:
-    body, found, holds = one.body, ruling_now(peer), authorization(peer)
+def _is_effective(peer: Context, document: StewardDocument) -> bool:
+    body, found, holds = document.body, get_effective_documents(peer), get_authorization(peer)
     if isinstance(body, Order) and body.order != "resume":
-        return one.digest in holds.all_halts
+        return document.digest in holds.all_halts
     if isinstance(body, Decision):
         over = body.until is not None and peer.clock.wall_ms() >= body.until
-        return not over and holds.decided(body.of, body.scope) == body
+        return not over and holds.get_decision(body.of, body.scope) == body
     if isinstance(body, Order):
-        return fault_under(body, one.scope, one.keys, found.trust) is None
-    return isinstance(body, Revocation) or found.newest.get((one.type, one.scope)) == one.digest
+        return find_authorization_error(body, document.scope, document.keys, found.trust) is None
+    return (
+        isinstance(body, Revocation)
+        or found.newest.get((document.type, document.scope)) == document.digest
+    )
 
 
-def _chain(peer: Context, digest: str) -> list[StewardDocument]:
+def _verify_chain(peer: Context, digest: str) -> list[StewardDocument]:
     """The roots, the delegations by which its signers may sign, and the document: checked anew.
 
     RuleError where the home holds something else than was signed.
     """
-    from protocol.governance.authority import open_document
+    from protocol.governance.authority import verify_document
 
-    roots = list(_roots(peer))
+    roots = list(_verify_roots(peer))
     known = [one.digest for one in roots]
     if digest in known:
         return roots[: known.index(digest) + 1]
-    stored = peer.home.documents.all(DELEGATION)
+    stored = peer.home.documents.list_by_type(DELEGATION)
     passed = [
-        Signed(body_of(Delegation, d.data), frozenset(d.keys.split()), d.digest) for d in stored
+        SignedDelegation(parse_stored_body(Delegation, d.data), frozenset(d.keys.split()), d.digest)
+        for d in stored
     ]
     network = peer.identity.network
-    once = [ever(trust_of(network, _as_root(one.body), one.digest), passed) for one in roots]
-    trust, document = _opened(_data(peer, digest), [ruling_now(peer).trust, *reversed(once)])
+    once = [
+        build_historical_trust(build_root_trust(network, _as_root(one.body), one.digest), passed)
+        for one in roots
+    ]
+    trust, document = _open_under_any_trust(
+        _load_bytes(peer, digest), [get_effective_documents(peer).trust, *reversed(once)]
+    )
     chain = [document]
-    while (above := _above(chain[0], trust, passed, chain)) is not None:
-        chain.insert(0, open_document(_data(peer, above), trust))
+    while (above := _find_authorizing_delegation(chain[0], trust, passed, chain)) is not None:
+        chain.insert(0, verify_document(_load_bytes(peer, above), trust))
     return [*roots, *chain]
 
 
-def _roots(peer: Context) -> Iterator[StewardDocument]:
-    from protocol.governance.authority import open_next_root, open_root
+def _verify_roots(peer: Context) -> Iterator[StewardDocument]:
+    from protocol.governance.authority import verify_next_root
+    from protocol.governance.authority import verify_first_root
 
     network = peer.identity.network
-    last = open_root(_data(peer, network), network)
+    last = verify_first_root(_load_bytes(peer, network), network)
     yield last
-    for digest in ruling_now(peer).roots[1:]:
-        last = open_next_root(
-            _data(peer, digest), trust_of(network, _as_root(last.body), last.digest)
+    for digest in get_effective_documents(peer).roots[1:]:
+        last = verify_next_root(
+            _load_bytes(peer, digest), build_root_trust(network, _as_root(last.body), last.digest)
         )
         yield last
 
 
-def _opened(data: bytes, trusts: Sequence[Trust]) -> tuple[Trust, StewardDocument]:
+def _open_under_any_trust(data: bytes, trusts: Sequence[Trust]) -> tuple[Trust, StewardDocument]:
     """The document under what stewards may sign now, else under what they could sign once."""
-    from protocol.governance.authority import open_document
+    from protocol.governance.authority import verify_document
 
     for trust in trusts[:-1]:
         try:
-            return trust, open_document(data, trust)
+            return trust, verify_document(data, trust)
         except RuleError:
             continue
-    return trusts[-1], open_document(data, trusts[-1])
+    return trusts[-1], verify_document(data, trusts[-1])
 
 
-def _above(
-    one: StewardDocument, trust: Trust, passed: Iterable[Signed], chain: Sequence[StewardDocument]
+def _find_authorizing_delegation(
+    document: StewardDocument,
+    trust: Trust,
+    delegations: Iterable[SignedDelegation],
+    chain: Sequence[StewardDocument],
 ) -> str | None:
     """The delegation that lets them sign this; None where a root does."""
-    grants = trust.grants_by(act_of(one.body), one.scope, one.keys)
+    grants = trust.list_grants(get_document_action(document.body), document.scope, document.keys)
     grant = min(grants, key=lambda grant: grant.depth, default=None)
     if grant is None or not grant.depth:
         return None
@@ -261,7 +296,7 @@ def _above(
     return next(
         (
             d.digest
-            for d in passed
+            for d in delegations
             if d.digest not in used
             and d.delegation.scope == grant.scope
             and grant.keys == {steward.key for steward in d.delegation.stewards}
@@ -270,19 +305,21 @@ def _above(
     )
 
 
-def _document_of(peer: Context, said: Decision) -> str:
+def _find_decision_digest(peer: Context, decision: Decision) -> str:
     """The digest of the document that says this."""
     return next(
         one.digest
-        for one in peer.home.documents.all(DECISION)
-        if body_of(Decision, one.data) == said
+        for one in peer.home.documents.list_by_type(DECISION)
+        if parse_stored_body(Decision, one.data) == decision
     )
 
 
-def _names(roots: Iterable[Stored], trust: Trust) -> dict[str, str]:
+def _map_steward_names(roots: Iterable[StoredDocument], trust: Trust) -> dict[str, str]:
     """What stewards are called, also those of roots that are over."""
-    found = [(one.key, one.name) for root in roots for one in body_of(Root, root.data).stewards]
-    return dict([*trust.called, *reversed(found)])
+    found = [
+        (one.key, one.name) for root in roots for one in parse_stored_body(Root, root.data).stewards
+    ]
+    return dict([*trust.delegate_names, *reversed(found)])
 
 
 def _as_root(body: StewardBody) -> Root:
@@ -290,7 +327,7 @@ def _as_root(body: StewardBody) -> Root:
     return body
 
 
-def _data(peer: Context, digest: str) -> bytes:
+def _load_bytes(peer: Context, digest: str) -> bytes:
     stored = peer.home.documents.get(digest)
     assert stored is not None
     return stored.data

@@ -11,60 +11,68 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from math import inf
 
-from peer.governance.quotas import Quota
-from peer.stewards.known import Known
+from peer.governance.quotas import StewardQuota
+from peer.stewards.known import DocumentCatalog
 from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import (
-    DECISION,
-    DELEGATION,
-    ORDER,
-    REVOCATION,
-    ROOT,
-    Charter,
-    Decision,
-    Delegation,
-    Order,
-    Revocation,
-    Root,
-    Roster,
-    halts_in_force,
-)
-from protocol.governance.in_force import Held, Ruling, holds, ruling_of, votes_rest_on
-from protocol.governance.trust import STOPS, Trust, act_of, fault_under, trust_of
+from protocol.governance.documents import DECISION
+from protocol.governance.documents import DELEGATION
+from protocol.governance.documents import ORDER
+from protocol.governance.documents import REVOCATION
+from protocol.governance.documents import ROOT
+from protocol.governance.documents import Charter
+from protocol.governance.documents import Decision
+from protocol.governance.documents import Delegation
+from protocol.governance.documents import Order
+from protocol.governance.documents import Revocation
+from protocol.governance.documents import Root
+from protocol.governance.documents import Roster
+from protocol.governance.documents import find_active_halts
+from protocol.governance.in_force import StoredDocument
+from protocol.governance.in_force import EffectiveDocuments
+from protocol.governance.in_force import is_authorized
+from protocol.governance.in_force import compute_effective_documents
+from protocol.governance.in_force import find_voting_dependencies
+from protocol.governance.trust import STOP_ACTIONS
+from protocol.governance.trust import Trust
+from protocol.governance.trust import get_document_action
+from protocol.governance.trust import find_authorization_error
+from protocol.governance.trust import build_root_trust
 
-version_max = 2**32  # no steward counts that far: a thief has leapt, so that none can follow
+MAX_VERSION = 2**32  # no steward counts that far: a thief has leapt, so that none can follow
 
 
 def may_sign(document: StewardDocument, trust: Trust, key: str) -> bool:
     """Whether a key may be one of those who sign a document; of a root, by either root."""
-    act = act_of(document.body)
-    if trust.has_right(act, document.scope, key):
+    act = get_document_action(document.body)
+    if trust.may_sign(act, document.scope, key):
         return True
-    own = isinstance(document.body, Root) and trust_of(trust.network, document.body, "")
-    return bool(own and own.has_right(act, document.scope, key))
+    own = isinstance(document.body, Root) and build_root_trust(trust.network, document.body, "")
+    return bool(own and own.may_sign(act, document.scope, key))
 
 
-def upcoming(known: Known, now_ms: int) -> Trust:
+def predict_next_trust(catalog: DocumentCatalog, now_ms: int) -> Trust:
     """Who may sign what once the root that waits for signatures is there; else the present one.
 
     Of several that wait nobody can tell which will come, and one may be a thief's.
     """
-    waiting = [part for part in known.parts if part.type == ROOT]
-    return trust_after(known, waiting[0], now_ms) if len(waiting) == 1 else known.trust
+    waiting = [part for part in catalog.incomplete if part.type == ROOT]
+    return compute_trust_after(catalog, waiting[0], now_ms) if len(waiting) == 1 else catalog.trust
 
 
-def trust_after(known: Known, part: StewardDocument, now_ms: int) -> Trust:
+def compute_trust_after(catalog: DocumentCatalog, part: StewardDocument, now_ms: int) -> Trust:
     """Who may sign what once all have signed this root or delegation."""
-    every = {key for grant in known.trust.grants for key in grant.keys}
-    keys = frozenset(key for key in every if may_sign(part, known.trust, key))
-    whole = Held(part.type, part.scope, part.number, part.digest, keys, lambda: part.body)
-    ruling = ruling_of(known.trust.network, [*known.documents.held(), whole], now_ms)
+    every = {key for grant in catalog.trust.grants for key in grant.keys}
+    keys = frozenset(key for key in every if may_sign(part, catalog.trust, key))
+    whole = StoredDocument(part.type, part.scope, part.number, part.digest, keys, lambda: part.body)
+    ruling = compute_effective_documents(
+        catalog.trust.network, [*catalog.documents.list_summaries(), whole], now_ms
+    )
     assert ruling is not None  # the first root is known
     return ruling.trust
 
 
-def to_sign_again(
-    known: Known,
+def list_documents_to_reissue(
+    catalog: DocumentCatalog,
     trust: Trust,
     now_ms: int,
     done: Collection[str] = (),
@@ -75,71 +83,92 @@ def to_sign_again(
     was signed again already.
     """
     disowned = frozenset(trust.root.disowned or ())
-    kept = [one for one in known.documents.held() if one.digest not in disowned or one.type == ROOT]
-    ruling = ruling_of(known.trust.network, kept, now_ms)
+    kept = [
+        one
+        for one in catalog.documents.list_summaries()
+        if one.digest not in disowned or one.type == ROOT
+    ]
+    ruling = compute_effective_documents(catalog.trust.network, kept, now_ms)
     assert ruling is not None
-    fallen, _ = _fallen(known, ruling, disowned)
+    fallen, _ = _find_invalidated(catalog, ruling, disowned)
     newest = [ruling.newest[place] for place in sorted(ruling.newest) if place[0] != ROOT]
-    votes = sorted(votes_rest_on(kept, ruling) - set(newest))
-    sure = [one for one in kept if one.digest not in known.hearsay and one.digest not in fallen]
+    votes = sorted(find_voting_dependencies(kept, ruling) - set(newest))
+    sure = [
+        one
+        for one in kept
+        if one.digest not in catalog.unconfirmed_halts and one.digest not in fallen
+    ]
     chosen = (
         *(digest for digest in (*newest, *votes) if digest not in fallen),
-        *_orders(known, [one.digest for one in sure if one.type == ORDER], trust),
+        *_select_orders(catalog, [one.digest for one in sure if one.type == ORDER], trust),
         *(one.digest for one in sure if one.type in (REVOCATION, DECISION)),
     )
-    documents = (known.documents[digest] for digest in chosen if digest not in done)
+    documents = (catalog.documents[digest] for digest in chosen if digest not in done)
     lost = (
         one
         for one in documents
-        if one.number < version_max and not _is_yes(one) and is_lost(one, trust)
+        if one.number < MAX_VERSION and not _is_approval(one) and has_lost_validity(one, trust)
     )
-    quota = Quota(trust)
-    return [one for one in lost if one.number or quota.takes(one.keys, len(one.data))]
+    quota = StewardQuota(trust)
+    return [one for one in lost if one.number or quota.try_charge(one.keys, len(one.data))]
 
 
-def _fallen(known: Known, ruling: Ruling, disowned: frozenset[str]) -> tuple[set[str], set[str]]:
+def _find_invalidated(
+    catalog: DocumentCatalog, effective: EffectiveDocuments, disowned: frozenset[str]
+) -> tuple[set[str], set[str]]:
     """What counts no more since a key was stolen, and would count with another's signature.
 
     That is what is disowned, what a revoked key signed, and what those signed whom either made
     stewards, whose keys are returned, too. `ruling`: what is in force without the disowned.
     """
-    trust, named, fallen = ruling.trust, set[str](), set[str]()
-    held = list(known.documents.held()) if trust.void or disowned else []
+    trust, named, fallen = effective.trust, set[str](), set[str]()
+    held = list(catalog.documents.list_summaries()) if trust.revoked or disowned else []
 
-    def falls(one: Held) -> bool:
-        is_stolen = any(key in named or trust.is_void(key, one.scope) for key in one.keys)
-        return one.digest in disowned or (is_stolen and not _stands(one, known, ruling))
+    def falls(summary: StoredDocument) -> bool:
+        is_stolen = any(
+            key in named or trust.is_revoked(key, summary.scope) for key in summary.keys
+        )
+        return summary.digest in disowned or (
+            is_stolen and not _remains_effective(summary, catalog, effective)
+        )
 
     while found := [one for one in held if one.digest not in fallen and falls(one)]:
         fallen.update(one.digest for one in found)
-        given = (one.read() for one in found if one.type == DELEGATION)
+        given = (one.load_body() for one in found if one.type == DELEGATION)
         named.update(s.key for body in given if isinstance(body, Delegation) for s in body.stewards)
     return fallen, named
 
 
-def _stands(one: Held, known: Known, ruling: Ruling) -> bool:
+def _remains_effective(
+    summary: StoredDocument, catalog: DocumentCatalog, effective: EffectiveDocuments
+) -> bool:
     """Whether signing it again would change nothing for the peers that hold it."""
-    body, trust = one.read(), ruling.trust
+    body, trust = summary.load_body(), effective.trust
     match body:
         case Revocation():
-            return (body.key, body.scope) in trust.void
+            return (body.key, body.scope) in trust.revoked
         case Order(order="resume"):
-            return any(trust.has_right("resume", one.scope, key) for key in one.keys)
+            return any(trust.may_sign("resume", summary.scope, key) for key in summary.keys)
         case Delegation():
-            return holds(one, trust)
-        case Charter() | Roster() if newest := ruling.newest.get((one.type, one.scope)):
-            return newest == one.digest or one.number < known.documents.entry(newest).held.number
+            return is_authorized(summary, trust)
+        case Charter() | Roster() if newest := effective.newest.get((summary.type, summary.scope)):
+            return (
+                newest == summary.digest
+                or summary.number < catalog.documents.get_entry(newest).summary.number
+            )
     return True  # a halt and a no stay, whoever signed them
 
 
-def _orders(known: Known, digests: Iterable[str], trust: Trust) -> list[str]:
+def _select_orders(catalog: DocumentCatalog, digests: Iterable[str], trust: Trust) -> list[str]:
     """Of the halts of one scope the longest, and of resumes that lift the same one: no more matter.
 
     Of equal ones one that still holds, so that it need not be signed again.
     """
-    bodies = {one: body for one in digests if isinstance(body := known.documents[one].body, Order)}
-    halts, chosen = halts_in_force(bodies), dict[object, str]()
-    lost = {digest for digest in bodies if is_lost(known.documents[digest], trust)}
+    bodies = {
+        one: body for one in digests if isinstance(body := catalog.documents[one].body, Order)
+    }
+    halts, chosen = find_active_halts(bodies), dict[object, str]()
+    lost = {digest for digest in bodies if has_lost_validity(catalog.documents[digest], trust)}
     ends = {digest: inf if body.ms is None else body.ms for digest, body in bodies.items()}
     for digest in sorted(bodies, key=lambda one: (ends[one], one not in lost, one)):
         body = bodies[digest]
@@ -150,24 +179,28 @@ def _orders(known: Known, digests: Iterable[str], trust: Trust) -> list[str]:
     return list(chosen.values())
 
 
-def is_stop(document: StewardDocument) -> bool:
+def is_restrictive(document: StewardDocument) -> bool:
     """Whether it halts, pauses or denies: that gives nobody a right, whoever signed it."""
-    return act_of(document.body) in (*STOPS, "deny")
+    return get_document_action(document.body) in (*STOP_ACTIONS, "deny")
 
 
-def is_stolen(document: StewardDocument, known: Known) -> bool:
+def is_signed_by_stolen_key(document: StewardDocument, catalog: DocumentCatalog) -> bool:
     """Whether a revoked key signed it, or a steward whom a thief has named."""
-    _, named = _fallen(known, known.ruling, frozenset(known.trust.root.disowned or ()))
-    return any(key in named or known.trust.is_void(key, document.scope) for key in document.keys)
+    _, named = _find_invalidated(
+        catalog, catalog.effective, frozenset(catalog.trust.root.disowned or ())
+    )
+    return any(
+        key in named or catalog.trust.is_revoked(key, document.scope) for key in document.keys
+    )
 
 
-def _is_yes(document: StewardDocument) -> bool:
+def _is_approval(document: StewardDocument) -> bool:
     """A no stays with those who know it, so newcomers must learn it, too; a yes ends."""
     return isinstance(document.body, Decision) and document.body.decision == "approve"
 
 
-def is_lost(document: StewardDocument, trust: Trust) -> bool:
+def has_lost_validity(document: StewardDocument, trust: Trust) -> bool:
     """Whether somebody who sees it for the first time would refuse it."""
     if any(not may_sign(document, trust, key) for key in document.keys):
         return True
-    return fault_under(document.body, document.scope, document.keys, trust) is not None
+    return find_authorization_error(document.body, document.scope, document.keys, trust) is not None

@@ -10,37 +10,41 @@ import os
 from collections.abc import Iterable, Iterator
 from typing import Protocol
 
-from peer.storage.paths import DOCUMENTS, make_private_folder, read_private, write_private
+from peer.storage.paths import DOCUMENTS_FOLDER
+from peer.storage.paths import make_private_folder
+from peer.storage.paths import read_private
+from peer.storage.paths import write_private
 from protocol.errors import HomeError, RuleError
-from protocol.governance.authority import StewardDocument, open_root
+from protocol.governance.authority import StewardDocument
+from protocol.governance.authority import verify_first_root
 from registry import layout
 
 
-class SignedDocuments(Protocol):
+class DocumentArchive(Protocol):
     """Where a steward keeps documents."""
 
-    def keep(self, document: StewardDocument) -> None:
+    def store(self, document: StewardDocument) -> None:
         """Remember a document; again is harmless."""
         ...
 
-    def everything(self) -> Iterable[bytes]:
+    def read_all(self) -> Iterable[bytes]:
         """The bytes of every document kept, one after the other."""
         ...
 
 
-class DocumentFolder:
+class FolderArchive:
     """Documents in a steward's directory."""
 
     def __init__(self, folder: str) -> None:
-        self._folder = os.path.join(folder, DOCUMENTS)
+        self._folder = os.path.join(folder, DOCUMENTS_FOLDER)
 
-    def keep(self, document: StewardDocument) -> None:
+    def store(self, document: StewardDocument) -> None:
         """See `SignedDocuments.keep`."""
         make_private_folder(self._folder)
         path = layout.document_path(document.type, document.number, document.digest)
         write_private(os.path.join(self._folder, path.replace("/", ".")), document.data)
 
-    def everything(self) -> Iterator[bytes]:
+    def read_all(self) -> Iterator[bytes]:
         """See `SignedDocuments.everything`."""
         try:
             names = sorted(os.listdir(self._folder))
@@ -56,11 +60,11 @@ class DocumentFolder:
                 yield read_private(os.path.join(self._folder, name))
 
 
-def first_root(archive: SignedDocuments, network: str) -> StewardDocument:
+def load_first_root(archive: DocumentArchive, network: str) -> StewardDocument:
     """Root version 1 as it is kept; HomeError where it does not."""
-    for data in archive.everything():
+    for data in archive.read_all():
         try:
-            return open_root(data, network)
+            return verify_first_root(data, network)
         except RuleError:
             continue
     raise HomeError(

@@ -15,37 +15,40 @@ from itertools import chain
 from typing import Any, Final, NamedTuple, get_args
 
 from peer.core.validation import UNITS_MS
-from protocol.canonical import unb64
+from protocol.canonical import decode_base64
 from protocol.effect import Effect
 from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import (
-    INVITED,
-    LINK,
-    STEWARD,
-    Budget,
-    Charter,
-    Decision,
-    Delegation,
-    KeyState,
-    Member,
-    Order,
-    Revocation,
-    Role,
-    Root,
-    Roster,
-    Rule,
-)
-from protocol.governance.in_force import RUN, STRICTNESS, Verdict
-from protocol.governance.trust import StewardBody, scope_of
-from protocol.messages import KINDS
-from protocol.names import describe_scope, look_alike
-from protocol.signing import fingerprint, show_fingerprint
+from protocol.governance.documents import INVITED_ROLE
+from protocol.governance.documents import LINK_ROLE_PREFIX
+from protocol.governance.documents import STEWARD_ROLE
+from protocol.governance.documents import Budget
+from protocol.governance.documents import Charter
+from protocol.governance.documents import Decision
+from protocol.governance.documents import Delegation
+from protocol.governance.documents import KeyState
+from protocol.governance.documents import Member
+from protocol.governance.documents import Order
+from protocol.governance.documents import Revocation
+from protocol.governance.documents import Role
+from protocol.governance.documents import Root
+from protocol.governance.documents import Roster
+from protocol.governance.documents import Rule
+from protocol.governance.in_force import RUN_EFFECT
+from protocol.governance.in_force import STRICTNESS
+from protocol.governance.in_force import Verdict
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import get_document_scope
+from protocol.messages import BODY_TYPES_BY_KIND
+from protocol.names import describe_scope
+from protocol.names import are_confusable
+from protocol.signing import compute_fingerprint
+from protocol.signing import format_fingerprint
 
 WARNING: Final = "WARNING: "
-Named = Mapping[str, str]  # a key or a digest → what it is, as people say it
+Labels = Mapping[str, str]  # a key or a digest → what it is, as people say it
 # These stand for all that no rule names.
 _OTHER_EFFECT, _OTHER_KIND = "any other effect on", "any other kind"
-_last_ms = 253_402_300_799_000  # the last second of the year 9999
+_MAX_TIMESTAMP_MS = 253_402_300_799_000  # the last second of the year 9999
 _TITLES: Final[dict[type[StewardBody], str]] = {
     Root: "stewards", Delegation: "stewards", Roster: "members", Charter: "charter",
 }  # fmt: skip
@@ -69,11 +72,11 @@ _STATES: Final[dict[KeyState, str]] = {
     "retired": "retired; messages that it signed are still read",
     "compromised": "compromised; nothing that it signed counts any more",
 }
-_OF_MEMBERS: Final = {
-    STEWARD: ", so no charter binds it",  # a person's mailbox
-    INVITED: ": its first key comes in a code",
+_MEMBER_ROLE_NOTES: Final = {
+    STEWARD_ROLE: ", so no charter binds it",  # a person's mailbox
+    INVITED_ROLE: ": its first key comes in a code",
 }
-_SAFER: Final[tuple[KeyState, ...]] = ("compromised", "retired", "active")
+_KEY_STATES_BY_PRIVILEGE: Final[tuple[KeyState, ...]] = ("compromised", "retired", "active")
 
 
 class Statement(NamedTuple):
@@ -83,7 +86,7 @@ class Statement(NamedTuple):
     are enough. `detail` is said where it is new or has changed.
     """
 
-    place: tuple[object, ...]
+    key: tuple[object, ...]
     label: str
     text: str = ""
     allows: float | frozenset[object] | tuple[int, frozenset[str]] = 0
@@ -96,38 +99,42 @@ class Statement(NamedTuple):
 Statements = dict[tuple[object, int], Statement]
 
 
-def title(body: StewardBody) -> str:
+def format_title(body: StewardBody) -> str:
     """What a document is called: "members of lab, version 2", "order for the whole network"."""
-    whom = _whom(scope_of(body))
+    whom = _describe_target(get_document_scope(body))
     if isinstance(body, Revocation | Order | Decision):
         return f"{type(body).__name__.lower()} for {whom}"
     return f"{_TITLES[type(body)]} of {whom}, version {body.version}"
 
 
-def describe(
-    body: StewardBody, former: StewardBody | None = None, named: Named | None = None
+def describe_document(
+    body: StewardBody, previous: StewardBody | None = None, labels: Labels | None = None
 ) -> list[str]:
     """Lines for whoever signs `body`; `former` is the last version of its type and scope, if any.
 
     `named` says what keys and digests stand for.
     """
     if isinstance(body, Revocation | Order | Decision):
-        return _describe_act(body, named or {})
-    head, now = title(body), _by_place(body)
-    if former is None:
+        return _describe_unversioned(body, labels or {})
+    head, now = format_title(body), _index_statements(body)
+    if previous is None:
         first = isinstance(body, Root) and body.version == 1  # there was nobody who allowed less
-        lines = [f"{_mark(one, None) * (not first)}{one}" for one in now.values()]
-        return [head, *(lines or ["it says nothing yet"]), *_slips(body)]
-    lines = [*_changes(now, _by_place(former)), *_slips(body), *_freed(body, former)]
-    lines += _mistakable(body, former)
-    return [head, *(lines or [f"it says the same as version {getattr(former, 'version', 0)}"])]
+        lines = [f"{_get_warning_prefix(one, None) * (not first)}{one}" for one in now.values()]
+        return [head, *(lines or ["it says nothing yet"]), *_warn_about_unknown_terms(body)]
+    lines = [
+        *_diff_statements(now, _index_statements(previous)),
+        *_warn_about_unknown_terms(body),
+        *_warn_about_relaxed_rules(body, previous),
+    ]
+    lines += _warn_about_similar_names(body, previous)
+    return [head, *(lines or [f"it says the same as version {getattr(previous, 'version', 0)}"])]
 
 
-def describe_next(
+def describe_new_version(
     body: StewardBody,
     documents: Collection[StewardDocument],
-    also: Collection[StewardDocument] = (),
-    named: Named | None = None,
+    extra_documents: Collection[StewardDocument] = (),
+    labels: Labels | None = None,
 ) -> list[str]:
     """`describe` a body that is about to be signed over these documents, all that are valid.
 
@@ -136,19 +143,21 @@ def describe_next(
     below = getattr(body, "version", 0)
     before = (
         one
-        for one in chain(documents, also)
-        if one.type == body.type and one.scope == scope_of(body) and 0 < one.number < below
+        for one in chain(documents, extra_documents)
+        if one.type == body.type
+        and one.scope == get_document_scope(body)
+        and 0 < one.number < below
     )
     former = min(before, key=lambda one: (-one.number, one.digest), default=None)
     match body:
         case Revocation(key=key):
-            named = _names({key}, chain(documents, also))
+            labels = _collect_labels({key}, chain(documents, extra_documents))
         case Order(lifts=lifts) if lifts:
-            named = _names(set(lifts), chain(documents, also))
-    return describe(body, former.body if former else None, named)
+            labels = _collect_labels(set(lifts), chain(documents, extra_documents))
+    return describe_document(body, former.body if former else None, labels)
 
 
-def _names(wanted: set[str], documents: Iterable[StewardDocument]) -> dict[str, str]:
+def _collect_labels(wanted: set[str], documents: Iterable[StewardDocument]) -> dict[str, str]:
     """What these keys and digests stand for, as far as documents say it."""
     found: dict[str, str] = {}
     for document in documents:
@@ -158,16 +167,16 @@ def _names(wanted: set[str], documents: Iterable[StewardDocument]) -> dict[str, 
             case Root(stewards=stewards) | Delegation(stewards=stewards):
                 said = {steward.key: f"steward {steward.name}" for steward in stewards}
             case Order(order=word, scope=scope, because=because):
-                said = {document.digest: f"the {word} of {_whom(scope, because)}"}
+                said = {document.digest: f"the {word} of {_describe_target(scope, because)}"}
             case _:
                 continue
         found |= {name: said[name] for name in said.keys() & wanted}
     return found
 
 
-def key_fingerprint(key: str) -> str:
+def format_key_fingerprint(key: str) -> str:
     """A key as people compare it."""
-    return show_fingerprint(fingerprint(unb64(key, 32)))
+    return format_fingerprint(compute_fingerprint(decode_base64(key, 32)))
 
 
 def one_line(text: str) -> str:
@@ -175,32 +184,34 @@ def one_line(text: str) -> str:
     return " ".join(text.split())
 
 
-def _whom(scope: str, because: str = "") -> str:
+def _describe_target(scope: str, reason: str = "") -> str:
     whom = describe_scope(scope)
-    return f"{whom}: {one_line(because)}" if because else whom
+    return f"{whom}: {one_line(reason)}" if reason else whom
 
 
-def _moment(at_ms: float) -> str:
-    if at_ms > _last_ms:
+def _format_expiry(timestamp_ms: float) -> str:
+    if timestamp_ms > _MAX_TIMESTAMP_MS:
         return "never"
-    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(at_ms // 1000))
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(timestamp_ms // 1000))
 
 
-def span(ms: int) -> str:
+def format_exact_duration(duration_ms: int) -> str:
     """A time, exactly: `1h`, `90m`, `1500ms`."""
     units = reversed(UNITS_MS.items())
-    name, size = next((unit for unit in units if ms and ms % unit[1] == 0), ("ms", 1))
-    return f"{ms // size}{name}"
+    name, size = next(
+        (unit for unit in units if duration_ms and duration_ms % unit[1] == 0), ("ms", 1)
+    )
+    return f"{duration_ms // size}{name}"
 
 
-def _describe_act(body: Revocation | Order | Decision, named: Named) -> list[str]:
+def _describe_unversioned(body: Revocation | Order | Decision, labels: Labels) -> list[str]:
     """What has no version and is compared with nothing."""
-    whom = _whom(body.scope, body.because)
+    whom = _describe_target(body.scope, body.because)
     match body:
         case Revocation(key=key):
-            whose = f" of {named[key]}" if key in named else ""
+            whose = f" of {labels[key]}" if key in labels else ""
             return [
-                f"revokes the key {key_fingerprint(key)}{whose} for {whom}",
+                f"revokes the key {format_key_fingerprint(key)}{whose} for {whom}",
                 "nothing that it signs counts there any more; this cannot be undone",
                 "what it signed as a steward falls, its revocations too;"
                 " halts and denials stay in force, and so does a charter or a list of members that"
@@ -208,51 +219,57 @@ def _describe_act(body: Revocation | Order | Decision, named: Named) -> list[str
             ]
         case Decision(of=of, until=until):
             does = "approves" if body.decision == "approve" else "denies"
-            said = [f"{does} for {whom}", f"it is {named.get(of, f'what has the hash {of}')}"]
-            return said if until is None else [*said, f"it ends: {_moment(until)}"]
+            said = [f"{does} for {whom}", f"it is {labels.get(of, f'what has the hash {of}')}"]
+            return said if until is None else [*said, f"it ends: {_format_expiry(until)}"]
         case Order(order="resume", lifts=lifts):
             return [
                 f"resumes {whom}",
-                *(f"lifts {named.get(digest, f'the order {digest[:16]}')}" for digest in lifts),
+                *(f"lifts {labels.get(digest, f'the order {digest[:16]}')}" for digest in lifts),
             ]
-    long = "until stewards let it go on" if body.ms is None else f"for {span(body.ms)}"
+    long = (
+        "until stewards let it go on"
+        if body.ms is None
+        else f"for {format_exact_duration(body.ms)}"
+    )
     because = f": {one_line(body.because)}" if body.because else ""
-    return [f"{body.order}s {_whom(body.scope)} {long}{because}"]
+    return [f"{body.order}s {_describe_target(body.scope)} {long}{because}"]
 
 
 # ---------------------------------------------------------------------------------- comparing
 
 
-def _by_place(body: StewardBody) -> Statements:
+def _index_statements(body: StewardBody) -> Statements:
     """What a document says; what stands twice in one place is told apart by its number."""
     seen: Counter[object] = Counter()
     found: Statements = {}
-    for one in _statements(body):
-        seen[one.place] += 1
-        found[one.place, seen[one.place]] = one
+    for one in _iter_statements(body):
+        seen[one.key] += 1
+        found[one.key, seen[one.key]] = one
     return found
 
 
-def _changes(now: Statements, before: Statements) -> Iterator[str]:
-    for place, one in now.items():
-        was = before.get(place)
+def _diff_statements(current: Statements, previous: Statements) -> Iterator[str]:
+    for place, one in current.items():
+        was = previous.get(place)
         if was is None:
-            yield f"{_mark(one, was)}new: {one}"
+            yield f"{_get_warning_prefix(one, was)}new: {one}"
         elif one.text != was.text and not one.text:
-            yield f"{_mark(one, was)}{one}"
+            yield f"{_get_warning_prefix(one, was)}{one}"
         elif one.detail != was.detail:
-            yield f"{_mark(one, was)}changed: {one}; before: {was.text}{was.detail}"
+            yield f"{_get_warning_prefix(one, was)}changed: {one}; before: {was.text}{was.detail}"
         elif one.text != was.text:
-            yield f"{_mark(one, was)}changed: {one.label}: {one.text}; before: {was.text}"
-    yield from (f"gone: {was}" for place, was in before.items() if place not in now)
-    if [place for place in now if place in before] != [place for place in before if place in now]:
+            yield f"{_get_warning_prefix(one, was)}changed: {one.label}: {one.text}; before: {was.text}"
+    yield from (f"gone: {was}" for place, was in previous.items() if place not in current)
+    if [place for place in current if place in previous] != [
+        place for place in previous if place in current
+    ]:
         yield "some of it stands in another order; of several rules that fit the first holds"
 
 
-def _mark(one: Statement, was: Statement | None) -> str:
+def _get_warning_prefix(statement: Statement, previous: Statement | None) -> str:
     """WARNING where a statement allows more than it did."""
-    old: Any = None if was is None else was.allows
-    match one.allows:
+    old: Any = None if previous is None else previous.allows
+    match statement.allows:
         case (threshold, keys):
             # Whether enough can sign together of whom too few could before.
             more = old is None or threshold - len(keys - old[1]) < old[0]
@@ -263,29 +280,29 @@ def _mark(one: Statement, was: Statement | None) -> str:
     return WARNING if more else ""
 
 
-def _statements(body: StewardBody) -> Iterator[Statement]:
+def _iter_statements(body: StewardBody) -> Iterator[Statement]:
     """Everything that a document with a version says."""
     match body:
         case Charter():
-            yield from _of_charter(body)
+            yield from _iter_charter_statements(body)
         case Roster(members=members, share=share):
             if share is not None:
                 yield Statement(("share",), "the shared folder", share)
-            yield from chain.from_iterable(map(_of_member, members))
+            yield from chain.from_iterable(map(_iter_member_statements, members))
             for one in body.linked or ():
                 label = f"who belongs to {one.cluster} its own stewards say; their root is"
-                yield Statement(("linked", one.cluster), label, show_fingerprint(one.root))
+                yield Statement(("linked", one.cluster), label, format_fingerprint(one.root))
         case Root() | Delegation():
-            yield from _of_stewards(body)
+            yield from _iter_steward_statements(body)
 
 
-def _of_stewards(body: Root | Delegation) -> Iterator[Statement]:
+def _iter_steward_statements(body: Root | Delegation) -> Iterator[Statement]:
     many, names = Counter(one.name for one in body.stewards), dict[str, str]()
     for steward in body.stewards:
-        name, shown = steward.name, key_fingerprint(steward.key)
+        name, shown = steward.name, format_key_fingerprint(steward.key)
         yield Statement(("steward", name), f"steward {name}", shown, frozenset((steward.key,)))
         names[steward.key] = name if many[name] == 1 else f"{name} {shown}"
-    roles = body.roles if isinstance(body, Root) else _given(body)
+    roles = body.roles if isinstance(body, Root) else _list_delegated_roles(body)
     for role in roles:
         may = _ROLES.get(role.role, f"do what this version does not know: {role.role}")
         where = "" if role.scope == "*" else f" for {role.scope}"
@@ -297,52 +314,56 @@ def _of_stewards(body: Root | Delegation) -> Iterator[Statement]:
         most = body.members_max
         yield Statement(("most",), "active members of each cluster, at most", f"{most}", most)
     end = float("inf") if body.until is None else body.until
-    yield Statement(("end",), "it ends", _moment(end), end)
+    yield Statement(("end",), "it ends", _format_expiry(end), end)
     for digest in (body.disowned or ()) if isinstance(body, Root) else ():
         yield Statement(("disowned", digest), "disowned, and never signed again", digest[:16])
 
 
-def _given(body: Delegation) -> list[Role]:
+def _list_delegated_roles(body: Delegation) -> list[Role]:
     keys = tuple(steward.key for steward in body.stewards)
     return [Role(role=role, keys=keys, threshold=body.threshold) for role in body.roles]
 
 
-def _of_member(member: Member) -> Iterator[Statement]:
+def _iter_member_statements(member: Member) -> Iterator[Statement]:
     name = member.name
     if not member.keys:
         yield Statement((name,), f"{name} without a key")
     for known in member.keys:
         encryption = (
-            f"; encryption key {key_fingerprint(known.encryption)}" if known.encryption else ""
+            f"; encryption key {format_key_fingerprint(known.encryption)}"
+            if known.encryption
+            else ""
         )
-        label = f"{name} with the key {key_fingerprint(known.key)}"
-        safe = _SAFER.index(known.state)
-        if known.state == "compromised" and member.came_with(known.key):  # by nobody's fault
+        label = f"{name} with the key {format_key_fingerprint(known.key)}"
+        safe = _KEY_STATES_BY_PRIVILEGE.index(known.state)
+        if known.state == "compromised" and member.is_invitation_key(
+            known.key
+        ):  # by nobody's fault
             said = f"{name}: the key in its code counts no more"
             yield Statement((name, known.key), said, allows=safe)
             continue
         yield Statement((name, known.key), label, _STATES[known.state], safe, encryption)
     for role in member.roles:
-        free = _OF_MEMBERS.get(role, "")
-        if role.startswith(LINK):
-            free = f", so it brings knowledge from {role.removeprefix(LINK)}"
-        right = frozenset((role,)) & {STEWARD}
+        free = _MEMBER_ROLE_NOTES.get(role, "")
+        if role.startswith(LINK_ROLE_PREFIX):
+            free = f", so it brings knowledge from {role.removeprefix(LINK_ROLE_PREFIX)}"
+        right = frozenset((role,)) & {STEWARD_ROLE}
         yield Statement((name, role), f"{name} has the role {role}{free}", allows=right)
     if member.reused:
         label = f"times that the name {name} got another holder"
         yield Statement((name, "reused"), label, f"{member.reused}")
 
 
-def _of_charter(body: Charter) -> Iterator[Statement]:
+def _iter_charter_statements(body: Charter) -> Iterator[Statement]:
     for goal in body.goals:
         why = f" because {one_line(goal.because)}" if goal.because else ""
         state = f" ({goal.state}{why})" if why or goal.state != "active" else ""
         yield Statement(("goal", goal.id), f"goal {goal.id}", one_line(goal.text) + state)
     yield from (Statement(("value", value), "value", one_line(value)) for value in body.values)
     for number, rule in enumerate(body.policy, 1):
-        said = f"{_deed(rule.effect, rule.kind)}: {_VERDICTS.get(rule.verdict, _unknown(rule))}"
+        said = f"{_describe_action(rule.effect, rule.kind)}: {_VERDICTS.get(rule.verdict, _describe_unknown_verdict(rule))}"
         yield Statement((rule,), f"rule {number}", said)
-    yield from (Statement((budget,), "limit", _amount(budget)) for budget in body.budgets)
+    yield from (Statement((budget,), "limit", _describe_budget(budget)) for budget in body.budgets)
     for one in body.votable:
         label = f"the peers of {one.cluster} may vote on {one.key}"
         voters = frozenset((one.roster,))
@@ -350,49 +371,51 @@ def _of_charter(body: Charter) -> Iterator[Statement]:
         yield Statement(place, label, f"by its members of version {one.roster}", voters)
 
 
-def _unknown(rule: Rule) -> str:
+def _describe_unknown_verdict(rule: Rule) -> str:
     return f"forbidden, because this version does not know the verdict {rule.verdict}"
 
 
-def _amount(budget: Budget) -> str:
+def _describe_budget(budget: Budget) -> str:
     amount = f"{budget.amount:,}"
     if budget.what == "money":
         amount = f"{budget.amount / 1_000_000:,.6f}".rstrip("0").rstrip(".")
-    return f"{budget.what} at most {amount} in any {span(budget.ms)}"
+    return f"{budget.what} at most {amount} in any {format_exact_duration(budget.ms)}"
 
 
 # ---------------------------------------------------------------------------- what is wider
 
 
-def _deed(effect: str, kinds: str) -> str:
+def _describe_action(effect: str, kinds: str) -> str:
     """`publish insight`, `send anything`, `anything`."""
     thing = "anything" if kinds == "*" else kinds
     return thing if effect == "*" else f"{effect} {thing}"
 
 
-def _slips(body: StewardBody) -> Iterator[str]:
+def _warn_about_unknown_terms(body: StewardBody) -> Iterator[str]:
     """What binds nothing that this version knows: a rule on `pubish` forbids nothing."""
     if not isinstance(body, Charter):
         return
     effects = {effect.name for effect in get_args(Effect)}
-    words = [(rule.effect, {"*", "carry", RUN, *effects}) for rule in body.policy]
+    words = [(rule.effect, {"*", "carry", RUN_EFFECT, *effects}) for rule in body.policy]
     # What runs has a method instead, and owners name methods as they like.
-    words += [(rule.kind, {"*", *KINDS}) for rule in body.policy if rule.effect != RUN]
+    words += [
+        (rule.kind, {"*", *BODY_TYPES_BY_KIND}) for rule in body.policy if rule.effect != RUN_EFFECT
+    ]
     words += [(budget.what, {"tokens", "money", *effects}) for budget in body.budgets]
     for word in dict.fromkeys(word for word, known in words if word not in known):
         yield f"{WARNING}what is said of {word} binds nothing: this version knows no {word}"
 
 
-def _mistakable(new: StewardBody, old: StewardBody) -> Iterator[str]:
+def _warn_about_similar_names(new: StewardBody, old: StewardBody) -> Iterator[str]:
     """Newcomers whom people will take for somebody else."""
     if isinstance(new, Roster) and isinstance(old, Roster):
         known = [member.name for member in old.members]
-        for name in [one.name for one in new.members if old.member(one.name) is None]:
-            for other in [other for other in known if look_alike(name, other)]:
+        for name in [one.name for one in new.members if old.get_member(one.name) is None]:
+            for other in [other for other in known if are_confusable(name, other)]:
                 yield f"{WARNING}{name} looks like {other}, who is another member"
 
 
-def _freed(new: StewardBody, old: StewardBody) -> Iterator[str]:
+def _warn_about_relaxed_rules(new: StewardBody, old: StewardBody) -> Iterator[str]:
     """Where the rules and limits of a charter, taken together, allow agents more than before."""
     if not isinstance(new, Charter) or not isinstance(old, Charter):
         return
@@ -403,24 +426,24 @@ def _freed(new: StewardBody, old: StewardBody) -> Iterator[str]:
         fitting = [[r for r in one.policy if r.effect in ("*", effect)] for one in (new, old)]
         found: dict[tuple[Verdict, Verdict], list[str]] = {}
         for kind in kinds:
-            now, before = (_verdict(some, kind) for some in fitting)
+            now, before = (_find_verdict(some, kind) for some in fitting)
             if STRICTNESS.index(now) < STRICTNESS.index(before):
                 found.setdefault((now, before), []).append(kind)
         for (now, before), freed in found.items():
-            deed = _deed(effect, "*" if freed == kinds else ", ".join(freed))
+            deed = _describe_action(effect, "*" if freed == kinds else ", ".join(freed))
             yield f"{WARNING}{deed}: {_VERDICTS[now]} from now on; before: {_VERDICTS[before]}"
     for limit in dict.fromkeys(old.budgets):
-        if not any(_keeps(budget, limit) for budget in new.budgets):
-            yield f"{WARNING}this limit holds no more: {_amount(limit)}"
+        if not any(_implies_limit(budget, limit) for budget in new.budgets):
+            yield f"{WARNING}this limit holds no more: {_describe_budget(limit)}"
 
 
-def _verdict(rules: Iterable[Rule], kind: str) -> Verdict:
+def _find_verdict(rules: Iterable[Rule], kind: str) -> Verdict:
     """What the first rule for a kind says; a word that is not known forbids."""
     word = next((rule.verdict for rule in rules if rule.kind in ("*", kind)), "free")
     return next((verdict for verdict in STRICTNESS if verdict == word), "forbidden")
 
 
-def _keeps(budget: Budget, limit: Budget) -> bool:
+def _implies_limit(budget: Budget, limit: Budget) -> bool:
     """Whether who keeps a budget cannot exceed a limit."""
     if budget.what != limit.what or not budget.ms:
         return budget == limit

@@ -13,34 +13,34 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from peer.storage.database import Database
-from peer.storage.paths import DATABASE
+from peer.storage.paths import DATABASE_FILE
 
 if TYPE_CHECKING:
-    from peer.storage.approvals import Approvals
-    from peer.storage.attachments import Attachments
-    from peer.storage.concerns import Concerns
-    from peer.storage.documents import Documents
-    from peer.storage.erasures import Erasures
-    from peer.storage.escalations import Escalations
-    from peer.storage.expiry import Expiry
-    from peer.storage.knowledge import Knowledge
+    from peer.storage.approvals import ApprovalStore
+    from peer.storage.attachments import AttachmentStore
+    from peer.storage.concerns import NoticeStore
+    from peer.storage.documents import DocumentStore
+    from peer.storage.erasures import ErasureStore
+    from peer.storage.escalations import EscalationStore
+    from peer.storage.expiry import ExpiryStore
+    from peer.storage.knowledge import KnowledgeStore
     from peer.storage.knowledge_index import KnowledgeIndex
     from peer.storage.mail_index import MailIndex
-    from peer.storage.mentoring import Mentoring
-    from peer.storage.messages import Messages
-    from peer.storage.neighbours import Neighbours
-    from peer.storage.proofs import Proofs
-    from peer.storage.quarantine import Quarantine
-    from peer.storage.receipts import Receipts
-    from peer.storage.received import Received
-    from peer.storage.relays import Relays
-    from peer.storage.retention import Retention
-    from peer.storage.sent import Sent
-    from peer.storage.state import State
-    from peer.storage.tasks import Tasks
-    from peer.storage.troubles import Troubles
-    from peer.storage.vectors import Vectors
-    from peer.storage.votes import Votes
+    from peer.storage.mentoring import MentoringStore
+    from peer.storage.messages import MessageStore
+    from peer.storage.neighbours import NeighbourStore
+    from peer.storage.proofs import MisbehaviourStore
+    from peer.storage.quarantine import QuarantineStore
+    from peer.storage.receipts import ReceiptStore
+    from peer.storage.received import ReceivedStore
+    from peer.storage.relays import RelayStore
+    from peer.storage.retention import RetentionStore
+    from peer.storage.sent import SentStore
+    from peer.storage.state import KeyValueStore
+    from peer.storage.tasks import TaskStore
+    from peer.storage.troubles import HealthIssueStore
+    from peer.storage.vectors import VectorStore
+    from peer.storage.votes import VoteStore
 
 
 class Home:
@@ -50,74 +50,74 @@ class Home:
         self.db = db
 
     @cached_property
-    def state(self) -> State:
+    def state(self) -> KeyValueStore:
         """See `peer.storage.state`."""
-        from peer.storage.state import State
+        from peer.storage.state import KeyValueStore
 
-        return State(self.db)
+        return KeyValueStore(self.db)
 
     @cached_property
-    def documents(self) -> Documents:
+    def documents(self) -> DocumentStore:
         """See `peer.storage.documents`."""
-        from peer.storage.documents import Documents
+        from peer.storage.documents import DocumentStore
 
-        return Documents(self.db)
+        return DocumentStore(self.db)
 
     @cached_property
-    def approvals(self) -> Approvals:
+    def approvals(self) -> ApprovalStore:
         """See `peer.storage.approvals`."""
-        from peer.storage.approvals import Approvals
+        from peer.storage.approvals import ApprovalStore
 
-        return Approvals(self.db)
+        return ApprovalStore(self.db)
 
     @cached_property
-    def escalations(self) -> Escalations:
+    def escalations(self) -> EscalationStore:
         """See `peer.storage.escalations`."""
-        from peer.storage.escalations import Escalations
+        from peer.storage.escalations import EscalationStore
 
-        return Escalations(self.db)
+        return EscalationStore(self.db)
 
     @cached_property
-    def attachments(self) -> Attachments:
+    def attachments(self) -> AttachmentStore:
         """See `peer.storage.attachments`."""
-        from peer.storage.attachments import Attachments
+        from peer.storage.attachments import AttachmentStore
 
-        return Attachments(self.db)
+        return AttachmentStore(self.db)
 
     @cached_property
-    def sent(self) -> Sent:
+    def sent(self) -> SentStore:
         """See `peer.storage.sent`."""
-        from peer.storage.sent import Sent
+        from peer.storage.sent import SentStore
 
-        return Sent(self.db)
+        return SentStore(self.db)
 
     @cached_property
-    def retention(self) -> Retention:
+    def retention(self) -> RetentionStore:
         """See `peer.storage.retention`."""
-        from peer.storage.retention import Retention
+        from peer.storage.retention import RetentionStore
 
-        return Retention(self.db)
+        return RetentionStore(self.db)
 
     @cached_property
-    def receipts(self) -> Receipts:
+    def receipts(self) -> ReceiptStore:
         """See `peer.storage.receipts`."""
-        from peer.storage.receipts import Receipts
+        from peer.storage.receipts import ReceiptStore
 
-        return Receipts(self.db)
+        return ReceiptStore(self.db)
 
     @cached_property
-    def expiry(self) -> Expiry:
+    def expiry(self) -> ExpiryStore:
         """See `peer.storage.expiry`."""
-        from peer.storage.expiry import Expiry
+        from peer.storage.expiry import ExpiryStore
 
-        return Expiry(self.db)
+        return ExpiryStore(self.db)
 
     @cached_property
-    def erasures(self) -> Erasures:
+    def erasures(self) -> ErasureStore:
         """See `peer.storage.erasures`."""
-        from peer.storage.erasures import Erasures
+        from peer.storage.erasures import ErasureStore
 
-        return Erasures(self.db)
+        return ErasureStore(self.db)
 
     @cached_property
     def mail_index(self) -> MailIndex:
@@ -127,46 +127,46 @@ class Home:
         return MailIndex(self.db)
 
     @cached_property
-    def received(self) -> Received:
+    def received(self) -> ReceivedStore:
         """See `peer.storage.received`."""
-        from peer.storage.received import Received
+        from peer.storage.received import ReceivedStore
 
-        return Received(self.db)
+        return ReceivedStore(self.db)
 
     @cached_property
-    def messages(self) -> Messages:
+    def messages(self) -> MessageStore:
         """See `peer.storage.messages`."""
-        from peer.storage.messages import Messages
+        from peer.storage.messages import MessageStore
 
-        return Messages(self.db)
+        return MessageStore(self.db)
 
     @cached_property
-    def neighbours(self) -> Neighbours:
+    def neighbours(self) -> NeighbourStore:
         """See `peer.storage.neighbours`."""
-        from peer.storage.neighbours import Neighbours
+        from peer.storage.neighbours import NeighbourStore
 
-        return Neighbours(self.db)
+        return NeighbourStore(self.db)
 
     @cached_property
-    def quarantine(self) -> Quarantine:
+    def quarantine(self) -> QuarantineStore:
         """See `peer.storage.quarantine`."""
-        from peer.storage.quarantine import Quarantine
+        from peer.storage.quarantine import QuarantineStore
 
-        return Quarantine(self.db)
+        return QuarantineStore(self.db)
 
     @cached_property
-    def concerns(self) -> Concerns:
+    def notices(self) -> NoticeStore:
         """See `peer.storage.concerns`."""
-        from peer.storage.concerns import Concerns
+        from peer.storage.concerns import NoticeStore
 
-        return Concerns(self.db)
+        return NoticeStore(self.db)
 
     @cached_property
-    def knowledge(self) -> Knowledge:
+    def knowledge(self) -> KnowledgeStore:
         """See `peer.storage.knowledge`."""
-        from peer.storage.knowledge import Knowledge
+        from peer.storage.knowledge import KnowledgeStore
 
-        return Knowledge(self.db)
+        return KnowledgeStore(self.db)
 
     @cached_property
     def knowledge_index(self) -> KnowledgeIndex:
@@ -176,53 +176,53 @@ class Home:
         return KnowledgeIndex(self.db)
 
     @cached_property
-    def vectors(self) -> Vectors:
+    def vectors(self) -> VectorStore:
         """See `peer.storage.vectors`."""
-        from peer.storage.vectors import Vectors
+        from peer.storage.vectors import VectorStore
 
-        return Vectors(self.db)
+        return VectorStore(self.db)
 
     @cached_property
-    def relays(self) -> Relays:
+    def relays(self) -> RelayStore:
         """See `peer.storage.relays`."""
-        from peer.storage.relays import Relays
+        from peer.storage.relays import RelayStore
 
-        return Relays(self.db)
+        return RelayStore(self.db)
 
     @cached_property
-    def proofs(self) -> Proofs:
+    def misbehaviour(self) -> MisbehaviourStore:
         """See `peer.storage.proofs`."""
-        from peer.storage.proofs import Proofs
+        from peer.storage.proofs import MisbehaviourStore
 
-        return Proofs(self.db)
+        return MisbehaviourStore(self.db)
 
     @cached_property
-    def troubles(self) -> Troubles:
+    def health_issues(self) -> HealthIssueStore:
         """See `peer.storage.troubles`."""
-        from peer.storage.troubles import Troubles
+        from peer.storage.troubles import HealthIssueStore
 
-        return Troubles(self.db)
+        return HealthIssueStore(self.db)
 
     @cached_property
-    def tasks(self) -> Tasks:
+    def tasks(self) -> TaskStore:
         """See `peer.storage.tasks`."""
-        from peer.storage.tasks import Tasks
+        from peer.storage.tasks import TaskStore
 
-        return Tasks(self.db)
+        return TaskStore(self.db)
 
     @cached_property
-    def mentoring(self) -> Mentoring:
+    def mentoring(self) -> MentoringStore:
         """See `peer.storage.mentoring`."""
-        from peer.storage.mentoring import Mentoring
+        from peer.storage.mentoring import MentoringStore
 
-        return Mentoring(self.db)
+        return MentoringStore(self.db)
 
     @cached_property
-    def votes(self) -> Votes:
+    def votes(self) -> VoteStore:
         """See `peer.storage.votes`."""
-        from peer.storage.votes import Votes
+        from peer.storage.votes import VoteStore
 
-        return Votes(self.db)
+        return VoteStore(self.db)
 
     def transaction(self, *, durable: bool = True) -> AbstractContextManager[None]:
         """All or nothing; see `Database.transaction`."""
@@ -243,15 +243,15 @@ def open_home(path: str) -> Home:
     return Home(Database(path))
 
 
-def home_in(folder: str) -> Home:
+def open_home_in(folder: str) -> Home:
     """The home in an identity's directory."""
-    return open_home(os.path.join(folder, DATABASE))
+    return open_home(os.path.join(folder, DATABASE_FILE))
 
 
-def create_home(path: str, draw: Callable[[int], bytes]) -> Home:
+def create_home(path: str, random_bytes: Callable[[int], bytes]) -> Home:
     """A new home (`:memory:` too) with an epoch of its own; see `Database`."""
     home = Home(Database(path, create=True))
     with home.transaction():
-        if home.state.text("epoch") is None:
-            home.state.begin_epoch(draw)
+        if home.state.get_text("epoch") is None:
+            home.state.begin_epoch(random_bytes)
     return home

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from peer.storage.database import Database
 
 
-class Approval(NamedTuple):
+class ApprovalRecord(NamedTuple):
     """One item that needs, or needed, a yes. `because`: why a steward said no."""
 
     item: str
@@ -21,15 +21,15 @@ class Approval(NamedTuple):
     audience: str
     kind: str
     rule: str
-    at: int
-    until: int
+    requested_ms: int
+    deadline_ms: int
     due_ms: int
     state: str = "open"
-    because: str = ""
-    ended: int | None = None
+    reason: str = ""
+    ended_ms: int | None = None
 
 
-class Unpaged(NamedTuple):
+class UnpagedItem(NamedTuple):
     """An item of mine that was never in a page."""
 
     id: str
@@ -38,115 +38,120 @@ class Unpaged(NamedTuple):
     due_ms: int | None
 
 
-_ASK = (
+_SELECT_APPROVALS = (
     "SELECT item, hash, effect, audience, kind, rule, at, until, due_ms, state, because, ended"
     " FROM ask"
 )
 
 
-class Approvals:
+class ApprovalStore:
     """The tables `ask`, `ask_told`, `deed`, and the states of own items that hang on them."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def add(self, ask: Approval, cause: str | None) -> None:
+    def add(self, request: ApprovalRecord, cause: str | None) -> None:
         """Remember what is asked for."""
         self._db.write(
             "INSERT INTO ask (item, hash, effect, audience, kind, rule, at, until, due_ms, cause)"
             " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-            *(*ask[:9], cause),
+            *(*request[:9], cause),
         )
 
-    def was_asked(self, cause: str) -> bool:
+    def has_request_for(self, cause: str) -> bool:
         """Whether this very cause asked before, whatever became of it."""
-        return self._db.one("SELECT 1 FROM ask WHERE cause = ?", cause) is not None
+        return self._db.read_one("SELECT 1 FROM ask WHERE cause = ?", cause) is not None
 
-    def allows(self, task: str) -> bool:
+    def is_task_approved(self, task_id: str) -> bool:
         """Whether a steward said yes to a task, at whichever attempt that was asked for."""
         sql = "SELECT 1 FROM ask WHERE cause > ? AND cause < ? AND state = 'approved'"
-        return self._db.one(sql, f"{task}:", f"{task};") is not None
+        return self._db.read_one(sql, f"{task_id}:", f"{task_id};") is not None
 
-    def left(self) -> list[Approval]:
+    def list_unfinished(self) -> list[ApprovalRecord]:
         """What is open, or was approved and is in no page yet; oldest first."""
-        rows = self._db.held(
-            f"{_ASK} WHERE state = 'open' OR (state = 'approved' AND EXISTS"
+        rows = self._db.read_cached(
+            f"{_SELECT_APPROVALS} WHERE state = 'open' OR (state = 'approved' AND EXISTS"
             " (SELECT 1 FROM item WHERE id = ask.item AND state = 'waiting')) ORDER BY at, item"
         )
-        return [Approval(*row) for row in rows]
+        return [ApprovalRecord(*row) for row in rows]
 
-    def open(self) -> list[Approval]:
+    def list_open(self) -> list[ApprovalRecord]:
         """What waits for a yes, oldest first."""
         return [
-            Approval(*row)
-            for row in self._db.held(f"{_ASK} WHERE state = 'open' ORDER BY at, item")
+            ApprovalRecord(*row)
+            for row in self._db.read_cached(f"{_SELECT_APPROVALS} WHERE state = 'open' ORDER BY at, item")
         ]  # fmt: skip
 
-    def all(self) -> list[Approval]:
+    def list_all(self) -> list[ApprovalRecord]:
         """Whatever was asked for and is still known, oldest first."""
-        return [Approval(*row) for row in self._db.read(f"{_ASK} ORDER BY at, item")]
+        return [
+            ApprovalRecord(*row) for row in self._db.read(f"{_SELECT_APPROVALS} ORDER BY at, item")
+        ]
 
-    def is_approved(self, item: str) -> bool:
+    def is_approved(self, item_id: str) -> bool:
         """Whether a steward said yes to an item."""
-        row = self._db.one("SELECT 1 FROM ask WHERE item = ? AND state = 'approved'", item)
+        row = self._db.read_one("SELECT 1 FROM ask WHERE item = ? AND state = 'approved'", item_id)
         return row is not None
 
-    def unpaged(self) -> list[Unpaged]:
+    def list_unpaged(self) -> list[UnpagedItem]:
         """Items that wait for their first page; what waits for another one was signed before."""
         rows = self._db.read(
             "SELECT id, audience, data, due_ms FROM item WHERE state = 'waiting' AND mine = 1"
             " AND place IS NOT NULL ORDER BY n"
         )
-        return [Unpaged(*row) for row in rows]
+        return [UnpagedItem(*row) for row in rows]
 
-    def hold(self, item: str) -> None:
+    def hold_item(self, item_id: str) -> None:
         """An item that waited for a page waits for a yes first; nothing answers from it."""
-        from peer.storage.knowledge import take_out  # few ever need a yes
+        from peer.storage.knowledge import remove_node  # few ever need a yes
 
         held = "UPDATE item SET state = 'asked' WHERE id = ? AND state = 'waiting'"
-        if self._db.write(held, item):
-            take_out(self._db, item)
+        if self._db.write(held, item_id):
+            remove_node(self._db, item_id)
 
-    def release(self, item: str, at: int) -> bool:
+    def approve(self, item_id: str, now_ms: int) -> bool:
         """A steward said yes: the item may go into a page. False: it waits for that no more."""
-        self._end(item, "approved", "", at)
+        self._close_request(item_id, "approved", "", now_ms)
         changed = self._db.write(
-            "UPDATE item SET state = 'waiting' WHERE id = ? AND state = 'asked'", item
+            "UPDATE item SET state = 'waiting' WHERE id = ? AND state = 'asked'", item_id
         )
         return changed > 0
 
-    def drop(self, item: str, state: str, because: str, at: int) -> None:
+    def drop_item(self, item_id: str, state: str, reason: str, now_ms: int) -> None:
         """An item that is in no page never will be."""
-        from peer.storage.knowledge import take_out
+        from peer.storage.knowledge import remove_node
 
-        self._end(item, state, because, at)
+        self._close_request(item_id, state, reason, now_ms)
         if self._db.write(
-            "UPDATE item SET state = 'dropped' WHERE id = ? AND state IN ('asked', 'waiting')", item
+            "UPDATE item SET state = 'dropped' WHERE id = ? AND state IN ('asked', 'waiting')",
+            item_id,
         ):
-            take_out(self._db, item)
+            remove_node(self._db, item_id)
 
-    def _end(self, item: str, state: str, because: str, at: int) -> None:
+    def _close_request(self, item_id: str, state: str, reason: str, now_ms: int) -> None:
         self._db.write(
             "UPDATE ask SET state = ?, because = ?, ended = ? WHERE item = ?",
-            *(state, because, at, item),
+            *(state, reason, now_ms, item_id),
         )
 
-    def withdraw(self, item: str, at: int) -> None:
+    def withdraw(self, item_id: str, now_ms: int) -> None:
         """Its author took it back."""
         self._db.write(
             "UPDATE ask SET state = 'withdrawn', ended = ? WHERE item = ? AND state = 'open'",
-            *(at, item),
+            *(now_ms, item_id),
         )
 
-    def told(self) -> set[tuple[str, str]]:
+    def list_notified(self) -> set[tuple[str, str]]:
         """(item, mailbox) of everybody who has been asked."""
-        return {(row[0], row[1]) for row in self._db.held("SELECT item, mailbox FROM ask_told")}
+        return {
+            (row[0], row[1]) for row in self._db.read_cached("SELECT item, mailbox FROM ask_told")
+        }
 
-    def tell(self, item: str, mailbox: str) -> None:
+    def mark_notified(self, item_id: str, mailbox: str) -> None:
         """A mailbox has been asked."""
-        self._db.write("INSERT OR IGNORE INTO ask_told VALUES (?, ?)", item, mailbox)
+        self._db.write("INSERT OR IGNORE INTO ask_told VALUES (?, ?)", item_id, mailbox)
 
-    def count(self, verdict: str, effect: str, kind: str) -> None:
+    def count_action(self, verdict: str, effect: str, kind: str) -> None:
         """Something was done that stewards want to be told of, or refused."""
         self._db.write(
             "INSERT INTO deed VALUES (?, ?, ?, 1) ON CONFLICT (verdict, effect, kind)"
@@ -154,32 +159,36 @@ class Approvals:
             *(verdict, effect, kind),
         )
 
-    def deeds(self) -> list[tuple[str, str, str, int]]:
+    def list_action_counts(self) -> list[tuple[str, str, str, int]]:
         """(verdict, effect, kind, how often) since the last digest."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT verdict, effect, kind, times FROM deed ORDER BY verdict, effect, kind"
         )
         return [(row[0], row[1], row[2], row[3]) for row in rows]
 
-    def forget_deeds(self) -> None:
+    def clear_action_counts(self) -> None:
         """They are told."""
         self._db.write("DELETE FROM deed")
 
-    def written(self, *, published: bool, since: int, but: Iterable[str]) -> int:
+    def count_written(self, *, published: bool, since_ms: int, exclude: Iterable[str]) -> int:
         """How many items of mine were written after `since`, but for those of some kinds."""
-        row = self._db.one(f"SELECT count(*) {self._written(published, but)}", since)
+        row = self._db.read_one(
+            f"SELECT count(*) {self._build_written_clause(published, exclude)}", since_ms
+        )
         return 0 if row is None else int(row[0])
 
-    def written_at(self, *, published: bool, since: int, but: Iterable[str], n: int) -> int | None:
+    def get_written_time_ms(
+        self, *, published: bool, since_ms: int, exclude: Iterable[str], ordinal: int
+    ) -> int | None:
         """When the n-th of them, from 1, oldest first, was written."""
-        row = self._db.one(
-            f"SELECT stored_at {self._written(published, but)} ORDER BY stored_at LIMIT 1 OFFSET ?",
-            *(since, n - 1),
+        row = self._db.read_one(
+            f"SELECT stored_at {self._build_written_clause(published, exclude)} ORDER BY stored_at LIMIT 1 OFFSET ?",
+            *(since_ms, ordinal - 1),
         )
         return None if row is None else int(row[0])
 
-    def _written(self, published: bool, but: Iterable[str]) -> str:
-        kinds = ", ".join(f"'{kind}'" for kind in sorted(but))
+    def _build_written_clause(self, published: bool, exclude: Iterable[str]) -> str:
+        kinds = ", ".join(f"'{kind}'" for kind in sorted(exclude))
         return (
             "FROM item WHERE mine = 1 AND stored_at > 0 AND stored_at > ?"
             f" AND kind NOT IN ({kinds}) AND audience {'=' if published else '<>'} 'all'"

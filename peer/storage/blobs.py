@@ -23,76 +23,76 @@ from protocol.errors import HomeError
 if TYPE_CHECKING:
     from concurrent.futures import Future, ThreadPoolExecutor
 
-FOLDER = "blobs"
-part_bytes = 1024 * 1024
-PART = ".part"
-NEW = ".new"
-_parts_ahead_max = 2
+BLOB_FOLDER = "blobs"
+CHUNK_BYTES = 1024 * 1024
+PARTIAL_SUFFIX = ".part"
+TEMP_SUFFIX = ".new"
+_MAX_QUEUED_CHUNKS = 2
 
 
-class Content(NamedTuple):
+class BlobInfo(NamedTuple):
     """What a file is known by: SHA-256, in lower-case hex, and bytes."""
 
     sha256: str
     size: int
 
 
-class Part(Protocol):
+class PartialBlob(Protocol):
     """A file that is being fetched; `size` bytes of it are here."""
 
     size: int
 
-    def add(self, data: bytes) -> None:
+    def append(self, data: bytes) -> None:
         """The next bytes."""
 
     def finish(self) -> bool:
         """All is here: keep it under its name, or, where it is another content, drop it (False)."""
 
-    def pause(self) -> None:
+    def close(self) -> None:
         """Let go of it; what is here stays."""
 
 
-class Blobs(Protocol):
+class BlobStore(Protocol):
     """Contents of one identity. HomeError where the disk of the home fails."""
 
-    def put(self, parts: Iterable[bytes]) -> Content:
+    def put(self, chunks: Iterable[bytes]) -> BlobInfo:
         """Keep a content, durably; what the parts raise comes through."""
 
-    def parts(self, name: str) -> Iterator[bytes]:
+    def read_chunks(self, name: str) -> Iterator[bytes]:
         """A content, from its beginning; HomeError where it is not here."""
 
-    def size(self, name: str) -> int | None:
+    def get_size(self, name: str) -> int | None:
         """How many bytes a whole content has; None where it is not here."""
 
-    def begin(self, name: str, author: str) -> Part:
+    def open_partial(self, name: str, author: str) -> PartialBlob:
         """Go on fetching a content from a bare name."""
 
-    def sizes(self) -> dict[str, int]:
+    def list_sizes(self) -> dict[str, int]:
         """Bytes of everything here, by the name of its file, also of what is only partly here."""
 
-    def drop(self, name: str) -> None:
+    def delete(self, name: str) -> None:
         """Let go of a file; nothing to do where it is gone."""
 
 
-class _Digest:
+class _BackgroundHasher:
     """SHA-256 of large parts beside the work with the disk, on another core where there is one."""
 
     def __init__(self) -> None:
         self._sha256 = sha256()
         self._pool: ThreadPoolExecutor | None = None
-        self._under_way: deque[Future[None]] = deque()
+        self._pending: deque[Future[None]] = deque()
 
-    def update(self, part: bytes) -> None:
-        if len(part) < part_bytes:
+    def update(self, chunk: bytes) -> None:
+        if len(chunk) < CHUNK_BYTES:
             self._wait(0)
-            self._sha256.update(part)
+            self._sha256.update(chunk)
             return
         if self._pool is None:
             from concurrent.futures import ThreadPoolExecutor
 
             self._pool = ThreadPoolExecutor(1)
-        self._under_way.append(self._pool.submit(self._sha256.update, part))
-        self._wait(_parts_ahead_max)
+        self._pending.append(self._pool.submit(self._sha256.update, chunk))
+        self._wait(_MAX_QUEUED_CHUNKS)
 
     def hexdigest(self) -> str:
         self._wait(0)
@@ -102,61 +102,61 @@ class _Digest:
         if self._pool is not None:
             self._pool.shutdown()
 
-    def _wait(self, left: int) -> None:
-        while len(self._under_way) > left:
-            self._under_way.popleft().result()
+    def _wait(self, max_pending: int) -> None:
+        while len(self._pending) > max_pending:
+            self._pending.popleft().result()
 
 
-class FolderBlobs:
+class FolderBlobStore:
     """In a folder of the home, which is made when it is first needed."""
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
 
-    def put(self, parts: Iterable[bytes]) -> Content:
+    def put(self, chunks: Iterable[bytes]) -> BlobInfo:
         """See `Blobs.put`."""
         make_private_folder(self._folder)
-        temporary = self._at(f"{os.getpid()}-{get_ident()}{NEW}")
-        seen, size = _Digest(), 0
+        temporary = self._get_path(f"{os.getpid()}-{get_ident()}{TEMP_SUFFIX}")
+        seen, size = _BackgroundHasher(), 0
         try:
-            with open(_private(temporary, os.O_TRUNC), "wb", buffering=0) as file:
-                for part in parts:
-                    _write(file.fileno(), part)
+            with open(_open_for_writing(temporary, os.O_TRUNC), "wb", buffering=0) as file:
+                for part in chunks:
+                    _write_all(file.fileno(), part)
                     seen.update(part)
                     size += len(part)
                 os.fsync(file.fileno())
-            os.replace(temporary, self._at(seen.hexdigest()))
+            os.replace(temporary, self._get_path(seen.hexdigest()))
             sync_folder(self._folder)
         except OSError as error:
-            raise self._fault(error) from error
+            raise self._wrap_error(error) from error
         finally:
             seen.close()
             with suppress(OSError):  # gone, or a later day's work; what went wrong is told above
                 os.unlink(temporary)
-        return Content(seen.hexdigest(), size)
+        return BlobInfo(seen.hexdigest(), size)
 
-    def parts(self, name: str) -> Iterator[bytes]:
+    def read_chunks(self, name: str) -> Iterator[bytes]:
         """See `Blobs.parts`."""
         try:
-            with open(self._at(name), "rb", buffering=0) as file:
-                while part := file.read(part_bytes):
+            with open(self._get_path(name), "rb", buffering=0) as file:
+                while part := file.read(CHUNK_BYTES):
                     yield part
         except OSError as error:
-            raise self._fault(error) from error
+            raise self._wrap_error(error) from error
 
-    def size(self, name: str) -> int | None:
+    def get_size(self, name: str) -> int | None:
         """See `Blobs.size`."""
         try:
-            return os.stat(self._at(name)).st_size
+            return os.stat(self._get_path(name)).st_size
         except OSError:
             return None
 
-    def begin(self, name: str, author: str) -> Part:
+    def open_partial(self, name: str, author: str) -> PartialBlob:
         """See `Blobs.begin`."""
         make_private_folder(self._folder)
-        return _FilePart(self._folder, name, part_name(name, author))
+        return _PartialFile(self._folder, name, get_partial_name(name, author))
 
-    def sizes(self) -> dict[str, int]:
+    def list_sizes(self) -> dict[str, int]:
         """See `Blobs.sizes`."""
         found = {}
         try:
@@ -167,43 +167,43 @@ class FolderBlobs:
         except FileNotFoundError:
             return {}
         except OSError as error:
-            raise self._fault(error) from error
+            raise self._wrap_error(error) from error
         return found
 
-    def drop(self, name: str) -> None:
+    def delete(self, name: str) -> None:
         """See `Blobs.drop`."""
         try:
-            os.unlink(self._at(name))
+            os.unlink(self._get_path(name))
         except FileNotFoundError:
             return
         except OSError as error:
-            raise self._fault(error) from error
+            raise self._wrap_error(error) from error
 
-    def _at(self, name: str) -> str:
+    def _get_path(self, name: str) -> str:
         return os.path.join(self._folder, name)
 
-    def _fault(self, error: OSError) -> HomeError:
-        return fault(self._folder, error)
+    def _wrap_error(self, error: OSError) -> HomeError:
+        return wrap_disk_error(self._folder, error)
 
 
-class _FilePart:
-    def __init__(self, folder: str, name: str, called: str) -> None:
+class _PartialFile:
+    def __init__(self, folder: str, name: str, partial_name: str) -> None:
         self._folder, self._name = folder, name
-        self._path = os.path.join(folder, called)
-        self.size, self._seen = 0, _Digest()
+        self._path = os.path.join(folder, partial_name)
+        self.size, self._hasher = 0, _BackgroundHasher()
         try:
-            self._file = self._alone()
+            self._file = self._open_locked()
             with open(self._path, "rb", buffering=0) as file:
-                while part := file.read(part_bytes):
-                    self._seen.update(part)
+                while part := file.read(CHUNK_BYTES):
+                    self._hasher.update(part)
                     self.size += len(part)
         except OSError as error:
-            raise fault(folder, error) from error
+            raise wrap_disk_error(folder, error) from error
 
-    def _alone(self) -> io.FileIO:
+    def _open_locked(self) -> io.FileIO:
         """The file, which no other process goes on with meanwhile: both would append to it."""
         while True:
-            file = io.FileIO(_private(self._path, os.O_APPEND), "ab")
+            file = io.FileIO(_open_for_writing(self._path, os.O_APPEND), "ab")
             if not try_lock(file.fileno()):
                 file.close()
                 raise HomeError(
@@ -214,122 +214,122 @@ class _FilePart:
                     return file
             file.close()
 
-    def add(self, data: bytes) -> None:
+    def append(self, data: bytes) -> None:
         try:
-            _write(self._file.fileno(), data)
+            _write_all(self._file.fileno(), data)
         except OSError as error:
-            raise fault(self._folder, error) from error
-        self._seen.update(data)
+            raise wrap_disk_error(self._folder, error) from error
+        self._hasher.update(data)
         self.size += len(data)
 
     def finish(self) -> bool:
-        good = self._seen.hexdigest() == self._name
+        good = self._hasher.hexdigest() == self._name
         try:
             with self._file:
                 if good:
                     os.fsync(self._file.fileno())
                 if os.name == "posix":  # while it is mine alone
-                    self._settle(good)
+                    self._commit_or_discard(good)
             if os.name != "posix":
-                self._settle(good)
+                self._commit_or_discard(good)
         except OSError as error:
-            raise fault(self._folder, error) from error
+            raise wrap_disk_error(self._folder, error) from error
         return good
 
-    def _settle(self, good: bool) -> None:
-        if good:
+    def _commit_or_discard(self, is_intact: bool) -> None:
+        if is_intact:
             os.replace(self._path, os.path.join(self._folder, self._name))
             sync_folder(self._folder)
         else:
             os.unlink(self._path)
 
-    def pause(self) -> None:
-        self._seen.close()
+    def close(self) -> None:
+        self._hasher.close()
         self._file.close()
 
 
-class MemoryBlobs:
+class MemoryBlobStore:
     """In memory, for tests and the simulator."""
 
     def __init__(self) -> None:
         self.files: dict[str, bytes] = {}
 
-    def copy(self) -> MemoryBlobs:
+    def copy(self) -> MemoryBlobStore:
         """The same files in a home of their own."""
-        other = MemoryBlobs()
+        other = MemoryBlobStore()
         other.files = self.files.copy()
         return other
 
-    def put(self, parts: Iterable[bytes]) -> Content:
+    def put(self, chunks: Iterable[bytes]) -> BlobInfo:
         """See `Blobs.put`."""
-        data = b"".join(parts)
+        data = b"".join(chunks)
         name = sha256(data).hexdigest()
         self.files[name] = data
-        return Content(name, len(data))
+        return BlobInfo(name, len(data))
 
-    def parts(self, name: str) -> Iterator[bytes]:
+    def read_chunks(self, name: str) -> Iterator[bytes]:
         """See `Blobs.parts`."""
         if name not in self.files:
             raise HomeError(f"{name} is not in this home")
         yield self.files[name]
 
-    def size(self, name: str) -> int | None:
+    def get_size(self, name: str) -> int | None:
         """See `Blobs.size`."""
         data = self.files.get(name)
         return None if data is None else len(data)
 
-    def begin(self, name: str, author: str) -> Part:
+    def open_partial(self, name: str, author: str) -> PartialBlob:
         """See `Blobs.begin`."""
-        return _MemoryPart(self.files, name, part_name(name, author))
+        return _PartialMemoryBlob(self.files, name, get_partial_name(name, author))
 
-    def sizes(self) -> dict[str, int]:
+    def list_sizes(self) -> dict[str, int]:
         """See `Blobs.sizes`."""
         return {name: len(data) for name, data in self.files.items()}
 
-    def drop(self, name: str) -> None:
+    def delete(self, name: str) -> None:
         """See `Blobs.drop`."""
         self.files.pop(name, None)
 
 
-class _MemoryPart:
-    def __init__(self, files: dict[str, bytes], name: str, part: str) -> None:
-        self._files, self._name, self._part = files, name, part
-        self.size = len(files.setdefault(part, b""))
+class _PartialMemoryBlob:
+    def __init__(self, files: dict[str, bytes], name: str, partial_name: str) -> None:
+        self._files, self._name, self._partial_name = files, name, partial_name
+        self.size = len(files.setdefault(partial_name, b""))
 
-    def add(self, data: bytes) -> None:
-        self._files[self._part] += data
+    def append(self, data: bytes) -> None:
+        self._files[self._partial_name] += data
         self.size += len(data)
 
     def finish(self) -> bool:
-        data = self._files.pop(self._part)
+        data = self._files.pop(self._partial_name)
         good = sha256(data).hexdigest() == self._name
         if good:
             self._files[self._name] = data
         return good
 
-    def pause(self) -> None:
+    def close(self) -> None:
         """Nothing is held."""
 
 
-def part_name(name: str, author: str) -> str:
+def get_partial_name(name: str, author: str) -> str:
     """What a content is called that is only partly here, from this author (a bare name)."""
-    return f"{name}.{author}{PART}"
+    return f"{name}.{author}{PARTIAL_SUFFIX}"
 
 
-def fault(folder: str, error: OSError) -> HomeError:
+def wrap_disk_error(folder: str, error: OSError) -> HomeError:
     """What a disk did, with the next step."""
     return HomeError(f"{folder}: {error.strerror}; make room or check its owner")
 
 
-def _private(path: str, flag: int) -> int:
+def _open_for_writing(path: str, flag: int) -> int:
     return open_private(path, os.O_WRONLY | flag | getattr(os, "O_BINARY", 0))
 
 
-def _write(descriptor: int, data: bytes) -> None:
+def _write_all(descriptor: int, data: bytes) -> None:
     rest = memoryview(data)
     while rest:
         rest = rest[os.write(descriptor, rest) :]
-    if len(data) >= part_bytes and hasattr(os, "posix_fadvise"):
+    if len(data) >= CHUNK_BYTES and hasattr(os, "posix_fadvise"):
         # Begin to write it to the disk now, while more is read and hashed: the sync at the end then
         # has little left to do. It is a hint, and what it says of reading is of no matter here.
         end = os.lseek(descriptor, 0, os.SEEK_CUR)

@@ -6,17 +6,17 @@ from typing import Literal, NamedTuple
 
 from peer.storage.database import Database
 
-Level = Literal["info", "warn", "human"]
+NoticeLevel = Literal["info", "warn", "human"]
 
 
-class Concern(NamedTuple):
+class StoredNotice(NamedTuple):
     """`level` human: only a person can mend it. `mend` says how."""
 
     key: str
     level: str
     text: str
-    mend: str
-    since: int
+    fix: str
+    since_ms: int
 
     @property
     def author(self) -> str | None:
@@ -25,14 +25,21 @@ class Concern(NamedTuple):
         return rest.partition(":")[0] if what == "item" else None
 
 
-class Concerns:
+class NoticeStore:
     """The table `concern`. Writers stand inside a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
     def open(
-        self, key: str, level: Level, text: str, mend: str, at: int, *, item: str | None = None
+        self,
+        key: str,
+        level: NoticeLevel,
+        text: str,
+        fix: str,
+        now_ms: int,
+        *,
+        item: str | None = None,
     ) -> bool:
         """Raise a concern; False when it is open already, so that nobody is told twice.
 
@@ -43,56 +50,63 @@ class Concerns:
             " SET level = excluded.level, text = excluded.text, mend = excluded.mend,"
             " since = excluded.since, resolved = NULL, item = excluded.item"
             " WHERE resolved IS NOT NULL",
-            *(key, level, text, mend, at, item),
+            *(key, level, text, fix, now_ms, item),
         )
         return changed > 0
 
-    def renew(
-        self, key: str, level: Level, text: str, mend: str, at: int, *, item: str | None = None
+    def open_or_update(
+        self,
+        key: str,
+        level: NoticeLevel,
+        text: str,
+        fix: str,
+        now_ms: int,
+        *,
+        item: str | None = None,
     ) -> bool:
         """`open`, where a concern that is open already says from now on what is said here.
 
         It is no newer for being worse, or better, than it was.
         """
-        if self.open(key, level, text, mend, at, item=item):
+        if self.open(key, level, text, fix, now_ms, item=item):
             return True
         self._db.write(
             "UPDATE concern SET text = ?, since = ? WHERE key = ? AND text <> ?",
-            *(text, at, key, text),
+            *(text, now_ms, key, text),
         )
         self._db.write(
             "UPDATE concern SET level = ?1, mend = ?2, item = ?4"
             " WHERE key = ?3 AND (level, mend, item) IS NOT (?1, ?2, ?4)",
-            *(level, mend, key, item),
+            *(level, fix, key, item),
         )
         return False
 
-    def resolve(self, key: str, at: int) -> None:
+    def resolve(self, key: str, now_ms: int) -> None:
         """The cause is gone."""
         self._db.write(
-            "UPDATE concern SET resolved = ? WHERE key = ? AND resolved IS NULL", at, key
+            "UPDATE concern SET resolved = ? WHERE key = ? AND resolved IS NULL", now_ms, key
         )
 
-    def resolve_like(self, prefix: str, at: int) -> None:
+    def resolve_prefix(self, prefix: str, now_ms: int) -> None:
         """Every cause whose key begins so is gone."""
         self._db.write(
             "UPDATE concern SET resolved = ? WHERE resolved IS NULL AND substr(key, 1, ?) = ?",
-            *(at, len(prefix), prefix),
+            *(now_ms, len(prefix), prefix),
         )
 
-    def all(self) -> list[Concern]:
+    def list_open(self) -> list[StoredNotice]:
         """Every open concern, oldest first."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT key, level, text, mend, since FROM concern WHERE resolved IS NULL"
             " ORDER BY since, key"
         )
-        return [Concern(*row) for row in rows]
+        return [StoredNotice(*row) for row in rows]
 
-    def since(self, at: int) -> list[tuple[Concern, int | None]]:
+    def list_since(self, since_ms: int) -> list[tuple[StoredNotice, int | None]]:
         """What was raised since then, oldest first, each with the time at which it was over."""
         rows = self._db.read(
             "SELECT key, level, text, mend, since, resolved FROM concern WHERE since >= ?"
             " ORDER BY since, key",
-            at,
+            since_ms,
         )
-        return [(Concern(*row[:-1]), row[-1]) for row in rows]
+        return [(StoredNotice(*row[:-1]), row[-1]) for row in rows]

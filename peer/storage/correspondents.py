@@ -8,19 +8,29 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from peer.storage.state import State
+from peer.storage.state import KeyValueStore
 
-KNOWN: Final = "abroad:"  # + full address: see `Known`
-WAY: Final = "abroad-way:"  # + full address: whom mine was given to, see `peer.delivery.abroad`
-MEMBERS: Final = "members:"  # + cluster: by what I know who belongs to it
-MEMBERS_AT: Final = "members-at:"  # + cluster: the date of the latest list that I kept, ms
-SHOWN: Final = "members-shown:"  # + cluster: what I show of it myself, and since which day
-HANDED_ON: Final = "handed-on:"  # + cluster: up to where I looked at the mail of my other identity
-HANDED_DAY: Final = "handed-day"  # when I handed on anything last, and for how many days it counts
-HANDED: Final = "handed:"  # + full address: how many of its messages I handed on, and on which day
+REMOTE_PEER_PREFIX: Final = "abroad:"  # + full address: see `Known`
+ROUTE_PREFIX: Final = (
+    "abroad-way:"  # + full address: whom mine was given to, see `peer.delivery.abroad`
+)
+MEMBERS_PREFIX: Final = "members:"  # + cluster: by what I know who belongs to it
+MEMBERS_TIME_PREFIX: Final = "members-at:"  # + cluster: the date of the latest list that I kept, ms
+PUBLISHED_MEMBERS_PREFIX: Final = (
+    "members-shown:"  # + cluster: what I show of it myself, and since which day
+)
+FORWARD_CURSOR_PREFIX: Final = (
+    "handed-on:"  # + cluster: up to where I looked at the mail of my other identity
+)
+LAST_FORWARD_DAY_KEY: Final = (
+    "handed-day"  # when I handed on anything last, and for how many days it counts
+)
+FORWARD_COUNT_PREFIX: Final = (
+    "handed:"  # + full address: how many of its messages I handed on, and on which day
+)
 
 
-class Known(NamedTuple):
+class RemotePeer(NamedTuple):
     """A peer of another cluster, as of the last that came from it.
 
     `key` signs, under the root `network`; `encryption` is to encrypt with, or empty; `by` is who
@@ -30,18 +40,18 @@ class Known(NamedTuple):
     key: str
     network: str
     encryption: str
-    by: str
+    bridge: str
 
 
-def known(state: State, address: str) -> Known | None:
+def load_remote_peer(state: KeyValueStore, address: str) -> RemotePeer | None:
     """Who has this full address, once something came from there."""
-    said = state.text(KNOWN + address)
+    said = state.get_text(REMOTE_PEER_PREFIX + address)
     if said is None:
         return None
     key, *_, network, encryption, by = said.split(" ")  # older homes noted a day, too
-    return Known(key, network, encryption, by)
+    return RemotePeer(key, network, encryption, by)
 
 
-def keep_known(state: State, address: str, said: Known) -> None:
+def save_remote_peer(state: KeyValueStore, address: str, remote: RemotePeer) -> None:
     """Remember that."""
-    state.put(KNOWN + address, " ".join(said))
+    state.put(REMOTE_PEER_PREFIX + address, " ".join(remote))

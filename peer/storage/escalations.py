@@ -11,77 +11,79 @@ from typing import NamedTuple
 from peer.storage.database import Database
 
 
-class Report(NamedTuple):
+class SentEscalation(NamedTuple):
     """A concern of mine that a mailbox was told of; `last_ms`: what this home had lived then."""
 
     key: str
     mailbox: str
-    since: int
+    since_ms: int
     last_ms: int
     times: int
 
 
-class Matter(NamedTuple):
+class EscalationTopic(NamedTuple):
     """The newest item of an author about one matter, and its row."""
 
     author: str
     name: str
     item: str
-    over: bool
-    n: int
+    resolved: bool
+    row_id: int
 
 
-class Escalations:
+class EscalationStore:
     """The tables `reported` and `matter`."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def reports(self) -> list[Report]:
+    def list_sent(self) -> list[SentEscalation]:
         """Whatever mailboxes were told and have not heard the end of."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT key, mailbox, since, last_ms, times FROM reported ORDER BY key, mailbox"
         )
-        return [Report(*row) for row in rows]
+        return [SentEscalation(*row) for row in rows]
 
-    def report(self, report: Report) -> None:
+    def record_sent(self, escalation: SentEscalation) -> None:
         """A mailbox was told, perhaps again."""
-        self._db.write("INSERT OR REPLACE INTO reported VALUES (?, ?, ?, ?, ?)", *report)
+        self._db.write("INSERT OR REPLACE INTO reported VALUES (?, ?, ?, ?, ?)", *escalation)
 
-    def settle(self, key: str, mailbox: str) -> None:
+    def delete_sent(self, key: str, mailbox: str) -> None:
         """A mailbox was told that it is over."""
         self._db.write("DELETE FROM reported WHERE key = ? AND mailbox = ?", key, mailbox)
 
-    def is_published(self, item: str, kind: str, audience: str) -> bool:
+    def has_item(self, item_id: str, kind: str, audience: str) -> bool:
         """Whether an item of this kind went to this audience."""
         return bool(
-            self._db.one(
+            self._db.read_one(
                 "SELECT 1 FROM item WHERE id = ? AND kind = ? AND audience = ?",
-                *(item, kind, audience),
+                *(item_id, kind, audience),
             )
         )
 
-    def author_of(self, item: str) -> str | None:
+    def get_author(self, item_id: str) -> str | None:
         """Who wrote an item; None where it is not here."""
-        row = self._db.one("SELECT author FROM item WHERE id = ?", item)
+        row = self._db.read_one("SELECT author FROM item WHERE id = ?", item_id)
         return None if row is None else str(row[0])
 
-    def enter(self, author: str, name: str, item: str, *, over: bool, at: int) -> None:
+    def update_topic(
+        self, author: str, name: str, item_id: str, *, resolved: bool, now_ms: int
+    ) -> None:
         """An item says what there is to know of a matter; what said so before counts as read."""
         self._db.write(
             "UPDATE item SET read_at = ? WHERE read_at IS NULL AND id <> ? AND id ="
             " (SELECT item FROM matter WHERE author = ? AND name = ?)",
-            *(at, item, author, name),
+            *(now_ms, item_id, author, name),
         )
         self._db.write(
-            "INSERT OR REPLACE INTO matter VALUES (?, ?, ?, ?)", author, name, item, over
+            "INSERT OR REPLACE INTO matter VALUES (?, ?, ?, ?)", author, name, item_id, resolved
         )
 
-    def all(self, kind: str) -> list[Matter]:
+    def list_topics(self, kind: str) -> list[EscalationTopic]:
         """The newest items about the matters of a kind (`escalation`, `request`), oldest first."""
         rows = self._db.read(  # CROSS: from the few matters, not from all items
             "SELECT matter.author, name, matter.item, over, item.n FROM matter CROSS JOIN item"
             " ON item.id = matter.item WHERE item.kind = ? ORDER BY item.n",
             kind,
         )
-        return [Matter(row[0], row[1], row[2], bool(row[3]), row[4]) for row in rows]
+        return [EscalationTopic(row[0], row[1], row[2], bool(row[3]), row[4]) for row in rows]

@@ -8,59 +8,67 @@ stand inside a transaction. Not here: what happens to pages (`peer.tick.retentio
 from __future__ import annotations
 
 from peer.storage.database import Database
-from peer.storage.retention import OWN, Ages, Retired
+from peer.storage.retention import COUNT_NON_RELAY_SQL
+from peer.storage.retention import AgeCutoff
+from peer.storage.retention import PageRef
 
-_OPEN = "due_ms IS NOT NULL AND covered_at IS NULL"
-_LEFT = "due_ms IS NOT NULL AND state IN ('waiting', 'paged')"
+_OPEN_PAGE = "due_ms IS NOT NULL AND covered_at IS NULL"
+_UNDELIVERED_ITEM = "due_ms IS NOT NULL AND state IN ('waiting', 'paged')"
 
 
-class Expiry:
+class ExpiryStore:
     """`due_ms` of `item` and `own_page`."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def bind(self, page: int, ns: list[int], due_ms: int) -> None:
+    def set_page_deadline(self, page_id: int, row_ids: list[int], due_ms: int) -> None:
         """A page is offered until its last item need not be, and so are those without a term."""
-        self._db.write("UPDATE own_page SET due_ms = ? WHERE n = ?", due_ms, page)
+        self._db.write("UPDATE own_page SET due_ms = ? WHERE n = ?", due_ms, page_id)
         self._db.write_many(
-            "UPDATE item SET due_ms = ? WHERE n = ? AND due_ms IS NULL", [(due_ms, n) for n in ns]
+            "UPDATE item SET due_ms = ? WHERE n = ? AND due_ms IS NULL",
+            [(due_ms, n) for n in row_ids],
         )
 
-    def soonest(self) -> int | None:
+    def get_next_deadline_ms(self) -> int | None:
         """When the first of them ends; None where there is none."""
-        rows = self._db.held(
-            f"SELECT min(due_ms) FROM own_page WHERE {_OPEN} UNION ALL"
+        rows = self._db.read_cached(
+            f"SELECT min(due_ms) FROM own_page WHERE {_OPEN_PAGE} UNION ALL"
             " SELECT min(due_ms) FROM item WHERE due_ms IS NOT NULL AND state = 'waiting'"
         )
         return min((row[0] for row in rows if row[0] is not None), default=None)
 
-    def overdue(self, lived_ms: int) -> list[Retired]:
+    def list_overdue_pages(self, lived_ms: int) -> list[PageRef]:
         """Open pages all of whose messages are past their term."""
         rows = self._db.read(
-            f"SELECT n, epoch, audience, seq FROM own_page WHERE {_OPEN} AND due_ms <= ?"
+            f"SELECT n, epoch, audience, seq FROM own_page WHERE {_OPEN_PAGE} AND due_ms <= ?"
             " AND audience <> 'all' ORDER BY n",
             lived_ms,
         )
-        return [Retired(*row) for row in rows]
+        return [PageRef(*row) for row in rows]
 
-    def expire(self, lived_ms: int, at: int) -> dict[str, int]:
+    def expire_overdue(self, lived_ms: int, now_ms: int) -> dict[str, int]:
         """Messages past their term that nobody received are offered no more: how many, to whom."""
         open_ = (
-            f"EXISTS (SELECT 1 FROM own_page WHERE own_page.{_OPEN} AND own_page.due_ms <= ?1"
+            f"EXISTS (SELECT 1 FROM own_page WHERE own_page.{_OPEN_PAGE} AND own_page.due_ms <= ?1"
             " AND (epoch, audience, seq) = (item.epoch, item.audience, item.seq))"
         )
-        which = f"{_LEFT} AND due_ms <= ?1 AND mine = 1 AND (state = 'waiting' OR {open_})"
+        which = (
+            f"{_UNDELIVERED_ITEM} AND due_ms <= ?1 AND mine = 1 AND (state = 'waiting' OR {open_})"
+        )
         told = self._db.read(
-            f"SELECT audience, {OWN} FROM item WHERE {which} GROUP BY audience", lived_ms
+            f"SELECT audience, {COUNT_NON_RELAY_SQL} FROM item WHERE {which} GROUP BY audience",
+            lived_ms,
         )
         if told:
             self._db.write(
-                f"UPDATE item SET state = 'expired', expired_at = ?2 WHERE {which}", lived_ms, at
+                f"UPDATE item SET state = 'expired', expired_at = ?2 WHERE {which}",
+                lived_ms,
+                now_ms,
             )
         return {audience: count for audience, count in told if count}
 
-    def give_up(self, sha256: str, lived_ms: int) -> None:
+    def expire_with_attachment(self, sha256: str, lived_ms: int) -> None:
         """A file of mine is lost: what names it and was not received ends now, and nothing else.
 
         What shares a page with it waits for another one.
@@ -88,7 +96,7 @@ class Expiry:
                 *(sha256, page),
             )
 
-    def unheard(self, ages: Ages) -> dict[str, int]:
+    def count_unacknowledged(self, cutoff: AgeCutoff) -> dict[str, int]:
         """Messages of that age that no receipt covers, and that are still offered, by audience."""
         rows = self._db.read(
             "SELECT audience, count(*) FROM item WHERE mine = 1 AND audience <> 'all'"
@@ -96,14 +104,14 @@ class Expiry:
             " AND (state = 'waiting' OR (state = 'paged' AND EXISTS (SELECT 1 FROM own_page"
             " WHERE covered_at IS NULL AND audience = item.audience AND epoch = item.epoch"
             " AND seq = item.seq))) GROUP BY audience",
-            ages.item,
+            cutoff.item,
         )
         return dict(rows)
 
-    def expired(self, audience: str) -> int:
+    def count_expired(self, audience: str) -> int:
         """How many messages to somebody expired and were not put away yet."""
-        row = self._db.one(
-            f"SELECT {OWN} FROM item WHERE mine = 1 AND state = 'expired' AND audience = ?",
+        row = self._db.read_one(
+            f"SELECT {COUNT_NON_RELAY_SQL} FROM item WHERE mine = 1 AND state = 'expired' AND audience = ?",
             audience,
         )
         return 0 if row is None else int(row[0] or 0)

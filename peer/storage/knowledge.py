@@ -16,72 +16,75 @@ from typing import NamedTuple, TypeVar
 from peer.storage import knowledge_index, vectors
 from peer.storage.database import Database
 from protocol import canonical
-from protocol.knowledge import LINKS, Link, Said, links
-from protocol.messages import (
-    Dispute,
-    Endorsement,
-    Insight,
-    Item,
-    Question,
-    Retraction,
-    stored_item,
-)
+from protocol.knowledge import EDGE_KINDS
+from protocol.knowledge import EdgeKind
+from protocol.knowledge import IncomingEdge
+from protocol.knowledge import extract_edges
+from protocol.messages import Dispute
+from protocol.messages import Endorsement
+from protocol.messages import Insight
+from protocol.messages import Item
+from protocol.messages import Question
+from protocol.messages import Retraction
+from protocol.messages import load_stored_item
 from protocol.page import ALL
 from protocol.records import record
 
 T = TypeVar("T")
 
-nodes_max = 1_000_000
-_OPINIONS = (Dispute.kind, Endorsement.kind, Retraction.kind)
+MAX_NODES = 1_000_000
+_OPINION_KINDS = (Dispute.kind, Endorsement.kind, Retraction.kind)
 _BATCH = 500  # values in one question
 
 
-_NODE = "node.n, node.id, node.kind, node.author, node.audience, node.at, node.seen, node.data"
+_NODE_COLUMNS = (
+    "node.n, node.id, node.kind, node.author, node.audience, node.at, node.seen, node.data"
+)
 # Its author did not take it back; what takes something back stands for good.
-_STANDS = (
+_NOT_RETRACTED = (
     "({0}.kind = 'retraction' OR NOT EXISTS (SELECT 1 FROM edge AS back JOIN node AS one"
     " ON one.n = back.source WHERE back.target = {0}.id AND back.link = 'retracts'"
     " AND one.author = {0}.author))"
 )
-_JUDGED = (
+_HAS_OPINION = (
     " AND EXISTS (SELECT 1 FROM edge WHERE edge.target = node.id"
     " AND edge.link IN ('supports', 'refutes'))"
 )
 
 
 @record(frozen=False)
-class Node:
+class KnowledgeNode:
     """An item as it is known; `seen`: the day of this home's life on which it came."""
 
-    n: int
+    row_id: int
     id: str
     kind: str
     author: str
     audience: str
-    at: int
-    seen: int
+    timestamp_ms: int
+    received_day: int
     data: bytes
     _item: Item | None = field(default=None, compare=False, repr=False)
 
     @property
     def item(self) -> Item:
         """The item itself; never of an opinion, of which an erasure leaves less than an item."""
-        self._item = self._item or stored_item(self.data, understood=True)
+        self._item = self._item or load_stored_item(self.data, understood=True)
         return self._item
 
     @property
-    def said(self) -> str:
+    def text(self) -> str:
         """What it says, or why; nothing where its author erased that."""
         body = canonical.decode(self.data).get("body", {})
         return str(body.get("text") or body.get("because") or "")
 
     @property
-    def public(self) -> bool:
+    def is_public(self) -> bool:
         """Whether everybody may know it."""
         return self.audience == ALL
 
 
-class Opined(NamedTuple):
+class OpinionRecord(NamedTuple):
     """That `witness` said something (`link`) of what `author` had said; `seen` is the day."""
 
     author: str
@@ -90,15 +93,15 @@ class Opined(NamedTuple):
     link: str
     witness: str
     opinion: str
-    seen: int
+    received_day: int
 
     @property
-    def good(self) -> bool:
+    def is_positive(self) -> bool:
         """Whether it vouched for it."""
         return self.link == "supports"
 
 
-class Spoken(NamedTuple):
+class KnowledgeEdge(NamedTuple):
     """That a node says something (`link`) of an item."""
 
     source: int
@@ -106,13 +109,13 @@ class Spoken(NamedTuple):
     target: str
 
 
-class Knowledge:
+class KnowledgeStore:
     """The tables `node`, `about`, `edge` and `support`."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def fold(self, item: Item, audience: str, topics: Iterable[str], day: int) -> None:
+    def add(self, item: Item, audience: str, topics: Iterable[str], day: int) -> None:
         """Take an item in, with what it says of topics and of other items; again is harmless.
 
         What came as a message and to all, in whatever order, everybody may know.
@@ -123,73 +126,77 @@ class Knowledge:
             f" SET audience = '{ALL}' WHERE excluded.audience = '{ALL}'",
             *(item.id, item.head.kind, item.head.author, audience, item.head.at, day, item.data),
         )
-        row = self._db.one("SELECT n FROM node WHERE id = ?", item.id)
+        row = self._db.read_one("SELECT n FROM node WHERE id = ?", item.id)
         assert row is not None, n
         self._db.write_many(
             "INSERT OR IGNORE INTO about VALUES (?, ?)", [(topic, row[0]) for topic in topics]
         )
         self._db.write_many(
             "INSERT OR IGNORE INTO edge VALUES (?, ?, ?)",
-            [(target, link, row[0]) for link, target in links(item)],
+            [(target, link, row[0]) for link, target in extract_edges(item)],
         )
-        _count_support(self._db, item)
+        _add_support(self._db, item)
 
-    def get(self, id_: str) -> Node | None:
+    def get(self, item_id: str) -> KnowledgeNode | None:
         """An item by its id."""
-        found = self._nodes("id = ?", id_)
+        found = self._select_nodes("id = ?", item_id)
         return found[0] if found else None
 
-    def many(self, ids: Collection[str]) -> dict[str, Node]:
+    def get_many(self, ids: Collection[str]) -> dict[str, KnowledgeNode]:
         """Those of these ids that are known."""
         return {
             node.id: node
-            for part in _parts(sorted(ids))
-            for node in self._nodes(f"id IN ({_marks(part)})", *part)
+            for part in _split_batches(sorted(ids))
+            for node in self._select_nodes(f"id IN ({_make_placeholders(part)})", *part)
         }
 
-    def by_number(self, ns: Sequence[int]) -> dict[int, Node]:
+    def get_by_row_ids(self, row_ids: Sequence[int]) -> dict[int, KnowledgeNode]:
         """Those of these numbers that are known."""
         return {
-            node.n: node
-            for part in _parts(sorted(ns))
-            for node in self._nodes(f"n IN ({_marks(part)})", *part)
+            node.row_id: node
+            for part in _split_batches(sorted(row_ids))
+            for node in self._select_nodes(f"n IN ({_make_placeholders(part)})", *part)
         }
 
-    def about(
+    def list_by_topics(
         self,
         topics: Sequence[str],
-        nodes_max: int,
+        max_nodes: int,
         author: str | None = None,
         kinds: Sequence[str] = (Insight.kind,),
-    ) -> list[Node]:
+    ) -> list[KnowledgeNode]:
         """What is on one of these topics: what most vouch for, and the newest of each author.
 
         A fifth of `nodes_max` are those that most others vouch for, in the rest authors take turns:
         whoever says very much hides nothing of what others say, or stand for.
         """
         which = (
-            f"n IN (SELECT node FROM about WHERE topic IN ({_marks(topics)}))"
+            f"n IN (SELECT node FROM about WHERE topic IN ({_make_placeholders(topics)}))"
             f" AND kind IN ({', '.join(map(repr, kinds))})"
         )
         values: list[object] = [*topics]
         if author is not None:
             which += " AND author = ?"
             values.append(author)
-        supported = nodes_max // 5
-        return self._nodes(
+        supported = max_nodes // 5
+        return self._select_nodes(
             f"n IN (SELECT n FROM (SELECT n FROM node WHERE {which} AND supporters > 0"
-            f" ORDER BY supporters DESC, n DESC LIMIT ?)) OR {_in_turns(which)} ORDER BY n DESC",
-            *(*values, supported, *values, nodes_max - supported),
+            f" ORDER BY supporters DESC, n DESC LIMIT ?)) OR {_build_round_robin_clause(which)} ORDER BY n DESC",
+            *(*values, supported, *values, max_nodes - supported),
         )
 
-    def of(self, author: str | None, kinds: Sequence[str], nodes_max: int) -> list[Node]:
+    def list_by_author(
+        self, author: str | None, kinds: Sequence[str], max_nodes: int
+    ) -> list[KnowledgeNode]:
         """What somebody, or everybody in turns, said of these kinds, the newest first."""
         which = f"kind IN ({', '.join(map(repr, kinds))})"
         if author is not None:
-            return self._nodes(f"author = ? AND {which} ORDER BY n DESC LIMIT ?", author, nodes_max)
-        return self._nodes(f"{_in_turns(which)} ORDER BY n DESC", nodes_max)
+            return self._select_nodes(
+                f"author = ? AND {which} ORDER BY n DESC LIMIT ?", author, max_nodes
+            )
+        return self._select_nodes(f"{_build_round_robin_clause(which)} ORDER BY n DESC", max_nodes)
 
-    def asked_of(self, address: str, nodes_max: int) -> list[Node]:
+    def list_questions_for(self, address: str, max_nodes: int) -> list[KnowledgeNode]:
         """Questions of others for somebody (full address), the newest first.
 
         So many messages, and so many that name it in `first`; of each author the newest come
@@ -197,14 +204,18 @@ class Knowledge:
         """
         # In quotes an address is the value of a member, never a part of what somebody wrote.
         named = "audience <> ?1 AND instr(data, CAST('\"' || ?1 || '\"' AS BLOB)) > 0"
-        found: dict[int, Node] = {}
+        found: dict[int, KnowledgeNode] = {}
         for which in ("audience = ?1", named):
-            newest = _in_turns(f"kind = 'question' AND author <> ?1 AND {which}", "?2")
-            found |= {one.n: one for one in self._nodes(newest, address, nodes_max)}
+            newest = _build_round_robin_clause(
+                f"kind = 'question' AND author <> ?1 AND {which}", "?2"
+            )
+            found |= {one.row_id: one for one in self._select_nodes(newest, address, max_nodes)}
         newest_first = (found[n] for n in sorted(found, reverse=True))
-        return [one for one in newest_first if one.audience == address or _names(one, address)]
+        return [
+            one for one in newest_first if one.audience == address or _is_addressed_to(one, address)
+        ]
 
-    def topics(self) -> list[tuple[str, int]]:
+    def count_by_topic(self) -> list[tuple[str, int]]:
         """Every topic with how many insights are on it, those of most authors first.
 
         So nobody makes its own topics the main ones by saying much.
@@ -216,31 +227,31 @@ class Knowledge:
         )
         return [(row[0], row[1]) for row in rows]
 
-    def knows_of(self, what: str) -> bool:
+    def has_subject(self, subject: str) -> bool:
         """Whether anything is on a topic, or of a peer (full address) or a cluster (`@` first)."""
         where = "about WHERE topic = ?"
-        if "@" in what:
+        if "@" in subject:
             where = "node WHERE ? IN (author, substr(author, instr(author, '@')))"
-        return bool(self._db.read(f"SELECT 1 FROM {where} LIMIT 1", what))
+        return bool(self._db.read(f"SELECT 1 FROM {where} LIMIT 1", subject))
 
-    def without_topic(self) -> int:
+    def count_without_topic(self) -> int:
         """How many insights are on no topic at all."""
-        row = self._db.one(
+        row = self._db.read_one(
             "SELECT count(*) FROM node WHERE kind = 'insight'"
             " AND NOT EXISTS (SELECT 1 FROM about WHERE about.node = node.n)"
         )
         return 0 if row is None else int(row[0])
 
-    def beginning(self, prefix: str) -> list[Node]:
+    def find_by_prefix(self, prefix: str) -> list[KnowledgeNode]:
         """Items whose ids begin so, three at most."""
-        return self._nodes("id BETWEEN ? AND ? ORDER BY id LIMIT 3", prefix, prefix + "\x7f")
+        return self._select_nodes("id BETWEEN ? AND ? ORDER BY id LIMIT 3", prefix, prefix + "\x7f")
 
-    def topics_of(self, ns: Sequence[int]) -> dict[int, list[str]]:
+    def get_topics(self, row_ids: Sequence[int]) -> dict[int, list[str]]:
         """The topics of nodes, in alphabetical order."""
         found: dict[int, list[str]] = defaultdict(list)
-        for part in _parts(ns):
+        for part in _split_batches(row_ids):
             for topic, n in self._db.read(
-                f"SELECT topic, node FROM about WHERE node IN ({_marks(part)})"
+                f"SELECT topic, node FROM about WHERE node IN ({_make_placeholders(part)})"
                 " ORDER BY node, topic",
                 *part,
             ):
@@ -259,66 +270,68 @@ class Knowledge:
         )
         return {item_id for (item_id,) in rows}
 
-    def said_of(self, ids: Collection[str], those: Sequence[Link] = LINKS) -> dict[str, list[Said]]:
+    def get_incoming_links(
+        self, ids: Collection[str], link_types: Sequence[EdgeKind] = EDGE_KINDS
+    ) -> dict[str, list[IncomingEdge]]:
         """What items say of these ids (`those` links), but for what their own authors took back.
 
         Whoever says the same of one of them several times is there once, with what it said last
         by its own clock.
         """
-        found: dict[str, list[Said]] = defaultdict(list)
-        for part in _parts(sorted(ids)):
+        found: dict[str, list[IncomingEdge]] = defaultdict(list)
+        for part in _split_batches(sorted(ids)):
             for target, link, author, source, _ in self._db.read(
                 "SELECT edge.target, edge.link, node.author, node.id,"
                 " max(printf('%020d', node.at) || node.id) FROM edge"
-                f" JOIN node ON node.n = edge.source WHERE edge.target IN ({_marks(part)})"
-                f" AND edge.link IN ({', '.join(map(repr, those))})"
-                f" AND {_STANDS.format('node')} GROUP BY edge.target, edge.link,"
+                f" JOIN node ON node.n = edge.source WHERE edge.target IN ({_make_placeholders(part)})"
+                f" AND edge.link IN ({', '.join(map(repr, link_types))})"
+                f" AND {_NOT_RETRACTED.format('node')} GROUP BY edge.target, edge.link,"
                 " CASE WHEN edge.link IN ('supports', 'refutes', 'retracts', 'supersedes')"
                 " THEN node.author ELSE node.id END ORDER BY edge.target, edge.link, node.id",
                 *part,
             ):
-                found[target].append(Said(link, author, source))
+                found[target].append(IncomingEdge(link, author, source))
         return found
 
-    def carriers(self, ids: Collection[str]) -> dict[str, list[str]]:
+    def get_bridges(self, ids: Collection[str]) -> dict[str, list[str]]:
         """Who brought these from another cluster, the first one first; others are left out."""
         found: dict[str, list[str]] = defaultdict(list)
-        is_linked = self._db.held("SELECT 1 FROM carried LIMIT 1")
-        for part in _parts(sorted(ids)) if is_linked else ():
+        is_linked = self._db.read_cached("SELECT 1 FROM carried LIMIT 1")
+        for part in _split_batches(sorted(ids)) if is_linked else ():
             for id_, by in self._db.read(
                 "SELECT carried.id, by FROM carried JOIN item ON item.id = carried.relay"
-                f" WHERE carried.id IN ({_marks(part)}) GROUP BY carried.id, by"
+                f" WHERE carried.id IN ({_make_placeholders(part)}) GROUP BY carried.id, by"
                 " ORDER BY carried.id, min(item.n)",
                 *part,
             ):
                 found[id_].append(by)
         return found
 
-    def under_new_keys(self, ids: Collection[str]) -> set[str]:
+    def filter_signed_with_new_key(self, ids: Collection[str]) -> set[str]:
         """Those of these from other clusters that another key signed than their author's first."""
         return {
             row[0]
-            for part in _parts(sorted(ids))
+            for part in _split_batches(sorted(ids))
             for row in self._db.read(
                 "SELECT carried.id FROM carried JOIN node ON node.id = carried.id"
-                f" WHERE carried.id IN ({_marks(part)}) AND carried.key <> (SELECT first.key"
+                f" WHERE carried.id IN ({_make_placeholders(part)}) AND carried.key <> (SELECT first.key"
                 " FROM node AS one JOIN carried AS first ON first.id = one.id"
                 " WHERE one.author = node.author ORDER BY one.n LIMIT 1)",
                 *part,
             )
         }
 
-    def opinions_of(self, author: str) -> list[Opined]:
+    def list_opinions_about(self, author: str) -> list[OpinionRecord]:
         """What others say of what somebody said, but for what they took back."""
-        return self._opinions("target.author = ?", author)
+        return self._select_opinions("target.author = ?", author)
 
-    def opinions_by(self, witness: str) -> list[Opined]:
+    def list_opinions_by(self, witness: str) -> list[OpinionRecord]:
         """What somebody says of what others said, but for what it took back; the oldest first."""
-        return self._opinions(
+        return self._select_opinions(
             "opinion.author = ? AND opinion.kind IN ('dispute', 'endorsement')", witness
         )
 
-    def said_before(self, witness: str) -> list[tuple[str, str, bool]]:
+    def list_prior_opinions(self, witness: str) -> list[tuple[str, str, bool]]:
         """(target, author, for it) of what others had said of claims before somebody judged them.
 
         On an earlier day, so that the order in which items come makes no difference. But for what
@@ -332,43 +345,43 @@ class Knowledge:
             " CROSS JOIN node AS target ON target.id = judged.target"  # last: few get this far
             " WHERE mine.author = ?1 AND mine.kind IN ('dispute', 'endorsement')"
             " AND judged.link IN ('supports', 'refutes') AND word.link IN ('supports', 'refutes')"
-            f" AND other.author NOT IN (?1, target.author) AND {_STANDS.format('other')}"
+            f" AND other.author NOT IN (?1, target.author) AND {_NOT_RETRACTED.format('other')}"
             " ORDER BY target.id, other.author, other.n",
             witness,
         )
         return [(row[0], row[1], bool(row[2])) for row in rows]
 
-    def signed_by(self, ids: Collection[str]) -> dict[str, str]:
+    def get_signing_keys(self, ids: Collection[str]) -> dict[str, str]:
         """Under which keys these came, as far as that is known still."""
         return {
             row[0]: row[1]
-            for part in _parts(sorted(ids))
+            for part in _split_batches(sorted(ids))
             for row in self._db.read(
                 "SELECT item.id, stream.key FROM item JOIN stream ON stream.n = item.stream"
-                f" WHERE item.id IN ({_marks(part)})",
+                f" WHERE item.id IN ({_make_placeholders(part)})",
                 *part,
             )
         }
 
-    def judged_on(self, topic: str, nodes_max: int) -> list[Opined]:
+    def list_opinions_on_topic(self, topic: str, max_nodes: int) -> list[OpinionRecord]:
         """What others say of insights on a topic, and of answers to questions on it.
 
         Nothing good of what its author took back or replaced. Of insights that anybody judges, and
         of questions, the newest of each author first: whoever says very much hides nobody.
         """
-        return self._opinions(
-            f"(target.n IN ({_of_each('insight', _JUDGED)}) OR (target.kind = 'answer' AND"
+        return self._select_opinions(
+            f"(target.n IN ({_build_topic_query('insight', _HAS_OPINION)}) OR (target.kind = 'answer' AND"
             " target.n IN (SELECT edge.source FROM node AS question JOIN edge"
             " ON edge.target = question.id AND edge.link = 'answers'"
-            f" WHERE question.n IN ({_of_each('question')}))))"
+            f" WHERE question.n IN ({_build_topic_query('question')}))))"
             " AND (edge.link = 'refutes' OR NOT EXISTS (SELECT 1 FROM edge AS gone"
             " JOIN node AS taker ON taker.n = gone.source WHERE gone.target = target.id"
             " AND gone.link IN ('retracts', 'supersedes') AND taker.author = target.author"
-            f" AND {_STANDS.format('taker')}))",
-            *(topic, nodes_max),
+            f" AND {_NOT_RETRACTED.format('taker')}))",
+            *(topic, max_nodes),
         )
 
-    def _opinions(self, where: str, *values: object) -> list[Opined]:
+    def _select_opinions(self, where: str, *values: object) -> list[OpinionRecord]:
         # Not `held`: there may be any number of them.
         rows = self._db.read(
             "SELECT target.author, target.id, target.kind, edge.link, opinion.author, opinion.id,"
@@ -376,110 +389,116 @@ class Knowledge:
             " JOIN node AS opinion ON opinion.n = edge.source"
             f" WHERE ({where}) AND edge.link IN ('supports', 'refutes')"
             " AND opinion.author <> target.author"
-            f" AND {_STANDS.format('opinion')} ORDER BY opinion.n, target.n",
+            f" AND {_NOT_RETRACTED.format('opinion')} ORDER BY opinion.n, target.n",
             *values,
         )
-        return [Opined(*row) for row in rows]
+        return [OpinionRecord(*row) for row in rows]
 
-    def asked_lately(self, author: str, since_day: int) -> dict[str, int]:
+    def count_recent_questions(self, author: str, since_day: int) -> dict[str, int]:
         """How many questions an author asked others since that day, by whom they ask first."""
         asked: Counter[str] = Counter()
-        for node in self._nodes(
+        for node in self._select_nodes(
             "kind = 'question' AND author = ? AND seen >= ?", author, since_day
         ):
             body = node.item.body
             assert isinstance(body, Question)
-            asked.update(body.first or ([] if node.public else [node.audience]))
+            asked.update(body.first or ([] if node.is_public else [node.audience]))
         return dict(asked)
 
-    def spoken_of(self, n: int) -> list[tuple[str, str]]:
+    def get_outgoing_links(self, row_id: int) -> list[tuple[str, str]]:
         """(link, id) of what a node says of others, by link and id."""
         rows = self._db.read(
-            "SELECT link, target FROM edge WHERE source = ? ORDER BY link, target", n
+            "SELECT link, target FROM edge WHERE source = ? ORDER BY link, target", row_id
         )
         return [(row[0], row[1]) for row in rows]
 
-    def spoken_by(self, ns: Sequence[int]) -> list[Spoken]:
+    def list_outgoing_edges(self, row_ids: Sequence[int]) -> list[KnowledgeEdge]:
         """What these nodes say of items, by node, link and id."""
         return [
-            Spoken(*row)
-            for part in _parts(ns)
+            KnowledgeEdge(*row)
+            for part in _split_batches(row_ids)
             for row in self._db.read(
-                f"SELECT source, link, target FROM edge WHERE source IN ({_marks(part)})"
+                f"SELECT source, link, target FROM edge WHERE source IN ({_make_placeholders(part)})"
                 " ORDER BY source, link, target",
                 *part,
             )
         ]
 
-    def turned_on(self, targets: Sequence[str], after: int, upto: int) -> list[Spoken]:
+    def list_opposing_edges(
+        self, targets: Sequence[str], after: int, up_to: int
+    ) -> list[KnowledgeEdge]:
         """What of the nodes in a range of numbers speaks against these items, the newest first.
 
         Whoever says the same of one of them several times is there once.
         """
         found = [
-            Spoken(*row)
-            for part in _parts(targets)
+            KnowledgeEdge(*row)
+            for part in _split_batches(targets)
             for row in self._db.read(
                 "SELECT max(edge.source), edge.link, edge.target FROM edge"
-                f" JOIN node ON node.n = edge.source WHERE edge.target IN ({_marks(part)})"
+                f" JOIN node ON node.n = edge.source WHERE edge.target IN ({_make_placeholders(part)})"
                 " AND edge.link IN ('refutes', 'supersedes', 'retracts')"
                 " AND edge.source > ? AND edge.source <= ?"
                 " GROUP BY edge.target, edge.link, node.author",
-                *(*part, after, upto),
+                *(*part, after, up_to),
             )
         ]
         return sorted(found, key=lambda one: (-one.source, one.link, one.target))
 
-    def before(self, day: int) -> int:
+    def get_last_row_id_before(self, day: int) -> int:
         """The number of the last node that came before a day of this home's life, 0 for none."""
         # Days never go back from node to node: the search ends at the first that is too old.
-        row = self._db.one("SELECT n FROM node WHERE seen < ? ORDER BY n DESC LIMIT 1", day)
+        row = self._db.read_one("SELECT n FROM node WHERE seen < ? ORDER BY n DESC LIMIT 1", day)
         return 0 if row is None else int(row[0])
 
-    def between(self, after: int, upto: int, nodes_max: int) -> list[Node]:
+    def list_range(self, after: int, up_to: int, max_nodes: int) -> list[KnowledgeNode]:
         """The nodes in a range of numbers, the newest first; of too many each author's newest."""
-        newest = _in_turns("n > ? AND n <= ?")
-        return self._nodes(f"{newest} ORDER BY n DESC", after, upto, nodes_max)
+        newest = _build_round_robin_clause("n > ? AND n <= ?")
+        return self._select_nodes(f"{newest} ORDER BY n DESC", after, up_to, max_nodes)
 
-    def published(self, after: int, nodes_max: int) -> list[Node]:
+    def list_public(self, after: int, max_nodes: int) -> list[KnowledgeNode]:
         """What everybody may know, beyond a number, the oldest first."""
-        return self._nodes(f"n > ? AND audience = '{ALL}' ORDER BY n LIMIT ?", after, nodes_max)
+        return self._select_nodes(
+            f"n > ? AND audience = '{ALL}' ORDER BY n LIMIT ?", after, max_nodes
+        )
 
-    def count(self, after: int, upto: int, kind: str | None = None, but: str = "") -> int:
+    def count(
+        self, after: int, up_to: int, kind: str | None = None, exclude_author: str = ""
+    ) -> int:
         """How many nodes there are in a range of numbers; of a kind, and not of one author."""
-        row = self._db.one(
+        row = self._db.read_one(
             "SELECT count(*) FROM node WHERE n > ?1 AND n <= ?2 AND (?3 IS NULL OR kind = ?3)"
             " AND author <> ?4",
-            *(after, upto, kind, but),
+            *(after, up_to, kind, exclude_author),
         )
         return 0 if row is None else int(row[0])
 
-    def newest(self) -> int:
+    def get_newest_row_id(self) -> int:
         """The number of the newest node, 0 where there is none: later ones are above it."""
-        row = self._db.one("SELECT max(n) FROM node")
+        row = self._db.read_one("SELECT max(n) FROM node")
         return 0 if row is None or row[0] is None else int(row[0])
 
-    def highest(self) -> int:
+    def get_highest_assigned_row_id(self) -> int:
         """The highest number that was ever given; what had it may be known no more."""
-        row = self._db.one("SELECT seq FROM sqlite_sequence WHERE name = 'node'")
+        row = self._db.read_one("SELECT seq FROM sqlite_sequence WHERE name = 'node'")
         return 0 if row is None else int(row[0])
 
-    def erase(self, author: str, id_: str, bare: Callable[[bytes], bytes]) -> bool:
+    def erase(self, author: str, item_id: str, strip: Callable[[bytes], bytes]) -> bool:
         """What an author published is known no more; False where it was not known.
 
         `bare` leaves out what an item said: so much stays of an opinion, because it was given.
         """
-        node = self.get(id_)
-        if node is None or node.author != author or not node.public:
+        node = self.get(item_id)
+        if node is None or node.author != author or not node.is_public:
             return False
-        if node.kind in _OPINIONS:
-            knowledge_index.forget(self._db, node.n, node.data)
-            self._db.write("UPDATE node SET data = ? WHERE n = ?", bare(node.data), node.n)
+        if node.kind in _OPINION_KINDS:
+            knowledge_index.remove_from_index(self._db, node.row_id, node.data)
+            self._db.write("UPDATE node SET data = ? WHERE n = ?", strip(node.data), node.row_id)
         else:
-            self._drop([node.n])
+            self._delete_nodes([node.row_id])
         return True
 
-    def age(self, before_day: int, nodes_max: int = nodes_max) -> None:
+    def prune(self, before_day: int, max_nodes: int = MAX_NODES) -> None:
         """What came before that day, and of which nothing later speaks, is known no more.
 
         Where more is known than `nodes_max`, the oldest of those authors go who said most.
@@ -492,10 +511,10 @@ class Knowledge:
             " WHERE edge.target = node.id AND later.seen >= ?1)",
             before_day,
         )
-        self._drop([row[0] for row in rows])
+        self._delete_nodes([row[0] for row in rows])
         self._db.write("DELETE FROM carried WHERE day < ?", before_day)
-        row = self._db.one("SELECT count(*) FROM node")
-        excess = 0 if row is None else row[0] - nodes_max
+        row = self._db.read_one("SELECT count(*) FROM node")
+        excess = 0 if row is None else row[0] - max_nodes
         while excess > 0:
             (author, count), *others = self._db.read(
                 "SELECT author, count(*) FROM node GROUP BY author ORDER BY 2 DESC, 1 LIMIT 2"
@@ -505,48 +524,49 @@ class Knowledge:
                 "SELECT n FROM node WHERE author = ? ORDER BY n LIMIT ?",
                 *(author, min(excess, share)),
             )
-            self._drop([row[0] for row in gone])
+            self._delete_nodes([row[0] for row in gone])
             excess -= len(gone)
 
-    def _drop(self, ns: Sequence[int]) -> None:
-        for node in self.by_number(ns).values():
-            knowledge_index.forget(self._db, node.n, node.data)
-            vectors.forget(self._db, node.n)
-            _forget_support(self._db, node, self.spoken_of(node.n))
+    def _delete_nodes(self, row_ids: Sequence[int]) -> None:
+        for node in self.get_by_row_ids(row_ids).values():
+            knowledge_index.remove_from_index(self._db, node.row_id, node.data)
+            vectors.delete_vector(self._db, node.row_id)
+            _remove_support(self._db, node, self.get_outgoing_links(node.row_id))
         for table, column in (("about", "node"), ("edge", "source"), ("node", "n")):
-            self._db.write_many(f"DELETE FROM {table} WHERE {column} = ?", [(n,) for n in ns])
+            self._db.write_many(f"DELETE FROM {table} WHERE {column} = ?", [(n,) for n in row_ids])
 
-    def _nodes(self, where: str, *values: object) -> list[Node]:
+    def _select_nodes(self, where: str, *values: object) -> list[KnowledgeNode]:
         return [
-            Node(*row) for row in self._db.read(f"SELECT {_NODE} FROM node WHERE {where}", *values)
+            KnowledgeNode(*row)
+            for row in self._db.read(f"SELECT {_NODE_COLUMNS} FROM node WHERE {where}", *values)
         ]
 
 
-def take_out(db: Database, id_: str) -> None:
+def remove_node(db: Database, item_id: str) -> None:
     """What I wrote, and what goes out no more or not yet, is not known; inside a transaction."""
-    found = db.one("SELECT n FROM node WHERE id = ?", id_)
+    found = db.read_one("SELECT n FROM node WHERE id = ?", item_id)
     if found is not None:
-        Knowledge(db)._drop([found[0]])
+        KnowledgeStore(db)._delete_nodes([found[0]])
 
 
-def _of_each(kind: str, which: str = "") -> str:
+def _build_topic_query(kind: str, condition: str = "") -> str:
     """Numbers of ?2 nodes of a kind on topic ?1, the newest of each author first."""
     return (
         "SELECT n FROM (SELECT n, row_number() OVER (PARTITION BY author ORDER BY n DESC) AS place"
         f" FROM node WHERE n IN (SELECT node FROM about WHERE topic = ?1) AND kind = '{kind}'"
-        f"{which}) ORDER BY place, n DESC LIMIT ?2"
+        f"{condition}) ORDER BY place, n DESC LIMIT ?2"
     )
 
 
-def _in_turns(which: str, nodes_max: str = "?") -> str:
+def _build_round_robin_clause(condition: str, max_nodes: str = "?") -> str:
     """A condition for so many nodes: the newest of each author, then the next of each."""
     return (
         "n IN (SELECT n FROM (SELECT n, row_number() OVER (PARTITION BY author ORDER BY n DESC)"
-        f" AS place FROM node WHERE {which}) ORDER BY place, n DESC LIMIT {nodes_max})"
+        f" AS place FROM node WHERE {condition}) ORDER BY place, n DESC LIMIT {max_nodes})"
     )
 
 
-def _count_support(db: Database, item: Item) -> None:
+def _add_support(db: Database, item: Item) -> None:
     """An item came: it may vouch for another, and others may have vouched for it before.
 
     A hint where to look, never a belief: an endorsement that was taken back is counted still.
@@ -557,35 +577,35 @@ def _count_support(db: Database, item: Item) -> None:
         " AND author <> ?2) WHERE id = ?1 AND EXISTS (SELECT 1 FROM support WHERE target = ?1)",
         *(item.id, author),
     )
-    for target in [target for link, target in links(item) if link == "supports"]:
+    for target in [target for link, target in extract_edges(item) if link == "supports"]:
         if db.write("INSERT OR IGNORE INTO support VALUES (?, ?)", target, author):
             _change_supporters(db, target, author, 1)
 
 
-def _forget_support(db: Database, node: Node, spoken_of: Iterable[tuple[str, str]]) -> None:
+def _remove_support(db: Database, node: KnowledgeNode, outgoing: Iterable[tuple[str, str]]) -> None:
     """An item is known no more; `spoken_of`: (link, id) of what it said of others."""
     db.write("DELETE FROM support WHERE target = ?", node.id)
-    for target in [target for link, target in spoken_of if link == "supports"]:
+    for target in [target for link, target in outgoing if link == "supports"]:
         if db.write("DELETE FROM support WHERE target = ? AND author = ?", target, node.author):
             _change_supporters(db, target, node.author, -1)
 
 
-def _change_supporters(db: Database, target: str, author: str, by: int) -> None:
+def _change_supporters(db: Database, target: str, author: str, delta: int) -> None:
     db.write(
         "UPDATE node SET supporters = supporters + ? WHERE id = ? AND author <> ?",
-        *(by, target, author),
+        *(delta, target, author),
     )
 
 
-def _names(node: Node, address: str) -> bool:
+def _is_addressed_to(node: KnowledgeNode, address: str) -> bool:
     body = node.item.body
     return isinstance(body, Question) and address in body.first
 
 
-def _marks(values: Sequence[object]) -> str:
+def _make_placeholders(values: Sequence[object]) -> str:
     return ", ".join("?" * len(values))
 
 
-def _parts(values: Sequence[T]) -> Iterator[Sequence[T]]:
+def _split_batches(values: Sequence[T]) -> Iterator[Sequence[T]]:
     for start in range(0, len(values), _BATCH):
         yield values[start : start + _BATCH]

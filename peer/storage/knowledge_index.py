@@ -14,34 +14,36 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from peer.storage.database import Database, Row
-from peer.storage.tokens import said
+from peer.storage.tokens import extract_body_text
 from protocol import canonical
-from protocol.knowledge import spaced
+from protocol.knowledge import separate_cjk
 from protocol.messages import Announcement, Answer, Insight, Question
 
 # What can be recalled; opinions of it stand beside it.
-RECALLABLE = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
+SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
 # Places in the index that are looked at for one question: ranking takes 1 to 2 µs for each.
-looked_at_max = 3_000
-turn_hits = 5  # of one author, before the next ones of others
-supported_max = 1_000  # of those that most others vouch for, on whatever
-below_max = 100_000  # numbers below those places in which others than the loudest are looked for
-few_max = 5_000  # nodes that are told one by one, where a filter leaves no more
-_BATCH, _AUTHORS_AT_ONCE = 500, 100
-_KINDS = ", ".join(map(repr, RECALLABLE))
-_MADE = "SELECT 1 FROM sqlite_master WHERE name = 'known_words'"
-_AMONG = (
+MAX_SCANNED_MATCHES = 3_000
+HITS_PER_ROUND = 5  # of one author, before the next ones of others
+MAX_SUPPORTED_CANDIDATES = 1_000  # of those that most others vouch for, on whatever
+MAX_LOOKBACK_ROWS = (
+    100_000  # numbers below those places in which others than the loudest are looked for
+)
+MAX_PREFILTERED_NODES = 5_000  # nodes that are told one by one, where a filter leaves no more
+_BATCH, _AUTHOR_BATCH = 500, 100
+_KINDS = ", ".join(map(repr, SEARCHABLE_KINDS))
+_INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'known_words'"
+_MATCH_AMONG = (
     "known_words MATCH ? AND rowid BETWEEN ? AND ? AND +rowid IN (SELECT value FROM json_each(?))"
 )
-Scored = tuple[int, float]  # number of a node, how well it fits
+ScoredNode = tuple[int, float]  # number of a node, how well it fits
 Progress = Callable[[int, int, str], None]
 
 
-def _silently(done: int, of: int, what: str) -> None:
+def _ignore_progress(done: int, total: int, label: str) -> None:
     """Nobody watches."""
 
 
-class Filter:
+class NodeFilter:
     """Which nodes count; what is None does not matter.
 
     `author` and `cluster` are full, `since` and `until` ms of their authors' clocks, `above` the
@@ -62,10 +64,10 @@ class Filter:
         public: bool = False,
         muted: Sequence[str] = (),
     ) -> None:
-        self._parts: list[str] = []
+        self._conditions: list[str] = []
         self.values: list[object] = []
         self.indexed = topic is not None or author is not None
-        if kinds and set(kinds) != set(RECALLABLE):  # nothing else has words or vectors
+        if kinds and set(kinds) != set(SEARCHABLE_KINDS):  # nothing else has words or vectors
             self._add(f"node.kind IN ({', '.join('?' * len(kinds))})", *kinds)
         if topic is not None:
             self._add("node.n IN (SELECT node FROM about WHERE topic = ?)", topic)
@@ -90,19 +92,19 @@ class Filter:
                 *(*muted, *muted, *muted),
             )
 
-    def _add(self, part: str, *values: object) -> None:
-        self._parts.append(part)
+    def _add(self, condition: str, *values: object) -> None:
+        self._conditions.append(condition)
         self.values += values
 
     @property
-    def nothing(self) -> bool:
+    def is_empty(self) -> bool:
         """Whether everything that can be recalled counts."""
-        return not self._parts
+        return not self._conditions
 
     @property
     def sql(self) -> str:
         """A condition on `node`, beginning with AND where there is one."""
-        return "".join(f" AND {part}" for part in self._parts)
+        return "".join(f" AND {part}" for part in self._conditions)
 
 
 class KnowledgeIndex:
@@ -111,16 +113,16 @@ class KnowledgeIndex:
     def __init__(self, db: Database) -> None:
         self._db = db
         # What was last asked, and what came of it: it is asked twice in one answer.
-        self._told: tuple[object, tuple[list[str], int]] = None, ([], 0)
+        self._cached_terms: tuple[object, tuple[list[str], int]] = None, ([], 0)
 
-    def find(
+    def search(
         self,
         words: Sequence[str],
-        which: Filter,
-        hits_max: int,
+        node_filter: NodeFilter,
+        max_hits: int,
         *,
-        least: float = 0.0,
-        supported: int = 0,
+        min_relative_score: float = 0.0,
+        reserved_for_supported: int = 0,
     ) -> list[int]:
         """Numbers of nodes in which some of the words stand, the most fitting first.
 
@@ -128,147 +130,164 @@ class KnowledgeIndex:
         as the best are left out. So many places at the end are for those that most others vouch
         for, however well they fit: what many stand for is not hidden by how much others say.
         """
-        scored = self._in_turns(self._scored(words, which), which, hits_max)
-        found = [n for n, score in scored if score >= least * scored[0][1]]
-        more = self._supported(words, which, supported) if supported else []
+        scored = self._interleave_authors(
+            self._rank_matches(words, node_filter), node_filter, max_hits
+        )
+        found = [n for n, score in scored if score >= min_relative_score * scored[0][1]]
+        more = (
+            self._search_supported(words, node_filter, reserved_for_supported)
+            if reserved_for_supported
+            else []
+        )
         missing = [n for n in more if n not in set(found)]
-        return [*found[: hits_max - len(missing)], *missing]
+        return [*found[: max_hits - len(missing)], *missing]
 
-    def _supported(self, words: Sequence[str], which: Filter, hits_max: int) -> list[int]:
-        told, _ = self._telling(words)
+    def _search_supported(
+        self, words: Sequence[str], node_filter: NodeFilter, max_hits: int
+    ) -> list[int]:
+        told, _ = self._select_terms(words)
         if not told:
             return []
         # The + keeps the search by words, as below.
         rows = self._db.read(
             "SELECT rowid FROM known_words WHERE known_words MATCH ? AND +rowid IN"
             " (SELECT n FROM node WHERE supporters > 0 ORDER BY supporters DESC, n DESC LIMIT ?)",
-            *(" OR ".join(told), supported_max),
+            *(" OR ".join(told), MAX_SUPPORTED_CANDIDATES),
         )
-        passing = sorted(self._authors([row[0] for row in rows], which))
+        passing = sorted(self._get_authors([row[0] for row in rows], node_filter))
         marks = ", ".join("?" * len(passing))
         best = self._db.read(
             f"SELECT n FROM node WHERE n IN ({marks}) ORDER BY supporters DESC, n DESC LIMIT ?",
-            *(*passing, hits_max),
+            *(*passing, max_hits),
         )
         return [row[0] for row in best]
 
-    def _scored(self, words: Sequence[str], which: Filter) -> list[Scored]:
+    def _rank_matches(self, words: Sequence[str], node_filter: NodeFilter) -> list[ScoredNode]:
         """Nodes with what bm25 says of each, the best first; not all of them pass the filter."""
-        self.catch_up()
-        told, above = self._telling(words)
+        self.update()
+        told, above = self._select_terms(words)
         if not told:
             return []
-        few = self.few(which)
+        few = self.prefilter(node_filter)
         if few is not None:
-            return self._among(few, told)
+            return self._rank_candidates(few, told)
         ranked = self._db.read(  # `rank` is reckoned anew wherever it is named
             "SELECT rowid, -rank AS fits FROM known_words WHERE known_words MATCH ? AND rowid > ?"
             " ORDER BY fits DESC, rowid DESC",
             *(" OR ".join(told), above),
         )
-        return self._with_others(ranked, told, above) if above else ranked
+        return self._add_other_authors(ranked, told, above) if above else ranked
 
-    def _in_turns(self, ranked: Sequence[Scored], which: Filter, hits_max: int) -> list[Scored]:
+    def _interleave_authors(
+        self, ranked: Sequence[ScoredNode], node_filter: NodeFilter, max_hits: int
+    ) -> list[ScoredNode]:
         """Of those that pass the best few of every author, then the next few, in the given order.
 
         Each author costs a page of the file, so none is looked up once the first turn is enough.
         """
         places: Counter[str] = Counter()
-        turns: dict[int, list[Scored]] = defaultdict(list)
-        for start in range(0, len(ranked), _AUTHORS_AT_ONCE):
-            part = ranked[start : start + _AUTHORS_AT_ONCE]
-            authors = self._authors([n for n, _ in part], which)
+        turns: dict[int, list[ScoredNode]] = defaultdict(list)
+        for start in range(0, len(ranked), _AUTHOR_BATCH):
+            part = ranked[start : start + _AUTHOR_BATCH]
+            authors = self._get_authors([n for n, _ in part], node_filter)
             for one in part:
                 if (author := authors.get(one[0])) is not None:
-                    turns[places[author] // turn_hits].append(one)
+                    turns[places[author] // HITS_PER_ROUND].append(one)
                     places[author] += 1
-            if len(turns[0]) >= hits_max:
+            if len(turns[0]) >= max_hits:
                 break
-        return [one for turn in sorted(turns) for one in turns[turn]][:hits_max]
+        return [one for turn in sorted(turns) for one in turns[turn]][:max_hits]
 
-    def _among(self, few: frozenset[int], told: Sequence[str]) -> list[Row]:
+    def _rank_candidates(self, candidates: frozenset[int], terms: Sequence[str]) -> list[Row]:
         """Those of these nodes in which one of the words stands, ranked; no other is ranked."""
-        if not few:
+        if not candidates:
             return []
         rows = self._db.read(
-            f"SELECT rowid, -rank FROM known_words WHERE {_AMONG}",
-            " OR ".join(told),
-            *_numbers(few),
+            f"SELECT rowid, -rank FROM known_words WHERE {_MATCH_AMONG}",
+            " OR ".join(terms),
+            *_encode_row_ids(candidates),
         )
         return sorted(rows, key=lambda one: (-one[1], -one[0]))
 
-    def _with_others(self, ranked: list[Row], told: Sequence[str], above: int) -> list[Row]:
+    def _add_other_authors(self, ranked: list[Row], terms: Sequence[str], above: int) -> list[Row]:
         """Where most of the newest are of one author also what others said before, ranked."""
-        of_each = Counter(self._authors([one[0] for one in ranked], Filter()).values())
+        of_each = Counter(self._get_authors([one[0] for one in ranked], NodeFilter()).values())
         ((loudest, places),) = of_each.most_common(1) or [("", 0)]
         if 2 * places <= len(ranked):
             return ranked
-        lowest = above - below_max
+        lowest = above - MAX_LOOKBACK_ROWS
         # The + keeps the search by words: a search by number would rank anew for each.
         others = self._db.read(
             "SELECT rowid, -rank FROM known_words WHERE known_words MATCH ?"
             " AND rowid BETWEEN ? AND ? AND +rowid NOT IN"
             " (SELECT n FROM node WHERE author = ? AND n BETWEEN ? AND ?)"
             " ORDER BY rowid DESC LIMIT ?",
-            *(" OR ".join(told), lowest, above, loudest, lowest, above, looked_at_max),
+            *(" OR ".join(terms), lowest, above, loudest, lowest, above, MAX_SCANNED_MATCHES),
         )
         return sorted([*ranked, *others], key=lambda one: (-one[1], -one[0]))
 
-    def few(self, which: Filter) -> frozenset[int] | None:
+    def prefilter(self, node_filter: NodeFilter) -> frozenset[int] | None:
         """Numbers of all nodes that pass, where an index tells that they are few; else None."""
-        if not which.indexed:
+        if not node_filter.indexed:
             return None
         rows = self._db.read(
-            f"SELECT node.n FROM node WHERE 1{which.sql} LIMIT ?", *which.values, few_max + 1
+            f"SELECT node.n FROM node WHERE 1{node_filter.sql} LIMIT ?",
+            *node_filter.values,
+            MAX_PREFILTERED_NODES + 1,
         )
-        return frozenset(row[0] for row in rows) if len(rows) <= few_max else None
+        return frozenset(row[0] for row in rows) if len(rows) <= MAX_PREFILTERED_NODES else None
 
-    def standing_in(self, words: Sequence[str], ns: Sequence[int]) -> dict[int, list[str]]:
+    def get_matched_words(
+        self, words: Sequence[str], row_ids: Sequence[int]
+    ) -> dict[int, list[str]]:
         """By which of these words each of these nodes is found, in their order."""
-        self.catch_up()
-        found: dict[int, list[str]] = {n: [] for n in ns}
-        told = set(self._telling(words)[0]) if ns else ()
+        self.update()
+        found: dict[int, list[str]] = {n: [] for n in row_ids}
+        told = set(self._select_terms(words)[0]) if row_ids else ()
         for word in dict.fromkeys(words):
-            if _quoted(word) not in told:
+            if _quote_term(word) not in told:
                 continue
             rows = self._db.read(
-                f"SELECT rowid FROM known_words WHERE {_AMONG}", _quoted(word), *_numbers(ns)
+                f"SELECT rowid FROM known_words WHERE {_MATCH_AMONG}",
+                _quote_term(word),
+                *_encode_row_ids(row_ids),
             )
             for (n,) in rows:
                 found[n].append(word)
         return found
 
-    def newest(self, which: Filter, hits_max: int) -> list[int]:
+    def list_newest(self, node_filter: NodeFilter, max_hits: int) -> list[int]:
         """Numbers of the newest nodes."""
-        return self._listed(which, "DESC", hits_max)
+        return self._list_row_ids(node_filter, "DESC", max_hits)
 
-    def oldest(self, which: Filter, hits_max: int) -> list[int]:
+    def list_oldest(self, node_filter: NodeFilter, max_hits: int) -> list[int]:
         """Numbers of nodes in the order in which they came."""
-        return self._listed(which, "ASC", hits_max)
+        return self._list_row_ids(node_filter, "ASC", max_hits)
 
-    def count(self, which: Filter) -> int:
+    def count(self, node_filter: NodeFilter) -> int:
         """How many nodes fit."""
-        row = self._db.one(
-            f"SELECT count(*) FROM node WHERE node.kind IN ({_KINDS}){which.sql}", *which.values
+        row = self._db.read_one(
+            f"SELECT count(*) FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}",
+            *node_filter.values,
         )
         return 0 if row is None else int(row[0])
 
-    def _listed(self, which: Filter, order: str, hits_max: int) -> list[int]:
+    def _list_row_ids(self, node_filter: NodeFilter, order: str, max_hits: int) -> list[int]:
         rows = self._db.read(
-            f"SELECT node.n FROM node WHERE node.kind IN ({_KINDS}){which.sql}"
+            f"SELECT node.n FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}"
             f" ORDER BY node.n {order} LIMIT ?",
-            *(*which.values, hits_max),
+            *(*node_filter.values, max_hits),
         )
         return [row[0] for row in rows]
 
-    def catch_up(self, progress: Progress = _silently) -> None:
+    def update(self, progress: Progress = _ignore_progress) -> None:
         """Bring the index up to date with the nodes that there are."""
-        self._make()
-        while self._next(1):
-            with self._db.part():
+        self._create_table()
+        while self._list_unindexed(1):
+            with self._db.atomic():
                 # Read in here: what another process erased meanwhile must not come back.
-                rows = self._next(_BATCH)
-                texts = [(n, _words(data)) for n, data in rows]
+                rows = self._list_unindexed(_BATCH)
+                texts = [(n, _extract_index_text(data)) for n, data in rows]
                 # The last of them says how far this is, with or without words.
                 self._db.write_many(
                     "INSERT INTO known_words (rowid, text) VALUES (?, ?)",
@@ -277,93 +296,99 @@ class KnowledgeIndex:
             if rows:
                 progress(rows[-1][0], rows[-1][0], "items indexed")
 
-    def _next(self, rows_max: int) -> list[Row]:
+    def _list_unindexed(self, max_rows: int) -> list[Row]:
         """Nodes that are not in the index yet, the oldest first."""
         return self._db.read(
             "SELECT n, data FROM node WHERE n > (SELECT coalesce(max(id), 0)"
             " FROM known_words_docsize) ORDER BY n LIMIT ?",
-            rows_max,
+            max_rows,
         )
 
-    def _telling(self, words: Sequence[str]) -> tuple[list[str], int]:
+    def _select_terms(self, words: Sequence[str]) -> tuple[list[str], int]:
         """The words as FTS5 takes them, rarest first, as many as one question may look at.
 
         Where even the rarest stands in more, only the newest of them are looked at: those whose
         number is above the second value.
         """
-        asked = (tuple(words), self._db.stamp("known_words"))
-        if self._told[0] == asked:
-            return self._told[1]
+        asked = (tuple(words), self._db.get_change_stamp("known_words"))
+        if self._cached_terms[0] == asked:
+            return self._cached_terms[1]
         counted = []
         for word in dict.fromkeys(words):
-            row = self._db.one(
+            row = self._db.read_one(
                 "SELECT count(*) FROM (SELECT 1 FROM known_words WHERE known_words"
                 " MATCH ? LIMIT ?)",
-                _quoted(word),
-                looked_at_max,
+                _quote_term(word),
+                MAX_SCANNED_MATCHES,
             )
             assert row is not None
-            counted.append((int(row[0]), _quoted(word)))
+            counted.append((int(row[0]), _quote_term(word)))
         told, places = list[str](), 0
         for count, quoted in sorted(counted):
-            if told and places + count > looked_at_max:
+            if told and places + count > MAX_SCANNED_MATCHES:
                 break
             told += [quoted] if count else []
             places += count
         row = None
-        if places >= looked_at_max:
-            row = self._db.one(
+        if places >= MAX_SCANNED_MATCHES:
+            row = self._db.read_one(
                 "SELECT rowid FROM known_words WHERE known_words MATCH ?"
                 " ORDER BY rowid DESC LIMIT 1 OFFSET ?",
-                *(" OR ".join(told), looked_at_max),
+                *(" OR ".join(told), MAX_SCANNED_MATCHES),
             )
-        self._told = asked, (told, 0 if row is None else int(row[0]))
-        return self._told[1]
+        self._cached_terms = asked, (told, 0 if row is None else int(row[0]))
+        return self._cached_terms[1]
 
-    def _authors(self, ns: Sequence[int], which: Filter) -> dict[int, str]:
+    def _get_authors(self, row_ids: Sequence[int], node_filter: NodeFilter) -> dict[int, str]:
         """Who said those of these nodes that pass."""
         found: dict[int, str] = {}
-        for start in range(0, len(ns), _BATCH):
-            part = ns[start : start + _BATCH]
+        for start in range(0, len(row_ids), _BATCH):
+            part = row_ids[start : start + _BATCH]
             marks = ", ".join("?" * len(part))
             found.update(
                 self._db.read(
-                    f"SELECT node.n, node.author FROM node WHERE node.n IN ({marks}){which.sql}",
-                    *(*part, *which.values),
+                    f"SELECT node.n, node.author FROM node WHERE node.n IN ({marks}){node_filter.sql}",
+                    *(*part, *node_filter.values),
                 )
             )
         return found
 
-    def _make(self) -> None:
-        if self._db.one(_MADE) is not None:
+    def _create_table(self) -> None:
+        if self._db.read_one(_INDEX_EXISTS) is not None:
             return
-        self._db.check_full_text()
-        with self._db.part():
+        self._db.require_full_text_search()
+        with self._db.atomic():
             self._db.write(
                 "CREATE VIRTUAL TABLE IF NOT EXISTS known_words USING fts5(text, content = '',"
                 " tokenize = 'porter unicode61 remove_diacritics 2')"
             )
 
 
-def forget(db: Database, n: int, data: bytes) -> None:
+def remove_from_index(db: Database, row_id: int, data: bytes) -> None:
     """A node has no words any more; `data` is as it was. Inside a transaction."""
-    if db.one(_MADE) is not None and db.one("SELECT 1 FROM known_words_docsize WHERE id = ?", n):
+    if db.read_one(_INDEX_EXISTS) is not None and db.read_one(
+        "SELECT 1 FROM known_words_docsize WHERE id = ?", row_id
+    ):
         db.write(
             "INSERT INTO known_words (known_words, rowid, text) VALUES ('delete', ?, ?)",
-            *(n, _words(data)),
+            *(row_id, _extract_index_text(data)),
         )
 
 
-def _numbers(ns: Collection[int]) -> tuple[int, int, str]:
+def _encode_row_ids(row_ids: Collection[int]) -> tuple[int, int, str]:
     """Nodes as `_AMONG` takes them."""
-    return min(ns), max(ns), canonical.encode(sorted(ns)).decode()
+    return min(row_ids), max(row_ids), canonical.encode(sorted(row_ids)).decode()
 
 
-def _quoted(word: str) -> str:
+def _quote_term(word: str) -> str:
     """A word as FTS5 takes it: whatever stands in quotes is no syntax."""
-    return '"' + spaced(word.replace('"', " ")).strip() + '"'
+    return '"' + separate_cjk(word.replace('"', " ")).strip() + '"'
 
 
-def _words(data: bytes) -> str:
+def _extract_index_text(data: bytes) -> str:
     value: dict[str, Any] = canonical.decode(data)
-    return spaced(said(value.get("body"))) if value["kind"] in RECALLABLE else ""
+    return (
+        separate_cjk(extract_body_text(value.get("body")))
+        if value["kind"] in SEARCHABLE_KINDS
+        else ""
+    )

@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.storage.database import Database
-from peer.storage.tokens import said
+from peer.storage.tokens import extract_body_text
 from protocol import canonical
-from protocol.knowledge import spaced
+from protocol.knowledge import separate_cjk
 
 _BATCH = 1_000  # items in one transaction: others of this home write in between
-_MADE = "SELECT 1 FROM sqlite_master WHERE name = 'indexed'"
+_INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'indexed'"
 
 
 class MailIndex:
@@ -24,8 +24,8 @@ class MailIndex:
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def find(
-        self, words: list[str], *, author: str | None, since_ms: int, hits_max: int
+    def search(
+        self, words: list[str], *, author: str | None, since_ms: int, max_hits: int
     ) -> list[int]:
         """Rows of items in which every word begins some word, by relevance (bm25), newest first.
 
@@ -37,24 +37,24 @@ class MailIndex:
             " JOIN item ON item.n = indexed.n AND item.id = indexed.id"
             " WHERE words MATCH ?1 AND (?2 IS NULL OR item.author = ?2) AND item.stored_at >= ?3"
             " ORDER BY bm25(words), item.n DESC LIMIT ?4",
-            *(" ".join(f'"{spaced(word)}" *' for word in words), author, since_ms, hits_max),
+            *(" ".join(f'"{separate_cjk(word)}" *' for word in words), author, since_ms, max_hits),
         )
         return [row[0] for row in rows]
 
-    def encrypted(self, *, author: str | None, since_ms: int) -> int:
+    def count_encrypted(self, *, author: str | None, since_ms: int) -> int:
         """How many encrypted messages, which are not searched, there are by the same measures."""
-        row = self._db.one(
+        row = self._db.read_one(
             "SELECT count(*) FROM item WHERE kind = 'encrypted' AND understood = 1"
             " AND (?1 IS NULL OR author = ?1) AND stored_at >= ?2",
             *(author, since_ms),
         )
         return 0 if row is None else int(row[0])
 
-    def catch_up(self, progress: Callable[[int, int, str], None]) -> None:
+    def update(self, progress: Callable[[int, int, str], None]) -> None:
         """Bring the index up to date with the items that there are."""
-        self._make()
+        self._create_tables()
         with self._db.transaction(durable=False):
-            drop_gone(self._db)
+            prune_index(self._db)
         rows = self._db.read(
             "SELECT item.n FROM item LEFT JOIN indexed ON indexed.id = item.id"
             " WHERE indexed.id IS NULL ORDER BY item.n"
@@ -62,13 +62,13 @@ class MailIndex:
         ns = [row[0] for row in rows]
         for start in range(0, len(ns), _BATCH):
             with self._db.transaction(durable=False):
-                self._add(ns[start : start + _BATCH])
+                self._index_items(ns[start : start + _BATCH])
             progress(min(start + _BATCH, len(ns)), len(ns), "items indexed")
 
-    def _make(self) -> None:
-        if self._db.one(_MADE) is not None:
+    def _create_tables(self) -> None:
+        if self._db.read_one(_INDEX_EXISTS) is not None:
             return
-        self._db.check_full_text()
+        self._db.require_full_text_search()
         with self._db.transaction(durable=False):
             self._db.write(
                 "CREATE VIRTUAL TABLE IF NOT EXISTS words USING"
@@ -79,27 +79,33 @@ class MailIndex:
                 " (n INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE)"
             )
 
-    def _add(self, ns: list[int]) -> None:
-        marks = ", ".join("?" * len(ns))
-        rows = self._db.read(f"SELECT n, id, data, understood FROM item WHERE n IN ({marks})", *ns)
+    def _index_items(self, row_ids: list[int]) -> None:
+        marks = ", ".join("?" * len(row_ids))
+        rows = self._db.read(
+            f"SELECT n, id, data, understood FROM item WHERE n IN ({marks})", *row_ids
+        )
         self._db.write_many(
             "INSERT OR REPLACE INTO indexed VALUES (?, ?)", [(n, id_) for n, id_, _, _ in rows]
         )
         self._db.write_many(
             "INSERT INTO words (rowid, text) VALUES (?, ?)",
-            [(n, spaced(text)) for n, _, data, known in rows if known and (text := _text(data))],
+            [
+                (n, separate_cjk(text))
+                for n, _, data, known in rows
+                if known and (text := _extract_item_text(data))
+            ],
         )
 
 
-def forget(db: Database, n: int) -> None:
+def remove_from_index(db: Database, row_id: int) -> None:
     """An item has no words any more; inside a transaction."""
-    if db.one(_MADE) is not None:
-        db.write("DELETE FROM words WHERE rowid = ?", n)
+    if db.read_one(_INDEX_EXISTS) is not None:
+        db.write("DELETE FROM words WHERE rowid = ?", row_id)
 
 
-def drop_gone(db: Database) -> None:
+def prune_index(db: Database) -> None:
     """The words of items that are gone go; inside a transaction."""
-    if db.one(_MADE) is None:
+    if db.read_one(_INDEX_EXISTS) is None:
         return
     # Numbers are given out again: an item is gone where its id is no more at its number.
     gone = db.read(
@@ -110,5 +116,5 @@ def drop_gone(db: Database) -> None:
     db.write_many("DELETE FROM indexed WHERE n = ?", gone)
 
 
-def _text(data: bytes) -> str:
-    return said(canonical.decode(data).get("body"))
+def _extract_item_text(data: bytes) -> str:
+    return extract_body_text(canonical.decode(data).get("body"))

@@ -9,16 +9,16 @@ from protocol import canonical
 from protocol.errors import NotFoundError, UsageError
 from protocol.records import record
 
-ID_CHARS_MIN = 4
+MIN_ID_CHARS = 4
 
 
 @record
-class Message:
+class StoredMessage:
     """An item as stored; `key` signed it (None: I did), its page's times are of my own pages."""
 
-    n: int
+    row_id: int
     id: str
-    mine: int
+    is_local: int
     author: str
     audience: str
     kind: str
@@ -46,7 +46,7 @@ class Message:
         return self.state not in ("cancelled", "erased")
 
 
-_MESSAGE = (
+_MESSAGE_COLUMNS = (
     "item.n, item.id, item.mine, item.author, item.audience, item.kind, item.thread, item.auto,"
     " item.depth, item.understood, item.data, item.state, item.stored_at, item.processed_at,"
     " item.read_at, item.seq, own_page.placed_at, own_page.covered_at, own_page.refused,"
@@ -56,7 +56,7 @@ _MESSAGE = (
     " LEFT JOIN stream ON stream.n = item.stream"
 )
 # What came from another cluster stands in the feed of whoever brought it, and counts as published.
-_CARRIED = (
+_FORWARDED_COLUMNS = (
     "0, node.id, 0, node.author, node.audience, node.kind, node.id, 0, 0, 1, node.data,"
     " 'processed', relay.stored_at, relay.processed_at, NULL, NULL, NULL, NULL, NULL, carried.key,"
     " NULL, NULL, NULL FROM carried JOIN node ON node.id = carried.id"
@@ -65,7 +65,7 @@ _CARRIED = (
 # Of what stewards are told only the newest on each matter is for people, and only where they are.
 # What newcomers and mentors write each other is for `mentor`, shared knowledge for `recall`; the
 # inbox holds what was written to somebody, or to all.
-_FOR_PEOPLE = (
+_IN_INBOX = (
     "item.mine = 0 AND (item.audience <> 'all'"
     " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"
     " AND item.kind NOT IN ('mentoring', 'relay', 'task', 'step')"
@@ -77,102 +77,105 @@ _PUBLISHED = (
 )
 
 
-class Messages:
+class MessageStore:
     """Questions that the command line asks; the only change is the mark "read"."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def inbox(self, *, everything: bool, newest: int = -1) -> list[Message]:
+    def list_inbox(self, *, include_read: bool, limit: int = -1) -> list[StoredMessage]:
         """Messages to me and notes to all, oldest first; unread ones only, or everything.
 
         `newest`: only so many; -1: all of them.
         """
-        unread = "" if everything else "AND item.read_at IS NULL"
-        where = f"{_FOR_PEOPLE} {unread} ORDER BY item.n DESC LIMIT ?"
-        return self._messages(where, newest)[::-1]
+        unread = "" if include_read else "AND item.read_at IS NULL"
+        where = f"{_IN_INBOX} {unread} ORDER BY item.n DESC LIMIT ?"
+        return self._select_visible(where, limit)[::-1]
 
-    def published_lately(self, items_max: int, of: int) -> list[Message]:
+    def list_recently_published(self, max_items: int, window: int) -> list[StoredMessage]:
         """What of the newest `of` items was published, newest first."""
         where = f"{_PUBLISHED} AND item.n > (SELECT max(n) FROM item) - ?"
-        return self._messages(f"{where} ORDER BY item.n DESC LIMIT ?", of, items_max)
+        return self._select_visible(f"{where} ORDER BY item.n DESC LIMIT ?", window, max_items)
 
-    def published(self, author: str | None, items_max: int) -> list[Message]:
+    def list_published(self, author: str | None, max_items: int) -> list[StoredMessage]:
         """What was published, newest first."""
         if author is None:
-            return self._messages(f"{_PUBLISHED} ORDER BY item.n DESC LIMIT ?", items_max)
-        return self._messages(
+            return self._select_visible(f"{_PUBLISHED} ORDER BY item.n DESC LIMIT ?", max_items)
+        return self._select_visible(
             f"{_PUBLISHED} AND item.author = ? ORDER BY item.n DESC LIMIT ?",
-            *(author, items_max),
+            *(author, max_items),
         )
 
-    def sent(self, items_max: int) -> list[Message]:
+    def list_sent(self, max_items: int) -> list[StoredMessage]:
         """Messages that I wrote, and no handler of mine, newest first."""
-        return self._messages(
+        return self._select_visible(
             "item.mine = 1 AND item.auto = 0 AND item.audience <> 'all' ORDER BY item.n DESC"
             " LIMIT ?",
-            items_max,
+            max_items,
         )
 
-    def latest(self, items_max: int, before: int | None = None) -> list[Message]:
+    def list_latest(self, max_items: int, before: int | None = None) -> list[StoredMessage]:
         """What others wrote to me, and I to them, newest first; `before` this row."""
-        return self._messages(
-            f"(({_FOR_PEOPLE}) OR (item.mine = 1 AND item.auto = 0 AND item.audience <> 'all'))"
+        return self._select_visible(
+            f"(({_IN_INBOX}) OR (item.mine = 1 AND item.auto = 0 AND item.audience <> 'all'))"
             " AND item.n < ? ORDER BY item.n DESC LIMIT ?",
-            *(2**62 if before is None else before, items_max),
+            *(2**62 if before is None else before, max_items),
         )
 
-    def thread(self, thread: str) -> list[Message]:
+    def list_thread(self, thread: str) -> list[StoredMessage]:
         """Everything in a conversation, oldest first.
 
         Whoever answers may name as thread what it answers, and not the first item: such threads
         are one. Whatever somebody claims, each item is looked at once.
         """
         root, seen = thread, {thread}
-        while (row := self._db.one("SELECT thread FROM item WHERE id = ?", root)) is not None:
+        while (row := self._db.read_one("SELECT thread FROM item WHERE id = ?", root)) is not None:
             if row[0] in seen:
                 break
             root = row[0]
             seen.add(root)
-        found = {message.id: message for message in self._messages("item.id = ?", root)}
+        found = {message.id: message for message in self._select_visible("item.id = ?", root)}
         names = [root]
         for name in names:
-            for message in self._messages("item.thread = ? AND item.thread <> item.id", name):
+            for message in self._select_visible("item.thread = ? AND item.thread <> item.id", name):
                 if message.id not in found:
                     found[message.id] = message
                     names.append(message.id)
-        return sorted(found.values(), key=lambda message: message.n)
+        return sorted(found.values(), key=lambda message: message.row_id)
 
-    def by_number(self, ns: list[int]) -> list[Message]:
+    def get_by_row_ids(self, row_ids: list[int]) -> list[StoredMessage]:
         """The items of these rows, in this order."""
-        marks = ", ".join("?" * len(ns))
-        found = {message.n: message for message in self._messages(f"item.n IN ({marks})", *ns)}
-        return [found[n] for n in ns if n in found]
+        marks = ", ".join("?" * len(row_ids))
+        found = {
+            message.row_id: message
+            for message in self._select_visible(f"item.n IN ({marks})", *row_ids)
+        }
+        return [found[n] for n in row_ids if n in found]
 
-    def unacknowledged(self) -> list[Message]:
+    def list_unacknowledged(self) -> list[StoredMessage]:
         """My messages that no receipt covers yet, or that expired; oldest first."""
-        return self._messages(
+        return self._select_visible(
             "item.mine = 1 AND item.audience NOT IN ('all', item.author)"
             " AND (item.state NOT IN ('paged', 'dropped')"
             " OR (own_page.n IS NOT NULL AND own_page.covered_at IS NULL)) ORDER BY item.n"
         )
 
-    def count(self, *, everything: bool = False) -> int:
+    def count_inbox(self, *, include_read: bool = False) -> int:
         """How many messages a person has not read, or has at all."""
-        unread = "" if everything else "AND read_at IS NULL"
-        row = self._db.one(f"SELECT count(*) FROM item WHERE {_FOR_PEOPLE} {unread}")
+        unread = "" if include_read else "AND read_at IS NULL"
+        row = self._db.read_one(f"SELECT count(*) FROM item WHERE {_IN_INBOX} {unread}")
         return 0 if row is None else int(row[0])
 
-    def get(self, prefix: str, *, cancelled: bool = False) -> Message:
+    def get(self, prefix: str, *, cancelled: bool = False) -> StoredMessage:
         """The item whose id begins with `prefix`; NotFoundError, or UsageError if several do.
 
         Of those that were taken back only with `cancelled`; there is nothing left to read.
         """
-        if len(prefix) < ID_CHARS_MIN:
-            raise UsageError(f"give at least {ID_CHARS_MIN} characters of the id, not {prefix!r}")
+        if len(prefix) < MIN_ID_CHARS:
+            raise UsageError(f"give at least {MIN_ID_CHARS} characters of the id, not {prefix!r}")
         last = prefix + "\x7f"
         found = self._select("item.id BETWEEN ? AND ? ORDER BY item.id LIMIT 3", prefix, last)
-        found += self._carried(prefix, last, {one.id for one in found})
+        found += self._select_forwarded(prefix, last, {one.id for one in found})
         if not found:
             raise NotFoundError(f"no item {prefix}; `peer inbox --all` lists what there is")
         if len(found) > 1:
@@ -185,10 +188,10 @@ class Messages:
             )
         return found[0]
 
-    def _carried(self, first: str, last: str, but: set[str]) -> list[Message]:
+    def _select_forwarded(self, first: str, last: str, exclude: set[str]) -> list[StoredMessage]:
         where = "carried.id BETWEEN ? AND ? GROUP BY carried.id ORDER BY carried.id LIMIT 3"
-        rows = self._db.read(f"SELECT {_CARRIED} WHERE {where}", first, last)
-        return [one for one in (Message(*row) for row in rows) if one.id not in but]
+        rows = self._db.read(f"SELECT {_FORWARDED_COLUMNS} WHERE {where}", first, last)
+        return [one for one in (StoredMessage(*row) for row in rows) if one.id not in exclude]
 
     def find_withheld(self, ids: Collection[str]) -> set[str]:
         """Return those of `ids` that await approval or were denied, cancelled or erased."""
@@ -199,16 +202,20 @@ class Messages:
         )
         return {row[0] for row in rows}
 
-    def mark_read(self, ns: list[int], at: int) -> None:
+    def mark_read(self, row_ids: list[int], now_ms: int) -> None:
         """A person has read these; inside a transaction."""
         self._db.write_many(
-            "UPDATE item SET read_at = ? WHERE n = ? AND read_at IS NULL", [(at, n) for n in ns]
+            "UPDATE item SET read_at = ? WHERE n = ? AND read_at IS NULL",
+            [(now_ms, n) for n in row_ids],
         )
 
-    def _messages(self, where: str, *values: object) -> list[Message]:
+    def _select_visible(self, where: str, *values: object) -> list[StoredMessage]:
         return self._select(
             f"item.state <> 'cancelled' AND item.kind <> 'relay' AND {where}", *values
         )
 
-    def _select(self, where: str, *values: object) -> list[Message]:
-        return [Message(*row) for row in self._db.read(f"SELECT {_MESSAGE} WHERE {where}", *values)]
+    def _select(self, where: str, *values: object) -> list[StoredMessage]:
+        return [
+            StoredMessage(*row)
+            for row in self._db.read(f"SELECT {_MESSAGE_COLUMNS} WHERE {where}", *values)
+        ]

@@ -8,33 +8,39 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage.state import State
+from peer.storage.state import KeyValueStore
 
-_SINCE, _FAULT, _TOLD = "away_since", "away_fault", "away_told"
+_SINCE_KEY, _ERROR_KEY, _REPORTED_KEY = "away_since", "away_fault", "away_told"
 
 
 class Outage(NamedTuple):
     """Wall-clock ms of its beginning, and of the last failed tick told of it (0: none yet)."""
 
     since_ms: int
-    fault: str
-    told_ms: int
+    error: str
+    reported_ms: int
 
 
-def current(state: State) -> Outage | None:
+def get_outage(state: KeyValueStore) -> Outage | None:
     """The outage under way; None while the shared folder can be used, as far as this home knows."""
-    since = state.number(_SINCE)
-    return Outage(since, state.text(_FAULT) or "", state.number(_TOLD)) if since else None
+    since = state.get_int(_SINCE_KEY)
+    return (
+        Outage(since, state.get_text(_ERROR_KEY) or "", state.get_int(_REPORTED_KEY))
+        if since
+        else None
+    )
 
 
-def begin(state: State, now_ms: int, fault: str, *, told: bool) -> None:
+def record_outage(state: KeyValueStore, now_ms: int, error: str, *, reported: bool) -> None:
     """The shared folder cannot be used, first or still; `told`: a failed tick is told of it now."""
-    known = current(state)
-    since, told_ms = (known.since_ms, known.told_ms) if known else (now_ms, 0)
-    state.put_all({_SINCE: since, _FAULT: fault, _TOLD: now_ms if told else told_ms})
+    known = get_outage(state)
+    since, told_ms = (known.since_ms, known.reported_ms) if known else (now_ms, 0)
+    state.put_all(
+        {_SINCE_KEY: since, _ERROR_KEY: error, _REPORTED_KEY: now_ms if reported else told_ms}
+    )
 
 
-def end(state: State) -> None:
+def clear_outage(state: KeyValueStore) -> None:
     """The shared folder is back."""
-    if state.number(_SINCE):
-        state.put(_SINCE, 0)
+    if state.get_int(_SINCE_KEY):
+        state.put(_SINCE_KEY, 0)

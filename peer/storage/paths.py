@@ -22,8 +22,8 @@ from protocol import canonical, names
 from protocol.errors import HomeError, NotFoundError, RuleError, UsageError
 from protocol.records import field_names, record, replace
 
-_PARTS = ("", "-wal")
-_MENDS = {
+_DATABASE_SUFFIXES = ("", "-wal")
+_FIXES_BY_ERRNO = {
     errno.EROFS: "its disk is read-only: mount it so that it can be written",
     errno.ENOSPC: "its disk is full: make room",
     errno.EACCES: "check who owns it",
@@ -45,7 +45,7 @@ def make_private_folder(path: str) -> None:
         if not os.path.isdir(path):
             raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), path)
     except OSError as error:
-        raise unwritten(path, error) from error
+        raise make_write_error(path, error) from error
 
 
 def open_private(path: str, flags: int) -> int:
@@ -61,17 +61,17 @@ def make_private_file(path: str) -> None:
     try:
         os.close(open_private(path, os.O_RDWR))
     except OSError as error:
-        raise unwritten(path, error) from error
+        raise make_write_error(path, error) from error
 
 
 def write_private(path: str, data: bytes) -> None:
     """Create or replace a file of mode 0600, atomically and durably."""
-    with writing_private(path) as file:
+    with open_atomic_private(path) as file:
         file.write(data)
 
 
 @contextmanager
-def writing_private(path: str) -> Iterator[IO[bytes]]:
+def open_atomic_private(path: str) -> Iterator[IO[bytes]]:
     """The same for what is written piece by piece; nothing stays where the block fails."""
     temporary = f"{path}.{os.getpid()}.new"
     try:
@@ -83,10 +83,10 @@ def writing_private(path: str) -> Iterator[IO[bytes]]:
         os.replace(temporary, path)
         sync_folder(os.path.dirname(path))
     except OSError as error:
-        raise unwritten(path, error) from error
+        raise make_write_error(path, error) from error
     finally:
         with suppress(OSError):  # a disk that is read-only says so even of what is not there
-            _forget(temporary)
+            _unlink_if_exists(temporary)
 
 
 def read_private(path: str) -> bytes:
@@ -109,36 +109,36 @@ def read_private(path: str) -> bytes:
     return data
 
 
-def set_aside(path: str, word: str) -> str | None:
+def archive_database(path: str, label: str) -> str | None:
     """Move a database out of the way, with its log; it is never deleted. Returns where it is.
 
     HomeError where the disk refuses; what was moved by then stays where it is.
     """
     number = 1
-    while any(os.path.exists(f"{path}.{word}-{number}{suffix}") for suffix in _PARTS):
+    while any(os.path.exists(f"{path}.{label}-{number}{suffix}") for suffix in _DATABASE_SUFFIXES):
         number += 1
     moved = False
     # The database before its log: one without its log would be another, and look sound.
-    for suffix in _PARTS:
+    for suffix in _DATABASE_SUFFIXES:
         if os.path.exists(path + suffix):
             try:
-                os.rename(path + suffix, f"{path}.{word}-{number}{suffix}")
+                os.rename(path + suffix, f"{path}.{label}-{number}{suffix}")
             except OSError as error:
-                raise unwritten(path + suffix, error) from error
+                raise make_write_error(path + suffix, error) from error
             moved = True
-    _forget(path + "-shm")
-    return f"{path}.{word}-{number}" if moved else None
+    _unlink_if_exists(path + "-shm")
+    return f"{path}.{label}-{number}" if moved else None
 
 
-def forget_database(path: str) -> None:
+def delete_database(path: str) -> None:
     """Remove a database that nobody needs, with its log."""
-    for suffix in (*_PARTS, "-shm"):
-        _forget(path + suffix)
+    for suffix in (*_DATABASE_SUFFIXES, "-shm"):
+        _unlink_if_exists(path + suffix)
 
 
-def put_in_place(fresh: str, path: str) -> None:
+def replace_durably(source: str, path: str) -> None:
     """Let a finished file take a name that is free, durably."""
-    os.replace(fresh, path)
+    os.replace(source, path)
     sync_folder(os.path.dirname(path))
 
 
@@ -153,27 +153,27 @@ def sync_folder(path: str) -> None:
         os.close(descriptor)
 
 
-def _forget(path: str) -> None:
+def _unlink_if_exists(path: str) -> None:
     with suppress(FileNotFoundError):
         os.unlink(path)
 
 
-def unwritten(path: str, error: OSError) -> HomeError:
+def make_write_error(path: str, error: OSError) -> HomeError:
     """What a disk refused, and what a person can do about it."""
-    mend = _MENDS.get(error.errno or 0, "make room or check its owner")
+    mend = _FIXES_BY_ERRNO.get(error.errno or 0, "make room or check its owner")
     return HomeError(f"{path} cannot be written ({error.strerror}); {mend}")
 
 
-def refusal(path: str) -> str | None:
+def diagnose_unwritable_disk(path: str) -> str | None:
     """Why the disk of an existing path takes nothing, and what to do; None: it may take more."""
     try:
         disk = os.statvfs(path)
     except (AttributeError, OSError):  # Windows does not know
         return None
     if disk.f_flag & os.ST_RDONLY:
-        return _MENDS[errno.EROFS]
+        return _FIXES_BY_ERRNO[errno.EROFS]
     full = disk.f_bavail == 0 or (disk.f_files > 0 and disk.f_favail == 0)
-    return _MENDS[errno.ENOSPC] if full else None
+    return _FIXES_BY_ERRNO[errno.ENOSPC] if full else None
 
 
 if sys.platform == "win32":
@@ -198,10 +198,10 @@ else:
         return True
 
 
-Part = Literal["peers", "stewards"]
-DATABASE = "home.db"
-former_max = 8
-DOCUMENTS = "documents"  # of a steward: what was signed, each in a file
+IdentityRole = Literal["peers", "stewards"]
+DATABASE_FILE = "home.db"
+MAX_FORMER_PATHS = 8
+DOCUMENTS_FOLDER = "documents"  # of a steward: what was signed, each in a file
 
 
 @record(kw_only=True)
@@ -228,17 +228,17 @@ class Identity:
         """The full address."""
         return f"{self.name}@{self.cluster}"
 
-    def is_on(self, path: str) -> bool:
+    def uses_share(self, path: str) -> bool:
         """Whether the shared folder is there, or was before it moved."""
-        return any(same_place(one, path) for one in (self.share, *self.former))
+        return any(is_same_path(one, path) for one in (self.share, *self.former))
 
-    def moved_to(self, path: str, followed: str | None) -> Identity:
+    def with_share(self, path: str, followed: str | None) -> Identity:
         """The same where the shared folder is now; `followed`: what stewards call that place."""
         before = tuple(one for one in (*self.former, self.share) if one != path)
-        return replace(self, share=path, former=before[-former_max:], followed=followed)
+        return replace(self, share=path, former=before[-MAX_FORMER_PATHS:], followed=followed)
 
 
-def expanded(path: str) -> str:
+def expand_user_path(path: str) -> str:
     """A path whose `~` is the user's directory: unit files and containers expand nothing.
 
     UsageError where nobody knows that directory; a folder called `~` would hold keys that are gone
@@ -253,15 +253,15 @@ def expanded(path: str) -> str:
     return found
 
 
-def default_home() -> str:
+def get_default_home() -> str:
     """The platform's directory for a user's data; UsageError where this user has none."""
     if sys.platform == "win32":
-        return os.path.join(os.environ.get("LOCALAPPDATA") or expanded("~"), "soma-network")
+        return os.path.join(os.environ.get("LOCALAPPDATA") or expand_user_path("~"), "soma-network")
     if sys.platform == "darwin":
-        return expanded("~/Library/Application Support/soma-network")
-    data = expanded(os.environ.get("XDG_DATA_HOME", ""))
+        return expand_user_path("~/Library/Application Support/soma-network")
+    data = expand_user_path(os.environ.get("XDG_DATA_HOME", ""))
     if not os.path.isabs(data):  # then it counts as not set, says the specification of these
-        data = expanded("~/.local/share")
+        data = expand_user_path("~/.local/share")
     return os.path.join(data, "soma-network")
 
 
@@ -281,24 +281,24 @@ def check_owner(home: str) -> None:
         if owner != 0:
             from shlex import quote  # every command comes by, and hardly any comes here
 
-            who = _user(owner)
+            who = _get_user_name(owner)
             raise HomeError(
                 f"{home} belongs to {who}, who could not change any more what root writes; put"
                 f" `sudo -u {quote(who)}` before the command, and `--home {quote(home)}` behind it"
             )
 
 
-def _user(number: int) -> str:
+def _get_user_name(uid: int) -> str:
     """A user as sudo takes it."""
     import pwd
 
     try:
-        return pwd.getpwuid(number).pw_name
+        return pwd.getpwuid(uid).pw_name
     except KeyError:
-        return f"#{number}"
+        return f"#{uid}"
 
 
-def folder_name(address: str, network: str) -> str:
+def get_identity_dir_name(address: str, network: str) -> str:
     """What an identity's directory is called, and whatever else of it stands beside others'.
 
     A name has no dot and the network's part is the last, so no two identities share one.
@@ -306,41 +306,41 @@ def folder_name(address: str, network: str) -> str:
     return f"{address.replace('@', '.')}.{network[:8]}"
 
 
-def directory(home: str, part: Part, address: str, network: str) -> str:
+def get_identity_dir(home: str, role: IdentityRole, address: str, network: str) -> str:
     """The directory of one identity or steward."""
-    return os.path.join(home, part, folder_name(address, network))
+    return os.path.join(home, role, get_identity_dir_name(address, network))
 
 
-def home_of(folder: str) -> str:
+def get_home_root(folder: str) -> str:
     """The private folder in which an identity's directory stands."""
     return os.path.dirname(os.path.dirname(folder))
 
 
-def save_identity(home: str, part: Part, identity: Identity) -> str:
+def save_identity(home: str, role: IdentityRole, identity: Identity) -> str:
     """Write who somebody is; returns the directory."""
-    folder = directory(home, part, identity.address, identity.network)
+    folder = get_identity_dir(home, role, identity.address, identity.network)
     make_private_folder(folder)
     value = {name: getattr(identity, name) for name in field_names(identity)}
     write_private(os.path.join(folder, "identity.json"), canonical.encode(value))
     return folder
 
 
-def identities(
-    home: str, part: Part, only: str | None = None, faults: list[HomeError] | None = None
+def list_identities(
+    home: str, role: IdentityRole, only: str | None = None, errors: list[HomeError] | None = None
 ) -> list[tuple[str, Identity]]:
     """(directory, identity) of everybody in a home, or of one name, ascending by directory.
 
     What is damaged raises HomeError, or is added to `faults`, so that the others can go on.
     """
     try:
-        folders = sorted(os.listdir(os.path.join(home, part)))
+        folders = sorted(os.listdir(os.path.join(home, role)))
     except FileNotFoundError:
         return []
     except OSError as error:
         raise HomeError(f"{home} cannot be read ({error.strerror}); check who owns it") from error
     found = []
     for name in folders:
-        folder = os.path.join(home, part, name)
+        folder = os.path.join(home, role, name)
         if only is not None and not name.startswith(f"{only}."):
             continue  # and however damaged it is, it does not matter now
         if not os.path.isfile(os.path.join(folder, "identity.json")):
@@ -348,9 +348,9 @@ def identities(
         try:
             found.append((folder, read_identity(folder)))
         except HomeError as error:
-            if faults is None:
+            if errors is None:
                 raise
-            faults.append(error)
+            errors.append(error)
     return found
 
 
@@ -372,7 +372,7 @@ def read_identity(folder: str) -> Identity:
     return identity
 
 
-def signed_here(folder: str | None, network: str) -> dict[str, str]:
+def find_local_steward_documents(folder: str | None, network: str) -> dict[str, str]:
     """What stewards who share the PEER_HOME of a peer keep of a network: path there → file here.
 
     `folder` is the peer's directory; None, for a peer in memory, has no such neighbours.
@@ -384,7 +384,7 @@ def signed_here(folder: str | None, network: str) -> dict[str, str]:
     with suppress(OSError):  # there are none, or they are somebody else's
         for steward in os.listdir(stewards):
             if steward.endswith(f".{network[:8]}"):
-                kept = os.path.join(stewards, steward, DOCUMENTS)
+                kept = os.path.join(stewards, steward, DOCUMENTS_FOLDER)
                 found |= {
                     name.replace(".", "/", 1): os.path.join(kept, name)
                     for name in os.listdir(kept)
@@ -393,7 +393,7 @@ def signed_here(folder: str | None, network: str) -> dict[str, str]:
     return found
 
 
-def in_other_clusters(folder: str | None) -> list[str]:
+def find_sibling_identities(folder: str | None) -> list[str]:
     """The directories of this PEER_HOME's peers in other clusters of the same network.
 
     `folder` is the peer's directory; None, for a peer in memory, has no such neighbours.
@@ -412,32 +412,34 @@ def in_other_clusters(folder: str | None) -> list[str]:
     return []
 
 
-def is_stream(share: str) -> bool:
+def is_nats_url(share: str) -> bool:
     """Whether a shared folder is a stream of NATS servers, `nats://HOST:PORT/NAME`."""
     return share.startswith("nats://")
 
 
-def full_path(share: str) -> str:
+def normalize_share_path(share: str) -> str:
     """What a shared folder is called from wherever one is; a stream has one name everywhere."""
-    return share if is_stream(share) else os.path.abspath(share)
+    return share if is_nats_url(share) else os.path.abspath(share)
 
 
-def same_place(a: str, b: str) -> bool:
+def is_same_path(a: str, b: str) -> bool:
     """Whether two paths name one folder, also through links."""
     return a == b or os.path.realpath(a) == os.path.realpath(b)
 
 
-def choose(home: str, part: Part, name: str | None, share: str | None) -> tuple[str, Identity]:
+def select_identity(
+    home: str, role: IdentityRole, name: str | None, share: str | None
+) -> tuple[str, Identity]:
     """The one identity that fits; it need not be named where only one does.
 
     NotFoundError where none fits, UsageError where several do.
     """
     fitting = [
         (folder, identity)
-        for folder, identity in identities(home, part, name)
-        if (name is None or identity.name == name) and (share is None or identity.is_on(share))
+        for folder, identity in list_identities(home, role, name)
+        if (name is None or identity.name == name) and (share is None or identity.uses_share(share))
     ]
-    what = "identity" if part == "peers" else "steward key"
+    what = "identity" if role == "peers" else "steward key"
     if not fitting:
         of = f" {name}" if name else ""
         on = f" for {share}" if share else ""

@@ -8,43 +8,43 @@ from peer.storage.database import Database
 from protocol import DAY_MS
 
 
-class Proof(NamedTuple):
+class MisbehaviourProof(NamedTuple):
     """That `about`, a full address, did something of this kind under the key `by`.
 
     `day`: the day of this home's life on which it was found.
     """
 
-    about: str
+    offender: str
     kind: str
-    by: str
+    key: str
     day: int
 
 
-class Proofs:
+class MisbehaviourStore:
     """The table `evidence`. Writers stand inside a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def add(self, about: str, kind: str, by: str, data: bytes, at: int) -> None:
+    def add(self, offender: str, kind: str, key: str, data: bytes, now_ms: int) -> None:
         """Keep what proves it; the same thing under the same key counts once."""
         self._db.write(
             "INSERT OR IGNORE INTO evidence (about, kind, by, data, at, day) VALUES (?, ?, ?, ?, ?,"
             " coalesce((SELECT CAST(value AS INTEGER) / ? FROM self WHERE name = 'lived_ms'), 0))",
-            *(about, kind, by, data, at, DAY_MS),
+            *(offender, kind, key, data, now_ms, DAY_MS),
         )
 
-    def of(self, about: str) -> list[Proof]:
+    def list_for_peer(self, offender: str) -> list[MisbehaviourProof]:
         """Everything proved of somebody, the oldest first."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT about, kind, by, day FROM evidence WHERE about = ? ORDER BY day, by, kind",
-            about,
+            offender,
         )
-        return [Proof(*row) for row in rows]
+        return [MisbehaviourProof(*row) for row in rows]
 
-    def everything(self) -> list[Proof]:
+    def list_all(self) -> list[MisbehaviourProof]:
         """Everything proved of anybody, by whom, the oldest first."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT about, kind, by, day FROM evidence ORDER BY about, day, by, kind"
         )
-        return [Proof(*row) for row in rows]
+        return [MisbehaviourProof(*row) for row in rows]

@@ -17,17 +17,17 @@ from protocol import DAY_MS, canonical, wire
 if TYPE_CHECKING:
     from protocol.self_signed import Receipt, StreamReceipt
 
-OFFERED_AGAIN_DAYS = 15  # at least
-_AGAIN_MS = OFFERED_AGAIN_DAYS * DAY_MS
+RESEND_DAYS = 15  # at least
+_RESEND_MS = RESEND_DAYS * DAY_MS
 
 
-class Receipts:
+class ReceiptStore:
     """The table `receipt`, and what it says of `own_page`. Writers are in a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def keep(self, receipt: Receipt, at: int) -> bool:
+    def save(self, receipt: Receipt, now_ms: int) -> bool:
         """Take a reader's receipt; False when a further one of that epoch was seen before."""
         return bool(
             self._db.write(
@@ -36,36 +36,38 @@ class Receipts:
                 " WHERE excluded.n > n",
                 *(receipt.reader, receipt.reader_epoch, receipt.n),
                 canonical.encode(wire.dump(receipt)),
-                at,
+                now_ms,
             )
         )
 
-    def epochs(self, reader: str) -> list[str]:
+    def list_epochs(self, recipient: str) -> list[str]:
         """The epochs of a reader that receipts were seen of, the newest first."""
-        rows = self._db.read("SELECT epoch FROM receipt WHERE reader = ? ORDER BY at DESC", reader)
+        rows = self._db.read(
+            "SELECT epoch FROM receipt WHERE reader = ? ORDER BY at DESC", recipient
+        )
         return [row[0] for row in rows]
 
-    def bodies(self, reader: str) -> list[bytes]:
+    def list_bodies(self, recipient: str) -> list[bytes]:
         """The bodies of the receipts of a reader that count, canonical JSON."""
-        rows = self._db.read("SELECT data FROM receipt WHERE reader = ? AND over = 0", reader)
+        rows = self._db.read("SELECT data FROM receipt WHERE reader = ? AND over = 0", recipient)
         return [row[0] for row in rows]
 
-    def end(self, reader: str, epochs: tuple[str, ...]) -> None:
+    def end_epochs(self, recipient: str, epochs: tuple[str, ...]) -> None:
         """Receipts of these epochs of a reader count no more."""
         self._db.write_many(
             "UPDATE receipt SET over = 1 WHERE reader = ? AND epoch = ?",
-            [(reader, epoch) for epoch in epochs],
+            [(recipient, epoch) for epoch in epochs],
         )
 
-    def reopen(self, reader: str, lived_ms: int) -> None:
+    def reopen_all(self, recipient: str, lived_ms: int) -> None:
         """A reader may have lost everything: no page to it counts as received."""
         rows = self._db.read(
-            "SELECT n FROM own_page WHERE audience = ? AND covered_at <> ?", reader, WITHDRAWN
+            "SELECT n FROM own_page WHERE audience = ? AND covered_at <> ?", recipient, WITHDRAWN
         )
-        self._open([row[0] for row in rows], lived_ms)
+        self._reopen_pages([row[0] for row in rows], lived_ms)
 
-    def cover(
-        self, receipt: Receipt, streams: Sequence[StreamReceipt], at: int, lived_ms: int
+    def acknowledge_pages(
+        self, receipt: Receipt, streams: Sequence[StreamReceipt], now_ms: int, lived_ms: int
     ) -> int:
         """Close every page that these lines of a receipt cover; returns how many.
 
@@ -87,9 +89,9 @@ class Receipts:
                 " AND covered_at > ?",
                 *(stream.epoch, receipt.reader, stream.received, WITHDRAWN),
             )
-            self._open([n for n, seq in beyond if not stream.covers(seq)], lived_ms)
+            self._reopen_pages([n for n, seq in beyond if not stream.covers(seq)], lived_ms)
             self._db.write_many(
-                "UPDATE own_page SET covered_at = ? WHERE n = ?", [(at, n) for n in done]
+                "UPDATE own_page SET covered_at = ? WHERE n = ?", [(now_ms, n) for n in done]
             )
             self._db.write_many(
                 "UPDATE own_page SET placed_at = NULL WHERE epoch = ? AND seq = ?"
@@ -99,7 +101,7 @@ class Receipts:
             self._db.write_many(
                 "UPDATE own_page SET processed_at = ? WHERE epoch = ? AND audience = ? AND seq <= ?"
                 " AND processed_at IS NULL AND covered_at IS NOT NULL",
-                [(at, stream.epoch, receipt.reader, stream.processed)],
+                [(now_ms, stream.epoch, receipt.reader, stream.processed)],
             )
             self._db.write_many(
                 "UPDATE own_page SET refused = ? WHERE epoch = ? AND audience = ? AND seq = ?",
@@ -107,7 +109,7 @@ class Receipts:
             )
         return covered
 
-    def doubt(self, epoch: str, lived_ms: int) -> None:
+    def reopen_unproven(self, epoch: str, lived_ms: int) -> None:
         """Open every page of an epoch whose receipt proves nothing about its content.
 
         Ranges above a hole carry no hash: what a reader holds there may be of another life of mine.
@@ -119,7 +121,7 @@ class Receipts:
         for reader, data in self._db.read("SELECT reader, data FROM receipt WHERE over = 0"):
             for line in wire.trusted(Receipt, canonical.decode(data)).streams:
                 if (line.epoch, line.audience) == (epoch, reader):
-                    head = self._digest(epoch, reader, line.received)
+                    head = self._get_page_digest(epoch, reader, line.received)
                     if head == line.head:
                         proven[reader] = max(proven.get(reader, 0), line.received)
         rows = self._db.read(
@@ -127,18 +129,18 @@ class Receipts:
             " WHERE epoch = ? AND audience <> 'all' AND covered_at > ?",
             *(epoch, WITHDRAWN),
         )
-        self._open([n for n, reader, seq in rows if seq > proven.get(reader, 0)], lived_ms)
+        self._reopen_pages([n for n, reader, seq in rows if seq > proven.get(reader, 0)], lived_ms)
 
-    def _digest(self, epoch: str, reader: str, seq: int) -> str | None:
-        row = self._db.one(
+    def _get_page_digest(self, epoch: str, recipient: str, seq: int) -> str | None:
+        row = self._db.read_one(
             "SELECT digest FROM own_page WHERE epoch = ? AND audience = ? AND seq = ?",
-            *(epoch, reader, seq),
+            *(epoch, recipient, seq),
         )
         return None if row is None else str(row[0])
 
-    def _open(self, ns: list[int], lived_ms: int) -> None:
+    def _reopen_pages(self, row_ids: list[int], lived_ms: int) -> None:
         """These pages do not count as received any more."""
-        rows = [(lived_ms + _AGAIN_MS, n) for n in ns]
+        rows = [(lived_ms + _RESEND_MS, n) for n in row_ids]
         self._db.write_many(
             "UPDATE own_page SET covered_at = NULL, due_ms = max(due_ms, ?) WHERE n = ?", rows
         )

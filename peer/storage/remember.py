@@ -7,10 +7,14 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from peer.core.context import Context
 
-from protocol.messages import KNOWLEDGE, Item, Mentoring
+from protocol.messages import KNOWLEDGE_KINDS
+from protocol.messages import Item
+from protocol.messages import Mentoring
 
 
-def keep_knowledge(peer: Context, item: Item, audience: str, more: tuple[str, ...] = ()) -> None:
+def ingest_knowledge(
+    peer: Context, item: Item, audience: str, extra_topics: tuple[str, ...] = ()
+) -> None:
     """An item of knowledge, mine or of others, is known from now on; others are passed over.
 
     Of mentoring it is kept what its messages make us to each other.
@@ -22,11 +26,11 @@ def keep_knowledge(peer: Context, item: Item, audience: str, more: tuple[str, ..
         other = audience if mine else item.head.author
         from peer.storage import mentoring  # few messages are of mentoring
 
-        mentoring.keep_mentoring(peer.home, other, item, peer.lived_ms, mine=mine)
+        mentoring.apply_mentoring_message(peer.home, other, item, peer.age_ms, is_local=mine)
         return
-    if item.body is None or item.head.kind not in KNOWLEDGE:
+    if item.body is None or item.head.kind not in KNOWLEDGE_KINDS:
         return
-    from protocol.knowledge import topics
+    from protocol.knowledge import extract_topics
 
-    about = dict.fromkeys((*topics(item), *more))
-    peer.home.knowledge.fold(item, audience, about, peer.home.state.days_lived)
+    about = dict.fromkeys((*extract_topics(item), *extra_topics))
+    peer.home.knowledge.add(item, audience, about, peer.home.state.age_days)

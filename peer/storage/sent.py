@@ -9,22 +9,25 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.storage.database import Database, Stamp, next_item, next_page
+from peer.storage.database import Database
+from peer.storage.database import ChangeStamp
+from peer.storage.database import NEXT_ITEM_ID_SQL
+from peer.storage.database import NEXT_PAGE_ID_SQL
 
 if TYPE_CHECKING:
     from protocol.messages import Item
-    from protocol.page import Header
+    from protocol.page import PageHeader
 
 
-class Waiting(NamedTuple):
+class WaitingItem(NamedTuple):
     """An item that is in no page yet; `due_ms`: see `terms`."""
 
-    n: int
+    row_id: int
     data: bytes
     due_ms: int | None
 
 
-class Line(NamedTuple):
+class OutgoingStream(NamedTuple):
     """Where a stream of mine stands: its last page, how many are open, whether items wait.
 
     `floor` is the lowest seq that is still offered, `told` that which the last page names; `owes`:
@@ -37,16 +40,16 @@ class Line(NamedTuple):
     digest: str | None
     stopped: str | None
     floor: int
-    told: int
-    owes: bool
-    open: int
-    waiting: bool
+    announced_floor: int
+    must_announce_floor: bool
+    open_pages: int
+    has_waiting: bool
 
 
-class OwnPage(NamedTuple):
+class SentPage(NamedTuple):
     """A page I formed; `placed_at` None: never put in the shared folder so far."""
 
-    n: int
+    row_id: int
     epoch: str
     audience: str
     seq: int
@@ -56,23 +59,23 @@ class OwnPage(NamedTuple):
 
 
 WITHDRAWN = 0  # covered_at of a page whose items were put into another one
-_OF_LINES = ("own_stream", "own_page", "item")
-_PAGE = (
+_STREAM_TABLES = ("own_stream", "own_page", "item")
+_SELECT_PAGES = (
     "SELECT n, epoch, audience, seq, digest, data, placed_at"
     " FROM own_page JOIN own_page_data USING (n)"
 )
 
 
-class Sent:
+class SentStore:
     """Own rows of `item`, and `own_stream`, `own_page`. Writers are in a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
-        self._last: tuple[Stamp, Line] | None = None
+        self._cached_stream: tuple[ChangeStamp, OutgoingStream] | None = None
 
     def add(
-        self, items: Sequence[Item], audience: str, at: int,
-        page: OwnPage | None = None, due_ms: int | None = None, state: str = "waiting",
+        self, items: Sequence[Item], audience: str, now_ms: int,
+        page: SentPage | None = None, due_ms: int | None = None, state: str = "waiting",
     ) -> None:  # fmt: skip
         """Keep items that are to be sent: in a page, in this order, or waiting for one.
 
@@ -81,7 +84,7 @@ class Sent:
         if not items:
             return
         where = (None, None, state) if page is None else (page.epoch, page.seq, "paged")
-        first = self._db.number(next_item)
+        first = self._db.get_next_row_id(NEXT_ITEM_ID_SQL)
         self._db.write_many(
             "INSERT INTO item (n, id, mine, author, audience, kind, thread, auto, depth,"
             " understood, data, epoch, seq, state, place, stored_at, priority, due_ms)"
@@ -99,7 +102,7 @@ class Sent:
                     item.data,
                     *where,
                     place,
-                    at,
+                    now_ms,
                     item.head.priority,
                     due_ms,
                 )
@@ -107,75 +110,79 @@ class Sent:
             ],
         )
 
-    def put_into(self, page: OwnPage, ns: list[int]) -> None:
+    def assign_to_page(self, page: SentPage, row_ids: list[int]) -> None:
         """Waiting items stand in a page now, in this order."""
         self._db.write_many(
             "UPDATE item SET state = 'paged', epoch = ?, seq = ?, place = ? WHERE n = ?",
-            [(page.epoch, page.seq, place, n) for place, n in enumerate(ns)],
+            [(page.epoch, page.seq, place, n) for place, n in enumerate(row_ids)],
         )
 
-    def auto_count(self, audience: str, since: int) -> int:
+    def count_automatic(self, audience: str, since_ms: int) -> int:
         """How many automatic items to an audience were written after `since`.
 
         Relays and what is said of tasks have bounds of their own.
         """
         # Left to choose an index by the value of `since`, SQLite compiles this at every call.
-        row = self._db.one(
+        row = self._db.read_one(
             "SELECT count(*) FROM item INDEXED BY item_auto"
             " WHERE audience = ? AND stored_at > ? AND mine = 1"
             " AND auto = 1 AND kind NOT IN ('relay', 'task', 'step')",
             audience,
-            since,
+            since_ms,
         )
         return 0 if row is None else int(row[0])
 
-    def is_mine(self, id_: str) -> bool:
+    def is_local(self, item_id: str) -> bool:
         """Whether I wrote an item."""
-        return self._db.one("SELECT 1 FROM item WHERE id = ? AND mine = 1", id_) is not None
+        return (
+            self._db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 1", item_id) is not None
+        )
 
-    def asked(self, id_: str, audience: str) -> bytes | None:
+    def get_automatic_question(self, item_id: str, audience: str) -> bytes | None:
         """A question that I asked somebody by myself."""
-        row = self._db.one(
+        row = self._db.read_one(
             "SELECT data FROM item WHERE id = ? AND audience = ? AND mine = 1 AND auto = 1"
             " AND kind = 'question'",
-            *(id_, audience),
+            *(item_id, audience),
         )
         return None if row is None else bytes(row[0])
 
-    def asked_count(self, thread: str) -> int:
+    def count_automatic_questions(self, thread: str) -> int:
         """How many questions I asked by myself in a conversation; so counts what is encrypted."""
-        row = self._db.one(
+        row = self._db.read_one(
             "SELECT count(*) FROM item WHERE thread = ? AND thread <> id AND mine = 1 AND auto = 1"
             " AND kind IN ('question', 'encrypted')",
             thread,
         )
         return 0 if row is None else int(row[0])
 
-    def audiences(self) -> list[str]:
+    def list_pending_audiences(self) -> list[str]:
         """Whoever I have something for: waiting items, open pages or a floor; ascending."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT audience FROM item WHERE state = 'waiting' UNION"
             " SELECT audience FROM own_page WHERE covered_at IS NULL AND audience <> 'all'"
             " UNION SELECT audience FROM own_stream WHERE owes ORDER BY 1"
         )
         return [row[0] for row in rows]
 
-    def waiting(self, audience: str, items_max: int) -> list[Waiting]:
+    def list_waiting(self, audience: str, max_items: int) -> list[WaitingItem]:
         """The oldest waiting items of an audience."""
         rows = self._db.read(
             "SELECT n, data, due_ms FROM item WHERE audience = ? AND state = 'waiting'"
             " ORDER BY n LIMIT ?",
-            *(audience, items_max),
+            *(audience, max_items),
         )
-        return [Waiting(*row) for row in rows]
+        return [WaitingItem(*row) for row in rows]
 
-    def line(self, epoch: str, audience: str) -> Line:
+    def get_stream(self, epoch: str, audience: str) -> OutgoingStream:
         """Where a stream of mine stands."""
-        if self._last is not None:
-            stamp, last = self._last
-            if last[:2] == (epoch, audience) and stamp == self._db.stamp(*_OF_LINES):
+        if self._cached_stream is not None:
+            stamp, last = self._cached_stream
+            if last[:2] == (epoch, audience) and stamp == self._db.get_change_stamp(
+                *_STREAM_TABLES
+            ):
                 return last
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT own_stream.seq, own_stream.digest, own_stream.stopped, floor, told, owes,"
             " (SELECT count(*) FROM own_page WHERE audience = ?1 AND covered_at IS NULL),"
             " EXISTS (SELECT 1 FROM item WHERE audience = ?1 AND state = 'waiting')"
@@ -184,42 +191,44 @@ class Sent:
             epoch,
         )
         seq, digest, stopped, floor, told, owes, open_count, waiting = rows[0]
-        return Line(
+        return OutgoingStream(
             *(epoch, audience, seq or 0, digest, stopped, floor or 1, told or 1),
             *(bool(owes), open_count, bool(waiting)),
         )
 
-    def hold(self, line: Line) -> None:
+    def cache_stream(self, stream: OutgoingStream) -> None:
         """A stream stands so after what was just written: the next message need not ask."""
-        if not line.owes:  # whether it still does, only the table knows
-            self._last = self._db.stamp(*_OF_LINES), line
+        if not stream.must_announce_floor:  # whether it still does, only the table knows
+            self._cached_stream = self._db.get_change_stamp(*_STREAM_TABLES), stream
 
-    def position(self, epoch: str, audience: str) -> int:
+    def get_last_seq(self, epoch: str, audience: str) -> int:
         """The seq of the last page formed in a stream; 0 before the first."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT seq FROM own_stream WHERE epoch = ? AND audience = ?", epoch, audience
         )
         return int(rows[0][0]) if rows else 0
 
-    def feed_head(self) -> tuple[str, int, str, int] | None:
+    def get_feed_head(self) -> tuple[str, int, str, int] | None:
         """(epoch, seq, digest, floor) of the newest page I published, in whatever epoch."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT epoch, own_page.seq, own_page.digest, floor FROM own_page"
             " JOIN own_stream USING (epoch, audience) WHERE audience = 'all'"
             " AND covered_at IS NULL ORDER BY n DESC LIMIT 1"
         )
         return tuple(rows[0]) if rows else None
 
-    def is_covered(self, epoch8: str, audience: str, seq: int) -> bool | None:
+    def is_acknowledged(self, epoch8: str, audience: str, seq: int) -> bool | None:
         """Whether the page that a file name stands for may go; None: this home does not know it."""
-        row = self._db.one(
+        row = self._db.read_one(
             "SELECT covered_at FROM own_page WHERE substr(epoch, 1, 8) = ? AND audience = ?"
             " AND seq = ?",
             *(epoch8, audience, seq),
         )
         return None if row is None else row[0] is not None
 
-    def add_page(self, line: Line, header: Header, digest: str, data: bytes) -> OwnPage:
+    def add_page(
+        self, stream: OutgoingStream, header: PageHeader, digest: str, data: bytes
+    ) -> SentPage:
         """Keep a formed page and move the stream's counter.
 
         It counts as placed from now on, which spares a transaction; `mark_unplaced` where that
@@ -230,73 +239,78 @@ class Sent:
             " ON CONFLICT (epoch, audience)"
             " DO UPDATE SET seq = excluded.seq, digest = excluded.digest, told = excluded.told,"
             " owes = owes AND gone >= excluded.told",
-            *(line.epoch, line.audience, header.seq, digest, header.floor),
+            *(stream.epoch, stream.audience, header.seq, digest, header.floor),
         )
         n = self._db.insert(
             "INSERT INTO own_page (n, epoch, audience, seq, digest, formed_at, placed_at)"
-            f" VALUES ({next_page}, ?, ?, ?, ?, ?, ?)",
-            *(line.epoch, line.audience, header.seq, digest, header.at, header.at),
+            f" VALUES ({NEXT_PAGE_ID_SQL}, ?, ?, ?, ?, ?, ?)",
+            *(stream.epoch, stream.audience, header.seq, digest, header.at, header.at),
         )
         self._db.insert("INSERT INTO own_page_data VALUES (?, ?)", n, data)
-        return OwnPage(n, line.epoch, line.audience, header.seq, digest, data, header.at)
+        return SentPage(n, stream.epoch, stream.audience, header.seq, digest, data, header.at)
 
-    def stop(self, epoch: str, audience: str, why: str) -> None:
+    def stop_stream(self, epoch: str, audience: str, reason: str) -> None:
         """Form nothing more in a stream: its reader claims to hold what I never wrote."""
         self._db.write(
             "INSERT INTO own_stream (epoch, audience, seq, digest, stopped) VALUES (?, ?, 0, '', ?)"
             " ON CONFLICT (epoch, audience) DO UPDATE SET stopped = excluded.stopped",
-            *(epoch, audience, why),
+            *(epoch, audience, reason),
         )
 
-    def open_pages(self, audience: str) -> list[OwnPage]:
+    def list_open_pages(self, audience: str) -> list[SentPage]:
         """Pages that no receipt covers, oldest first."""
         rows = self._db.read(
-            f"{_PAGE} WHERE audience = ? AND covered_at IS NULL ORDER BY n",
+            f"{_SELECT_PAGES} WHERE audience = ? AND covered_at IS NULL ORDER BY n",
             audience,
         )
-        return [OwnPage(*row) for row in rows]
+        return [SentPage(*row) for row in rows]
 
-    def open_count(self, audience: str) -> int:
+    def count_open_pages(self, audience: str) -> int:
         """How many pages no receipt covers."""
-        row = self._db.one(
+        row = self._db.read_one(
             "SELECT count(*) FROM own_page WHERE audience = ? AND covered_at IS NULL", audience
         )
         return 0 if row is None else int(row[0])
 
-    def page(self, epoch: str, audience: str, seq: int) -> OwnPage | None:
+    def get_page(self, epoch: str, audience: str, seq: int) -> SentPage | None:
         """One page by its position."""
-        row = self._db.one(
-            f"{_PAGE} WHERE epoch = ? AND audience = ? AND seq = ?",
+        row = self._db.read_one(
+            f"{_SELECT_PAGES} WHERE epoch = ? AND audience = ? AND seq = ?",
             *(epoch, audience, seq),
         )
-        return None if row is None else OwnPage(*row)
+        return None if row is None else SentPage(*row)
 
-    def sizes(self, audience: str) -> dict[tuple[str, int], int]:
+    def get_page_sizes(self, audience: str) -> dict[tuple[str, int], int]:
         """(epoch, seq) → bytes of every page kept for an audience; −1: known to be unreadable."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT epoch, seq, CASE WHEN placed_at IS NULL THEN -1 ELSE length(data) END"
             " FROM own_page JOIN own_page_data USING (n) WHERE audience = ? ORDER BY n",
             audience,
         )
         return {(row[0], row[1]): row[2] for row in rows}
 
-    def mark_placed(self, ns: list[int], at: int) -> None:
+    def mark_written(self, row_ids: list[int], now_ms: int) -> None:
         """Pages were placed (again)."""
-        self._db.write_many("UPDATE own_page SET placed_at = ? WHERE n = ?", [(at, n) for n in ns])
-
-    def mark_pulled(self, ns: list[int], at: int) -> None:
-        """Pages lie in my own outbox, to be fetched there."""
         self._db.write_many(
-            "UPDATE own_page SET placed_at = ?, pulled = 1 WHERE n = ?", [(at, n) for n in ns]
+            "UPDATE own_page SET placed_at = ? WHERE n = ?", [(now_ms, n) for n in row_ids]
         )
 
-    def mark_unplaced(self, ns: list[int]) -> None:
-        """Pages did not reach the shared folder after all."""
-        self._db.write_many("UPDATE own_page SET placed_at = NULL WHERE n = ?", [(n,) for n in ns])
+    def mark_pulled(self, row_ids: list[int], now_ms: int) -> None:
+        """Pages lie in my own outbox, to be fetched there."""
+        self._db.write_many(
+            "UPDATE own_page SET placed_at = ?, pulled = 1 WHERE n = ?",
+            [(now_ms, n) for n in row_ids],
+        )
 
-    def flagged(self) -> list[str]:
+    def mark_unwritten(self, row_ids: list[int]) -> None:
+        """Pages did not reach the shared folder after all."""
+        self._db.write_many(
+            "UPDATE own_page SET placed_at = NULL WHERE n = ?", [(n,) for n in row_ids]
+        )
+
+    def list_pull_recipients(self) -> list[str]:
         """Whom I keep messages for in my own outbox, ascending."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT DISTINCT audience FROM own_page WHERE covered_at IS NULL AND pulled = 1"
             " ORDER BY 1"
         )
@@ -306,7 +320,7 @@ class Sent:
         """My epoch is over: nobody waits for anything in its streams."""
         self._db.write("UPDATE own_stream SET owes = 0")
 
-    def publish_again(self, after: int) -> int:
+    def requeue_published(self, after: int) -> int:
         """Published items beyond this row wait for a page of a new epoch; how many.
 
         Nobody tells which pages of a feed it has. Who read the feed of another life of mine holds
@@ -318,7 +332,7 @@ class Sent:
             after,
         )
 
-    def queue_again(self, epochs: Iterable[str], audience: str | None = None) -> int:
+    def requeue_ended_epochs(self, epochs: Iterable[str], audience: str | None = None) -> int:
         """Open pages of epochs that are over are withdrawn; their items wait for a new page."""
         count = 0
         for epoch in epochs:
@@ -338,21 +352,21 @@ class Sent:
         return count
 
 
-class Unsent:
+class UnsentMonitor:
     """What should be placed and is not, as far as the home knows: others may have left it."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
         self._version: int | None = None
 
-    def others_wrote(self) -> bool:
+    def has_external_write(self) -> bool:
         """Whether another process has written since the last call; cheap enough to ask often."""
-        before, self._version = self._version, self._db.version()
+        before, self._version = self._version, self._db.get_data_version()
         return before is not None and before != self._version
 
-    def there_is_some(self) -> bool:
+    def has_unsent(self) -> bool:
         """Items in no page yet, or pages of mine that did not reach the shared folder."""
-        row = self._db.one(
+        row = self._db.read_one(
             "SELECT EXISTS (SELECT 1 FROM item WHERE state = 'waiting')"
             " OR EXISTS (SELECT 1 FROM own_page WHERE placed_at IS NULL AND covered_at IS NULL)"
         )

@@ -13,23 +13,23 @@ from protocol import DAY_MS, canonical
 from protocol.errors import HomeError
 
 # + cluster: who shows its members; the days when mail came, and I looked. Every tick asks for it.
-SHOWN_BY = "members-by:"
-_VALUES_MAX = 200  # from here on only what there is, is held, not what there is not
+MEMBERS_SOURCE_PREFIX = "members-by:"
+_MAX_CACHED_MISSES = 200  # from here on only what there is, is held, not what there is not
 
 
-class State:
+class KeyValueStore:
     """The table `self`: named values. Writers stand inside a transaction."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
-        self._stamp = db.stamp("self")
+        self._stamp = db.get_change_stamp("self")
         self._values: dict[str, Any] = {}  # what was read or written; None: there is none
-        self._flags: dict[str, list[str]] = {}  # by prefix
+        self._suffixes: dict[str, list[str]] = {}  # by prefix
 
     @property
     def epoch(self) -> str:
         """The epoch of this database."""
-        epoch = self.text("epoch")
+        epoch = self.get_text("epoch")
         if epoch is None:
             raise HomeError("this home has lost its epoch; run `peer repair`")
         return epoch
@@ -37,63 +37,65 @@ class State:
     @property
     def earlier_epochs(self) -> tuple[str, ...]:
         """Epochs of this identity that are over, oldest first."""
-        return tuple((self.text("earlier_epochs") or "").split())
+        return tuple((self.get_text("earlier_epochs") or "").split())
 
     @property
-    def days_lived(self) -> int:
+    def age_days(self) -> int:
         """How many days this home has lived; no wrong clock makes it older."""
-        return self.number("lived_ms") // DAY_MS
+        return self.get_int("lived_ms") // DAY_MS
 
-    def begin_epoch(self, draw: Callable[[int], bytes], earlier: tuple[str, ...] = ()) -> str:
+    def begin_epoch(
+        self, random_bytes: Callable[[int], bytes], earlier: tuple[str, ...] = ()
+    ) -> str:
         """Start an epoch; the current one and `earlier` are over from now on."""
         over = [*earlier, *self.earlier_epochs]
-        if (current := self.text("epoch")) is not None:
+        if (current := self.get_text("epoch")) is not None:
             over.append(current)
-        epoch = canonical.b32(draw(16))
+        epoch = canonical.encode_base32(random_bytes(16))
         self.put("epoch", epoch)
         self.put("earlier_epochs", " ".join(dict.fromkeys(over)))
         self.put("beat_seq", 0)
         return epoch
 
-    def text(self, name: str) -> str | None:
+    def get_text(self, name: str) -> str | None:
         """A value as text, or None."""
-        value = self._value(name)
+        value = self._get_value(name)
         return None if value is None else str(value)
 
-    def number(self, name: str) -> int:
+    def get_int(self, name: str) -> int:
         """A value as a number; 0 where there is none."""
-        return int(self._value(name) or 0)
+        return int(self._get_value(name) or 0)
 
-    def data(self, name: str) -> bytes | None:
+    def get_bytes(self, name: str) -> bytes | None:
         """A value as bytes, or None."""
-        value = self._value(name)
+        value = self._get_value(name)
         return None if value is None else bytes(value)
 
-    def some(self, *names: str) -> dict[str, str]:
+    def get_many(self, *names: str) -> dict[str, str]:
         """Those of these values that there are, as text."""
-        self._catch_up()
-        found = {name: self._held(name) for name in names}
+        self._invalidate_if_stale()
+        found = {name: self._get_cached(name) for name in names}
         return {name: str(value) for name, value in found.items() if value is not None}
 
-    def flags(self, prefix: str) -> list[str]:
+    def list_suffixes(self, prefix: str) -> list[str]:
         """What follows `prefix`, which ends in a colon, in the names that begin with it, ascending.
 
         Not to be changed.
         """
-        self._catch_up()
-        if prefix not in self._flags:
+        self._invalidate_if_stale()
+        if prefix not in self._suffixes:
             rows = self._db.read(
                 "SELECT substr(name, ?) FROM self WHERE name >= ? AND name < ? ORDER BY 1",
                 *(len(prefix) + 1, prefix, prefix + "\x7f"),
             )
-            self._flags[prefix] = [row[0] for row in rows]
-        return self._flags[prefix]
+            self._suffixes[prefix] = [row[0] for row in rows]
+        return self._suffixes[prefix]
 
-    def forget(self, name: str) -> None:
+    def delete(self, name: str) -> None:
         """Let go of a value."""
-        self._catch_up()
+        self._invalidate_if_stale()
         self._db.write("DELETE FROM self WHERE name = ?", name)
-        self._note({name: None})
+        self._update_cache({name: None})
 
     def put(self, name: str, value: str | int | bytes) -> None:
         """Remember a value."""
@@ -101,37 +103,37 @@ class State:
 
     def put_all(self, values: Mapping[str, str | int | bytes]) -> None:
         """Remember values."""
-        self._catch_up()
+        self._invalidate_if_stale()
         self._db.write_many(
             "INSERT INTO self VALUES (?, ?)"
             " ON CONFLICT (name) DO UPDATE SET value = excluded.value",
             list(values.items()),
         )
-        self._note(values)
+        self._update_cache(values)
 
-    def _value(self, name: str) -> Any:
-        self._catch_up()
-        return self._held(name)
+    def _get_value(self, name: str) -> Any:
+        self._invalidate_if_stale()
+        return self._get_cached(name)
 
-    def _held(self, name: str) -> Any:
+    def _get_cached(self, name: str) -> Any:
         if name in self._values:
             return self._values[name]
-        row = self._db.one("SELECT value FROM self WHERE name = ?", name)
+        row = self._db.read_one("SELECT value FROM self WHERE name = ?", name)
         value = None if row is None else row[0]
-        if value is not None or len(self._values) < _VALUES_MAX:
+        if value is not None or len(self._values) < _MAX_CACHED_MISSES:
             self._values[name] = value
         return value
 
-    def _note(self, values: Mapping[str, str | int | bytes | None]) -> None:
+    def _update_cache(self, values: Mapping[str, str | int | bytes | None]) -> None:
         self._values.update(values)
         for name in values:
-            self._flags.pop(name[: name.find(":") + 1], None)
-        self._stamp = self._db.stamp("self")
+            self._suffixes.pop(name[: name.find(":") + 1], None)
+        self._stamp = self._db.get_change_stamp("self")
 
-    def _catch_up(self) -> None:
+    def _invalidate_if_stale(self) -> None:
         """Forget what was read where others, or a rollback, changed it since."""
-        stamp = self._db.stamp("self")
+        stamp = self._db.get_change_stamp("self")
         if stamp != self._stamp:
             self._values.clear()
-            self._flags.clear()
+            self._suffixes.clear()
             self._stamp = stamp

@@ -12,7 +12,7 @@ Json = dict[str, Any]
 
 
 @record(kw_only=True)
-class Options:
+class TaskOptions:
     """How a task is to be done; what is empty is as usual.
 
     `repo`: the folder of a git repository; `check`: a command that must accept what was made;
@@ -48,34 +48,38 @@ class Options:
     submitter_checks: bool = False
 
     @property
-    def for_others(self) -> bool:
+    def is_remote(self) -> bool:
         """Whether somebody else is to do it."""
         return bool(self.on or self.squad)
 
     @property
-    def is_judged(self) -> bool:
+    def needs_postprocessing(self) -> bool:
         """Whether a result is yet to be committed, checked, packed or unpacked before it counts."""
-        return bool(self.repo or self.check or self.keeper or self.for_others)
+        return bool(self.repo or self.check or self.keeper or self.is_remote)
 
-    def as_text(self) -> str:
+    def to_json_text(self) -> str:
         """What differs from the defaults, as JSON."""
-        if self is USUAL:
+        if self is DEFAULT_TASK_OPTIONS:
             return "{}"
-        said = {name: getattr(self, name) for name in field_names(Options)}
-        changed = {name: value for name, value in said.items() if value != getattr(USUAL, name)}
+        said = {name: getattr(self, name) for name in field_names(TaskOptions)}
+        changed = {
+            name: value
+            for name, value in said.items()
+            if value != getattr(DEFAULT_TASK_OPTIONS, name)
+        }
         return canonical.encode(changed).decode() if changed else "{}"
 
     @classmethod
-    def of_text(cls, text: str) -> Options:
+    def from_json_text(cls, text: str) -> TaskOptions:
         """What `as_text` said."""
         if text == "{}":
-            return USUAL
+            return DEFAULT_TASK_OPTIONS
         said: Json = canonical.decode(text.encode())
-        return cls(**{name: _tuple(value) for name, value in said.items()})
+        return cls(**{name: _list_to_tuple(value) for name, value in said.items()})
 
 
-def _tuple(value: Any) -> Any:
+def _list_to_tuple(value: Any) -> Any:
     return tuple(value) if isinstance(value, list) else value
 
 
-USUAL = Options()
+DEFAULT_TASK_OPTIONS = TaskOptions()

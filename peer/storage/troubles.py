@@ -10,60 +10,61 @@ from typing import NamedTuple
 
 from peer.storage.database import Database
 from protocol.messages import Severity
-from protocol.trouble import Known, Trouble
+from protocol.trouble import IssueState
+from protocol.trouble import HealthIssue
 
 
-class Lasting(NamedTuple):
+class StoredHealthIssue(NamedTuple):
     """A row; times in ms that this home has lived, `alert` the id of what first told of it."""
 
     key: str
     severity: Severity
     text: str
-    mend: str
-    since: int
-    seen: int
+    fix: str
+    since_ms: int
+    last_seen_ms: int
     alert: str | None
     worst: Severity
-    told: int | None
+    reported_ms: int | None
     times: int
 
     @property
-    def known(self) -> Known:
+    def issue_state(self) -> IssueState:
         """What the rules ask for."""
-        return Known(self.seen, self.worst, self.told, self.times)
+        return IssueState(self.last_seen_ms, self.worst, self.reported_ms, self.times)
 
 
-class Troubles:
+class HealthIssueStore:
     """The table `trouble`."""
 
     def __init__(self, db: Database) -> None:
         self._db = db
 
-    def all(self) -> list[Lasting]:
+    def list_all(self) -> list[StoredHealthIssue]:
         """Every trouble, the oldest first."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT key, severity, text, mend, since, seen, alert, worst, told, times FROM trouble"
             " ORDER BY since, key"
         )
-        return [Lasting(*row) for row in rows]
+        return [StoredHealthIssue(*row) for row in rows]
 
-    def see(self, trouble: Trouble, now_ms: int) -> None:
+    def record(self, issue: HealthIssue, now_ms: int) -> None:
         """It was found, first or still."""
         self._db.write(
             "INSERT INTO trouble (key, severity, text, mend, since, seen)"
             " VALUES (?1, ?2, ?3, ?4, ?5, ?5) ON CONFLICT (key) DO UPDATE SET"
             " severity = ?2, text = ?3, mend = ?4, seen = ?5",
-            *(trouble.key, trouble.severity, trouble.text, trouble.mend, now_ms),
+            *(issue.key, issue.severity, issue.text, issue.remedy, now_ms),
         )
 
-    def tell(self, key: str, alert: str, now_ms: int) -> None:
+    def mark_reported(self, key: str, alert_id: str, now_ms: int) -> None:
         """Others were told, as it is now; `alert` is kept where it was the first."""
         self._db.write(
             "UPDATE trouble SET alert = coalesce(alert, ?), worst = severity, told = ?,"
             " times = times + 1 WHERE key = ?",
-            *(alert, now_ms, key),
+            *(alert_id, now_ms, key),
         )
 
-    def forget(self, key: str) -> None:
+    def delete(self, key: str) -> None:
         """It is over."""
         self._db.write("DELETE FROM trouble WHERE key = ?", key)

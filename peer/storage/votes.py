@@ -12,16 +12,21 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from protocol.errors import RuleError
 from protocol.messages import Certificate, Item, Proposal, Vote, item_hash
-from protocol.voting import Cast, Choice, Slot, choice_of, open_vote, slot_of
+from protocol.voting import SignedBallot
+from protocol.voting import Choice
+from protocol.voting import Slot
+from protocol.voting import get_choice
+from protocol.voting import verify_vote
+from protocol.voting import get_slot
 
 if TYPE_CHECKING:
     from peer.core.context import Context
     from peer.storage.database import Database
 
-bytes_kept = 3  # certificates of each key whose bytes are kept, the newest
+MAX_CERTIFICATE_BODIES = 3  # certificates of each key whose bytes are kept, the newest
 
 
-class Proposed(NamedTuple):
+class StoredProposal(NamedTuple):
     """A proposal; `author` is a full address, `at` its wall clock in ms."""
 
     hash: str
@@ -31,8 +36,8 @@ class Proposed(NamedTuple):
     roster: int
     version: int
     value: str
-    because: str
-    at: int
+    reason: str
+    timestamp_ms: int
 
     @property
     def choice(self) -> Choice:
@@ -42,7 +47,7 @@ class Proposed(NamedTuple):
         return Choice(self.hash, self.value)
 
 
-class Certified(NamedTuple):
+class StoredCertificate(NamedTuple):
     """A certificate that was verified, and the item that brought it; `data`: its body's bytes."""
 
     item: str
@@ -52,11 +57,13 @@ class Certified(NamedTuple):
     day: int
 
 
-_PROPOSAL = "SELECT hash, id, author, key, roster, version, value, because, at FROM proposal"
-_SLOT = "key = ? AND roster = ? AND members = ? AND version = ?"
+_SELECT_PROPOSALS = (
+    "SELECT hash, id, author, key, roster, version, value, because, at FROM proposal"
+)
+_MATCH_SLOT = "key = ? AND roster = ? AND members = ? AND version = ?"
 
 
-class Votes:
+class VoteStore:
     """The tables `proposal`, `ballot` and `certificate`."""
 
     def __init__(self, db: Database) -> None:
@@ -64,55 +71,58 @@ class Votes:
 
     # ------------------------------------------------------------------------------- proposals
 
-    def propose(self, proposed: Proposed) -> None:
+    def add_proposal(self, proposal: StoredProposal) -> None:
         """Keep a proposal."""
         self._db.write(
-            "INSERT OR IGNORE INTO proposal VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", *proposed
+            "INSERT OR IGNORE INTO proposal VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", *proposal
         )
 
-    def proposals(self) -> list[Proposed]:
+    def list_proposals(self) -> list[StoredProposal]:
         """All proposals by key, roster, version and hash."""
-        rows = self._db.held(f"{_PROPOSAL} ORDER BY key, roster, version, hash")
-        return [Proposed(*row) for row in rows]
+        rows = self._db.read_cached(f"{_SELECT_PROPOSALS} ORDER BY key, roster, version, hash")
+        return [StoredProposal(*row) for row in rows]
 
-    def proposal(self, item: str) -> Proposed | None:
+    def get_proposal(self, hash_or_id: str) -> StoredProposal | None:
         """The proposal that an item makes."""
-        row = self._db.one(f"{_PROPOSAL} WHERE hash = ? OR id = ?", item, item)
-        return None if row is None else Proposed(*row)
+        row = self._db.read_one(
+            f"{_SELECT_PROPOSALS} WHERE hash = ? OR id = ?", hash_or_id, hash_or_id
+        )
+        return None if row is None else StoredProposal(*row)
 
     # --------------------------------------------------------------------------------- ballots
 
-    def cast(self, ballots: Iterable[Cast], item: str) -> None:
+    def add_ballots(self, ballots: Iterable[SignedBallot], item_id: str) -> None:
         """Keep ballots that verified; of equal ones the first."""
         self._db.write_many(
             "INSERT OR IGNORE INTO ballot (key, roster, members, version, proposal, value, yes,"
             " voter, sig, item) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-            [(*b.slot, *b.choice, b.yes, b.voter, b.sig, item) for b in ballots],
+            [(*b.slot, *b.choice, b.yes, b.voter, b.sig, item_id) for b in ballots],
         )
 
-    def ballots(self, slot: Slot) -> list[Cast]:
+    def list_ballots(self, slot: Slot) -> list[SignedBallot]:
         """What was said in a slot, by whomever."""
-        from protocol.voting import Cast, Choice
+        from protocol.voting import SignedBallot
+        from protocol.voting import Choice
 
-        rows = self._db.held(f"SELECT proposal, value, yes, voter, sig FROM ballot WHERE {_SLOT}",
+        rows = self._db.read_cached(f"SELECT proposal, value, yes, voter, sig FROM ballot WHERE {_MATCH_SLOT}",
                              *slot)  # fmt: skip
         return [
-            Cast(slot, Choice(proposal, value), bool(yes), voter, sig)
+            SignedBallot(slot, Choice(proposal, value), bool(yes), voter, sig)
             for proposal, value, yes, voter, sig in rows
         ]
 
-    def brought(self, ballot: Cast) -> str | None:
+    def get_ballot_item_id(self, ballot: SignedBallot) -> str | None:
         """The item that brought a ballot."""
-        row = self._db.one(
-            f"SELECT item FROM ballot WHERE {_SLOT} AND voter = ? AND proposal = ? AND value = ?"
+        row = self._db.read_one(
+            f"SELECT item FROM ballot WHERE {_MATCH_SLOT} AND voter = ? AND proposal = ? AND value = ?"
             " AND yes = ?",
             *(*ballot.slot, ballot.voter, *ballot.choice, ballot.yes),
         )
         return None if row is None else str(row[0])
 
-    def versions(self, key: str, roster: int, members: str) -> list[int]:
+    def list_versions(self, key: str, roster: int, members: str) -> list[int]:
         """The versions of a key in which a ballot was cast, ascending."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT DISTINCT version FROM ballot WHERE key = ? AND roster = ? AND members = ?"
             " ORDER BY version",
             *(key, roster, members),
@@ -121,41 +131,47 @@ class Votes:
 
     # ---------------------------------------------------------------------------- certificates
 
-    def offer(self, item: str, slot: Slot, choice: Choice, day: int) -> None:
+    def add_unverified_certificate(
+        self, item_id: str, slot: Slot, choice: Choice, day: int
+    ) -> None:
         """An item claims that something was agreed on; that is to be verified."""
         self._db.write(
             "INSERT OR IGNORE INTO certificate VALUES (?, 0, ?, ?, ?, ?, ?, ?, NULL, ?)",
-            *(item, *slot, *choice, day),
+            *(item_id, *slot, *choice, day),
         )
 
-    def _touch(self, slot: Slot, choice: Choice, day: int) -> int:
+    def _touch_certificate(self, slot: Slot, choice: Choice, day: int) -> int:
         return self._db.write(
-            f"UPDATE certificate SET day = ? WHERE taken AND {_SLOT} AND proposal = ?"
+            f"UPDATE certificate SET day = ? WHERE taken AND {_MATCH_SLOT} AND proposal = ?"
             " AND value = ?",
             *(day, *slot, *choice),
         )
 
-    def offered(self, key: str, rosters: Collection[int]) -> list[tuple[str, int]]:
+    def list_unverified_certificates(
+        self, key: str, rosters: Collection[int]
+    ) -> list[tuple[str, int]]:
         """(item, roster) of what is claimed of a key and not verified yet, oldest version first."""
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT item, roster FROM certificate WHERE NOT taken AND key = ?"
             " ORDER BY roster, version, item",
             key,
         )
         return [(item, roster) for item, roster in rows if roster in rosters]
 
-    def drop(self, item: str) -> None:
+    def delete_unverified_certificate(self, item_id: str) -> None:
         """What an item claims was looked at, and needs no other look."""
-        self._db.write("DELETE FROM certificate WHERE item = ? AND NOT taken", item)
+        self._db.write("DELETE FROM certificate WHERE item = ? AND NOT taken", item_id)
 
-    def take(self, item: str, slot: Slot, choice: Choice, data: bytes, day: int) -> None:
+    def accept_certificate(
+        self, item_id: str, slot: Slot, choice: Choice, data: bytes, day: int
+    ) -> None:
         """A certificate holds. Ballots of slots before are needed no more."""
-        self.drop(item)
-        if self._touch(slot, choice, day):
+        self.delete_unverified_certificate(item_id)
+        if self._touch_certificate(slot, choice, day):
             return
         self._db.write(
             "INSERT INTO certificate VALUES (?, 1, ?, ?, ?, ?, ?, ?, ?, ?)",
-            *(item, *slot, *choice, data, day),
+            *(item_id, *slot, *choice, data, day),
         )
         self._db.write(
             "DELETE FROM ballot WHERE key = ? AND roster = ? AND members = ? AND version < ?",
@@ -165,29 +181,31 @@ class Votes:
             "UPDATE certificate SET data = NULL WHERE taken AND key = ?1 AND item NOT IN"
             " (SELECT item FROM certificate WHERE taken AND key = ?1"
             " ORDER BY roster DESC, version DESC LIMIT ?2)",
-            *(slot.key, bytes_kept),
+            *(slot.key, MAX_CERTIFICATE_BODIES),
         )
 
-    def certified(self) -> list[Certified]:
+    def list_certificates(self) -> list[StoredCertificate]:
         """Everything that was agreed on and verified, by slot."""
         from protocol.voting import Choice, Slot
 
-        rows = self._db.held(
+        rows = self._db.read_cached(
             "SELECT item, key, roster, members, version, proposal, value, data, day"
             " FROM certificate WHERE taken ORDER BY key, roster, members, version, proposal, value"
         )
-        return [Certified(row[0], Slot(*row[1:5]), Choice(*row[5:7]), *row[7:]) for row in rows]
+        return [
+            StoredCertificate(row[0], Slot(*row[1:5]), Choice(*row[5:7]), *row[7:]) for row in rows
+        ]
 
-    def published(self, item: str, day: int) -> None:
+    def mark_republished(self, item_id: str, day: int) -> None:
         """A certificate was offered again on this day."""
-        self._db.write("UPDATE certificate SET day = ? WHERE item = ?", day, item)
+        self._db.write("UPDATE certificate SET day = ? WHERE item = ?", day, item_id)
 
 
-def fault(peer: Context, item: Item) -> str | None:
+def find_vote_error(peer: Context, item: Item) -> str | None:
     """Why an item says nothing in a vote, or None."""
     if isinstance(item.body, Vote):
         try:
-            open_vote(item.body, peer.identity.network)
+            verify_vote(item.body, peer.identity.network)
         except RuleError as error:
             return str(error)
     elif not isinstance(item.body, Proposal | Certificate):
@@ -195,15 +213,17 @@ def fault(peer: Context, item: Item) -> str | None:
     return None
 
 
-def keep_vote(peer: Context, item: Item) -> None:
+def store_vote(peer: Context, item: Item) -> None:
     """Keep what an item without a fault says; saying it again changes nothing."""
     votes, body = peer.home.votes, item.body
     if isinstance(body, Proposal):
         what = (body.key, body.roster, body.version, body.value, body.because)
         head = item.head
-        votes.propose(Proposed(item_hash(item.data), item.id, head.author, *what, head.at))
+        votes.add_proposal(
+            StoredProposal(item_hash(item.data), item.id, head.author, *what, head.at)
+        )
     elif isinstance(body, Vote):
-        votes.cast([open_vote(body, peer.identity.network)], item.id)
+        votes.add_ballots([verify_vote(body, peer.identity.network)], item.id)
     elif isinstance(body, Certificate):
-        day = peer.home.state.days_lived
-        votes.offer(item.id, slot_of(body), choice_of(body), day)
+        day = peer.home.state.age_days
+        votes.add_unverified_certificate(item.id, get_slot(body), get_choice(body), day)

@@ -13,8 +13,8 @@ from peer.tasks.mirror import StagingRepository
 from protocol.errors import SomaError
 from protocol.records import record
 
-tree_bytes_max = 4 << 30  # The files of one commit, once they are checked out.
-listing_bytes_max = 32 << 20  # Their listing, which has room for about 250,000 files.
+MAX_TREE_BYTES = 4 << 30  # The files of one commit, once they are checked out.
+MAX_LISTING_BYTES = 32 << 20  # Their listing, which has room for about 250,000 files.
 _BLOCK_BYTES = 4_096
 _FIRST_REF = re.compile(rb"^([0-9a-f]{40}|[0-9a-f]{64}) ", re.MULTILINE)
 
@@ -57,12 +57,12 @@ def unpack_bundle(staging: StagingRepository, bundle: Bundle, *, strict: bool) -
         raise SomaError("the received bundle does not contain the commit that it names")
     # A few small trees that name each other many times expand to millions of files.
     listing = staging.git.run_bounded(
-        "ls-tree", "-r", "-t", "-l", "--full-tree", bundle.commit, bytes_max=listing_bytes_max
+        "ls-tree", "-r", "-t", "-l", "--full-tree", bundle.commit, max_bytes=MAX_LISTING_BYTES
     )
-    if listing.error or _measure_checkout(listing.stdout) > tree_bytes_max:
+    if listing.error or _measure_checkout(listing.stdout) > MAX_TREE_BYTES:
         raise SomaError(
             "the received commit is too large or incomplete; the limits are about 250,000 files and"
-            f" {tree_bytes_max >> 30} GiB"
+            f" {MAX_TREE_BYTES >> 30} GiB"
         )
 
 

@@ -18,7 +18,7 @@ from typing import Literal
 
 from peer.core.context import Context
 from peer.sandbox.probe import find_sandbox_problem
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import rights
 from peer.tasks.starting import is_called_by_agent
@@ -32,12 +32,14 @@ SandboxMode = Literal["on", "off", "unavailable", "no-shell"]
 
 def is_trusted(peer: Context, task: Task) -> bool:
     """Return whether the user wrote a task and no other peer has had any influence on it."""
-    has_remote_result = "by" in canonical.decode(task.made.encode())
-    is_foreign = task.options.question or has_remote_result or rights.others(peer, task)
+    has_remote_result = "by" in canonical.decode(task.metadata_json.encode())
+    is_foreign = (
+        task.options.question or has_remote_result or rights.list_involved_peers(peer, task)
+    )
     return not (task.options.by_agent or is_foreign)
 
 
-def select_sandbox_mode(peer: Context, options: Options, *, trusted: bool) -> SandboxMode:
+def select_sandbox_mode(peer: Context, options: TaskOptions, *, trusted: bool) -> SandboxMode:
     """Return how a task's commands run on this machine. This may run the sandbox's probe.
 
     Args:
@@ -57,7 +59,7 @@ def select_sandbox_mode(peer: Context, options: Options, *, trusted: bool) -> Sa
 def runs_unconfined(peer: Context, task: Task) -> bool:
     """Return whether a worker on this machine would run a task's commands without a sandbox."""
     # A task that was taken here can be given up again, and then runs with its notes.
-    if task.worker not in (None, "", peer.address):
+    if task.assignee not in (None, "", peer.address):
         return False
     mode = select_sandbox_mode(peer, task.options, trusted=is_trusted(peer, task))
     return mode in ("off", "unavailable")
@@ -75,7 +77,7 @@ def describe_missing_sandbox(peer: Context, need: str) -> str:
     return f"{need} needs a sandbox, and {peer.name} has none; run `peer doctor --fix` there"
 
 
-def describe_missing_confinement(peer: Context, options: Options) -> str | None:
+def describe_missing_confinement(peer: Context, options: TaskOptions) -> str | None:
     """Return a warning for a new local task if there is no sandbox that the user could expect."""
     by_agent = options.by_agent or is_called_by_agent()
     mode = select_sandbox_mode(peer, replace(options, by_agent=by_agent), trusted=not by_agent)

@@ -10,9 +10,9 @@ from peer.core.context import Context
 from peer.storage.tasks import Task
 from protocol import canonical
 from protocol.errors import NotFoundError, UsageError
-from protocol.messages import Task as TaskOffer
-from protocol.messages import stored_item
-from protocol.tasks import is_name
+from protocol.messages import TaskOffer
+from protocol.messages import load_stored_item
+from protocol.tasks import is_method_name
 
 CHECK_OUTPUT = "check-output"
 
@@ -23,9 +23,9 @@ def collect_context_files(peer: Context, task: Task) -> dict[str, str]:
         return _read_from_offer(peer, task)
     files = {
         f"result-{predecessor.id[:8]}": f"Task: {predecessor.text}\n\n{predecessor.result or ''}"
-        for predecessor in peer.home.tasks.before(task)
+        for predecessor in peer.home.tasks.list_dependencies(task)
     }
-    check = canonical.decode(task.made.encode()).get("check", {})
+    check = canonical.decode(task.metadata_json.encode()).get("check", {})
     if check.get("status"):
         files[CHECK_OUTPUT] = check["said"]
     return files
@@ -38,7 +38,7 @@ def _read_from_offer(peer: Context, task: Task) -> dict[str, str]:
         return {}
     if not message.has_content:
         return {}
-    offer = stored_item(message.data, understood=bool(message.understood)).body
+    offer = load_stored_item(message.data, understood=bool(message.understood)).body
     if not isinstance(offer, TaskOffer):
         return {}
-    return {name: text for name, text in offer.context.items() if is_name(name)}
+    return {name: text for name, text in offer.context.items() if is_method_name(name)}

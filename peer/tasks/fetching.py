@@ -9,20 +9,20 @@ import os
 import shutil
 
 from peer.core.context import Context
-from peer.core.rows import Shown
-from peer.storage.paths import expanded
-from peer.tasks.queue import folder_of
+from peer.core.rows import JsonModel
+from peer.storage.paths import expand_user_path
+from peer.tasks.queue import get_task_dir
 from peer.tasks.task_branch import find_branch_source
 from peer.tasks.user_repository import UserRepository, name_branch
 from protocol import canonical
 from protocol.errors import HomeError, NotFoundError, UsageError
 from protocol.records import record
 
-RESULT = "result"  # the files that an agent handed in, in the folder of its task
+RESULT_DIR = "result"  # the files that an agent handed in, in the folder of its task
 
 
 @record
-class Fetched(Shown):
+class FetchResult(JsonModel):
     """`branch` of the repository `repo`, both empty where there is none; `files`: their paths."""
 
     task: str
@@ -31,15 +31,15 @@ class Fetched(Shown):
     files: tuple[str, ...]
 
 
-def fetch(peer: Context, prefix: str, into: str | None, branch: str | None) -> Fetched:
+def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | None) -> FetchResult:
     """Bring branch and files of a task; see `Fetched`.
 
     NotFoundError where it made neither, UsageError where something of that name is there.
     """
     task = peer.home.tasks.get(prefix)
-    made = canonical.decode(task.made.encode())
+    made = canonical.decode(task.metadata_json.encode())
     names = made.get("files", [])
-    repo, folder = task.options.repo, os.path.abspath(expanded(into or "."))
+    repo, folder = task.options.repo, os.path.abspath(expand_user_path(into or "."))
     if branch and not repo:
         raise UsageError(f"{task.id[:8]} has no branch; leave out --branch")
     branch_source = find_branch_source(peer, task) if repo else None
@@ -47,7 +47,7 @@ def fetch(peer: Context, prefix: str, into: str | None, branch: str | None) -> F
         raise NotFoundError(f"{task.id[:8]} has made no files and no commits so far")
     if made.get("changed") == [] and not names:
         raise NotFoundError(f"{task.id[:8]} changed nothing in {repo}")
-    pairs = _pairs(os.path.join(folder_of(peer, task.id), RESULT), names, folder)
+    pairs = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)
     where, name = "", ""
     if branch_source is not None:
         # Another peer's task has no repository of this user, so the default is the current one.
@@ -60,10 +60,10 @@ def fetch(peer: Context, prefix: str, into: str | None, branch: str | None) -> F
                 shutil.copyfileobj(old, new)
         except OSError as error:
             raise HomeError(f"{target} cannot be written ({error.strerror})") from error
-    return Fetched(task.id, where, name, tuple(target for _, target in pairs))
+    return FetchResult(task.id, where, name, tuple(target for _, target in pairs))
 
 
-def _pairs(source: str, names: list[str], folder: str) -> list[tuple[str, str]]:
+def _plan_copies(source: str, names: list[str], folder: str) -> list[tuple[str, str]]:
     """Where each file is, and where it is to be; UsageError where one is there."""
     pairs = [
         (os.path.join(source, name), os.path.join(folder, name))

@@ -31,8 +31,8 @@ from protocol.records import record
 
 SUBMODULE_MODE = "160000"
 NO_FILTER = ("unspecified", "unset")  # The output of `git check-attr` for a path without a filter.
-bounded_seconds_max = 300
-command_seconds_max = 1_800  # This leaves time to copy the history of a very large repository.
+BOUNDED_TIMEOUT_S = 300
+COMMAND_TIMEOUT_S = 1_800  # This leaves time to copy the history of a very large repository.
 
 _MIN_VERSION = (2, 32)  # Older versions ignore GIT_CONFIG_GLOBAL.
 _SETTINGS = {
@@ -119,12 +119,12 @@ class Git:
                 input=os.fsencode(stdin),
                 capture_output=True,
                 check=False,
-                timeout=command_seconds_max,
+                timeout=COMMAND_TIMEOUT_S,
             )
         except subprocess.TimeoutExpired as error:
             # This is no GitError, because `query` would report that as an empty answer.
             raise UsageError(
-                f"git did not finish within {command_seconds_max} seconds in {self._directory};"
+                f"git did not finish within {COMMAND_TIMEOUT_S} seconds in {self._directory};"
                 " look for very large files, or slow patterns in .gitattributes and .gitignore"
             ) from error
         except OSError as error:
@@ -142,7 +142,7 @@ class Git:
             return ""
 
     def run_bounded(
-        self, *arguments: str, bytes_max: int, prefix: Sequence[str] = ()
+        self, *arguments: str, max_bytes: int, prefix: Sequence[str] = ()
     ) -> BoundedOutput:
         """Run a command on untrusted input, and kill it if it is too slow or prints too much.
 
@@ -163,17 +163,17 @@ class Git:
         stdout = bytearray()
         stderr = bytearray()
         # A blocked descendant can hold the pipes open for ever, so only daemon threads read them.
-        reader = Thread(target=_read_head, args=(process.stdout, stdout, bytes_max), daemon=True)
+        reader = Thread(target=_read_head, args=(process.stdout, stdout, max_bytes), daemon=True)
         error_reader = Thread(target=_read_tail, args=(process.stderr, stderr), daemon=True)
         error = ""
         try:
             reader.start()
             error_reader.start()
-            reader.join(bounded_seconds_max)
-            if len(stdout) > bytes_max:
-                error = f"the output is larger than {bytes_max >> 20} MiB"
-            elif reader.is_alive() or not _wait_for_exit(process, bounded_seconds_max):
-                error = f"git did not finish within {bounded_seconds_max} seconds"
+            reader.join(BOUNDED_TIMEOUT_S)
+            if len(stdout) > max_bytes:
+                error = f"the output is larger than {max_bytes >> 20} MiB"
+            elif reader.is_alive() or not _wait_for_exit(process, BOUNDED_TIMEOUT_S):
+                error = f"git did not finish within {BOUNDED_TIMEOUT_S} seconds"
         finally:
             if process.returncode is None:
                 _kill_group(process)
@@ -285,9 +285,9 @@ def _describe_failure(stderr: str, status: int) -> str:
     return one_line(fatal[1] if fatal else stderr or f"exit status {status}", 300)
 
 
-def _read_head(pipe: IO[bytes], buffer: bytearray, bytes_max: int) -> None:
+def _read_head(pipe: IO[bytes], buffer: bytearray, max_bytes: int) -> None:
     with pipe:
-        while len(buffer) <= bytes_max and (chunk := os.read(pipe.fileno(), _CHUNK_BYTES)):
+        while len(buffer) <= max_bytes and (chunk := os.read(pipe.fileno(), _CHUNK_BYTES)):
             buffer += chunk
 
 

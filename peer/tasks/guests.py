@@ -12,211 +12,236 @@ from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.governance import approvals, policy
 from peer.governance.approvals import compose_automatic
-from peer.governance.in_force import authorization
-from peer.mail.attachments import remember_attachments
-from peer.storage.task_options import Options
+from peer.governance.in_force import get_authorization
+from peer.mail.attachments import register_attachments
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import rights
-from peer.tasks.agents import is_one_free
-from peer.tasks.parcels import PROOF, has_commits, names
-from peer.tasks.queue import PACKED, folder_of, is_for_agents, methods
+from peer.tasks.agents import has_available_engine
+from peer.tasks.parcels import RESULT_METADATA_FIELDS
+from peer.tasks.parcels import has_commits
+from peer.tasks.parcels import list_file_names
+from peer.tasks.queue import PACKED
+from peer.tasks.queue import get_task_dir
+from peer.tasks.queue import uses_agent
+from peer.tasks.queue import list_methods
 from peer.tasks.task_branch import WORKSPACE
 from protocol import canonical, limits, wire
 from protocol.errors import HumanNeededError, UsageError
-from protocol.messages import Attachment, Item, Step
-from protocol.messages import Task as Wanted
-from protocol.self_signed import Work
-from protocol.tasks import AT_HOME, LEVELS, PLAIN, SHELL, Level
+from protocol.messages import Attachment
+from protocol.messages import Item
+from protocol.messages import TaskUpdate
+from protocol.messages import TaskOffer as Wanted
+from protocol.self_signed import Capacity
+from protocol.tasks import LOCAL_ONLY_METHODS
+from protocol.tasks import LEVELS
+from protocol.tasks import BUILTIN_METHODS
+from protocol.tasks import SHELL
+from protocol.tasks import Level
 
-_TEXT_BYTES = 24_000  # as JSON; with the rest of a step that goes over a link, too
-WORK = "work"  # the key of what my heartbeats say of this
-_OVERTAKEN = "overtaken:"  # + keeper: its last attempts that were cancelled before they came
+_MAX_TEXT_BYTES = 24_000  # as JSON; with the rest of a step that goes over a link, too
+CAPACITY_KEY = "work"  # the key of what my heartbeats say of this
+_EARLY_CANCELS_KEY_PREFIX = (
+    "overtaken:"  # + keeper: its last attempts that were cancelled before they came
+)
 
 
-def key_of(keeper: str, task: str, attempt: int) -> str:
+def build_remote_key(coordinator: str, task: str, attempt: int) -> str:
     """By what a task of somebody else is known here."""
-    return f"{keeper}/{task}:{attempt}"
+    return f"{coordinator}/{task}:{attempt}"
 
 
-def take(peer: Context, item: Item) -> str | None:
+def accept_offer(peer: Context, item: Item) -> str | None:
     """Take on what somebody wants done; inside a transaction. Returns why not, which is told."""
-    from peer.tasks.claims import receive  # which are built on this
+    from peer.tasks.claims import handle_claimable_offer  # which are built on this
 
-    if receive(peer, item):
+    if handle_claimable_offer(peer, item):
         return None
     body, keeper, now = item.body, item.head.author, peer.clock.wall_ms()
     assert isinstance(body, Wanted)
-    key = key_of(keeper, body.task, body.attempt)
-    if (there := peer.home.tasks.of_key(key)) is not None:
-        if there.is_over:  # its keeper went back to an older home, and asks again
+    key = build_remote_key(keeper, body.task, body.attempt)
+    if (there := peer.home.tasks.get_by_key(key)) is not None:
+        if there.is_finished:  # its keeper went back to an older home, and asks again
             is_done = there.state == "done"
-            report(peer, there, "done" if is_done else "declined", there.result or there.why)
+            report_to_coordinator(
+                peer, there, "done" if is_done else "declined", there.result or there.reason
+            )
         return None
     if body.epoch not in (None, peer.home.state.epoch):  # what is still wanted is given again
-        _answer(peer, keeper, body, "declined", f"{peer.name} has begun anew since this was given")
+        _reply_to_offer(
+            peer, keeper, body, "declined", f"{peer.name} has begun anew since this was given"
+        )
         return None
-    if f"{body.task}:{body.attempt}" in _overtaken(peer, keeper):
-        _answer(peer, keeper, body, "declined", "")
+    if f"{body.task}:{body.attempt}" in _list_early_cancels(peer, keeper):
+        _reply_to_offer(peer, keeper, body, "declined", "")
         return None
-    earlier = peer.home.tasks.given(key_of(keeper, body.task, 0).removesuffix("0"))
-    earlier = earlier if earlier and rights.may_go_on(peer, earlier, body) else None
-    id_ = earlier.id if earlier else canonical.b32(peer.entropy.draw(16))
+    earlier = peer.home.tasks.find_latest_by_key_prefix(
+        build_remote_key(keeper, body.task, 0).removesuffix("0")
+    )
+    earlier = earlier if earlier and rights.can_resume_remote_task(peer, earlier, body) else None
+    id_ = earlier.id if earlier else canonical.encode_base32(peer.entropy.random_bytes(16))
     level: Level = next((one for one in LEVELS if one == body.level), "normal")
     files = item.head.attachments
-    repo = os.path.join(folder_of(peer, id_), WORKSPACE) if has_commits(files) else ""
-    tokens, micros = _budgets(peer, keeper, body)
-    options = Options(
+    repo = os.path.join(get_task_dir(peer, id_), WORKSPACE) if has_commits(files) else ""
+    tokens, micros = _total_budgets(peer, keeper, body)
+    options = TaskOptions(
         keeper=keeper, level=level, budget=micros, tokens=tokens, lease=body.lease,
-        repo=repo, files=names(files), by_agent=body.by_agent, submitter_checks=bool(body.check),
+        repo=repo, files=list_file_names(files), by_agent=body.by_agent, submitter_checks=bool(body.check),
     )  # fmt: skip
     try:
-        if body.method not in methods(peer) or body.method in AT_HOME:
+        if body.method not in list_methods(peer) or body.method in LOCAL_ONLY_METHODS:
             raise UsageError(f"it has no method {body.method[:40]!r} for others")
-        permit = rights.judge(peer, body.method, body.text, None, options)
+        permit = rights.authorize_task(peer, body.method, body.text, None, options)
         if permit.verdict == "approve" and not earlier:  # else it is judged as it begins
-            rights.ask(peer, id_, body.text, body.method, permit)
-            _answer(peer, keeper, body, "note", f"it waits for a steward's yes: {permit.rule}")
+            rights.request_run_approval(peer, id_, body.text, body.method, permit)
+            _reply_to_offer(
+                peer, keeper, body, "note", f"it waits for a steward's yes: {permit.rule}"
+            )
     except (HumanNeededError, UsageError) as error:
-        _answer(peer, keeper, body, "refused", f"{peer.name} refused: {error}")
+        _reply_to_offer(peer, keeper, body, "refused", f"{peer.name} refused: {error}")
         return str(error)
     if earlier:  # in the same folder, and with the same agent
-        peer.home.tasks.give_again(earlier, key, item.id, options, now)
+        peer.home.tasks.renew_assignment(earlier, key, item.id, options, now)
     else:
         peer.home.tasks.add(
             id_, body.text, body.method, options, now, key=key, priority=item.head.priority,
-            cause=item.id, held=permit.verdict == "approve",
+            cause=item.id, awaiting_approval=permit.verdict == "approve",
         )  # fmt: skip
     if body.before:
-        peer.home.tasks.tell(peer.home.tasks.get(id_), keeper, body.before, now)
+        peer.home.tasks.add_note(peer.home.tasks.get(id_), keeper, body.before, now)
     return None
 
 
-def _overtaken(peer: Context, keeper: str) -> list[str]:
-    return (peer.home.state.text(_OVERTAKEN + keeper) or "").split()
+def _list_early_cancels(peer: Context, coordinator: str) -> list[str]:
+    return (peer.home.state.get_text(_EARLY_CANCELS_KEY_PREFIX + coordinator) or "").split()
 
 
-def _budgets(peer: Context, keeper: str, body: Wanted) -> list[int]:
+def _total_budgets(peer: Context, coordinator: str, body: Wanted) -> list[int]:
     """Tokens and money for all attempts here: its keeper names those for this one."""
-    last = peer.home.tasks.given(f"{keeper}/{body.task}:")
-    spent = peer.home.tasks.spent_on(last) if last else (0, 0)
+    last = peer.home.tasks.find_latest_by_key_prefix(f"{coordinator}/{body.task}:")
+    spent = peer.home.tasks.sum_task_usage(last) if last else (0, 0)
     both = zip((body.tokens, body.budget), spent, strict=True)
     return [min(more + before, limits.int_abs_max) if more else 0 for more, before in both]
 
 
-def _answer(peer: Context, keeper: str, body: Wanted, step: str, text: str) -> None:
-    send_step(peer, keeper, Step(task=body.task, attempt=body.attempt, step=step, text=text))
+def _reply_to_offer(peer: Context, coordinator: str, body: Wanted, step: str, text: str) -> None:
+    send_update(
+        peer, coordinator, TaskUpdate(task=body.task, attempt=body.attempt, step=step, text=text)
+    )
 
 
-def hear(peer: Context, item: Item) -> str | None:
+def handle_coordinator_update(peer: Context, item: Item) -> str | None:
     """Whoever gave me a task says something to it, or ends it; inside a transaction."""
     body, keeper, now = item.body, item.head.author, peer.clock.wall_ms()
-    assert isinstance(body, Step)
-    task = peer.home.tasks.of_key(key_of(keeper, body.task, body.attempt))
+    assert isinstance(body, TaskUpdate)
+    task = peer.home.tasks.get_by_key(build_remote_key(keeper, body.task, body.attempt))
     if task is None:
         if body.step == "cancelled" and body.attempt:  # it may yet come, on an older epoch's page
-            last = [*_overtaken(peer, keeper), f"{body.task}:{body.attempt}"]
-            peer.home.state.put(_OVERTAKEN + keeper, " ".join(last[-limits.held_tasks_max :]))
+            last = [*_list_early_cancels(peer, keeper), f"{body.task}:{body.attempt}"]
+            peer.home.state.put(
+                _EARLY_CANCELS_KEY_PREFIX + keeper, " ".join(last[-limits.held_tasks_max :])
+            )
         return f"no task {body.task[:8]} of {keeper} is done here"
-    if task.is_over:
+    if task.is_finished:
         return None  # which I have said
     if body.step == "cancelled":
-        peer.home.tasks.move(task, "cancelled", now, why=body.text or f"{keeper} stopped it")
+        peer.home.tasks.apply_event(task, "cancelled", now, why=body.text or f"{keeper} stopped it")
         if task.options.budget or task.options.tokens:
-            report(peer, task, "declined", "")  # the rest of its share is free again
-        elif any(peer.home.tasks.spent_on(task)):
-            report(peer, task, "note", "")  # what it has cost
+            report_to_coordinator(peer, task, "declined", "")  # the rest of its share is free again
+        elif any(peer.home.tasks.sum_task_usage(task)):
+            report_to_coordinator(peer, task, "note", "")  # what it has cost
     elif body.text:
-        peer.home.tasks.tell(task, keeper, body.text, now)
+        peer.home.tasks.add_note(task, keeper, body.text, now)
     return None
 
 
-def report(peer: Context, task: Task, step: str, text: str) -> None:
+def report_to_coordinator(peer: Context, task: Task, step: str, text: str) -> None:
     """Tell who gave me a task how it ended; inside the transaction that ends it."""
-    task = peer.home.tasks.of(task.n)  # by now it may be a later attempt
-    made = canonical.decode(task.made.encode())
+    task = peer.home.tasks.get_by_row_id(task.row_id)  # by now it may be a later attempt
+    made = canonical.decode(task.metadata_json.encode())
     files = tuple(Attachment(**one) for one in made.pop(PACKED, ()))
-    id_, _, attempt = task.grant.partition(":")
-    tokens, micros = peer.home.tasks.spent_on(task)
-    send_step(peer, task.options.keeper, Step(
-        task=id_, attempt=int(attempt), step=step, text=short(text), tokens=tokens, micros=micros,
-        made={name: one_line(str(made[name]), 300) for name in PROOF if name in made},
+    id_, _, attempt = task.lease_id.partition(":")
+    tokens, micros = peer.home.tasks.sum_task_usage(task)
+    send_update(peer, task.options.keeper, TaskUpdate(
+        task=id_, attempt=int(attempt), step=step, text=truncate_for_message(text), tokens=tokens, micros=micros,
+        made={name: one_line(str(made[name]), 300) for name in RESULT_METADATA_FIELDS if name in made},
     ), files=files)  # fmt: skip
 
 
-def short(text: str, bytes_max: int = _TEXT_BYTES) -> str:
+def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:
     """As much of a text as takes so many bytes in a message, and how much is left out."""
     kept = text
-    while kept and (size := len(canonical.encode([kept]))) > bytes_max:
-        kept = kept[: len(kept) * bytes_max // size]
+    while kept and (size := len(canonical.encode([kept]))) > max_bytes:
+        kept = kept[: len(kept) * max_bytes // size]
     return text if kept == text else f"{kept}\n… {len(text) - len(kept)} characters more"
 
 
-def send_step(
-    peer: Context, to: str, body: Step, priority: int = 1, files: tuple[Attachment, ...] = ()
+def send_update(
+    peer: Context, to: str, body: TaskUpdate, priority: int = 1, files: tuple[Attachment, ...] = ()
 ) -> None:
     """Say something about an attempt, once a charter lets it; inside a transaction.
 
     What is never let go costs a lease, and then somebody else is given the task.
     """
     item = compose_automatic(peer, body, priority, files)
-    permit = policy.judge(peer, [body.kind], to)
+    permit = policy.evaluate_policy(peer, [body.kind], to)
     if permit.verdict != "approve":
         if permit.verdict != "forbidden":
             peer.home.sent.add([item], to, peer.clock.wall_ms())
-            remember_attachments(peer, [item])
-    elif approvals.refusal(peer, [item]) is None:
-        approvals.keep_request(peer, item, to, permit)
-        remember_attachments(peer, [item])
+            register_attachments(peer, [item])
+    elif approvals.find_refusal_reason(peer, [item]) is None:
+        approvals.hold_for_approval(peer, item, to, permit)
+        register_attachments(peer, [item])
 
 
-def end_unwanted(peer: Context) -> None:
+def cancel_unauthorized_tasks(peer: Context) -> None:
     """End what is done for whom stewards halted or took out, with all that came of it.
 
     A thief obeys neither. Who was halted is told, and can give it again afterwards.
     """
-    holds, tasks = authorization(peer), peer.home.tasks
-    for task in tasks.of_others():
+    holds, tasks = get_authorization(peer), peer.home.tasks
+    for task in tasks.list_received():
         keeper = task.options.keeper
         is_member = holds.admits(keeper)
-        if "@" in peer.bare(keeper) or (is_member and not holds.halts_of(keeper)):
+        if "@" in peer.short_name(keeper) or (is_member and not holds.get_halts_for(keeper)):
             continue
-        why = f"{peer.bare(keeper)} is {'halted' if is_member else 'no member any more'}"
+        why = f"{peer.short_name(keeper)} is {'halted' if is_member else 'no member any more'}"
         with peer.home.transaction():
             left = [task]
             while left:
-                one = tasks.of(left.pop().n)
-                left += tasks.added_by(one)
-                is_ended = tasks.move(one, "cancelled", peer.clock.wall_ms(), why=why)
-                if is_ended and is_member and one.n == task.n:
-                    report(peer, one, "declined", why)
+                one = tasks.get_by_row_id(left.pop().row_id)
+                left += tasks.list_subtasks(one)
+                is_ended = tasks.apply_event(one, "cancelled", peer.clock.wall_ms(), why=why)
+                if is_ended and is_member and one.row_id == task.row_id:
+                    report_to_coordinator(peer, one, "declined", why)
 
 
-def note_work(peer: Context, *, may_act: bool) -> None:
+def record_capacity(peer: Context, *, may_act: bool) -> None:
     """Let my heartbeats say what I hold of others, and how many slots are free; halted, nothing.
 
     What stewards refused before it began, its keeper is told now.
     """
     tasks = peer.home.tasks
-    for one in tasks.refused() if may_act else ():
+    for one in tasks.list_unreported_denials() if may_act else ():
         with peer.home.transaction():
-            report(peer, one, "refused", one.why)
-            tasks.note_told(one)
-    said = canonical.encode(wire.dump(my_work(peer) if may_act else Work(free=0)))
-    if peer.home.state.data(WORK) != said:
+            report_to_coordinator(peer, one, "refused", one.reason)
+            tasks.mark_denial_reported(one)
+    said = canonical.encode(wire.dump(get_local_capacity(peer) if may_act else Capacity(free=0)))
+    if peer.home.state.get_bytes(CAPACITY_KEY) != said:
         with peer.home.transaction(durable=False):
-            peer.home.state.put(WORK, said)
+            peer.home.state.put(CAPACITY_KEY, said)
 
 
-def my_work(peer: Context) -> Work:
+def get_local_capacity(peer: Context) -> Capacity:
     """What I hold of others, and what more could begin here."""
-    tasks, work, has_agent = peer.home.tasks, peer.settings.work, is_one_free(peer)
+    tasks, work, has_agent = peer.home.tasks, peer.settings.work, has_available_engine(peer)
     can = [
-        one for one in methods(peer)
-        if one not in PLAIN and (one != SHELL or work.shell == "yes")
-        and (has_agent or not is_for_agents(peer, one))
+        one for one in list_methods(peer)
+        if one not in BUILTIN_METHODS and (one != SHELL or work.shell == "yes")
+        and (has_agent or not uses_agent(peer, one))
     ]  # fmt: skip
-    return Work(
-        free=max(work.slots - tasks.begun(), 0), methods=tuple(can[: limits.held_tasks_max]),
+    return Capacity(
+        free=max(work.slots - tasks.count_local_active(), 0), methods=tuple(can[: limits.held_tasks_max]),
         labels=tuple(work.labels.split()),
-        holds=tuple(one.grant for one in tasks.of_others()[: limits.held_tasks_max]),
+        holds=tuple(one.lease_id for one in tasks.list_received()[: limits.held_tasks_max]),
     )  # fmt: skip

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from protocol.effect import Effect, Engage
-from protocol.handler import Received, View
+from protocol.effect import Effect
+from protocol.effect import HandleTask
+from protocol.handler import Received
+from protocol.handler import HandlerView
 
 
-def engage(received: Received, view: View) -> list[Effect]:
+def handle_task_message(received: Received, view: HandlerView) -> list[Effect]:
     """A task, or what became of one, is for whoever it was written to."""
-    return [Engage()] if received.audience == view.address else []
+    return [HandleTask()] if received.audience == view.address else []

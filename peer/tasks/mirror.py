@@ -125,7 +125,7 @@ class Mirror:
 
         A mirror that is in use is left for the next call.
         """
-        with lock.held(self._parent, self._lock_name) as is_locked:
+        with lock.try_acquire(self._parent, self._lock_name) as is_locked:
             if not is_locked or not os.path.isdir(self.path):
                 return
             registry = os.path.join(self.path, "tasks")
@@ -145,7 +145,7 @@ class Mirror:
 
     @contextmanager
     def _lock(self) -> Iterator[None]:
-        with lock.awaited(self._parent, self._lock_name, lambda: None):
+        with lock.wait_for_lock(self._parent, self._lock_name, lambda: None):
             # Every writer holds this lock, so git's own lock files are from a killed process.
             for pattern in ("*.lock", "refs/**/*.lock"):
                 for name in glob.glob(pattern, root_dir=self.path, recursive=True):

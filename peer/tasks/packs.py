@@ -11,8 +11,8 @@ from io import BytesIO
 
 from protocol.errors import SomaError
 
-file_bytes_max = 512 << 20  # git holds a few of them in memory
-history_bytes_max = 16 << 30  # all versions of all files: these cost time, and stay packed
+MAX_FILE_BYTES = 512 << 20  # git holds a few of them in memory
+MAX_HISTORY_BYTES = 16 << 30  # all versions of all files: these cost time, and stay packed
 _OBJECT_BYTES = 4_096  # each counts for so much at least, and so much is read at a time
 _OFFSET_DELTA, _NAMED_DELTA = 6, 7
 
@@ -22,25 +22,25 @@ def check_size(pack: bytes, hash_bytes: int) -> None:
     file, total = BytesIO(pack), 0
     try:
         for _ in range(int.from_bytes(file.read(12)[8:])):
-            size = _size(file, hash_bytes)
+            size = _read_object_size(file, hash_bytes)
             total += max(size, _OBJECT_BYTES)
-            if size > file_bytes_max or total > history_bytes_max:
+            if size > MAX_FILE_BYTES or total > MAX_HISTORY_BYTES:
                 raise SomaError(
-                    f"the commits that came are too large: a file may have {file_bytes_max >> 20}"
-                    f" MiB, all versions of all files {history_bytes_max >> 30} GiB"
+                    f"the commits that came are too large: a file may have {MAX_FILE_BYTES >> 20}"
+                    f" MiB, all versions of all files {MAX_HISTORY_BYTES >> 30} GiB"
                 )
     except (ValueError, zlib.error) as error:
         raise SomaError(f"the bundle that came is damaged: {error}") from error
 
 
-def _size(file: BytesIO, hash_bytes: int) -> int:
+def _read_object_size(file: BytesIO, hash_bytes: int) -> int:
     """Pass the next object, unless it is too large; a delta is as large as what it makes."""
-    head = _number(file)
+    head = _read_varint(file)
     kind, size = head >> 4 & 7, head >> 7 << 4 | head & 15
-    if size > file_bytes_max:
+    if size > MAX_FILE_BYTES:
         return size
     if kind == _OFFSET_DELTA:
-        _number(file)
+        _read_varint(file)
     elif kind == _NAMED_DELTA:
         file.read(hash_bytes)
     stream, begin, left = zlib.decompressobj(), b"", size
@@ -53,10 +53,10 @@ def _size(file: BytesIO, hash_bytes: int) -> int:
     if kind < _OFFSET_DELTA:
         return size
     delta = BytesIO(begin)
-    return max(size, _number(delta), _number(delta))  # of its base, and of its result
+    return max(size, _read_varint(delta), _read_varint(delta))  # of its base, and of its result
 
 
-def _number(file: BytesIO) -> int:
+def _read_varint(file: BytesIO) -> int:
     """Seven bits a byte, the lowest first."""
     found = 0
     for shift in range(0, 70, 7):

@@ -15,36 +15,44 @@ from peer.core.context import Context
 from peer.core.deletion import delete_tree
 from peer.core.rows import one_line
 from peer.core.untrusted import quote_untrusted
-from peer.core.validation import check_utf8, checked_text, checked_topics
-from peer.delivery.own_key import check_moved
+from peer.core.validation import check_utf8
+from peer.core.validation import validate_text
+from peer.core.validation import validate_topics
+from peer.delivery.own_key import require_not_exported
 from peer.storage.paths import make_private_folder
-from peer.storage.task_options import USUAL, Options
+from peer.storage.task_options import DEFAULT_TASK_OPTIONS
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import rights
 from peer.tasks.starting import is_called_by_agent
 from protocol import DAY_MS, canonical, tasks
 from protocol.errors import HomeError, HumanNeededError, SomaError, UsageError
 from protocol.records import replace
-from protocol.tasks import AGENT, PLAIN, SHELL, THINK, Event, State
+from protocol.tasks import AGENT
+from protocol.tasks import BUILTIN_METHODS
+from protocol.tasks import SHELL
+from protocol.tasks import THINK
+from protocol.tasks import Event
+from protocol.tasks import State
 
-FOLDER = "tasks"  # in the identity's directory: one folder for each task that needs one
+TASKS_DIR = "tasks"  # in the identity's directory: one folder for each task that needs one
 MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
 FILES = "files"  # below that: what it was given
 LOG = "log"  # and what its agent or program said, for people
 PACKED = "packed"  # in what a task made: the attachments that go with its result
 SKILLS = os.path.join("brain", "skills")
-_RESTS_MS_MAX = 7 * DAY_MS  # an engine that names a later time is asked again
-NOT_BEGUN: tuple[State, ...] = ("scheduled", "waiting", "open")
-cuts_max = 20  # so often may machines be switched off under one task
-_KEPT = "worktrees"  # the key of what a person is told
-OPEN_STATES: tuple[State, ...] = (*NOT_BEGUN, "running", "review")
+_MAX_COOLDOWN_MS = 7 * DAY_MS  # an engine that names a later time is asked again
+PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
+MAX_INTERRUPTIONS = 20  # so often may machines be switched off under one task
+_RETAINED_FILES_NOTICE_KEY = "worktrees"  # the key of what a person is told
+OPEN_STATES: tuple[State, ...] = (*PENDING_STATES, "running", "review")
 # What a person is told who decides about a task in the wrong state.
-_IS: dict[State, str] = {
+_STATE_DESCRIPTIONS: dict[State, str] = {
     "waiting": "waits", "open": "has not begun", "running": "is being done", "done": "is done",
     "review": "has a result that waits for you", "failed": "failed", "cancelled": "was stopped",
     "scheduled": "comes again and again",
 }  # fmt: skip
-_FITS: dict[Event, str] = {
+_EVENT_REQUIREMENTS: dict[Event, str] = {
     "cancelled": "there is nothing to stop",
     "accepted": "only a result that waits for you can be accepted",
     "returned": "only a result that waits for you can be returned",
@@ -53,17 +61,17 @@ _FITS: dict[Event, str] = {
 }
 
 
-def folder_of(peer: Context, task: str) -> str:
+def get_task_dir(peer: Context, task_id: str) -> str:
     """Where a task keeps its files; UsageError for a peer in memory, which has no place."""
     if peer.folder is None:
         raise UsageError("a peer in memory has no files")
-    return os.path.join(peer.folder, FOLDER, task)
+    return os.path.join(peer.folder, TASKS_DIR, task_id)
 
 
-def add(
-    peer: Context, text: str, *, method: str = "", options: Options | None = None,
+def add_task(
+    peer: Context, text: str, *, method: str = "", options: TaskOptions | None = None,
     key: str | None = None, priority: int = 2, after: Sequence[str] = (), files: Sequence[str] = (),
-    by: Task | None = None,
+    parent: Task | None = None,
 ) -> Task:  # fmt: skip
     """Keep a task; with a `key` that was used before, the one that is there.
 
@@ -71,18 +79,18 @@ def add(
     task whose agent wants it; None: whoever runs this process does (`rights.caller`). Raises
     UsageError for what cannot be meant, HumanNeededError where policy forbids it.
     """
-    options, by = options or USUAL, by or rights.caller(peer)
-    if by is not None or is_called_by_agent():
+    options, parent = options or DEFAULT_TASK_OPTIONS, parent or rights.get_calling_task(peer)
+    if parent is not None or is_called_by_agent():
         options = replace(options, by_agent=True)
-    with peer.home.db.glance():
-        check_moved(peer)
+    with peer.home.db.pin_data_version():
+        require_not_exported(peer)
     if key is not None:
         check_utf8(key, "the key")
-        if (there := peer.home.tasks.of_key(key)) is not None:
+        if (there := peer.home.tasks.get_by_key(key)) is not None:
             return there
-    text, method = _checked(peer, text, method, options, priority)
-    if by is not None and not options.engine and is_for_agents(peer, method):
-        options = replace(options, engine=by.options.engine)  # others may have more rights
+    text, method = _validate_task(peer, text, method, options, priority)
+    if parent is not None and not options.engine and uses_agent(peer, method):
+        options = replace(options, engine=parent.options.engine)  # others may have more rights
     if options.repo:
         from peer.tasks.user_repository import UserRepository
 
@@ -91,109 +99,111 @@ def add(
     if after and options.every:
         raise UsageError("what comes again and again waits for no other task; leave out --after")
     earlier = [peer.home.tasks.get(prefix) for prefix in after]
-    if by is not None:
-        rights.check_predecessors(peer, by, earlier)
-    _check_order(method, earlier)
+    if parent is not None:
+        rights.check_predecessors(peer, parent, earlier)
+    _check_dependencies(method, earlier)
     if files or options.files:
         options = replace(options, files=tuple(files))
-    permit = rights.judge(peer, method, text, by, options)
+    permit = rights.authorize_task(peer, method, text, parent, options)
     # What comes again and again asks each time, when it begins.
     held = permit.verdict == "approve" and not options.every
-    id_ = canonical.b32(peer.entropy.draw(16))
+    id_ = canonical.encode_base32(peer.entropy.random_bytes(16))
     now = peer.clock.wall_ms()
-    at = first_ms(peer, options.every, now) if options.every else 0
-    if by is not None:  # whose agent may wait for it
-        priority = min(priority, max(by.priority - 1, 0))
-    with _given(peer, id_, files) as names, peer.home.transaction():
+    at = next_occurrence_ms(peer, options.every, now) if options.every else 0
+    if parent is not None:  # whose agent may wait for it
+        priority = min(priority, max(parent.priority - 1, 0))
+    with _stage_input_files(peer, id_, files) as names, peer.home.transaction():
         if names != options.files:
             options = replace(options, files=names)
-        if key is not None and (there := peer.home.tasks.of_key(key)) is not None:
+        if key is not None and (there := peer.home.tasks.get_by_key(key)) is not None:
             return there  # another command was quicker
-        rights.check_room(peer, by)
-        _check_order(method, [peer.home.tasks.of(one.n) for one in earlier])
+        rights.check_brain_task_limit(peer, parent)
+        _check_dependencies(method, [peer.home.tasks.get_by_row_id(one.row_id) for one in earlier])
         added = peer.home.tasks.add(
             id_, text, method, options, now, key=key, priority=priority, after=earlier,
-            not_before=at, held=held, cause=by and by.id,
-            depth=by.depth + 1 if by else 0,
+            not_before_ms=at, awaiting_approval=held, cause=parent and parent.id,
+            depth=parent.depth + 1 if parent else 0,
         )  # fmt: skip
         if held:
-            rights.ask(peer, id_, text, method, permit, options.check)
-        return peer.home.tasks.of(added.n) if held else added
+            rights.request_run_approval(peer, id_, text, method, permit, options.check)
+        return peer.home.tasks.get_by_row_id(added.row_id) if held else added
 
 
-def _check_order(method: str, before: Sequence[Task]) -> None:
+def _check_dependencies(method: str, dependencies: Sequence[Task]) -> None:
     """UsageError where a task would wait for ever; a report says what is missing."""
-    for one in before:
+    for one in dependencies:
         if one.state == "scheduled":
             raise UsageError(f"{one.id[:8]} comes again and again; nothing can wait for its end")
         if method != "aggregate" and one.state in ("failed", "cancelled"):
             short = one.id[:8]
             raise UsageError(
-                f"{short} {_IS[one.state]}; `peer task retry {short}` begins it again, and then"
+                f"{short} {_STATE_DESCRIPTIONS[one.state]}; `peer task retry {short}` begins it again, and then"
                 " something can wait for it"
             )
 
 
-def _checked(
-    peer: Context, text: str, method: str, options: Options, priority: int
+def _validate_task(
+    peer: Context, text: str, method: str, options: TaskOptions, priority: int
 ) -> tuple[str, str]:
     """Text and method of a task; UsageError with what would be right."""
     if not 0 <= priority <= 4:
         raise UsageError(f"a priority is 0 (most urgent) to 4, not {priority}")
-    checked_topics(options.labels)
-    method = method or tasks.method_of(text)
-    if method not in tasks.WITHOUT_TEXT or text:
-        text = checked_text(text)
-    if method == "sleep" and tasks.seconds_of(text) is None:
+    validate_topics(options.labels)
+    method = method or tasks.infer_method(text)
+    if method not in tasks.TEXTLESS_METHODS or text:
+        text = validate_text(text)
+    if method == "sleep" and tasks.parse_sleep_seconds(text) is None:
         raise UsageError(f"{text[:40]!r} is no time to sleep; write 5 seconds, or 2 minutes")
-    if options.for_others:
-        from peer.tasks.team import check_others
+    if options.is_remote:
+        from peer.tasks.team import validate_remote_task
 
-        check_others(peer, text, method, options)
-    elif method not in PLAIN and method not in (*methods(peer), THINK):
+        validate_remote_task(peer, text, method, options)
+    elif method not in BUILTIN_METHODS and method not in (*list_methods(peer), THINK):
         raise UsageError(
-            f"no method is called {method[:40]!r}; there are {', '.join(methods(peer))}"
+            f"no method is called {method[:40]!r}; there are {', '.join(list_methods(peer))}"
         )
-    if not is_for_agents(peer, method) and (options.repo or options.engine or options.model):
+    if not uses_agent(peer, method) and (options.repo or options.engine or options.model):
         raise UsageError(f"{method} needs no agent; leave out --repo, --engine and --model")
-    if options.check and method in PLAIN:
+    if options.check and method in BUILTIN_METHODS:
         raise UsageError(f"nothing that {method} does can be checked; leave out --check")
     return text, method
 
 
-def methods(peer: Context) -> list[str]:
+def list_methods(peer: Context) -> list[str]:
     """How tasks can be done here: built in, by programs of the owner's, and by skills."""
-    return [*PLAIN, AGENT, SHELL, *sorted({*peer.settings.methods, *skills(peer)})]
+    return [*BUILTIN_METHODS, AGENT, SHELL, *sorted({*peer.settings.methods, *list_skills(peer)})]
 
 
-def skills(peer: Context) -> list[str]:
+def list_skills(peer: Context) -> list[str]:
     """The names of the skills that agents of this peer can follow."""
     folder = os.path.join(peer.folder or "", SKILLS)
     if peer.folder is None or not os.path.isdir(folder):
         return []
-    built_in = {*PLAIN, AGENT, SHELL, THINK, *peer.settings.methods}
+    built_in = {*BUILTIN_METHODS, AGENT, SHELL, THINK, *peer.settings.methods}
     return sorted(
         name
         for name in os.listdir(folder)
         if name not in built_in
-        and tasks.is_name(name)
+        and tasks.is_method_name(name)
         and os.path.isfile(os.path.join(folder, name, "SKILL.md"))
     )
 
 
-def is_thinking(peer: Context) -> bool:
+def has_active_brain_cycle(peer: Context) -> bool:
     """Whether a cycle of the brain is not over yet."""
-    return any(one.method == THINK for one in peer.home.tasks.some(OPEN_STATES, "think"))
+    return any(one.method == THINK for one in peer.home.tasks.list_by_state(OPEN_STATES, "think"))
 
 
-def is_for_agents(peer: Context, method: str) -> bool:
+def uses_agent(peer: Context, method: str) -> bool:
     """Whether an agent does tasks of a method: `agent` itself, and every skill."""
-    return method not in (*PLAIN, SHELL, *peer.settings.methods)
+    return method not in (*BUILTIN_METHODS, SHELL, *peer.settings.methods)
 
 
-def copied(peer: Context, task: str, into: str, files: Sequence[str]) -> tuple[str, ...]:
+def copy_task_files(
+    peer: Context, task_id: str, subdirectory: str, files: Sequence[str]
+) -> tuple[str, ...]:
     """The names of files, once they lie in a folder below the task's; UsageError."""
-    folder = os.path.join(folder_of(peer, task), into)
+    folder = os.path.join(get_task_dir(peer, task_id), subdirectory)
     make_private_folder(folder)
     names: list[str] = []
     for path in files:
@@ -209,191 +219,216 @@ def copied(peer: Context, task: str, into: str, files: Sequence[str]) -> tuple[s
 
 
 @contextmanager
-def _given(peer: Context, task: str, files: Sequence[str]) -> Iterator[tuple[str, ...]]:
+def _stage_input_files(
+    peer: Context, task_id: str, files: Sequence[str]
+) -> Iterator[tuple[str, ...]]:
     """The names of files, copied for a new task; they go again where that is not kept."""
     try:
-        yield copied(peer, task, FILES, files) if files else ()
+        yield copy_task_files(peer, task_id, FILES, files) if files else ()
     finally:
-        if files and not peer.home.tasks.has(task):
-            shutil.rmtree(folder_of(peer, task), ignore_errors=True)
+        if files and not peer.home.tasks.exists(task_id):
+            shutil.rmtree(get_task_dir(peer, task_id), ignore_errors=True)
 
 
-def first_ms(peer: Context, every: str, after_ms: int) -> int:
+def next_occurrence_ms(peer: Context, cron: str, after_ms: int) -> int:
     """When a schedule comes due next, ms; UsageError where it is none."""
     from peer.core.timetable import Timetable, check_cron
 
     try:
-        check_cron(every)
+        check_cron(cron)
         zone = peer.settings.schedule.zone
-        return Timetable(every, zone, "", 0, peer.address).next(after_ms).at_ms
+        return Timetable(cron, zone, "", 0, peer.address).next_slot(after_ms).at_ms
     except ValueError as error:
-        raise UsageError(f"--every {every!r}: {error}") from error
+        raise UsageError(f"--every {cron!r}: {error}") from error
 
 
-def add_due(peer: Context) -> None:
+def enqueue_due_tasks(peer: Context) -> None:
     """Open what was only waiting for its time, and add what comes again and again."""
     now = peer.clock.wall_ms()
     with peer.home.transaction():
-        peer.home.tasks.ready(now)
-    for one in peer.home.tasks.scheduled():
-        if one.not_before <= now or one.since > now:
-            _add_next(peer, one, now)
+        peer.home.tasks.promote_due(now)
+    for one in peer.home.tasks.list_recurring():
+        if one.not_before_ms <= now or one.since_ms > now:
+            _add_occurrence(peer, one, now)
 
 
-def _add_next(peer: Context, coming: Task, now: int) -> None:
+def _add_occurrence(peer: Context, template: Task, now_ms: int) -> None:
     """Add the next of what comes again and again, unless the last one has not begun yet."""
-    tasks, key = peer.home.tasks, f"{coming.id}:{coming.not_before}"
-    is_due = coming.not_before <= now and tasks.of_key(key) is None and not tasks.is_next(coming)
-    id_, options = canonical.b32(peer.entropy.draw(16)), replace(coming.options, every="")
-    paths = [os.path.join(folder_of(peer, coming.id), FILES, name) for name in options.files]
-    with _given(peer, id_, paths if is_due else ()), peer.home.transaction():
-        if tasks.of(coming.n) != coming:
+    tasks, key = peer.home.tasks, f"{template.id}:{template.not_before_ms}"
+    is_due = (
+        template.not_before_ms <= now_ms
+        and tasks.get_by_key(key) is None
+        and not tasks.has_queued_occurrence(template)
+    )
+    id_, options = (
+        canonical.encode_base32(peer.entropy.random_bytes(16)),
+        replace(template.options, every=""),
+    )
+    paths = [os.path.join(get_task_dir(peer, template.id), FILES, name) for name in options.files]
+    with _stage_input_files(peer, id_, paths if is_due else ()), peer.home.transaction():
+        if tasks.get_by_row_id(template.row_id) != template:
             return  # another worker was quicker, or it was stopped
         if is_due:
             tasks.add(
-                id_, coming.text, coming.method, options, now, key=key, priority=coming.priority,
-                cause=coming.id,
+                id_, template.text, template.method, options, now_ms, key=key, priority=template.priority,
+                cause=template.id,
             )  # fmt: skip
-            for note in tasks.notes(coming):
-                tasks.tell(tasks.get(id_), note.sender, note.text, now)
-        tasks.reschedule(coming.n, first_ms(peer, coming.options.every, now), now)
-
-
-def finish(peer: Context, task: Task, result: str, made: str = "{}") -> bool:
-    """An attempt came to its end with a result. False: it is over, and changes nothing."""
-    event: Event = "handed in" if task.options.review else "done"
-    if task.options.question:
-        from peer.tasks.answering import answer
-
-        return answer(peer, task, result, made)
-    with peer.home.db.part(durable=True):
-        now = peer.clock.wall_ms()
-        moved = peer.home.tasks.move(task, event, now, result=result, made=made, why="")
-        return moved and _report(peer, task, "done", result)
-
-
-def fail(peer: Context, task: Task, why: str, *, for_good: bool = False) -> bool:
-    """An attempt failed; the next one begins after a pause, as long as there are tries."""
-    tries, now = task.tries + 1, peer.clock.wall_ms()
-    over = for_good or tries >= tasks.tries_max or task.options.keeper
-    with peer.home.db.part(durable=True):
-        if over:
-            moved = peer.home.tasks.move(task, "given up", now, tries=tries, why=why)
-            return moved and _report(peer, task, "failed", why)
-        at = now + tasks.pause_ms(tries)
-        return peer.home.tasks.move(
-            task, "failed", now, tries=tries, why=why, not_before=at, result=None
+            for note in tasks.list_notes(template):
+                tasks.add_note(tasks.get(id_), note.sender, note.text, now_ms)
+        tasks.reschedule(
+            template.row_id, next_occurrence_ms(peer, template.options.every, now_ms), now_ms
         )
 
 
-def refuse(peer: Context, task: Task, result: str, made: str, why: str) -> bool:
+def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}") -> bool:
+    """An attempt came to its end with a result. False: it is over, and changes nothing."""
+    event: Event = "handed in" if task.options.review else "done"
+    if task.options.question:
+        from peer.tasks.answering import send_auto_answer
+
+        return send_auto_answer(peer, task, result, metadata)
+    with peer.home.db.atomic(durable=True):
+        now = peer.clock.wall_ms()
+        moved = peer.home.tasks.apply_event(task, event, now, result=result, made=metadata, why="")
+        return moved and _notify_coordinator(peer, task, "done", result)
+
+
+def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool = False) -> bool:
+    """An attempt failed; the next one begins after a pause, as long as there are tries."""
+    tries, now = task.failed_attempts + 1, peer.clock.wall_ms()
+    over = is_permanent or tries >= tasks.MAX_ATTEMPTS or task.options.keeper
+    with peer.home.db.atomic(durable=True):
+        if over:
+            moved = peer.home.tasks.apply_event(task, "given up", now, tries=tries, why=reason)
+            return moved and _notify_coordinator(peer, task, "failed", reason)
+        at = now + tasks.retry_backoff_ms(tries)
+        return peer.home.tasks.apply_event(
+            task, "failed", now, tries=tries, why=reason, not_before=at, result=None
+        )
+
+
+def reject_result(peer: Context, task: Task, result: str, metadata: str, reason: str) -> bool:
     """Its check did not accept a result: the agent is told; after all tries a person decides."""
-    home, tries, now = peer.home, task.tries + 1, peer.clock.wall_ms()
-    more = {"tries": tries, "made": made, "why": one_line(why, 300)}
+    home, tries, now = peer.home, task.failed_attempts + 1, peer.clock.wall_ms()
+    more = {"tries": tries, "made": metadata, "why": one_line(reason, 300)}
     with home.transaction():
-        if tries >= tasks.tries_max:
-            return home.tasks.move(task, "handed in", now, result=result, **more)
-        if moved := home.tasks.move(task, "refused", now, result=None, **more):
-            home.tasks.tell(task, "", f"Your result was not accepted:\n{quote_untrusted(why)}", now)
+        if tries >= tasks.MAX_ATTEMPTS:
+            return home.tasks.apply_event(task, "handed in", now, result=result, **more)
+        if moved := home.tasks.apply_event(task, "refused", now, result=None, **more):
+            home.tasks.add_note(
+                task, "", f"Your result was not accepted:\n{quote_untrusted(reason)}", now
+            )
         return moved
 
 
-def let_go(peer: Context, task: Task, why: str, until_ms: int = 0, cuts: int = 0) -> bool:
+def release_task(
+    peer: Context, task: Task, reason: str, until_ms: int = 0, interruptions: int = 0
+) -> bool:
     """An attempt ended through no fault of its own: it was halted, or its engine rests.
 
     `cuts`: 1 where it ended with its worker; whatever does that each time lets others go first.
     What it handed in is judged by the next one, where somebody judges it, and else counts no more.
     """
     now = peer.clock.wall_ms()  # once: somebody may set the clock between two looks
-    if cuts and task.cuts:
-        until_ms = now + tasks.pause_ms(task.cuts)
-    until_ms = min(until_ms, now + _RESTS_MS_MAX)
-    if task.options.keeper and until_ms > now and not cuts:  # somebody else may begin at once
-        with peer.home.db.part(durable=True):
-            moved = peer.home.tasks.move(task, "cancelled", now, why=why)
-            return moved and _report(peer, task, "declined", why)
-    more: dict[str, object] = {"why": why, "not_before": until_ms, "cuts": task.cuts + cuts}
-    if not task.options.is_judged:
+    if interruptions and task.interruptions:
+        until_ms = now + tasks.retry_backoff_ms(task.interruptions)
+    until_ms = min(until_ms, now + _MAX_COOLDOWN_MS)
+    if (
+        task.options.keeper and until_ms > now and not interruptions
+    ):  # somebody else may begin at once
+        with peer.home.db.atomic(durable=True):
+            moved = peer.home.tasks.apply_event(task, "cancelled", now, why=reason)
+            return moved and _notify_coordinator(peer, task, "declined", reason)
+    more: dict[str, object] = {
+        "why": reason,
+        "not_before": until_ms,
+        "cuts": task.interruptions + interruptions,
+    }
+    if not task.options.needs_postprocessing:
         more["result"] = None
     elif task.result is not None:
         more["worker"] = None  # it is judged here, whoever did it
-    with peer.home.db.part(durable=True):
-        return peer.home.tasks.move(task, "let go", now, **more)
+    with peer.home.db.atomic(durable=True):
+        return peer.home.tasks.apply_event(task, "let go", now, **more)
 
 
-def cut_off(peer: Context, task: Task, why: str) -> bool:
+def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
     """An attempt ended with its worker; the next one begins, but not for ever."""
-    if task.cuts + 1 >= cuts_max:
-        return fail(peer, task, f"it was interrupted {cuts_max} times", for_good=True)
-    return let_go(peer, task, why, cuts=1)
+    if task.interruptions + 1 >= MAX_INTERRUPTIONS:
+        return fail_attempt(
+            peer, task, f"it was interrupted {MAX_INTERRUPTIONS} times", is_permanent=True
+        )
+    return release_task(peer, task, reason, interruptions=1)
 
 
-def _report(peer: Context, task: Task, step: str, text: str) -> bool:
+def _notify_coordinator(peer: Context, task: Task, step: str, text: str) -> bool:
     """Tell who gave me a task how it ended; inside the transaction that ends it."""
     if task.options.keeper:
-        from peer.tasks.guests import report  # few tasks are somebody else's
+        from peer.tasks.guests import report_to_coordinator  # few tasks are somebody else's
 
-        report(peer, task, step, text)
+        report_to_coordinator(peer, task, step, text)
     return True
 
 
-def stop(peer: Context, prefix: str, why: str = "") -> Task:
+def cancel_task(peer: Context, prefix: str, reason: str = "") -> Task:
     """Cancel a task, also one that runs: its worker ends the agent. UsageError where it is done."""
-    return _decide(peer, prefix, "cancelled", why=why or "stopped")
+    return _apply_user_event(peer, prefix, "cancelled", why=reason or "stopped")
 
 
-def accept(peer: Context, prefix: str) -> Task:
+def accept_result(peer: Context, prefix: str) -> Task:
     """Take a result that waits for a person."""
-    return _decide(peer, prefix, "accepted", why="")
+    return _apply_user_event(peer, prefix, "accepted", why="")
 
 
-def give_back(peer: Context, prefix: str, why: str) -> Task:
+def return_result(peer: Context, prefix: str, reason: str) -> Task:
     """A result is not good enough: the same agent goes on, and is told why."""
-    note = f"Your result was returned: {checked_text(why)}"
-    return _decide(peer, prefix, "returned", note, result=None, made="{}", why=why)
+    note = f"Your result was returned: {validate_text(reason)}"
+    return _apply_user_event(peer, prefix, "returned", note, result=None, made="{}", why=reason)
 
 
-def retry(peer: Context, prefix: str) -> Task:
+def retry_task(peer: Context, prefix: str) -> Task:
     """Begin a task again that failed or was stopped, and what failed only because of it."""
     task = peer.home.tasks.get(prefix)
-    rights.check_steers(peer, task)
+    rights.check_can_modify(peer, task)
     now, every = peer.clock.wall_ms(), task.options.every
     if task.options.keeper:
         raise UsageError(
             f"{task.id[:8]} is a task of {task.options.keeper}, who can begin it again"
         )
     with peer.home.transaction():
-        task = peer.home.tasks.of(task.n)
-        _check_order(task.method, peer.home.tasks.before(task))
+        task = peer.home.tasks.get_by_row_id(task.row_id)
+        _check_dependencies(task.method, peer.home.tasks.list_dependencies(task))
         if not peer.home.tasks.retry(task, now):
-            raise unfit(task, "retried")
+            raise wrong_state_error(task, "retried")
         if every:
-            peer.home.tasks.reschedule(task.n, first_ms(peer, every, now), now)
-    return peer.home.tasks.of(task.n)
+            peer.home.tasks.reschedule(task.row_id, next_occurrence_ms(peer, every, now), now)
+    return peer.home.tasks.get_by_row_id(task.row_id)
 
 
-def _decide(peer: Context, prefix: str, event: Event, note: str = "", **more: object) -> Task:
+def _apply_user_event(
+    peer: Context, prefix: str, event: Event, note: str = "", **changes: object
+) -> Task:
     """What a person decides about a task; UsageError where it does not apply to it any more.
 
     `note` is said to its agent.
     """
     task, now = peer.home.tasks.get(prefix), peer.clock.wall_ms()
-    rights.check_steers(peer, task)
+    rights.check_can_modify(peer, task)
     sender = _identify_sender(peer, task) if note else ""
     with peer.home.transaction():
-        task = peer.home.tasks.of(task.n)
-        if not peer.home.tasks.move(task, event, now, **more):
-            raise unfit(task, event)
+        task = peer.home.tasks.get_by_row_id(task.row_id)
+        if not peer.home.tasks.apply_event(task, event, now, **changes):
+            raise wrong_state_error(task, event)
         if note:
-            peer.home.tasks.tell(task, sender, note, now)
+            peer.home.tasks.add_note(task, sender, note, now)
         if event == "cancelled":
-            _report(peer, task, "declined", f"{peer.name} stopped it")
-            if task.worker:
-                from peer.tasks.team import tell_worker
+            _notify_coordinator(peer, task, "declined", f"{peer.name} stopped it")
+            if task.assignee:
+                from peer.tasks.team import notify_assignee
 
-                tell_worker(peer, task, "cancelled", "")
-    send(peer, task)
-    return peer.home.tasks.of(task.n)
+                notify_assignee(peer, task, "cancelled", "")
+    flush_task_updates(peer, task)
+    return peer.home.tasks.get_by_row_id(task.row_id)
 
 
 def _identify_sender(peer: Context, task: Task) -> str:
@@ -402,7 +437,7 @@ def _identify_sender(peer: Context, task: Task) -> str:
     Raises:
         HumanNeededError: A connected agent wants to instruct a task that runs unconfined.
     """
-    if parent := rights.caller(peer):
+    if parent := rights.get_calling_task(peer):
         return parent.id[:8]
     if not is_called_by_agent():
         return ""
@@ -415,18 +450,20 @@ def _identify_sender(peer: Context, task: Task) -> str:
     return peer.address
 
 
-def send(peer: Context, task: Task) -> None:
+def flush_task_updates(peer: Context, task: Task) -> None:
     """Let the other peer that a task is with, or comes from, hear now what was decided here."""
-    others = {task.worker, task.options.keeper} - {None, "", peer.address}
+    others = {task.assignee, task.options.keeper} - {None, "", peer.address}
     if others:
-        from peer.tasks.team import send_to  # most tasks are done here
+        from peer.tasks.team import flush_outbox  # most tasks are done here
 
-        send_to(peer, [one for one in others if one])
+        flush_outbox(peer, [one for one in others if one])
 
 
-def unfit(task: Task, event: Event) -> UsageError:
+def wrong_state_error(task: Task, event: Event) -> UsageError:
     """Why something cannot happen to a task that is in the wrong state."""
-    return UsageError(f"{task.id[:8]} {_IS[task.state]}; {_FITS[event]}")
+    return UsageError(
+        f"{task.id[:8]} {_STATE_DESCRIPTIONS[task.state]}; {_EVENT_REQUIREMENTS[event]}"
+    )
 
 
 def add_note(peer: Context, prefix: str, text: str) -> Task:
@@ -435,33 +472,35 @@ def add_note(peer: Context, prefix: str, text: str) -> Task:
     Where an agent says it, the note names its task.
     """
     task = peer.home.tasks.get(prefix)
-    rights.check_steers(peer, task, tells=True)
-    if task.is_over:
+    rights.check_can_modify(peer, task, is_note=True)
+    if task.is_finished:
         short = task.id[:8]
         mend = f"`peer task retry {short}` begins it again"
         if task.state == "done":
             mend = f"`peer do --after {short} TEXT` goes on from its result"
-        raise UsageError(f"{short} {_IS[task.state]}, and nobody hears you; {mend}")
+        raise UsageError(f"{short} {_STATE_DESCRIPTIONS[task.state]}, and nobody hears you; {mend}")
     sender = _identify_sender(peer, task)
     with peer.home.transaction():
-        peer.home.tasks.tell(task, sender, checked_text(text), peer.clock.wall_ms())
-        if task.worker == peer.address and task.state == "running":
-            _report(peer, task, "note", text)  # who took it says something to who wants it
-        elif task.worker:
-            from peer.tasks.team import tell_worker  # most tasks are done here
+        peer.home.tasks.add_note(task, sender, validate_text(text), peer.clock.wall_ms())
+        if task.assignee == peer.address and task.state == "running":
+            _notify_coordinator(
+                peer, task, "note", text
+            )  # who took it says something to who wants it
+        elif task.assignee:
+            from peer.tasks.team import notify_assignee  # most tasks are done here
 
-            tell_worker(peer, task, "note", text)
-            peer.home.tasks.told(peer.home.tasks.notes(task, untold=True))
-    send(peer, task)
+            notify_assignee(peer, task, "note", text)
+            peer.home.tasks.mark_notes_delivered(peer.home.tasks.list_notes(task, undelivered=True))
+    flush_task_updates(peer, task)
     return task
 
 
-def drain(peer: Context, label: str, path: str) -> list[Task]:
+def drain_pending_tasks(peer: Context, label: str, path: str) -> list[Task]:
     """Cancel what has not begun, of a label where one is named, once a file holds all of it."""
-    found = peer.home.tasks.some(NOT_BEGUN, label)
+    found = peer.home.tasks.list_by_state(PENDING_STATES, label)
     for one in found:
-        rights.check_steers(peer, one)
-    data = b"".join(canonical.encode(_saved(one)) + b"\n" for one in found)
+        rights.check_can_modify(peer, one)
+    data = b"".join(canonical.encode(_export_task(one)) + b"\n" for one in found)
     try:
         with open(path, "xb") as file:
             file.write(data)
@@ -471,41 +510,46 @@ def drain(peer: Context, label: str, path: str) -> list[Task]:
         raise HomeError(f"{path} cannot be written ({error.strerror}); nothing changed") from error
     with peer.home.transaction():
         now = peer.clock.wall_ms()
-        return [one for one in found if peer.home.tasks.move(one, "cancelled", now, why="drained")]
+        return [
+            one
+            for one in found
+            if peer.home.tasks.apply_event(one, "cancelled", now, why="drained")
+        ]
 
 
-def forget(peer: Context) -> None:
+def delete_old_tasks(peer: Context) -> None:
     """Let go of what was over `work.keep_days` ago, as days of this home, with all files of it.
 
     A task whose work never reached the user's repository is kept, and the user is told.
     """
-    day = peer.home.state.days_lived
+    day = peer.home.state.age_days
     with peer.home.transaction():
-        peer.home.tasks.note_over(day)
+        peer.home.tasks.record_finish_day(day)
     left = {
-        one: _removed(peer, one) for one in peer.home.tasks.old(day - peer.settings.work.keep_days)
+        one: _delete_task_files(peer, one)
+        for one in peer.home.tasks.list_prunable(day - peer.settings.work.keep_days)
     }
     kept = [why for why in left.values() if why]
     with peer.home.transaction():
         now = peer.clock.wall_ms()
-        peer.home.tasks.forget(one for one, why in left.items() if not why)
+        peer.home.tasks.delete(one for one, why in left.items() if not why)
         if kept:
             said = f"{len(kept)} old tasks keep their files: {kept[0]}" if kept[1:] else kept[0]
             mend = "keep what you need of it, and delete that folder"
-            peer.home.concerns.renew(_KEPT, "warn", said, mend, now)
+            peer.home.notices.open_or_update(_RETAINED_FILES_NOTICE_KEY, "warn", said, mend, now)
         else:
-            peer.home.concerns.resolve(_KEPT, now)
+            peer.home.notices.resolve(_RETAINED_FILES_NOTICE_KEY, now)
     if peer.folder is not None and os.path.isdir(os.path.join(peer.folder, MIRRORS)):
         from peer.tasks.mirror import prune_mirrors  # Most peers never need git.
 
-        prune_mirrors(peer.folder, lambda task_id: os.path.isdir(folder_of(peer, task_id)))
+        prune_mirrors(peer.folder, lambda task_id: os.path.isdir(get_task_dir(peer, task_id)))
 
 
-def _removed(peer: Context, task: Task) -> str:
+def _delete_task_files(peer: Context, task: Task) -> str:
     """Delete the files of a task; why they stay, where they do."""
     if peer.folder is None:
         return ""
-    folder = folder_of(peer, task.id)
+    folder = get_task_dir(peer, task.id)
     try:
         if task.options.repo:
             from peer.tasks.workspace import release_workspace
@@ -519,7 +563,7 @@ def _removed(peer: Context, task: Task) -> str:
     return ""
 
 
-def _saved(task: Task) -> dict[str, object]:
-    options = canonical.decode(task.said.encode())
+def _export_task(task: Task) -> dict[str, object]:
+    options = canonical.decode(task.options_json.encode())
     return {"id": task.id, "text": task.text, "method": task.method, "options": options,
             "priority": task.priority, "added_at": task.added_at}  # fmt: skip

@@ -24,8 +24,8 @@ from peer.tasks.user_repository import UserRepository
 from protocol.errors import SomaError
 from protocol.records import record
 
-_NAMED_PATHS_MAX = 5
-_PATH_CHARS_MAX = 80
+_MAX_NAMED_PATHS = 5
+_MAX_PATH_CHARS = 80
 _ATTRIBUTES_FILE = ".gitattributes"
 _REGULAR_FILE_MODES = ("100644", "100755")
 _BYTE_ORDER_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_BE, codecs.BOM_UTF16_LE)
@@ -118,7 +118,7 @@ def check_read_only_paths(
 
 def format_paths(paths: Collection[str]) -> str:
     """Return a short list of untrusted paths for a message."""
-    names = [mask_syntax(path[:_PATH_CHARS_MAX]) for path in sorted(paths)[:_NAMED_PATHS_MAX]]
+    names = [mask_syntax(path[:_MAX_PATH_CHARS]) for path in sorted(paths)[:_MAX_NAMED_PATHS]]
     if len(paths) > len(names):
         names.append(f"and {len(paths) - len(names)} more")
     return ", ".join(names)

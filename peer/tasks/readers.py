@@ -6,7 +6,7 @@ from peer.core.context import Context
 from peer.knowledge.visibility import list_reply_readers
 from peer.storage.tasks import Task
 from peer.tasks import rights
-from protocol.messages import stored_item
+from protocol.messages import load_stored_item
 
 
 def list_readers(peer: Context, task: Task) -> set[str]:
@@ -19,12 +19,14 @@ def list_readers(peer: Context, task: Task) -> set[str]:
         NotFoundError: The task answers a question that is no longer stored.
     """
     readers: set[str] = set()
-    for ancestor in peer.home.tasks.causes(task):
-        readers |= rights.others(peer, ancestor)
+    for ancestor in peer.home.tasks.list_ancestry(task):
+        readers |= rights.list_involved_peers(peer, ancestor)
         if ancestor.options.question:
             question = peer.home.messages.get(ancestor.options.question)
             if question.has_content:
-                readers |= list_reply_readers(stored_item(question.data, bool(question.understood)))
+                readers |= list_reply_readers(
+                    load_stored_item(question.data, bool(question.understood))
+                )
             else:
                 readers.add(question.author)
     return readers

@@ -7,10 +7,11 @@ from collections.abc import Sequence
 
 from peer.core.context import Context
 from peer.sandbox.files import copy_untrusted_file
-from peer.storage.paths import make_private_folder, writing_private
+from peer.storage.paths import make_private_folder
+from peer.storage.paths import open_atomic_private
 from peer.storage.tasks import Task
-from peer.tasks.fetching import RESULT
-from peer.tasks.queue import folder_of
+from peer.tasks.fetching import RESULT_DIR
+from peer.tasks.queue import get_task_dir
 from peer.tasks.task_branch import WORKSPACE
 from protocol import limits
 from protocol.errors import UsageError
@@ -22,7 +23,7 @@ _MAX_LOCAL_FILE_BYTES = 1 << 30
 def locate_working_directory(peer: Context, task: Task) -> str:
     """Return the directory in which a task's agent or command runs."""
     name = WORKSPACE if task.options.repo else _PLAIN_WORKSPACE
-    return os.path.join(folder_of(peer, task.id), name)
+    return os.path.join(get_task_dir(peer, task.id), name)
 
 
 def collect_result_files(peer: Context, task: Task, paths: Sequence[str]) -> list[str]:
@@ -47,9 +48,9 @@ def collect_result_files(peer: Context, task: Task, paths: Sequence[str]) -> lis
         raise UsageError("a path does not end in a file name; name each file")
     max_bytes = limits.blob_bytes_max if task.options.keeper else _MAX_LOCAL_FILE_BYTES
     source = locate_working_directory(peer, task)
-    destination = os.path.join(folder_of(peer, task.id), RESULT)
+    destination = os.path.join(get_task_dir(peer, task.id), RESULT_DIR)
     make_private_folder(destination)
     for path, name in zip(paths, names, strict=True):
-        with writing_private(os.path.join(destination, name)) as file:
+        with open_atomic_private(os.path.join(destination, name)) as file:
             copy_untrusted_file(source, path, file, max_bytes)
     return names

@@ -21,27 +21,33 @@ from collections.abc import Sequence
 from peer.core.context import Context
 from peer.core.rows import one_line
 from peer.governance import approvals
-from peer.governance.in_force import authorization
-from peer.governance.policy import Permit, judge_run
-from peer.storage.task_options import USUAL, Options
+from peer.governance.in_force import get_authorization
+from peer.governance.policy import PolicyDecision
+from peer.governance.policy import evaluate_run_policy
+from peer.storage.task_options import DEFAULT_TASK_OPTIONS
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks.starting import TASK
+from peer.tasks.starting import TASK_VARIABLE
 from protocol import limits
 from protocol.errors import HumanNeededError, SomaError, UsageError
-from protocol.governance.documents import SQUAD
-from protocol.governance.in_force import RUN
-from protocol.messages import Task as Wanted
-from protocol.tasks import AGENT, SHELL, THINK, Reach, depth_max
+from protocol.governance.documents import SQUAD_ROLE_PREFIX
+from protocol.governance.in_force import RUN_EFFECT
+from protocol.messages import TaskOffer as Wanted
+from protocol.tasks import AGENT
+from protocol.tasks import SHELL
+from protocol.tasks import THINK
+from protocol.tasks import AccessLevel
+from protocol.tasks import MAX_SUBTASK_DEPTH
 
-brain_open_max = 5  # with all that their agents add
+MAX_OPEN_BRAIN_TASKS = 5  # with all that their agents add
 
 
-def caller(peer: Context) -> Task | None:
+def get_calling_task(peer: Context) -> Task | None:
     """The task whose agent or program runs this process; None: a person does, or a worker.
 
     HumanNeededError where that is a task of somebody else.
     """
-    keeper, _, rest = os.environ.get(TASK, "").partition("/")
+    keeper, _, rest = os.environ.get(TASK_VARIABLE, "").partition("/")
     if not rest:
         return None
     if keeper != peer.address:
@@ -49,41 +55,49 @@ def caller(peer: Context) -> Task | None:
     return peer.home.tasks.get(rest.partition(":")[0])
 
 
-def judge(
-    peer: Context, method: str, text: str, by: Task | None, options: Options = USUAL
-) -> Permit:
+def authorize_task(
+    peer: Context,
+    method: str,
+    text: str,
+    parent: Task | None,
+    options: TaskOptions = DEFAULT_TASK_OPTIONS,
+) -> PolicyDecision:
     """Whether a task may be added by its owner, or by the agent of another one.
 
     HumanNeededError where it may not; the verdict `approve`: once a steward says yes.
     """
     if options.no_sandbox and options.by_agent:
         raise HumanNeededError("an agent's tasks always run in the sandbox; remove --no-sandbox")
-    if options.no_sandbox and options.for_others:
+    if options.no_sandbox and options.is_remote:
         raise UsageError("--no-sandbox applies only to local tasks; remove it, or --on and --squad")
-    if by is not None:
-        if reach(peer, by) != "own":
+    if parent is not None:
+        if get_access_level(peer, parent) != "own":
             raise HumanNeededError("a task that somebody else caused adds no others")
-        if by.depth >= depth_max:
-            raise HumanNeededError(f"tasks add tasks {depth_max} deep at most; finish this one")
+        if parent.depth >= MAX_SUBTASK_DEPTH:
+            raise HumanNeededError(
+                f"tasks add tasks {MAX_SUBTASK_DEPTH} deep at most; finish this one"
+            )
         if method == THINK:
             raise HumanNeededError("no task makes the brain think")
-        if method == "report" and any(others(peer, task) for task in peer.home.tasks.causes(by)):
+        if method == "report" and any(
+            list_involved_peers(peer, task) for task in peer.home.tasks.list_ancestry(parent)
+        ):
             raise HumanNeededError("a report is private; another peer's task cannot request one")
         if options.every:
             raise HumanNeededError("only people let tasks come again and again (--every)")
-        if options.check not in ("", by.options.check):
+        if options.check not in ("", parent.options.check):
             raise HumanNeededError("an agent adds no checks but that of its own task")
-    permit = _judge(
-        peer, method, options, is_agents=by is not None, is_elsewhere=options.for_others
+    permit = _evaluate_run_policy(
+        peer, method, options, is_from_agent=parent is not None, is_remote=options.is_remote
     )
-    _check(peer, permit)
-    if method == SHELL and options.files and (options.for_others or permit.verdict == "approve"):
+    _reject_if_forbidden(peer, permit)
+    if method == SHELL and options.files and (options.is_remote or permit.verdict == "approve"):
         raise UsageError(
             "a shell that needs a steward's yes takes no files, as no steward sees them; write all"
             " of it into the command"
         )
     if options.keeper:
-        _check_guest(peer, method, options, permit)
+        _check_remote_task(peer, method, options, permit)
     return permit
 
 
@@ -95,170 +109,196 @@ def check_predecessors(peer: Context, parent: Task, predecessors: Sequence[Task]
     Raises:
         HumanNeededError: A predecessor belongs to an unrelated task.
     """
-    root = peer.home.tasks.causes(parent)[-1]
-    if any(peer.home.tasks.causes(task)[-1].id != root.id for task in predecessors):
+    root = peer.home.tasks.list_ancestry(parent)[-1]
+    if any(peer.home.tasks.list_ancestry(task)[-1].id != root.id for task in predecessors):
         raise HumanNeededError(
             "a subtask can wait only for related tasks; name tasks that you added"
         )
 
 
-def is_brains(peer: Context, task: Task) -> bool:
+def is_brain_task(peer: Context, task: Task) -> bool:
     """Whether a task is a cycle of the brain, or came of one."""
-    return any(one.method == THINK for one in peer.home.tasks.causes(task))
+    return any(one.method == THINK for one in peer.home.tasks.list_ancestry(task))
 
 
-def brains_open(peer: Context) -> int:
+def count_open_brain_tasks(peer: Context) -> int:
     """How many tasks that came of the brain are not over."""
-    found = peer.home.tasks.some(("waiting", "open", "running", "review"))
-    return sum(one.method != THINK and is_brains(peer, one) for one in found)
+    found = peer.home.tasks.list_by_state(("waiting", "open", "running", "review"))
+    return sum(one.method != THINK and is_brain_task(peer, one) for one in found)
 
 
-def check_room(peer: Context, by: Task | None) -> None:
+def check_brain_task_limit(peer: Context, parent: Task | None) -> None:
     """HumanNeededError where the brain has all the tasks that it may; inside a transaction."""
-    if by is not None and is_brains(peer, by) and brains_open(peer) >= brain_open_max:
-        raise HumanNeededError(f"{brain_open_max} tasks of the brain are open")
+    if (
+        parent is not None
+        and is_brain_task(peer, parent)
+        and count_open_brain_tasks(peer) >= MAX_OPEN_BRAIN_TASKS
+    ):
+        raise HumanNeededError(f"{MAX_OPEN_BRAIN_TASKS} tasks of the brain are open")
 
 
-def _check(peer: Context, permit: Permit) -> None:
+def _reject_if_forbidden(peer: Context, decision: PolicyDecision) -> None:
     """HumanNeededError where stewards forbid it; that is counted, whoever tried."""
-    if permit.verdict == "forbidden":
-        with peer.home.db.part():
-            peer.home.approvals.count("forbidden", RUN, permit.kind)
-        raise HumanNeededError(f"{permit.rule}; only a steward can change that")
+    if decision.verdict == "forbidden":
+        with peer.home.db.atomic():
+            peer.home.approvals.count_action("forbidden", RUN_EFFECT, decision.kind)
+        raise HumanNeededError(f"{decision.rule}; only a steward can change that")
 
 
-def _judge(
-    peer: Context, method: str, options: Options, *, is_agents: bool, is_elsewhere: bool = False
-) -> Permit:  # fmt: skip
-    from peer.tasks.queue import is_for_agents  # which asks here
+def _evaluate_run_policy(
+    peer: Context, method: str, options: TaskOptions, *, is_from_agent: bool, is_remote: bool = False
+) -> PolicyDecision:  # fmt: skip
+    from peer.tasks.queue import uses_agent  # which asks here
 
-    methods = [method, *[AGENT] * is_for_agents(peer, method), *[SHELL] * bool(options.check)]
-    permit, is_on = judge_run(peer, methods), peer.settings.work.shell == "yes"
+    methods = [method, *[AGENT] * uses_agent(peer, method), *[SHELL] * bool(options.check)]
+    permit, is_on = evaluate_run_policy(peer, methods), peer.settings.work.shell == "yes"
     if permit.verdict in ("approve", "forbidden"):
         return permit
     if options.risky:
-        return Permit("approve", RUN, method, "the brain calls it risky")
+        return PolicyDecision("approve", RUN_EFFECT, method, "the brain calls it risky")
     asked = options.keeper and (method != SHELL or is_on)  # an owner without a shell has none
-    if asked and (why := _strange(peer, method, options.keeper)):
-        return Permit("approve", RUN, methods[-1], why)
-    if method != SHELL or is_elsewhere:
+    if asked and (why := _get_approval_reason(peer, method, options.keeper)):
+        return PolicyDecision("approve", RUN_EFFECT, methods[-1], why)
+    if method != SHELL or is_remote:
         return permit
-    if is_agents and not (is_on and _is_freed(peer)):
-        return Permit("approve", RUN, SHELL, "an agent wants a shell")
+    if is_from_agent and not (is_on and _has_shell_rule(peer)):
+        return PolicyDecision("approve", RUN_EFFECT, SHELL, "an agent wants a shell")
     if not is_on:
         raise UsageError("no shell is run here before `peer config set work.shell yes`")
     return permit
 
 
-def _check_guest(peer: Context, method: str, options: Options, permit: Permit) -> None:
+def _check_remote_task(
+    peer: Context, method: str, options: TaskOptions, decision: PolicyDecision
+) -> None:
     """UsageError for a task of another peer that no steward is even asked about."""
-    from peer.tasks.queue import is_for_agents
+    from peer.tasks.queue import uses_agent
 
-    if options.repo and not is_for_agents(peer, method):  # it would run what lies in there
+    if options.repo and not uses_agent(peer, method):  # it would run what lies in there
         raise UsageError(f"{method} takes no repository")
-    if permit.verdict == "approve" and len(peer.home.approvals.open()) >= limits.held_tasks_max:
+    if (
+        decision.verdict == "approve"
+        and len(peer.home.approvals.list_open()) >= limits.held_tasks_max
+    ):
         raise UsageError("too much waits for a steward's yes")  # the rest is for my own
 
 
-def may_go_on(peer: Context, earlier: Task, wanted: Wanted) -> bool:
+def can_resume_remote_task(peer: Context, earlier: Task, offer: Wanted) -> bool:
     """Whether another peer's next attempt is more of the same task here; a yes is for one."""
-    was_asked = earlier.held or peer.home.approvals.allows(earlier.id)
-    return not was_asked and (earlier.method, earlier.text) == (wanted.method, wanted.text)
+    was_asked = earlier.awaiting_approval or peer.home.approvals.is_task_approved(earlier.id)
+    return not was_asked and (earlier.method, earlier.text) == (offer.method, offer.text)
 
 
-def _strange(peer: Context, method: str, keeper: str) -> str:
+def _get_approval_reason(peer: Context, method: str, coordinator: str) -> str:
     """Why a task of another peer needs a steward's yes; empty: it needs none."""
-    from peer.tasks.queue import is_for_agents
+    from peer.tasks.queue import uses_agent
 
     if method == SHELL:
-        return f"{keeper} wants a shell here"
-    if not authorization(peer).admits(keeper):
-        return f"{keeper} is of another cluster"
-    if (is_for_agents(peer, method) or method == "sleep") and not squads_with(peer, keeper):
-        return f"{keeper} is in no squad with {peer.name}"
+        return f"{coordinator} wants a shell here"
+    if not get_authorization(peer).admits(coordinator):
+        return f"{coordinator} is of another cluster"
+    if (uses_agent(peer, method) or method == "sleep") and not list_shared_squads(
+        peer, coordinator
+    ):
+        return f"{coordinator} is in no squad with {peer.name}"
     return ""
 
 
-def squads_with(peer: Context, other: str) -> set[str]:
+def list_shared_squads(peer: Context, address: str) -> set[str]:
     """The squads in which I am with a peer (full address)."""
-    holds = authorization(peer)
-    both = [holds.member, holds.find(peer.bare(other)) if holds.admits(other) else None]
+    holds = get_authorization(peer)
+    both = [
+        holds.member,
+        holds.find_member(peer.short_name(address)) if holds.admits(address) else None,
+    ]
     mine, theirs = ({*one.roles} if one else set[str]() for one in both)
-    return {role.removeprefix(SQUAD) for role in mine & theirs if role.startswith(SQUAD)}
+    return {
+        role.removeprefix(SQUAD_ROLE_PREFIX)
+        for role in mine & theirs
+        if role.startswith(SQUAD_ROLE_PREFIX)
+    }
 
 
-def reach(peer: Context, task: Task) -> Reach:
+def get_access_level(peer: Context, task: Task) -> AccessLevel:
     """How far the agent of a task may reach, by who caused it and who had it before."""
     if task.options.question:
         return "answer"
     full = set() if task.options.by_agent else {*peer.settings.work.full.split()}
-    return "own" if all(squads_with(peer, one) & full for one in others(peer, task)) else "folder"
+    return (
+        "own"
+        if all(list_shared_squads(peer, one) & full for one in list_involved_peers(peer, task))
+        else "folder"
+    )
 
 
-def others(peer: Context, task: Task) -> set[str]:
+def list_involved_peers(peer: Context, task: Task) -> set[str]:
     """The other peers whose words or commits may be in a task: who gave it, or was given it."""
-    had = [one.engine for one in peer.home.tasks.sessions(task)]
+    had = [one.engine for one in peer.home.tasks.list_sessions(task)]
     return {one for one in (task.options.keeper, *had) if "@" in one and one != peer.address}
 
 
-def _is_freed(peer: Context) -> bool:
+def _has_shell_rule(peer: Context) -> bool:
     """Whether a charter says of shells that they are free, and not only of whatever there is."""
-    rules = [rule for one in authorization(peer).policy.charters for rule in one.policy]
-    return any((rule.effect, rule.kind) == (RUN, SHELL) for rule in rules)
+    rules = [rule for one in get_authorization(peer).policy.charters for rule in one.policy]
+    return any((rule.effect, rule.kind) == (RUN_EFFECT, SHELL) for rule in rules)
 
 
-def ask(
-    peer: Context, task: str, text: str, method: str, permit: Permit, check: str = "",
+def request_run_approval(
+    peer: Context, task_id: str, text: str, method: str, decision: PolicyDecision, check: str = "",
     attempt: int = 0,
 ) -> None:  # fmt: skip
     """Ask the stewards whether a task may begin; inside a transaction.
 
     HumanNeededError where too much waits for them already, UsageError where it is too long.
     """
-    body = Wanted(task=task, method=method, text=text, check=check)
+    body = Wanted(task=task_id, method=method, text=text, check=check)
     try:
         item = approvals.compose_automatic(peer, body)
     except ValueError as error:
         raise UsageError(f"no steward can be asked for this: {error}") from error
-    if reason := approvals.refusal(peer, [item]):
+    if reason := approvals.find_refusal_reason(peer, [item]):
         raise HumanNeededError(reason)
-    approvals.keep_request(peer, item, peer.address, permit, cause=f"{task}:{attempt}")
-    approvals.send_requests(peer)
+    approvals.hold_for_approval(peer, item, peer.address, decision, cause=f"{task_id}:{attempt}")
+    approvals.send_approval_requests(peer)
 
 
-def may_begin(peer: Context, task: Task) -> bool:
+def authorize_start(peer: Context, task: Task) -> bool:
     """Whether a task that a worker has claimed may be done by what holds now.
 
     If not, it waits for a steward's yes, or has failed.
     """
     home, now, options = peer.home, peer.clock.wall_ms(), task.options
     try:
-        permit = _judge(peer, task.method, options, is_agents=task.depth > 0)
-        _check(peer, permit)
+        permit = _evaluate_run_policy(peer, task.method, options, is_from_agent=task.depth > 0)
+        _reject_if_forbidden(peer, permit)
         if permit.verdict == "notice" and task.attempt == 1:
             with home.transaction(durable=False):
-                home.approvals.count("notice", RUN, permit.kind)
-        if permit.verdict != "approve" or home.approvals.allows(task.id):
+                home.approvals.count_action("notice", RUN_EFFECT, permit.kind)
+        if permit.verdict != "approve" or home.approvals.is_task_approved(task.id):
             return True
         with home.transaction():
-            if home.tasks.move(task, "let go", now, held=1, why=""):
-                ask(peer, task.id, task.text, task.method, permit, options.check, task.attempt)
+            if home.tasks.apply_event(task, "let go", now, held=1, why=""):
+                request_run_approval(
+                    peer, task.id, task.text, task.method, permit, options.check, task.attempt
+                )
     except SomaError as error:
         with home.transaction():
-            home.tasks.move(task, "given up", now, why=one_line(str(error), 300))
+            home.tasks.apply_event(task, "given up", now, why=one_line(str(error), 300))
     return False
 
 
-def check_steers(peer: Context, task: Task, *, tells: bool = False) -> None:
+def check_can_modify(peer: Context, task: Task, *, is_note: bool = False) -> None:
     """HumanNeededError where an agent decides about a task that it did not add.
 
     `tells`: it only says something, which whoever added its own task may hear, too.
     """
-    by, causes = caller(peer), peer.home.tasks.causes
+    by, causes = get_calling_task(peer), peer.home.tasks.list_ancestry
     if by is None:
         return
-    above = [one.n for one in causes(task)[1:]]
-    if by.n not in above and not (tells and task.n in [one.n for one in causes(by)[1:]]):
+    above = [one.row_id for one in causes(task)[1:]]
+    if by.row_id not in above and not (
+        is_note and task.row_id in [one.row_id for one in causes(by)[1:]]
+    ):
         raise HumanNeededError(
             f"{task.id[:8]} is not for the agent of {by.id[:8]} to decide; it steers what it added"
         )

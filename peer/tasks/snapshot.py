@@ -38,7 +38,7 @@ PLACEHOLDERS = (
     ".zprofile",
     ".zshrc",
 )
-snapshot_bytes_max = 1 << 30  # The new and changed files of one attempt, compressed.
+MAX_SNAPSHOT_BYTES = 1 << 30  # The new and changed files of one attempt, compressed.
 
 _SCRATCH = "snapshot"  # In a task's folder.
 _STARTED = b"snapshot started\n"
@@ -170,7 +170,7 @@ def _run_script(
             SNAPSHOT_PARENT=staging.git.resolve_tree(parent),
         )
         prefix = confine([directory, staging.path, mirror.objects, find_git()], [scratch])
-        return git.run_bounded("snapshot", bytes_max=snapshot_bytes_max, prefix=prefix)
+        return git.run_bounded("snapshot", max_bytes=MAX_SNAPSHOT_BYTES, prefix=prefix)
     finally:
         delete_tree(scratch)
 

@@ -15,15 +15,15 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from peer.core.context import Context
-from peer.governance.in_force import authorization
+from peer.governance.in_force import get_authorization
 from peer.storage.tasks import Task
 from protocol import canonical
-from protocol.governance.documents import SQUAD
+from protocol.governance.documents import SQUAD_ROLE_PREFIX
 from protocol.records import record
 
-_RESERVED = "reserved:"  # before `ID:ATTEMPT`, in the home's state
-_WHAT = ("tokens", "money")
-Share = tuple[int, int]  # of these; 0: nothing bounds it
+_RESERVATION_KEY_PREFIX = "reserved:"  # before `ID:ATTEMPT`, in the home's state
+_RESOURCES = ("tokens", "money")
+Allowance = tuple[int, int]  # of these; 0: nothing bounds it
 
 
 @record
@@ -34,109 +34,126 @@ class Budget:
     `reserved`: what other peers may still spend, which is not left.
     """
 
-    what: str
-    left: int
-    why: str
+    resource: str
+    remaining: int
+    exhausted_reason: str
     refills: bool
     amount: int = 0
     reserved: int = 0
 
 
-class _Reserved(NamedTuple):
+class _Reservation(NamedTuple):
     task: str
     attempt: int
     worker: str
-    at: int
-    share: Share
+    reserved_at_ms: int
+    allowance: Allowance
 
 
-def used_up(peer: Context, task: Task) -> Budget | None:
+def find_exhausted_budget(peer: Context, task: Task) -> Budget | None:
     """A budget of which nothing is left; None: the agent of a task may begin, or go on."""
-    return next((one for one in _budgets(peer, task) if one.left <= 0), None)
+    return next((one for one in _list_budgets(peer, task) if one.remaining <= 0), None)
 
 
-def micros_left(peer: Context, task: Task) -> int:
+def remaining_micro_usd(peer: Context, task: Task) -> int:
     """What the agent of a task may cost, in millionths of a dollar; 0: nothing bounds that."""
-    return min((one.left for one in _budgets(peer, task) if one.what == "money"), default=0)
+    return min(
+        (one.remaining for one in _list_budgets(peer, task) if one.resource == "money"), default=0
+    )
 
 
-def share(peer: Context, task: Task) -> Share:
+def compute_allowance(peer: Context, task: Task) -> Allowance:
     """What another peer may spend on the next attempt at a task."""
-    parts = [(one.what, min(one.left, _part(peer, task, one))) for one in _budgets(peer, task)]
+    parts = [
+        (one.resource, min(one.remaining, _compute_portion(peer, task, one)))
+        for one in _list_budgets(peer, task)
+    ]
     tokens, micros = (
-        min((max(part, 1) for of, part in parts if of == what), default=0) for what in _WHAT
+        min((max(part, 1) for of, part in parts if of == what), default=0) for what in _RESOURCES
     )
     return tokens, micros
 
 
-def is_shared_out(peer: Context, task: Task) -> bool:
+def is_fully_reserved(peer: Context, task: Task) -> bool:
     """Whether a task waits until others have told their costs: the last share is for my agents."""
-    return any(one.reserved and one.left <= _part(peer, task, one) for one in _budgets(peer, task))
+    return any(
+        one.reserved and one.remaining <= _compute_portion(peer, task, one)
+        for one in _list_budgets(peer, task)
+    )
 
 
-def _part(peer: Context, task: Task, budget: Budget) -> int:
+def _compute_portion(peer: Context, task: Task, budget: Budget) -> int:
     """As much for each slot of all who work for each other; more for what turned out dear."""
     if not budget.amount:
-        return budget.left
-    if task.options.budget and budget.what == "money":
-        return task.options.budget - peer.home.tasks.spent_on(task)[1]
-    roster = authorization(peer).roster
+        return budget.remaining
+    if task.options.budget and budget.resource == "money":
+        return task.options.budget - peer.home.tasks.sum_task_usage(task)[1]
+    roster = get_authorization(peer).roster
     others = sum(
-        one.active and one.name != peer.name and any(role.startswith(SQUAD) for role in one.roles)
+        one.active
+        and one.name != peer.name
+        and any(role.startswith(SQUAD_ROLE_PREFIX) for role in one.roles)
         for one in (roster.members if roster else ())
     )
     slots = peer.settings.work.slots * (1 + max(others, 1))
-    spent = peer.home.tasks.spent_on(task)[_WHAT.index(budget.what)]
+    spent = peer.home.tasks.sum_task_usage(task)[_RESOURCES.index(budget.resource)]
     return max(-(-budget.amount // slots), 2 * spent)
 
 
-def reserve(peer: Context, task: Task, given: Share) -> None:
+def reserve_allowance(peer: Context, task: Task, allowance: Allowance) -> None:
     """Reserve the share of an attempt that another peer has now; inside a transaction."""
-    if any(given):
-        said = [task.id, task.attempt, task.worker, peer.clock.wall_ms(), given]
-        peer.home.state.put(_RESERVED + task.grant, canonical.encode(said))
-    for one in _reserved(peer):
-        if not peer.home.tasks.has(one.task):
-            peer.home.state.forget(f"{_RESERVED}{one.task}:{one.attempt}")
+    if any(allowance):
+        said = [task.id, task.attempt, task.assignee, peer.clock.wall_ms(), allowance]
+        peer.home.state.put(_RESERVATION_KEY_PREFIX + task.lease_id, canonical.encode(said))
+    for one in _load_reservations(peer):
+        if not peer.home.tasks.exists(one.task):
+            peer.home.state.delete(f"{_RESERVATION_KEY_PREFIX}{one.task}:{one.attempt}")
 
 
-def release(peer: Context, task: Task, worker: str, attempt: int) -> Share:
+def release_allowance(peer: Context, task: Task, worker: str, attempt: int) -> Allowance:
     """A peer has told the cost of its attempts up to one, whose share this returns."""
     found = (0, 0)
-    for one in _reserved(peer):
+    for one in _load_reservations(peer):
         if (one.task, one.worker) == (task.id, worker) and one.attempt <= attempt:
-            peer.home.state.forget(f"{_RESERVED}{one.task}:{one.attempt}")
-            found = one.share if one.attempt == attempt else found
+            peer.home.state.delete(f"{_RESERVATION_KEY_PREFIX}{one.task}:{one.attempt}")
+            found = one.allowance if one.attempt == attempt else found
     return found
 
 
-def _reserved(peer: Context) -> list[_Reserved]:
+def _load_reservations(peer: Context) -> list[_Reservation]:
     state = peer.home.state
-    found = [state.data(_RESERVED + grant) for grant in state.flags(_RESERVED)]
-    return [_Reserved(*json.loads(one)) for one in found if one]
+    found = [
+        state.get_bytes(_RESERVATION_KEY_PREFIX + grant)
+        for grant in state.list_suffixes(_RESERVATION_KEY_PREFIX)
+    ]
+    return [_Reservation(*json.loads(one)) for one in found if one]
 
 
-def _budgets(peer: Context, task: Task) -> Iterator[Budget]:
-    now, tasks, shares = peer.clock.wall_ms(), peer.home.tasks, _reserved(peer)
-    away = {(one.id, one.attempt): one for one in tasks.with_others()} if shares else {}
-    for place, what in enumerate(_WHAT):
-        for budget in authorization(peer).policy.budgets(what):
+def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
+    now, tasks, shares = peer.clock.wall_ms(), peer.home.tasks, _load_reservations(peer)
+    away = {(one.id, one.attempt): one for one in tasks.list_dispatched()} if shares else {}
+    for place, what in enumerate(_RESOURCES):
+        for budget in get_authorization(peer).policy.get_budgets(what):
             since = now - budget.ms
-            held = sum(one.share[place] for one in shares if one.at >= since or one[:2] in away)
-            left = budget.amount - tasks.spent(since)[place] - held
+            held = sum(
+                one.allowance[place]
+                for one in shares
+                if one.reserved_at_ms >= since or one[:2] in away
+            )
+            left = budget.amount - tasks.sum_usage(since)[place] - held
             why = f"the charter's budget of {what} is used up{' or with others' * bool(held)}"
             yield Budget(what, left, why, refills=True, amount=budget.amount, reserved=held)
-    for cause in tasks.causes(task):
+    for cause in tasks.list_ancestry(task):
         options, why = cause.options, f"the budget of {cause.id[:8]} is used up"
         if options.tokens:
-            left = options.tokens - tasks.spent_on(cause)[0]
+            left = options.tokens - tasks.sum_task_usage(cause)[0]
             yield Budget("tokens", left, f"{why} ({options.tokens} tokens)", refills=False)
         if options.budget and not options.every:
-            left = options.budget - tasks.spent_on(cause)[1]
-            yield Budget("money", left, f"{why} ({dollars(options.budget)})", refills=False)
+            left = options.budget - tasks.sum_task_usage(cause)[1]
+            yield Budget("money", left, f"{why} ({format_dollars(options.budget)})", refills=False)
 
 
-def dollars(micros: int) -> str:
+def format_dollars(micro_usd: int) -> str:
     """An amount of money as people write it: `$0.42`, and `$0.0042` where that would be nothing."""
-    whole = micros / 1_000_000
-    return f"${whole:.2f}" if whole >= 0.01 or not micros else f"${max(whole, 0.0001):.4f}"
+    whole = micro_usd / 1_000_000
+    return f"${whole:.2f}" if whole >= 0.01 or not micro_usd else f"${max(whole, 0.0001):.4f}"

@@ -27,7 +27,7 @@ from peer.tasks.bundles import Bundle, unpack_bundle
 from peer.tasks.git import Git
 from peer.tasks.git_rules import GitRules, read_rules
 from peer.tasks.mirror import Mirror, StagingRepository, name_mirror, open_staging_repository
-from peer.tasks.queue import folder_of
+from peer.tasks.queue import get_task_dir
 from peer.tasks.read_only import check_read_only_paths
 from peer.tasks.user_repository import UserRepository, name_branch
 from protocol.errors import SomaError, UsageError
@@ -82,7 +82,7 @@ class TaskBranch:
     ) -> None:
         self._task_id = task.id
         self.name = name_branch(task.id)
-        self.folder = folder_of(peer, task.id)
+        self.folder = get_task_dir(peer, task.id)
         self.author = peer.address
         self.repository = repository
         self.mirror = _open_mirror(peer, state.mirror)
@@ -251,7 +251,7 @@ def open_branch(peer: Context, task: Task) -> Iterator[TaskBranch]:
     Raises:
         UsageError: The repository is unusable, or the task's folder needs the user's attention.
     """
-    folder = folder_of(peer, task.id)
+    folder = get_task_dir(peer, task.id)
     with _lock_task(folder):
         state = load_state(folder)
         repository = None if task.options.keeper else UserRepository(task.options.repo)
@@ -280,7 +280,7 @@ def receive_task(peer: Context, task: Task, bundle: Bundle, rules: GitRules) -> 
     Raises:
         SomaError: The bundle is invalid.
     """
-    folder = folder_of(peer, task.id)
+    folder = get_task_dir(peer, task.id)
     with _lock_task(folder):
         state = load_state(folder)
         # This repository borrows no objects, so a bundle cannot refer to those of other tasks.
@@ -303,7 +303,7 @@ def receive_task(peer: Context, task: Task, bundle: Bundle, rules: GitRules) -> 
 def find_branch_source(peer: Context, task: Task) -> str | None:
     """Return the git directory that holds a task's branch for people, or None if there is none."""
     if task.options.keeper:
-        state = load_state(folder_of(peer, task.id))
+        state = load_state(get_task_dir(peer, task.id))
         return None if state is None else _open_mirror(peer, state.mirror).path
     repository = UserRepository(task.options.repo)
     return repository.git_directory if repository.resolve_branch(name_branch(task.id)) else None
@@ -363,5 +363,5 @@ def _open_mirror(peer: Context, name: str) -> Mirror:
 def _lock_task(folder: str) -> Iterator[None]:
     """Serialise the workers that send, receive or run the same task."""
     make_private_folder(folder)
-    with lock.awaited(folder, _LOCK_FILE, lambda: None):
+    with lock.wait_for_lock(folder, _LOCK_FILE, lambda: None):
         yield

@@ -24,7 +24,7 @@ from peer.core.rows import one_line
 from peer.storage.tasks import Task
 from peer.tasks.git import Git
 from peer.tasks.git_rules import install_rules
-from peer.tasks.queue import folder_of
+from peer.tasks.queue import get_task_dir
 from peer.tasks.read_only import ChangeRefusedError, format_paths
 from peer.tasks.snapshot import PLACEHOLDERS, Confine, take_snapshot
 from peer.tasks.task_branch import WORKSPACE, TaskBranch, load_state, open_branch
@@ -108,7 +108,7 @@ def commit_workspace(peer: Context, task: Task, confine: Confine) -> TaskCommit:
     with open_branch(peer, task) as branch:
         branch.adopt_user_commits()
         if branch.state.has_unsaved_work:
-            attempt = task.grant.replace(":", ", attempt ")
+            attempt = task.lease_id.replace(":", ", attempt ")
             message = f"{one_line(task.text, 70)}\n\nTask {attempt}"
             commit = _commit_snapshot(branch, message, confine)
             tip = commit if branch.repository is None else _extend_tip(branch, commit)
@@ -125,7 +125,7 @@ def read_result(peer: Context, task: Task) -> TaskCommit:
 @contextmanager
 def clone_for_check(peer: Context, task: Task) -> Iterator[Clone]:
     """Create a fresh clone of the task's latest commit, and delete it afterwards."""
-    clone = _locate_clone(folder_of(peer, task.id), _CHECK)
+    clone = _locate_clone(get_task_dir(peer, task.id), _CHECK)
     try:
         with open_branch(peer, task) as branch:
             branch.update()  # An interrupted update can leave the mirror's branch ahead.
@@ -145,7 +145,7 @@ def release_workspace(peer: Context, task: Task) -> None:
     """
     if task.options.keeper:
         return  # The submitter has received everything that counts.
-    folder = folder_of(peer, task.id)
+    folder = get_task_dir(peer, task.id)
     state = load_state(folder)
     if state is None:
         return

@@ -11,38 +11,45 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 
 from peer.core.context import Context
-from peer.core.report import Report
-from peer.core.safe_call import attempt
+from peer.core.report import TickReport
+from peer.core.safe_call import call_safely
 from peer.governance import approvals, policy
-from peer.governance.goals import policy_for
-from peer.governance.in_force import authorization, living_members
+from peer.governance.goals import load_policy
+from peer.governance.in_force import get_authorization
+from peer.governance.in_force import list_live_members
 from peer.knowledge import starter
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.visibility import build_reader_beliefs, is_external, list_reply_readers
 from peer.mail import encryption
 from peer.storage import mentoring
-from peer.storage.received import New
+from peer.storage.received import UnprocessedItem
 from peer.tick import effects
-from peer.tick.dispatch import handlers_of
-from peer.tick.turns import in_turn
+from peer.tick.dispatch import get_handlers
+from peer.tick.turns import iter_fair_order
 from peer.voting import tally
-from peer.voting.electorate import polls
+from peer.voting.electorate import get_votable_keys
 from protocol import HOUR_MS
 from protocol.errors import RuleError
-from protocol.expertise import Candidate
+from protocol.expertise import ExpertCandidate
 from protocol.governance.documents import Goal
 from protocol.handler import FoundClaim, Received
-from protocol.mentoring import Starter, Tie
-from protocol.messages import Answer, Encrypted, Item, Question, Relay, stored_item
+from protocol.mentoring import OnboardingDigest
+from protocol.mentoring import Mentorship
+from protocol.messages import Answer
+from protocol.messages import Encrypted
+from protocol.messages import Item
+from protocol.messages import Question
+from protocol.messages import Relay
+from protocol.messages import load_stored_item
 from protocol.page import ALL
 
-batch_items_max = 100
-batch_ms_max = 2_000
-lookups_hourly_max = 30  # for one author, and for each process
-tick_items_max = 100_000
-tries_max = 3
+MAX_BATCH_ITEMS = 100
+MAX_BATCH_MS = 2_000
+MAX_LOOKUPS_PER_HOUR = 30  # for one author, and for each process
+MAX_ITEMS_PER_TICK = 100_000
+MAX_ATTEMPTS = 3
 
-Failed = list[tuple[New, Exception]]
+Failures = list[tuple[UnprocessedItem, Exception]]
 
 
 class HomeView:
@@ -62,46 +69,56 @@ class HomeView:
     @property
     def goals(self) -> tuple[Goal, ...]:
         """The goals in force for me."""
-        return authorization(self._peer).policy.goals
+        return get_authorization(self._peer).policy.goals
 
-    def goals_of(self, address: str) -> tuple[Goal, ...]:
+    def get_goals(self, address: str) -> tuple[Goal, ...]:
         """The goals in force for somebody else."""
-        return policy_for(self._peer.home, self._peer.identity.network, address).goals
+        return load_policy(self._peer.home, self._peer.identity.network, address).goals
 
     @property
     def is_mailbox(self) -> bool:
         """Whether I am the mailbox of a steward."""
-        return authorization(self._peer).is_mailbox
+        return get_authorization(self._peer).is_mailbox
 
     @property
-    def _knowing(self) -> Beliefs:
+    def _beliefs(self) -> Beliefs:
         return build_reader_beliefs(self._peer, self._readers)
 
-    def recall(
-        self, text: str, topics: Sequence[str], hits_max: int, *, by: str = "", but: str = ""
+    def search_claims(
+        self,
+        text: str,
+        topics: Sequence[str],
+        max_hits: int,
+        *,
+        author: str = "",
+        exclude_author: str = "",
     ) -> list[FoundClaim]:
         """Find the insights that match a text and topics and that the sender may see."""
-        if but:
-            self._peer.looked_up.setdefault(but, []).append(self._peer.clock.monotonic_ms())
-        hits = self._knowing.fitting(text, topics, hits_max, by=by, but=but)
+        if exclude_author:
+            self._peer.lookup_times_ms.setdefault(exclude_author, []).append(
+                self._peer.clock.monotonic_ms()
+            )
+        hits = self._beliefs.find_matching_insights(
+            text, topics, max_hits, author=author, exclude_author=exclude_author
+        )
         return [FoundClaim(hit.node.item, hit.belief) for hit in hits]
 
-    def experts(self, topics: Sequence[str]) -> list[Candidate]:
+    def find_experts(self, topics: Sequence[str]) -> list[ExpertCandidate]:
         """Who knows something about these topics, is a member and seems alive; not myself."""
-        return self._knowing.experts(topics, living_members(self._peer))
+        return self._beliefs.find_experts(topics, list_live_members(self._peer))
 
-    def working_on(self) -> list[Item]:
+    def list_announcements(self) -> list[Item]:
         """My own announcements that still stand, the newest first."""
-        return [node.item for node in self._knowing.working_on()]
+        return [node.item for node in self._beliefs.list_active_announcements()]
 
-    def ties(self) -> list[Tie]:
+    def list_mentorships(self) -> list[Mentorship]:
         """Who is my mentor, whom I guide, and how that stands now."""
-        return mentoring.ties(self._peer.home, self._peer.lived_ms)
+        return mentoring.list_current_relations(self._peer.home, self._peer.age_ms)
 
     @property
-    def lived_ms(self) -> int:
+    def age_ms(self) -> int:
         """How long my home has lived."""
-        return self._peer.lived_ms
+        return self._peer.age_ms
 
     @property
     def mentees_max(self) -> int:
@@ -113,64 +130,70 @@ class HomeView:
         """Whether an agent answers here what I cannot."""
         return bool(self._peer.settings.answer.with_)
 
-    def has_time_for(self, address: str) -> bool:
+    def may_search_for(self, address: str) -> bool:
         """Whether so little was looked up for somebody in this hour that there may be more."""
         since = self._peer.clock.monotonic_ms() - HOUR_MS
-        lately = [at for at in self._peer.looked_up.get(address, ()) if at > since]
-        self._peer.looked_up[address] = lately
-        return len(lately) < lookups_hourly_max
+        lately = [at for at in self._peer.lookup_times_ms.get(address, ()) if at > since]
+        self._peer.lookup_times_ms[address] = lately
+        return len(lately) < MAX_LOOKUPS_PER_HOUR
 
-    def has_room(self, address: str) -> bool:
+    def may_auto_reply_to(self, address: str) -> bool:
         """Whether I may still write to somebody by myself in this hour."""
-        return policy.has_room(self._peer, address)
+        return policy.is_within_auto_send_limit(self._peer, address)
 
-    def starter(self, topics: Sequence[str], reader: str) -> Starter | None:
+    def build_onboarding_digest(
+        self, topics: Sequence[str], recipient: str
+    ) -> OnboardingDigest | None:
         """What `reader` (full address) should know first; None where I know nothing."""
         # The goals in this network's charters do not apply to a peer of another cluster.
-        goals = () if is_external(self._peer, reader) else self.goals_of(reader)
-        beliefs = build_reader_beliefs(self._peer, {reader, *self._readers})
-        return starter.starter(beliefs, goals, topics, reader, living_members(self._peer))
+        goals = () if is_external(self._peer, recipient) else self.get_goals(recipient)
+        beliefs = build_reader_beliefs(self._peer, {recipient, *self._readers})
+        return starter.build_onboarding_digest(
+            beliefs, goals, topics, recipient, list_live_members(self._peer)
+        )
 
     @property
-    def votable(self) -> Collection[str]:
+    def votable_keys(self) -> Collection[str]:
         """The keys on whose value my cluster may agree, by the charter in force."""
-        return polls(self._peer).keys()
+        return get_votable_keys(self._peer).keys()
 
     @property
-    def agreed(self) -> Mapping[str, str]:
+    def agreed_values(self) -> Mapping[str, str]:
         """What my cluster agreed on: key → value."""
-        return {key: one.value for key, one in tally.agreed(self._peer).items()}
+        return {key: one.value for key, one in tally.get_agreed_values(self._peer).items()}
 
 
-def act(peer: Context, report: Report, may_go_on: Callable[[], bool]) -> None:
+def process_items(peer: Context, report: TickReport, may_continue: Callable[[], bool]) -> None:
     """Act on every item that waits, up to `tick_items_max`."""
-    waiting, tried = in_turn(peer.home.received), 0
-    left: list[New] = []
-    if any(map(peer.home.received.has_new, (Question.kind, Encrypted.kind, Relay.kind))):
-        peer.home.knowledge_index.catch_up(
-            peer.progress
-        )  # not in a transaction that others wait for
-    while report.processed + tried < tick_items_max and peer.goes_on() and may_go_on():
-        batch = left or list(islice(waiting, batch_items_max))
+    waiting, tried = iter_fair_order(peer.home.received), 0
+    left: list[UnprocessedItem] = []
+    if any(map(peer.home.received.has_unprocessed, (Question.kind, Encrypted.kind, Relay.kind))):
+        peer.home.knowledge_index.update(peer.progress)  # not in a transaction that others wait for
+    while (
+        report.processed + tried < MAX_ITEMS_PER_TICK and peer.should_continue() and may_continue()
+    ):
+        batch = left or list(islice(waiting, MAX_BATCH_ITEMS))
         if not batch:
             return
-        failed, left = _act_together(peer, batch, report)
+        failed, left = _process_batch(peer, batch, report)
         peer.progress(report.processed, max(report.received, report.processed), "items processed")
         for new, error in failed:
             tried += 1
-            _count_failure(peer, new, error, report)
-    if report.processed + tried >= tick_items_max and (left or next(waiting, None) is not None):
+            _record_failure(peer, new, error, report)
+    if report.processed + tried >= MAX_ITEMS_PER_TICK and (left or next(waiting, None) is not None):
         report.problems.append("there are more items than I act on in one tick; the next goes on")
 
 
-def _act_together(peer: Context, batch: list[New], report: Report) -> tuple[Failed, list[New]]:
+def _process_batch(
+    peer: Context, batch: list[UnprocessedItem], report: TickReport
+) -> tuple[Failures, list[UnprocessedItem]]:
     """Act on a batch in one transaction; returns what failed, and what there was no time for.
 
     Others may choose how much work an item is; other commands of this home wait meanwhile.
     """
-    failed: Failed = []
-    done: list[New] = []
-    end_ms = peer.clock.monotonic_ms() + batch_ms_max
+    failed: Failures = []
+    done: list[UnprocessedItem] = []
+    end_ms = peer.clock.monotonic_ms() + MAX_BATCH_MS
     with peer.home.transaction(durable=False):
         approvals.apply_decisions(peer)  # or an answer would tell what a new charter holds back
         for place, new in enumerate(batch):
@@ -178,100 +201,117 @@ def _act_together(peer: Context, batch: list[New], report: Report) -> tuple[Fail
                 break
             # Whatever a handler raises must not keep other messages waiting; the item is tried
             # again and then set aside with this very error, so it is not lost from sight.
-            said = attempt(_act_one, peer, new)
+            said = call_safely(_process_item, peer, new)
             if isinstance(said, Exception):
                 failed.append((new, said))
             else:
                 report.problems += said
                 done.append(new)
-        peer.home.received.settle([new.n for new in done], "processed", peer.clock.wall_ms())
+        peer.home.received.set_item_state(
+            [new.row_id for new in done], "processed", peer.clock.wall_ms()
+        )
         for author in sorted({new.author for new in done if new.audience == peer.address}):
-            peer.home.received.owe_receipt(author)
+            peer.home.received.schedule_receipt(author)
     report.processed += len(done)
     return failed, batch[len(done) + len(failed) :]
 
 
-def _act_one(peer: Context, new: New) -> list[str]:
+def _process_item(peer: Context, pending: UnprocessedItem) -> list[str]:
     """The effects of one item, all or none; returns what policy refused."""
-    if new.understood and new.kind == Encrypted.kind:
-        return _act_encrypted(peer, new)
-    if new.understood and new.kind == Relay.kind:
-        return _act_carried(peer, new)
-    handler = handlers_of(peer).get(new.kind) if new.understood else None
+    if pending.understood and pending.kind == Encrypted.kind:
+        return _process_encrypted(peer, pending)
+    if pending.understood and pending.kind == Relay.kind:
+        return _process_relay(peer, pending)
+    handler = get_handlers(peer).get(pending.kind) if pending.understood else None
     if handler is None:
         return []
     with peer.home.db.savepoint():
-        item = stored_item(new.data, bool(new.understood))
-        received = Received(item, new.audience, _cause(peer, item))
-        return effects.apply(peer, handler(received, HomeView(peer, received)), received)
+        item = load_stored_item(pending.data, bool(pending.understood))
+        received = Received(item, pending.audience, _find_original_question(peer, item))
+        return effects.apply_effects(peer, handler(received, HomeView(peer, received)), received)
 
 
-def _cause(peer: Context, item: Item) -> Item | None:
+def _find_original_question(peer: Context, item: Item) -> Item | None:
     """The question for whose sake I had asked what this item answers, if I did so by myself."""
     if not isinstance(item.body, Answer) or item.head.re is None:
         return None
-    mine = peer.home.sent.asked(item.head.re, item.head.author)
-    before = None if mine is None else stored_item(mine, understood=True).head.re
-    data = None if before is None else peer.home.received.question(before)
-    return None if data is None else stored_item(data, understood=True)
+    mine = peer.home.sent.get_automatic_question(item.head.re, item.head.author)
+    before = None if mine is None else load_stored_item(mine, understood=True).head.re
+    data = None if before is None else peer.home.received.get_question(before)
+    return None if data is None else load_stored_item(data, understood=True)
 
 
-def _act_carried(peer: Context, new: New) -> list[str]:
+def _process_relay(peer: Context, pending: UnprocessedItem) -> list[str]:
     """The effects of what came from another cluster, all or none."""
-    if new.audience != ALL:
+    if pending.audience != ALL:
         return []  # a message was taken from it when it came, or my other identity takes it on
-    from peer.links.take_in import said_aloud, take_in  # few clusters are linked
+    from peer.links.take_in import convert_answers_to_broadcasts
+    from peer.links.take_in import ingest_relay  # few clusters are linked
 
     said: list[str] = []
     with peer.home.db.savepoint():
         try:
-            items = take_in(peer, stored_item(new.data, understood=True))
+            items = ingest_relay(peer, load_stored_item(pending.data, understood=True))
         except RuleError as error:
             peer.home.quarantine.add(
-                f"item:{new.id}", new.data, error, peer.clock.wall_ms(), author=new.author
+                f"item:{pending.id}",
+                pending.data,
+                error,
+                peer.clock.wall_ms(),
+                author=pending.author,
             )
-            return [f"what {new.author} brought is not taken in: {error}"]
+            return [f"what {pending.author} brought is not taken in: {error}"]
         for item in items:
-            received = Received(item, new.audience)
-            handler = handlers_of(peer).get(item.head.kind)
+            received = Received(item, pending.audience)
+            handler = get_handlers(peer).get(item.head.kind)
             view = HomeView(peer, received)
-            wanted = [] if handler is None else said_aloud(handler(received, view))
-            said += effects.apply(peer, wanted, received)
+            wanted = (
+                [] if handler is None else convert_answers_to_broadcasts(handler(received, view))
+            )
+            said += effects.apply_effects(peer, wanted, received)
     return said
 
 
-def _act_encrypted(peer: Context, new: New) -> list[str]:
-    opened = encryption.open_item(peer, stored_item(new.data, understood=True), new.audience)
+def _process_encrypted(peer: Context, pending: UnprocessedItem) -> list[str]:
+    opened = encryption.decrypt_item(
+        peer, load_stored_item(pending.data, understood=True), pending.audience
+    )
     if opened is None or opened.item.body is None:
-        return [f"item {new.id[:8]} of {new.author} is encrypted, and cannot be understood here"]
+        return [
+            f"item {pending.id[:8]} of {pending.author} is encrypted, and cannot be understood here"
+        ]
     item = opened.item
-    handler = handlers_of(peer).get(item.head.kind)
+    handler = get_handlers(peer).get(item.head.kind)
     with peer.home.db.savepoint():
-        peer.home.attachments.put_into(new.id, item.head.thread or item.head.re)
-        received = Received(item, new.audience)
+        peer.home.attachments.set_thread(pending.id, item.head.thread or item.head.re)
+        received = Received(item, pending.audience)
         wanted = [] if handler is None else handler(received, HomeView(peer, received))
-        return effects.apply(peer, wanted, received, encrypted=True)
+        return effects.apply_effects(peer, wanted, received, encrypted=True)
 
 
-def _count_failure(peer: Context, new: New, error: Exception, report: Report) -> None:
+def _record_failure(
+    peer: Context, pending: UnprocessedItem, error: Exception, report: TickReport
+) -> None:
     # Whatever a handler says must not end the tick: neither a database nor JSON takes surrogates.
     said = (
-        type(error).__name__ if new.kind == Encrypted.kind else f"{type(error).__name__}: {error}"
+        type(error).__name__
+        if pending.kind == Encrypted.kind
+        else f"{type(error).__name__}: {error}"
     )
     reason = said.encode("utf-8", "replace").decode()
-    report.problems.append(f"item {new.id[:8]} failed: {reason}")
+    report.problems.append(f"item {pending.id[:8]} failed: {reason}")
     with peer.home.transaction():
-        if peer.home.received.try_again(new.n) < tries_max:
+        if peer.home.received.record_failure(pending.row_id) < MAX_ATTEMPTS:
             return
-        peer.home.received.settle([new.n], "set-aside", peer.clock.wall_ms())
-        if new.audience == peer.address:
-            peer.home.received.owe_receipt(new.author)
+        peer.home.received.set_item_state([pending.row_id], "set-aside", peer.clock.wall_ms())
+        if pending.audience == peer.address:
+            peer.home.received.schedule_receipt(pending.author)
         peer.home.quarantine.add(
-            f"item:{new.id}",
-            new.data,
-            RuleError("ACT-3", f"its handler failed {tries_max} times: {reason}"),
+            f"item:{pending.id}",
+            pending.data,
+            RuleError("ACT-3", f"its handler failed {MAX_ATTEMPTS} times: {reason}"),
             peer.clock.wall_ms(),
-            author=new.author,
-            item=new.id,
+            author=pending.author,
+            item=pending.id,
         )
         report.quarantined += 1

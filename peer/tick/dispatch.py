@@ -10,36 +10,46 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from peer.core.context import Context
-from peer.governance.handlers import count_vote, enter_matter, flag_aimless
-from peer.health.handlers import raise_alert
-from peer.knowledge.handlers import answer_question, record_opinion, remember, tell_overlap
-from peer.knowledge.mentoring_handlers import guide
-from peer.tasks.handlers import engage
-from protocol.handler import Handler, Received, View, both
+from peer.governance.handlers import count_vote
+from peer.governance.handlers import record_escalation_topic
+from peer.governance.handlers import flag_announcement_without_goal
+from peer.health.handlers import handle_alert
+from peer.knowledge.handlers import answer_question
+from peer.knowledge.handlers import record_opinion
+from peer.knowledge.handlers import store_knowledge
+from peer.knowledge.handlers import report_overlap
+from peer.knowledge.mentoring_handlers import handle_mentoring
+from peer.tasks.handlers import handle_task_message
+from protocol.handler import Handler
+from protocol.handler import Received
+from protocol.handler import HandlerView
+from protocol.handler import combine_handlers
 
-__all__ = ["HANDLERS", "Handler", "Received", "View", "both"]
+__all__ = ["HANDLERS", "Handler", "Received", "HandlerView", "combine_handlers"]
 
 HANDLERS: dict[str, Handler] = {
-    "question": both(remember, answer_question),
-    "answer": remember,
-    "insight": remember,
-    "announcement": both(both(remember, flag_aimless), tell_overlap),
+    "question": combine_handlers(store_knowledge, answer_question),
+    "answer": store_knowledge,
+    "insight": store_knowledge,
+    "announcement": combine_handlers(
+        combine_handlers(store_knowledge, flag_announcement_without_goal), report_overlap
+    ),
     "endorsement": record_opinion,
     "dispute": record_opinion,
-    "retraction": remember,
-    "alert": raise_alert,
+    "retraction": store_knowledge,
+    "alert": handle_alert,
     "proposal": count_vote,
     "vote": count_vote,
     "certificate": count_vote,
-    "escalation": enter_matter,
-    "request": enter_matter,
-    "digest": enter_matter,
-    "mentoring": guide,
-    "task": engage,
-    "step": engage,
+    "escalation": record_escalation_topic,
+    "request": record_escalation_topic,
+    "digest": record_escalation_topic,
+    "mentoring": handle_mentoring,
+    "task": handle_task_message,
+    "step": handle_task_message,
 }
 
 
-def handlers_of(peer: Context) -> Mapping[str, Handler]:
+def get_handlers(peer: Context) -> Mapping[str, Handler]:
     """What is done about an item, by its kind: the program's own table, or the product's."""
     return HANDLERS if peer.handlers is None else peer.handlers

@@ -15,48 +15,47 @@ from collections import deque
 
 from peer.core.context import Context
 from peer.governance import approvals, policy
-from peer.governance.in_force import authorization
-from peer.governance.policy import BOUND_KEY, auto_sends_hourly_max, has_room
+from peer.governance.in_force import get_authorization
+from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
+from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
+from peer.governance.policy import is_within_auto_send_limit
 from peer.mail import encryption
 from peer.storage import remember, votes
 from protocol import canonical, limits
-from protocol.effect import (
-    CountVote,
-    Delegate,
-    Effect,
-    Engage,
-    Enter,
-    Escalate,
-    Publish,
-    RecordEvidence,
-    Remember,
-    Send,
-    Settle,
-)
-from protocol.encryption import encrypt
-from protocol.handler import Received, asks_me
-from protocol.messages import (
-    Answer,
-    Body,
-    Certificate,
-    Encrypted,
-    Head,
-    Item,
-    Mentoring,
-    Proposal,
-    Question,
-    Step,
-    Task,
-    Vote,
-    compose,
-)
+from protocol.effect import CountVote
+from protocol.effect import DelegateAnswer
+from protocol.effect import Effect
+from protocol.effect import HandleTask
+from protocol.effect import RecordEscalation
+from protocol.effect import Escalate
+from protocol.effect import Publish
+from protocol.effect import RecordEvidence
+from protocol.effect import StoreKnowledge
+from protocol.effect import Send
+from protocol.effect import ResolveAlert
+from protocol.encryption import encrypt_item
+from protocol.handler import Received
+from protocol.handler import is_direct_question
+from protocol.messages import Answer
+from protocol.messages import Body
+from protocol.messages import Certificate
+from protocol.messages import Encrypted
+from protocol.messages import ItemHead
+from protocol.messages import Item
+from protocol.messages import Mentoring
+from protocol.messages import Proposal
+from protocol.messages import Question
+from protocol.messages import TaskUpdate
+from protocol.messages import TaskOffer
+from protocol.messages import Vote
+from protocol.messages import build_item
 from protocol.page import ALL
 
-auto_depth_max = 4
-auto_questions_max = 16  # of one home in one conversation
+MAX_AUTO_DEPTH = 4
+MAX_AUTO_QUESTIONS = 16  # of one home in one conversation
 
 
-def apply(
+def apply_effects(
     peer: Context, effects: list[Effect], received: Received, *, encrypted: bool = False
 ) -> list[str]:
     """Apply the effects of an item, inside a transaction; returns what was refused or waits.
@@ -68,34 +67,36 @@ def apply(
     while left:
         effect = left.popleft()
         said: Effect = effect
-        if isinstance(effect, Delegate):
+        if isinstance(effect, DelegateAnswer):
             said = Send(to=item.head.author, body=Answer(text=""))
-        reason = _refusal(peer, said, received)
-        reason = reason or (_leak(peer, effect, item) if encrypted else None)
-        reason = reason or _too_much(peer, said, received) or _forbidden(peer, effect)
+        reason = _validate_effect(peer, said, received)
+        reason = reason or (_check_confidentiality(peer, effect, item) if encrypted else None)
+        reason = (
+            reason or _check_rate_limits(peer, said, received) or _check_local_policy(peer, effect)
+        )
         if reason is None and not isinstance(effect, Send | Publish):
-            reason = _apply_one(peer, effect, item, received.audience, encrypted=encrypted)
+            reason = _apply_local_effect(peer, effect, item, received.audience, encrypted=encrypted)
         if reason is not None:
             refused.append(f"{effect.name} for item {item.id[:8]} refused: {reason}")
         elif isinstance(effect, Send | Publish):
-            gone, kept_back = _write(peer, effect, received, encrypted=encrypted)
+            gone, kept_back = _queue_reply(peer, effect, received, encrypted=encrypted)
             refused += kept_back
-            if gone and isinstance(effect, Send) and effect.then is not None:
-                left.appendleft(Send(to=item.head.author, body=effect.then))
+            if gone and isinstance(effect, Send) and effect.acknowledgement is not None:
+                left.appendleft(Send(to=item.head.author, body=effect.acknowledgement))
     return refused
 
 
-def _forbidden(peer: Context, effect: Effect) -> str | None:
+def _check_local_policy(peer: Context, effect: Effect) -> str | None:
     """What policy says against an effect that writes no item."""
-    if not isinstance(effect, Remember | RecordEvidence):
+    if not isinstance(effect, StoreKnowledge | RecordEvidence):
         return None
-    permit = policy.judge_inner(peer, effect.name)
+    permit = policy.evaluate_local_effect(peer, effect.name)
     if permit.verdict != "free":
-        peer.home.approvals.count(permit.verdict, permit.effect, permit.kind)
+        peer.home.approvals.count_action(permit.verdict, permit.effect, permit.kind)
     return permit.rule if permit.verdict == "forbidden" else None
 
 
-def _write(
+def _queue_reply(
     peer: Context, effect: Send | Publish, received: Received, *, encrypted: bool
 ) -> tuple[bool, list[str]]:
     """Keep what a handler wants to say, as far as policy lets it.
@@ -106,67 +107,69 @@ def _write(
     said = f"{effect.name} for item {item.id[:8]}"
     audience = effect.to if isinstance(effect, Send) else ALL
     kinds = [effect.body.kind, Encrypted.kind] if encrypted else [effect.body.kind]
-    permit = policy.judge(peer, kinds, audience)
+    permit = policy.evaluate_policy(peer, kinds, audience)
     if permit.verdict in ("forbidden", "notice"):
-        peer.home.approvals.count(permit.verdict, permit.effect, permit.kind)
+        peer.home.approvals.count_action(permit.verdict, permit.effect, permit.kind)
     if permit.verdict == "forbidden":
         return False, [f"{said} refused: {permit.rule}"]
-    cause = approvals.cause_of(effect, item)
-    if permit.verdict == "approve" and peer.home.approvals.was_asked(cause):
+    cause = approvals.hash_cause(effect, item)
+    if permit.verdict == "approve" and peer.home.approvals.has_request_for(cause):
         return False, []
-    if not permit.exempt and (reason := policy.over_budget(peer, permit.effect, 1)):
+    if not permit.exempt and (reason := policy.find_exceeded_budget(peer, permit.effect, 1)):
         return False, [f"{said} refused: {reason}"]
-    due = None if audience == ALL else peer.due_ms(peer.term_ms())
+    due = None if audience == ALL else peer.expiry_age_ms(peer.resolve_ttl_ms())
     try:
-        reply, plain = _compose(peer, effect, _about(effect, received), encrypted=encrypted)
-        if "@" in peer.bare(audience) and len(reply.data) > limits.carried_bytes_max:
+        reply, plain = _compose_reply(
+            peer, effect, _get_reply_target(effect, received), encrypted=encrypted
+        )
+        if "@" in peer.short_name(audience) and len(reply.data) > limits.carried_bytes_max:
             raise ValueError(f"over {limits.carried_bytes_max} bytes go to no other cluster")
     except ValueError as error:  # too long: what else the item causes happens all the same
         return False, [f"{said} refused: {error}"]
     if permit.verdict != "approve":
         peer.home.sent.add([reply], audience, peer.clock.wall_ms(), due_ms=due)
         if not encrypted:
-            remember.keep_knowledge(peer, reply, audience)
-    elif reason := approvals.refusal(peer, [reply]):
+            remember.ingest_knowledge(peer, reply, audience)
+    elif reason := approvals.find_refusal_reason(peer, [reply]):
         return False, [f"{said} refused: {reason}"]
     else:
-        approvals.keep_request(peer, reply, audience, permit, due_ms=due, cause=cause)
+        approvals.hold_for_approval(peer, reply, audience, permit, due_ms=due, cause=cause)
     if plain is not None:
-        peer.home.attachments.keep_plain(reply.id, plain, item.head.thread or item.id)
+        peer.home.attachments.save_plaintext(reply.id, plain, item.head.thread or item.id)
     if permit.verdict == "approve":
         return False, [f"{said} waits for approval {reply.id[:8]}"]
     return True, []
 
 
-def _compose(
+def _compose_reply(
     peer: Context, effect: Send | Publish, item: Item, *, encrypted: bool
 ) -> tuple[Item, bytes | None]:
     """The reply, and of one that is encrypted for its reader what is in the box."""
-    head = _reply_head(peer, effect.body, item)
+    head = _build_reply_head(peer, effect.body, item)
     if not encrypted:
-        return compose(head, effect.body), None
+        return build_item(head, effect.body), None
     assert isinstance(effect, Send)
-    key = encryption.reader_key(peer, effect.to)
+    key = encryption.find_encryption_key(peer, effect.to)
     assert key is not None
-    seed = peer.entropy.draw(32)
-    return encrypt(head, effect.body, (), peer.identity.network, effect.to, key, seed)
+    seed = peer.entropy.random_bytes(32)
+    return encrypt_item(head, effect.body, (), peer.identity.network, effect.to, key, seed)
 
 
-def _refusal(peer: Context, effect: Effect, received: Received) -> str | None:
+def _validate_effect(peer: Context, effect: Effect, received: Received) -> str | None:
     if isinstance(effect, CountVote):
-        return votes.fault(peer, received.item)
+        return votes.find_vote_error(peer, received.item)
     if not isinstance(effect, Send | Publish):
         return None
     if isinstance(effect.body, Proposal | Vote | Certificate):
         return "no handler proposes or votes; `peer vote propose` and `peer vote cast` do"
-    if isinstance(effect, Send) and not authorization(peer).admits(effect.to):
+    if isinstance(effect, Send) and not get_authorization(peer).admits(effect.to):
         wrote_me = effect.to == received.item.head.author and received.audience == peer.address
-        if not wrote_me or "@" not in peer.bare(effect.to):
+        if not wrote_me or "@" not in peer.short_name(effect.to):
             return f"{effect.to} is no member with an active key"
-    return _unanswerable(effect, received)
+    return _check_loop_rules(effect, received)
 
 
-def _about(effect: Send | Publish, received: Received) -> Item:
+def _get_reply_target(effect: Send | Publish, received: Received) -> Item:
     """What an effect replies to: the item, or of an answer the question for whose sake I asked."""
     cause, body = received.cause, effect.body
     if cause is None or not isinstance(effect, Send):
@@ -175,16 +178,16 @@ def _about(effect: Send | Publish, received: Received) -> Item:
     return cause if goes_back or isinstance(body, Question) else received.item
 
 
-def _unanswerable(effect: Send | Publish, received: Received) -> str | None:
+def _check_loop_rules(effect: Send | Publish, received: Received) -> str | None:
     """Why nothing of this kind may be written because of this item."""
-    item, about = received.item, _about(effect, received)
+    item, about = received.item, _get_reply_target(effect, received)
     if item.head.kind == "note":
         return "a note never causes a message"
     if isinstance(effect.body, Answer) and isinstance(about.body, Answer):
         return "nothing answers an answer by itself"
-    if not item.head.auto or _answers_newcomer(effect, item):
+    if not item.head.auto or _is_mentoring_response(effect, item):
         return None
-    goes_on = isinstance(item.body, Answer) or asks_me(received)
+    goes_on = isinstance(item.body, Answer) or is_direct_question(received)
     if goes_on and isinstance(effect, Send):
         if isinstance(effect.body, Question):
             return None
@@ -193,22 +196,22 @@ def _unanswerable(effect: Send | Publish, received: Received) -> str | None:
     return "of what is automatic only a question is answered, and only to who asked"
 
 
-def _too_much(peer: Context, effect: Effect, received: Received) -> str | None:
+def _check_rate_limits(peer: Context, effect: Effect, received: Received) -> str | None:
     """Which bound of what happens by itself an effect would break; a person hears of it once."""
     if not isinstance(effect, Send | Publish):
         return None
-    about, asks = _about(effect, received), isinstance(effect.body, Question)
+    about, asks = _get_reply_target(effect, received), isinstance(effect.body, Question)
     audience, thread = getattr(effect, "to", ALL), about.head.thread or about.id
-    if about.head.depth + asks >= auto_depth_max:
-        reason = f"automatic replies go at most {auto_depth_max} deep"
-    elif asks and peer.home.sent.asked_count(thread) >= auto_questions_max:
-        reason = f"more than {auto_questions_max} automatic questions in one conversation"
-    elif not has_room(peer, audience):
-        reason = f"more than {auto_sends_hourly_max} automatic sends to {audience} in an hour"
+    if about.head.depth + asks >= MAX_AUTO_DEPTH:
+        reason = f"automatic replies go at most {MAX_AUTO_DEPTH} deep"
+    elif asks and peer.home.sent.count_automatic_questions(thread) >= MAX_AUTO_QUESTIONS:
+        reason = f"more than {MAX_AUTO_QUESTIONS} automatic questions in one conversation"
+    elif not is_within_auto_send_limit(peer, audience):
+        reason = f"more than {MAX_AUTO_SENDS_PER_HOUR} automatic sends to {audience} in an hour"
     else:
         return None
-    peer.home.concerns.open(
-        BOUND_KEY,
+    peer.home.notices.open(
+        RATE_LIMIT_NOTICE_KEY,
         "warn",
         f"this peer did not {effect.name} what a handler wanted to: {reason}",
         f"`peer thread {thread[:8]}` shows what for; write by hand what is still missing",
@@ -217,7 +220,7 @@ def _too_much(peer: Context, effect: Effect, received: Received) -> str | None:
     return reason
 
 
-def _answers_newcomer(effect: Send | Publish, item: Item) -> bool:
+def _is_mentoring_response(effect: Send | Publish, item: Item) -> bool:
     """MENTOR-2, the only exception: a newcomer that asks by itself hears yes or no, and no more.
 
     Both are steps that nothing answers, so nothing can go round.
@@ -232,8 +235,8 @@ def _answers_newcomer(effect: Send | Publish, item: Item) -> bool:
     )
 
 
-def _leak(peer: Context, effect: Effect, item: Item) -> str | None:
-    if isinstance(effect, Publish | Remember | RecordEvidence | CountVote | Delegate):
+def _check_confidentiality(peer: Context, effect: Effect, item: Item) -> str | None:
+    if isinstance(effect, Publish | StoreKnowledge | RecordEvidence | CountVote | DelegateAnswer):
         return "what was encrypted is for its reader alone"
     if not isinstance(effect, Send):
         return None
@@ -241,61 +244,67 @@ def _leak(peer: Context, effect: Effect, item: Item) -> str | None:
         return "nobody is guided encrypted, where it is not kept"
     if effect.to != item.head.author:
         return "what was encrypted is answered to its author alone"
-    if encryption.reader_key(peer, effect.to) is None:
-        return f"the answer cannot be encrypted; a steward runs `peer admit {peer.bare(effect.to)}`"
+    if encryption.find_encryption_key(peer, effect.to) is None:
+        return f"the answer cannot be encrypted; a steward runs `peer admit {peer.short_name(effect.to)}`"
     return None
 
 
-def _apply_one(
+def _apply_local_effect(
     peer: Context, effect: Effect, item: Item, audience: str, *, encrypted: bool
 ) -> str | None:
     """Let one happen that writes no item; returns why it did not."""
     home, now, author = peer.home, peer.clock.wall_ms(), item.head.author
     match effect:
-        case Remember(topics=topics):
-            remember.keep_knowledge(peer, item, audience, topics)
+        case StoreKnowledge(topics=topics):
+            remember.ingest_knowledge(peer, item, audience, topics)
         case RecordEvidence():
-            remember.keep_knowledge(peer, item, audience)
-        case Escalate(text=text, mend=mend, level=level, about=about):
+            remember.ingest_knowledge(peer, item, audience)
+        case Escalate(text=text, remedy=mend, level=level, about=about):
             if encrypted:  # what it says must not lie open in the home
                 text, mend = f"{author}: encrypted", f"read it with `peer read {item.id[:8]}`"
-            first = item.id if about is None else _first(peer, author, about) or item.id
+            first = (
+                item.id if about is None else _find_original_item(peer, author, about) or item.id
+            )
             key = f"item:{author}:{first}"
-            home.concerns.renew(key, level, text, mend, now, item=item.id)
-        case Settle(about=about):
-            home.concerns.resolve(f"item:{author}:{about}", now)
-        case Enter(matter=matter, over=over):
-            home.escalations.enter(author, matter, item.id, over=over, at=now)
+            home.notices.open_or_update(key, level, text, mend, now, item=item.id)
+        case ResolveAlert(about=about):
+            home.notices.resolve(f"item:{author}:{about}", now)
+        case RecordEscalation(topic=matter, resolved=over):
+            home.escalations.update_topic(author, matter, item.id, resolved=over, now_ms=now)
         case CountVote():
-            votes.keep_vote(peer, item)
-        case Delegate():
-            from peer.tasks.answering import add_for  # few questions are for an agent
+            votes.store_vote(peer, item)
+        case DelegateAnswer():
+            from peer.tasks.answering import schedule_auto_answer  # few questions are for an agent
 
-            return add_for(peer, item)
-        case Engage():
+            return schedule_auto_answer(peer, item)
+        case HandleTask():
             from peer.tasks import guests, team  # few peers work for others
 
-            if isinstance(item.body, Task):
-                return guests.take(peer, item)
-            is_mine = isinstance(item.body, Step) and home.tasks.has(item.body.task)
-            return team.hear(peer, item) if is_mine else guests.hear(peer, item)
+            if isinstance(item.body, TaskOffer):
+                return guests.accept_offer(peer, item)
+            is_mine = isinstance(item.body, TaskUpdate) and home.tasks.exists(item.body.task)
+            return (
+                team.handle_assignee_update(peer, item)
+                if is_mine
+                else guests.handle_coordinator_update(peer, item)
+            )
     return None
 
 
-def _first(peer: Context, author: str, about: str) -> str | None:
+def _find_original_item(peer: Context, author: str, item_id: str) -> str | None:
     """An item that its author speaks of again; None where it is somebody else's.
 
     What never came here counts as its: its end, which it will tell, names it, too.
     """
-    by = peer.home.escalations.author_of(about)
-    return about if by in (None, author) else None
+    by = peer.home.escalations.get_author(item_id)
+    return item_id if by in (None, author) else None
 
 
-def _reply_head(peer: Context, body: Body, item: Item) -> Head:
-    return Head(
+def _build_reply_head(peer: Context, body: Body, item: Item) -> ItemHead:
+    return ItemHead(
         author=peer.address,
         kind=body.kind,
-        salt=canonical.b32(peer.entropy.draw(16)),
+        salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
         at=peer.clock.wall_ms(),
         auto=True,
         depth=item.head.depth + 1,

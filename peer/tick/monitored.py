@@ -19,42 +19,43 @@ from typing import TYPE_CHECKING, Literal, Self
 from peer.core import lock
 from peer.core.clock import Clock
 from peer.core.context import Context
-from peer.core.report import Report
+from peer.core.report import TickReport
 from peer.core.settings import Settings
-from peer.core.settings_recovery import readable
-from peer.core.share import WatchedShare, ignore
-from peer.health.log import Logbook
+from peer.core.settings_recovery import load_settings_leniently
+from peer.core.share import WatchdogShare
+from peer.core.share import _ignore_message
+from peer.health.log import PeerLog
 from peer.storage import Home, open_home, outages, statistics
-from peer.storage.paths import DATABASE
-from peer.tick.session import tick_locked
+from peer.storage.paths import DATABASE_FILE
+from peer.tick.session import run_locked_tick
 from protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
 
 if TYPE_CHECKING:
     from peer.health.pings import Ping
 
-Occasion = Literal["start", "success", "failure"]
-problems_logged_max = 100
+PingEvent = Literal["start", "success", "failure"]
+MAX_LOGGED_PROBLEMS = 100
 STALLED = "Stalled"
-COUNTED = ("received", "processed", "quarantined", "delivered", "published")
+COUNTER_NAMES = ("received", "processed", "quarantined", "delivered", "published")
 
 
-def monitored_tick(peer: Context, *, wait: bool = True, again: bool = False) -> Report:
-    """`peer.tick.session.tick`, told to whoever watches; returns and raises what that does.
+def run_monitored_tick(peer: Context, *, wait: bool = True, is_retry: bool = False) -> TickReport:
+    """`peer.tick.session.run_tick`, told to whoever watches; returns and raises what that does.
 
     With `wait` False calls of addresses may go on for some seconds after the return, which a
     process that stays can afford. `again`: a try in an outage that is known; that the shared folder
     still cannot be used is told to nobody.
     """
-    report = Report(peer.name)
-    watchers = Watchers(peer.folder, peer.name, peer.settings, peer.clock)
+    report = TickReport(peer.name)
+    watchers = Monitors(peer.folder, peer.name, peer.settings, peer.clock)
     try:
-        with lock.held(peer.folder) as mine:
+        with lock.try_acquire(peer.folder) as mine:
             if mine:
-                with _Account(peer, report, watchers, again=again):
-                    tick_locked(peer, report)
+                with _TickRecorder(peer, report, watchers, is_retry=is_retry):
+                    run_locked_tick(peer, report)
             else:
                 report.state = "busy"
-                watchers.book.note("debug", "busy")
+                watchers.log.write("debug", "busy")
     finally:
         _start_worker(peer)
         if wait:
@@ -65,81 +66,83 @@ def monitored_tick(peer: Context, *, wait: bool = True, again: bool = False) -> 
 def _start_worker(peer: Context) -> None:
     """Tasks are done by a process of their own, which needs no drive: a tick only starts it."""
     with suppress(HomeError):
-        asks = peer.settings.telegram.chat or statistics.is_work_left(peer.home.db)
+        asks = peer.settings.telegram.chat or statistics.has_unfinished_tasks(peer.home.db)
         if peer.folder is not None and asks:
             from peer.tasks.starting import start_worker
 
             start_worker(peer)
 
 
-def note_away(peer: Context, text: str) -> None:
+def record_outage(peer: Context, text: str) -> None:
     """The shared folder failed between two ticks: a warning, and `status` says since when."""
-    account = _account(peer)
-    account.watchers.book.note("warning", "away", text=_printable(text))
-    account.keep(lambda: _begin_outage(peer, text, told=False))
+    account = _make_recorder(peer)
+    account.monitors.log.write("warning", "away", text=_escape_surrogates(text))
+    account.try_write(lambda: _begin_outage(peer, text, reported=False))
     account.write_textfile(locked=False)
 
 
-def note_failed(peer: Context, kind: str, text: str, **said: object) -> None:
+def record_failed_tick(peer: Context, error_type: str, text: str, **said: object) -> None:
     """A beat that could not begin because of the shared folder: told as a tick that failed.
 
     Calls of addresses go on after the return.
     """
-    account = _account(peer)
-    account.fail(kind, text, **said)
+    account = _make_recorder(peer)
+    account.record_failure(error_type, text, **said)
     account.write_textfile(locked=False)
 
 
-def note_frozen(
+def record_hang(
     peer: Context,
     text: str,
-    is_news: Callable[[Context], bool],
-    watchers: Watchers | None = None,
+    should_report: Callable[[Context], bool],
+    monitors: Monitors | None = None,
 ) -> None:
     """The shared folder is frozen and this process will end; said by the thread that ends it.
 
     `is_news` is asked with a home of this thread's own whether there is anything to tell;
     `watchers` are those of the tick under way, where one is.
     """
-    watch, told = watchers or _account(peer).watchers, False
+    watch, told = monitors or _make_recorder(peer).monitors, False
     try:
-        with closing(_another_home(peer)) as home:
-            account = _account(replace(peer, home=home), watch)
-            news, told = is_news(account.peer), True
+        with closing(_open_second_connection(peer)) as home:
+            account = _make_recorder(replace(peer, home=home), watch)
+            news, told = should_report(account.peer), True
             if news:
-                account.fail(STALLED, text)
-                account.write_textfile(locked=watchers is not None)
+                account.record_failure(STALLED, text)
+                account.write_textfile(locked=monitors is not None)
     except HomeError:
         if not told:  # at least the log and the address
-            watch.fault(STALLED, text, ShareError.exit_code)
+            watch.report_error(STALLED, text, ShareError.exit_code)
     watch.wait()
 
 
-def _another_home(peer: Context) -> Home:
+def _open_second_connection(peer: Context) -> Home:
     """A connection of this thread's own; HomeError for a peer in memory, which has no second."""
     if peer.folder is None:
         raise HomeError("this home is in memory")
-    return open_home(os.path.join(peer.folder, DATABASE))
+    return open_home(os.path.join(peer.folder, DATABASE_FILE))
 
 
-def _account(peer: Context, watchers: Watchers | None = None) -> _Account:
+def _make_recorder(peer: Context, monitors: Monitors | None = None) -> _TickRecorder:
     """Of a tick that never was."""
-    watchers = watchers or Watchers(peer.folder, peer.name, peer.settings, peer.clock)
-    return _Account(peer, Report(peer.name), watchers)
+    monitors = monitors or Monitors(peer.folder, peer.name, peer.settings, peer.clock)
+    return _TickRecorder(peer, TickReport(peer.name), monitors)
 
 
-def _begin_outage(peer: Context, text: str, *, told: bool) -> None:
-    outages.begin(peer.home.state, peer.clock.wall_ms(), _printable(text), told=told)
+def _begin_outage(peer: Context, text: str, *, reported: bool) -> None:
+    outages.record_outage(
+        peer.home.state, peer.clock.wall_ms(), _escape_surrogates(text), reported=reported
+    )
 
 
-def announce(peer: Context) -> None:
+def announce_next_tick(peer: Context) -> None:
     """Let the heartbeats of a tick announce the beat after it; UsageError where none will come.
 
     Where a resident lives beside this process, what it has announced stands: it beats by that.
     """
-    if not lock.is_held(peer.folder, lock.RUN):
+    if not lock.is_held(peer.folder, lock.DAEMON_LOCK):
         schedule, now = peer.settings.schedule, peer.clock.wall_ms()
-        peer.next_beat_ms = schedule.announced_ms(peer.address, now)
+        peer.next_beat_ms = schedule.announced_interval_ms(peer.address, now)
 
 
 @contextmanager
@@ -148,65 +151,67 @@ def reporting_errors(folder: str, name: str, clock: Clock) -> Iterator[None]:
     try:
         yield
     except SomaError as error:
-        watchers = Watchers(folder, name, readable(folder, os.environ), clock)
-        watchers.fault(type(error).__name__, _printable(str(error)), error.exit_code)
+        watchers = Monitors(folder, name, load_settings_leniently(folder, os.environ), clock)
+        watchers.report_error(type(error).__name__, _escape_surrogates(str(error)), error.exit_code)
         watchers.wait()
         raise
 
 
-class Watchers:
+class Monitors:
     """The log and the addresses of one identity, also for a process that holds no home open."""
 
     def __init__(self, folder: str | None, name: str, settings: Settings, clock: Clock) -> None:
-        self.book = Logbook(folder, name, settings.log, clock)
+        self.log = PeerLog(folder, name, settings.log, clock)
         self._ping = settings.ping
-        self._last: Ping | None = None
+        self._last_ping: Ping | None = None
 
-    def call(self, occasion: Occasion, body: str = "") -> None:
+    def ping(self, event: PingEvent, body: str = "") -> None:
         """Call the address of an occasion, where there is one, after those called before."""
-        url: str = getattr(self._ping, occasion)
+        url: str = getattr(self._ping, event)
         if not url:
             return
         from peer.health.pings import Ping
 
         def tell(what: str) -> None:
-            self.book.note("warning", "ping", text=f"ping.{occasion} failed: {what}")
+            self.log.write("warning", "ping", text=f"ping.{event} failed: {what}")
 
-        self._last = Ping(url, self._ping.timeout_s, tell, body, after=self._last)
+        self._last_ping = Ping(url, self._ping.timeout_s, tell, body, after=self._last_ping)
 
-    def fault(self, kind: str, text: str, exit_code: int, **said: object) -> None:
+    def report_error(self, error_type: str, text: str, exit_code: int, **said: object) -> None:
         """A tick ended without coming to its end: an error in the log, and `ping.failure`."""
-        self.book.note("error", "fault", error=kind, text=text, exit=exit_code, **said)
-        self.call("failure", text)
+        self.log.write("error", "fault", error=error_type, text=text, exit=exit_code, **said)
+        self.ping("failure", text)
 
     def wait(self) -> None:
         """Come back when every call has ended, or has had its time."""
-        if self._last is not None:
-            self._last.wait()
+        if self._last_ping is not None:
+            self._last_ping.wait()
 
 
-class _Account:
+class _TickRecorder:
     """What is told of a tick when it begins and when it ends in whatever way."""
 
     def __init__(
-        self, peer: Context, report: Report, watchers: Watchers, *, again: bool = False
+        self, peer: Context, report: TickReport, monitors: Monitors, *, is_retry: bool = False
     ) -> None:
         self.peer = peer
         self._report = report
-        self.watchers = watchers
-        self._again = again
-        self._began = 0
-        self._words: Callable[[str], None] = ignore  # of whoever stays between two ticks
+        self.monitors = monitors
+        self._is_retry = is_retry
+        self._started_ms = 0
+        self._previous_hang_callback: Callable[[str], None] = (
+            _ignore_message  # of whoever stays between two ticks
+        )
 
     def __enter__(self) -> Self:
-        self._began = self.peer.clock.monotonic_ms()
-        if self._again:
+        self._started_ms = self.peer.clock.monotonic_ms()
+        if self._is_retry:
             return self
         if not self.peer.identity.for_link:  # it may not even begin, and that is no failure
-            self.watchers.call("start")
-        if isinstance(self.peer.share, WatchedShare):
-            self._words = self.peer.share.last_words
-            self.peer.share.last_words = self._stalled
+            self.monitors.ping("start")
+        if isinstance(self.peer.share, WatchdogShare):
+            self._previous_hang_callback = self.peer.share.on_fatal_stall
+            self.peer.share.on_fatal_stall = self._on_hang
         return self
 
     def __exit__(
@@ -215,78 +220,82 @@ class _Account:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        if self._again and isinstance(error, ShareError):
+        if self._is_retry and isinstance(error, ShareError):
             return
-        if isinstance(self.peer.share, WatchedShare) and not self._again:
-            self.peer.share.last_words = self._words
+        if isinstance(self.peer.share, WatchdogShare) and not self._is_retry:
+            self.peer.share.on_fatal_stall = self._previous_hang_callback
         report = self._report
-        text = _printable(str(error) or type(error).__name__) if error else report.human or ""
+        text = (
+            _escape_surrogates(str(error) or type(error).__name__) if error else report.human or ""
+        )
         if self._is_expected(error):
-            self.keep(lambda: _begin_outage(self.peer, text, told=False))
+            self.try_write(lambda: _begin_outage(self.peer, text, reported=False))
             return
         result = "halted" if report.state == "paused" else "ok"
         if text:
             result = "failed" if error else "paused"
-        took_ms = self.peer.clock.monotonic_ms() - self._began
-        outage = self._outage()
-        self._count(result, text, took_ms, error)
+        took_ms = self.peer.clock.monotonic_ms() - self._started_ms
+        outage = self._get_outage()
+        self._update_counters(result, text, took_ms, error)
         ended: dict[str, object] = {}
         if outage is not None and error is None:
             ended["away_s"] = max(self.peer.clock.wall_ms() - outage.since_ms, 0) // 1000
-        self._log(result, took_ms, **ended)
+        self._log_tick(result, took_ms, **ended)
         if error is not None:
             exit_code: int = getattr(error, "exit_code", 1)
-            self.watchers.fault(type(error).__name__, text, exit_code)
+            self.monitors.report_error(type(error).__name__, text, exit_code)
         elif text:
-            self.watchers.fault("HumanNeededError", text, 6)
+            self.monitors.report_error("HumanNeededError", text, 6)
         self.write_textfile()
         if not text:
-            self.watchers.call("success")
+            self.monitors.ping("success")
 
-    def fail(self, kind: str, text: str, **said: object) -> None:
+    def record_failure(self, error_type: str, text: str, **said: object) -> None:
         """The shared folder let no tick finish: counted, an error in the log, `ping.failure`.
 
         The log and the address come first: the home may be held by whoever the shared folder holds.
         """
-        text = _printable(text)
+        text = _escape_surrogates(text)
         if self.peer.identity.for_link:
-            self.keep(lambda: _begin_outage(self.peer, text, told=False))
+            self.try_write(lambda: _begin_outage(self.peer, text, reported=False))
             return
-        self.watchers.fault(kind, text, ShareError.exit_code, **said)
-        self._count("failed", text, 0, ShareError(text))
+        self.monitors.report_error(error_type, text, ShareError.exit_code, **said)
+        self._update_counters("failed", text, 0, ShareError(text))
 
     def _is_expected(self, error: BaseException | None) -> bool:
         return self.peer.identity.for_link and isinstance(error, ShareUnavailableError)
 
-    def _outage(self) -> outages.Outage | None:
+    def _get_outage(self) -> outages.Outage | None:
         try:
-            return outages.current(self.peer.home.state)
+            return outages.get_outage(self.peer.home.state)
         except HomeError:
             return None
 
-    def _count(self, result: str, text: str, took_ms: int, error: BaseException | None) -> None:
+    def _update_counters(
+        self, result: str, text: str, duration_ms: int, error: BaseException | None
+    ) -> None:
         """Counters and how it ended, for `status` and `metrics`; can be lost with the power."""
         home, report, now = self.peer.home, self._report, self.peer.clock.wall_ms()
-        more = {name: int(getattr(report, name)) for name in COUNTED}
+        more = {name: int(getattr(report, name)) for name in COUNTER_NAMES}
         more |= {"problems": len(report.problems), f"ticks-{result}": 1}
         ended: dict[str, str | int] = {
-            "last_tick_at": now, "last_tick_ms": took_ms,
+            "last_tick_at": now, "last_tick_ms": duration_ms,
             "last_tick_result": result, "last_tick_fault": text,
         }  # fmt: skip
         if not text:
             ended["last_success_at"] = now
 
         def write() -> None:
-            statistics.add(home.state, more)
+            statistics.increment_counters(home.state, more)
             home.state.put_all(ended)
             if error is None:
-                outages.end(home.state)
+                outages.clear_outage(home.state)
             elif isinstance(error, ShareError):
-                _begin_outage(self.peer, text, told=True)
+                _begin_outage(self.peer, text, reported=True)
 
-        self.keep(write)
+        self.try_write(write)
 
-    def keep(self, write: Callable[[], None]) -> None:
+    def try_write(self, write: Callable[[], None]) -> None:
         """Write to the home, where that can be done."""
         try:
             with self.peer.home.transaction(durable=False):
@@ -294,21 +303,21 @@ class _Account:
         except HomeError as error:
             self._warn("metrics", f"this tick is not counted: {error}")
 
-    def _log(self, result: str, took_ms: int, **said: object) -> None:
-        report, book = self._report, self.watchers.book
-        counts = {name: getattr(report, name) for name in COUNTED}
+    def _log_tick(self, result: str, duration_ms: int, **said: object) -> None:
+        report, book = self._report, self.monitors.log
+        counts = {name: getattr(report, name) for name in COUNTER_NAMES}
         try:
-            number = self.peer.home.state.number("tick")
+            number = self.peer.home.state.get_int("tick")
         except HomeError:
             number = 0
-        book.note(
-            "info", "tick", tick=number, seq=report.seq, result=result, took_ms=took_ms, **counts,
+        book.write(
+            "info", "tick", tick=number, seq=report.seq, result=result, took_ms=duration_ms, **counts,
             problems=len(report.problems), **said,
         )  # fmt: skip
-        for problem in report.problems[:problems_logged_max]:
-            book.note("warning", "problem", tick=number, text=problem)
-        if (more := len(report.problems) - problems_logged_max) > 0:
-            book.note("warning", "problem", tick=number, text=f"and {more} more problems")
+        for problem in report.problems[:MAX_LOGGED_PROBLEMS]:
+            book.write("warning", "problem", tick=number, text=problem)
+        if (more := len(report.problems) - MAX_LOGGED_PROBLEMS) > 0:
+            book.write("warning", "problem", tick=number, text=f"and {more} more problems")
 
     def write_textfile(self, *, locked: bool = True) -> None:
         """For a collector; without the tick lock only where it can be had: else a tick does it."""
@@ -316,7 +325,7 @@ class _Account:
             self._write_textfile()
             return
         try:
-            with lock.held(self.peer.folder) as mine:
+            with lock.try_acquire(self.peer.folder) as mine:
                 if mine:
                     self._write_textfile()
         except HomeError as error:
@@ -338,13 +347,13 @@ class _Account:
             self._warn("metrics", f"metrics.textfile is not written: {error}")
 
     def _warn(self, event: str, text: str) -> None:
-        self.watchers.book.note("warning", event, text=text)
+        self.monitors.log.write("warning", event, text=text)
 
-    def _stalled(self, text: str) -> None:
+    def _on_hang(self, text: str) -> None:
         """The last words of a process that is frozen inside this tick."""
-        note_frozen(self.peer, text, lambda own: True, self.watchers)
+        record_hang(self.peer, text, lambda own: True, self.monitors)
 
 
-def _printable(text: str) -> str:
+def _escape_surrogates(text: str) -> str:
     """What a path that is not UTF-8 may have brought in cannot be stored."""
     return text.encode(errors="backslashreplace").decode()

@@ -12,62 +12,67 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 
-from peer.storage.received import New, Received
+from peer.storage.received import UnprocessedItem
+from peer.storage.received import ReceivedStore
 
 # By the priority of the most urgent item that an author has waiting, 0 to 4.
-turn_items = (64, 32, 16, 8, 4)
-_READ_AT_ONCE = 100
+ITEMS_PER_TURN = (64, 32, 16, 8, 4)
+_READ_BATCH_SIZE = 100
 
 
-class _Queue:
+class _StreamQueue:
     """What waits in one stream, in its order; how many of each priority."""
 
-    def __init__(self, journal: Received, stream: int) -> None:
-        self._journal = journal
+    def __init__(self, store: ReceivedStore, stream: int) -> None:
+        self._store = store
         self._stream = stream
-        self._read: deque[New] = deque()
-        self._after = (0, -1)
-        self.left = [0] * len(turn_items)
+        self._buffer: deque[UnprocessedItem] = deque()
+        self._position = (0, -1)
+        self.counts = [0] * len(ITEMS_PER_TURN)
 
     @property
     def rank(self) -> tuple[int, int]:
         """Its most urgent priority, and the stream; lower comes first."""
-        return next((p for p, count in enumerate(self.left) if count), len(self.left)), self._stream
+        return next(
+            (p for p, count in enumerate(self.counts) if count), len(self.counts)
+        ), self._stream
 
-    def next(self) -> New | None:
+    def pop(self) -> UnprocessedItem | None:
         """The next item, None where none is left."""
-        if not self._read:
-            self._read.extend(self._journal.next_items(self._stream, self._after, _READ_AT_ONCE))
-        if not self._read:
-            self.left = [0] * len(self.left)
+        if not self._buffer:
+            self._buffer.extend(
+                self._store.list_ready_items(self._stream, self._position, _READ_BATCH_SIZE)
+            )
+        if not self._buffer:
+            self.counts = [0] * len(self.counts)
             return None
-        new = self._read.popleft()
-        self._after = (new.seq, new.place)
-        self.left[new.priority] -= 1
+        new = self._buffer.popleft()
+        self._position = (new.seq, new.position)
+        self.counts[new.priority] -= 1
         return new
 
 
-def in_turn(journal: Received) -> Iterator[New]:
+def iter_fair_order(store: ReceivedStore) -> Iterator[UnprocessedItem]:
     """Every item that can be processed now, in the order of acting; each once."""
-    authors: dict[str, dict[int, _Queue]] = {}
-    for stream, author, priority, count in journal.waiting():
+    authors: dict[str, dict[int, _StreamQueue]] = {}
+    for stream, author, priority, count in store.count_ready_items():
         queues = authors.setdefault(author, {})
-        queues.setdefault(stream, _Queue(journal, stream)).left[priority] = count
+        queues.setdefault(stream, _StreamQueue(store, stream)).counts[priority] = count
     while authors:
         ranks = {author: min(q.rank for q in queues.values()) for author, queues in authors.items()}
         for author in sorted(authors, key=ranks.__getitem__):
-            yield from _turn(authors[author], turn_items[ranks[author][0]])
+            yield from _take_turn(authors[author], ITEMS_PER_TURN[ranks[author][0]])
             if not authors[author]:
                 del authors[author]
 
 
-def _turn(queues: dict[int, _Queue], items_max: int) -> Iterator[New]:
+def _take_turn(queues: dict[int, _StreamQueue], max_items: int) -> Iterator[UnprocessedItem]:
     """At most so many items of one author; queues that are empty go."""
-    while queues and items_max:
+    while queues and max_items:
         first = min(queues, key=lambda stream: queues[stream].rank)
-        new = queues[first].next()
+        new = queues[first].pop()
         if new is not None:
-            items_max -= 1
+            max_items -= 1
             yield new
-        if not any(queues[first].left):
+        if not any(queues[first].counts):
             del queues[first]

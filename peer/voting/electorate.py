@@ -7,23 +7,23 @@ Pure reading: the shared folder is not touched. Not here: what was voted (`peer.
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.governance.in_force import authorization, body_of
-from protocol.governance.documents import (
-    CHARTER,
-    DECISION,
-    ROSTER,
-    Charter,
-    Decision,
-    Roster,
-    contains,
-)
-from protocol.governance.trust import fault_under
+from peer.governance.in_force import get_authorization
+from peer.governance.in_force import parse_stored_body
+from protocol.governance.documents import CHARTER
+from protocol.governance.documents import DECISION
+from protocol.governance.documents import ROSTER
+from protocol.governance.documents import Charter
+from protocol.governance.documents import Decision
+from protocol.governance.documents import Roster
+from protocol.governance.documents import scope_contains
+from protocol.governance.trust import find_authorization_error
 from protocol.records import record
-from protocol.voting import Electors, electors_of
+from protocol.voting import Electorate
+from protocol.voting import build_electorate
 
 
 @record
-class Poll:
+class VotableKey:
     """A key that the members may agree on.
 
     `electors` is None while the roster that decides is not known here; `rosters` are the versions
@@ -32,82 +32,91 @@ class Poll:
 
     key: str
     roster: int
-    electors: Electors | None
+    electors: Electorate | None
     rosters: frozenset[int]
 
 
-def polls(peer: Context) -> dict[str, Poll]:
+def get_votable_keys(peer: Context) -> dict[str, VotableKey]:
     """The keys that may be voted on, by the charter in force."""
-    return peer.home.documents.derived("polls", lambda: _polls(peer))
+    return peer.home.documents.get_derived("polls", lambda: _load_votable_keys(peer))
 
 
-def _polls(peer: Context) -> dict[str, Poll]:
-    cluster, policy = peer.identity.cluster, authorization(peer).policy
+def _load_votable_keys(peer: Context) -> dict[str, VotableKey]:
+    cluster, policy = peer.identity.cluster, get_authorization(peer).policy
     found = {}
-    for votable in policy.all_votable(cluster):
+    for votable in policy.list_votable_keys(cluster):
         scope = next(c.scope for c in policy.charters if votable in c.votable)
         named = frozenset(
             one.roster
-            for stored in peer.home.documents.all(CHARTER)
+            for stored in peer.home.documents.list_by_type(CHARTER)
             if stored.scope == scope
-            for one in body_of(Charter, stored.data).votable
+            for one in parse_stored_body(Charter, stored.data).votable
             if (one.key, one.cluster) == (votable.key, cluster)
         )
-        electors = electors_by(peer, votable.roster)
-        found[votable.key] = Poll(votable.key, votable.roster, electors, named)
+        electors = get_electors(peer, votable.roster)
+        found[votable.key] = VotableKey(votable.key, votable.roster, electors, named)
     return found
 
 
-def electors_by(peer: Context, version: int) -> Electors | None:
+def get_electors(peer: Context, version: int) -> Electorate | None:
     """Who decides by a version of my cluster's roster; None where the home does not hold it."""
-    return peer.home.documents.derived(f"electors {version}", lambda: _electors(peer, version))
+    return peer.home.documents.get_derived(
+        f"electors {version}", lambda: _load_electors(peer, version)
+    )
 
 
-def _electors(peer: Context, version: int) -> Electors | None:
+def _load_electors(peer: Context, version: int) -> Electorate | None:
     """Of several of one number one by whoever may sign it now; of those the lowest digest."""
-    cluster, trust = peer.identity.cluster, authorization(peer).trust
+    cluster, trust = peer.identity.cluster, get_authorization(peer).trust
     found = [
-        (body_of(Roster, stored.data), stored)
-        for stored in peer.home.documents.all(ROSTER)  # of one number the lowest digest first
+        (parse_stored_body(Roster, stored.data), stored)
+        for stored in peer.home.documents.list_by_type(
+            ROSTER
+        )  # of one number the lowest digest first
         if (stored.scope, stored.number) == (cluster, version)
     ]
     sound = (
         (body, stored)
         for body, stored in found
-        if fault_under(body, cluster, frozenset(stored.keys.split()), trust) is None
+        if find_authorization_error(body, cluster, frozenset(stored.keys.split()), trust) is None
     )
     best = next(sound, None) or next(iter(found), None)
-    return None if best is None else electors_of(best[0], best[1].digest)
+    return None if best is None else build_electorate(best[0], best[1].digest)
 
 
-def lost_keys(peer: Context, electors: Electors) -> frozenset[str]:
+def get_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str]:
     """Keys of theirs whose ballots count no more: compromised by the roster in force, or revoked.
 
     Keys that are known here only; who knows less counts them, and makes certificates that hold.
     """
-    return peer.home.documents.derived(f"lost {electors.digest}", lambda: _lost(peer, electors))
+    return peer.home.documents.get_derived(
+        f"lost {electors.digest}", lambda: _find_compromised_keys(peer, electors)
+    )
 
 
-def _lost(peer: Context, electors: Electors) -> frozenset[str]:
-    holds = authorization(peer)
+def _find_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str]:
+    holds = get_authorization(peer)
     members = holds.roster.members if holds.roster else ()
     called = {k.key for m in members for k in m.keys if k.state == "compromised"}
     return frozenset(
         key
-        for key, name in electors.by_key.items()
-        if key in called or holds.trust.is_void(key, peer.full(name))
+        for key, name in electors.name_by_key.items()
+        if key in called or holds.trust.is_revoked(key, peer.full_address(name))
     )
 
 
-def denied(peer: Context) -> frozenset[str]:
+def get_vetoed_hashes(peer: Context) -> frozenset[str]:
     """The hashes of what stewards of my cluster denied."""
-    return peer.home.documents.derived("denied", lambda: _denied(peer))
+    return peer.home.documents.get_derived("denied", lambda: _load_vetoed_hashes(peer))
 
 
-def _denied(peer: Context) -> frozenset[str]:
-    every = [body_of(Decision, stored.data) for stored in peer.home.documents.all(DECISION)]
+def _load_vetoed_hashes(peer: Context) -> frozenset[str]:
+    every = [
+        parse_stored_body(Decision, stored.data)
+        for stored in peer.home.documents.list_by_type(DECISION)
+    ]
     return frozenset(
         one.of
         for one in every
-        if one.decision == "deny" and contains(one.scope, peer.identity.cluster)
+        if one.decision == "deny" and scope_contains(one.scope, peer.identity.cluster)
     )

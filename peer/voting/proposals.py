@@ -10,27 +10,42 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from peer.core.context import Context
-from peer.core.rows import Row, Shown, moment
-from peer.delivery.own_key import NOT_MINE
-from peer.mail.send import Sent, check_allowed, send
-from peer.storage.votes import Proposed as Stored
+from peer.core.rows import Row
+from peer.core.rows import JsonModel
+from peer.core.rows import format_timestamp
+from peer.delivery.own_key import NOT_A_DOCUMENT_ERRORS
+from peer.mail.send import Sent
+from peer.mail.send import check_may_send
+from peer.mail.send import send_items
+from peer.storage.votes import StoredProposal as Stored
 from peer.voting import tally
-from peer.voting.electorate import Poll, denied, electors_by, lost_keys, polls
+from peer.voting.electorate import VotableKey
+from peer.voting.electorate import get_vetoed_hashes
+from peer.voting.electorate import get_electors
+from peer.voting.electorate import get_compromised_keys
+from peer.voting.electorate import get_votable_keys
 from protocol import canonical
 from protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
 from protocol.messages import Item, Proposal, Vote
-from protocol.names import short
-from protocol.page import ALL, open_erased
+from protocol.names import to_short_name
+from protocol.page import ALL
+from protocol.page import verify_page_allowing_erasures
 from protocol.records import record
-from protocol.voting import Cast, Electors, ballot_data, cast, conflict, double_votes, open_vote
-from protocol.voting import tally as count
+from protocol.voting import SignedBallot
+from protocol.voting import Electorate
+from protocol.voting import encode_ballot
+from protocol.voting import cast_vote as cast
+from protocol.voting import ballots_conflict
+from protocol.voting import find_double_votes
+from protocol.voting import verify_vote
+from protocol.voting import tally_ballots as count
 from registry import outbox
 
-State = Literal["open", "agreed", "vetoed", "void", "outdated", "early"]
+ProposalState = Literal["open", "agreed", "vetoed", "void", "outdated", "early"]
 
 
 @record
-class Proposed(Shown):
+class ProposalStatus(JsonModel):
     """A proposal, and how its vote stands.
 
     Names say who voted `yes` and `no`, who is `missing`, and whose keys are all `compromised`, so
@@ -45,7 +60,7 @@ class Proposed(Shown):
     because: str
     sender: str
     at: str
-    state: State
+    state: ProposalState
     version: int
     roster: int
     yes: tuple[str, ...] = ()
@@ -57,90 +72,92 @@ class Proposed(Shown):
     voters: int | None = None
 
 
-class FoundProposal(NamedTuple):
+class ProposalSummary(NamedTuple):
     """A proposal as a steward decides on it: what is denied, for whom, in our words and theirs."""
 
     id: str
     hash: str
     scope: str
-    words: str
+    description: str
     quoted: tuple[str, ...]
 
 
-def find_proposal(peer: Context, prefix: str) -> FoundProposal:
+def find_proposal(peer: Context, prefix: str) -> ProposalSummary:
     """The proposal whose id begins so; NotFoundError, UsageError where it is another thing."""
-    proposed = _proposed(peer, prefix)
+    proposed = _load_proposal(peer, prefix)
     words = (
         f"{proposed.author} proposes a value for {proposed.key}, its version {proposed.version},"
         f" on which members' list {proposed.roster} votes"
     )
     quoted = (f"{proposed.key} = {proposed.value}",)
-    return FoundProposal(proposed.id, proposed.hash, peer.identity.cluster, words, quoted)
+    return ProposalSummary(proposed.id, proposed.hash, peer.identity.cluster, words, quoted)
 
 
-def propose(peer: Context, key: str, value: str, because: str = "") -> Sent:
+def publish_proposal(peer: Context, key: str, value: str, reason: str = "") -> Sent:
     """Publish a value for a key that the charter declares votable.
 
     UsageError for another key, SomaError where the same is proposed already, and as `send`.
     """
-    check_allowed(peer)
-    poll = _poll(peer, key)
-    version = tally.open_version(peer, poll)
-    for one in proposals(peer):
+    check_may_send(peer)
+    poll = _get_votable_key(peer, key)
+    version = tally.get_open_version(peer, poll)
+    for one in list_proposals(peer):
         if (one.key, one.value, one.state) == (key, value, "open"):
             short_id = one.id[:8]
             raise SomaError(
                 f"{short_id} proposes the same already; vote with `peer vote cast {short_id} yes`"
             )
-    body = Proposal(key=key, roster=poll.roster, version=version, value=value, because=because)
-    return send(peer, [ALL], [body])
+    body = Proposal(key=key, roster=poll.roster, version=version, value=value, because=reason)
+    return send_items(peer, [ALL], [body])
 
 
-def vote(peer: Context, prefix: str, yes: bool) -> Sent:
+def cast_vote(peer: Context, prefix: str, yes: bool) -> Sent:
     """Publish a ballot; the same one again is harmless and sends nothing.
 
     NotFoundError for an unknown id, UsageError for what is no proposal, HumanNeededError where the
     roster that decides does not know this key, SomaError where the vote is over, or another ballot
     of this peer stands against it.
     """
-    check_allowed(peer)
-    proposed = _proposed(peer, prefix)
-    poll = _poll(peer, proposed.key)
+    check_may_send(peer)
+    proposed = _load_proposal(peer, prefix)
+    poll = _get_votable_key(peer, proposed.key)
     _check_open(peer, proposed, poll)
-    electors = _electors(peer, poll)
-    _recall(peer)
-    slot = electors.slot(proposed.key, proposed.version)
+    electors = _require_eligible_voter(peer, poll)
+    _recover_earlier_ballots(peer)
+    slot = electors.make_slot(proposed.key, proposed.version)
     body = cast(slot, proposed.choice, yes, peer.identity.network, peer.signer)
-    ballot = open_vote(body, peer.identity.network)
-    before = peer.home.votes.brought(ballot)
+    ballot = verify_vote(body, peer.identity.network)
+    before = peer.home.votes.get_ballot_item_id(ballot)
     if before is not None:
         return Sent((before,), (ALL,), "delivered")
 
     def along() -> None:
-        _check_own(peer, electors, ballot)  # in the transaction: another process may vote as well
+        _check_no_conflicting_ballot(
+            peer, electors, ballot
+        )  # in the transaction: another process may vote as well
 
-    return send(peer, [ALL], [body], re=proposed.id, thread=proposed.id, along=along)
+    return send_items(peer, [ALL], [body], re=proposed.id, thread=proposed.id, in_transaction=along)
 
 
-def proposals(peer: Context, *, everything: bool = False) -> list[Proposed]:
+def list_proposals(peer: Context, *, include_closed: bool = False) -> list[ProposalStatus]:
     """Proposals and how they stand: those that are open or hold, or everything."""
-    cluster, known = peer.identity.cluster, polls(peer)
+    cluster, known = peer.identity.cluster, get_votable_keys(peer)
     found = []
-    for one in peer.home.votes.proposals():
-        state = _state(peer, one, known.get(one.key))
-        if everything or state in ("open", "agreed"):
-            proposed = Proposed(
-                id=one.id, key=one.key, value=one.value, because=one.because,
-                sender=short(one.author, cluster), at=moment(one.at), state=state,
-                version=one.version, roster=one.roster, **_tally(peer, one),
+    for one in peer.home.votes.list_proposals():
+        state = _get_proposal_state(peer, one, known.get(one.key))
+        if include_closed or state in ("open", "agreed"):
+            proposed = ProposalStatus(
+                id=one.id, key=one.key, value=one.value, because=one.reason,
+                sender=to_short_name(one.author, cluster), at=format_timestamp(one.timestamp_ms), state=state,
+                version=one.version, roster=one.roster, **_count_ballots(peer, one),
             )  # fmt: skip
             found.append(proposed)
     return found
 
 
-def _proposed(peer: Context, prefix: str) -> Stored:
+def _load_proposal(peer: Context, prefix: str) -> Stored:
     message = peer.home.messages.get(prefix)
-    found = peer.home.votes.proposal(message.id)
+    found = peer.home.votes.get_proposal(message.id)
     if message.state == "erased":
         raise NotFoundError(f"{message.id[:8]} was erased by its author; nobody can vote on it")
     if found is None and (message.kind, message.audience) == (Proposal.kind, ALL):
@@ -150,8 +167,8 @@ def _proposed(peer: Context, prefix: str) -> Stored:
     return found
 
 
-def _poll(peer: Context, key: str) -> Poll:
-    votable = polls(peer)
+def _get_votable_key(peer: Context, key: str) -> VotableKey:
+    votable = get_votable_keys(peer)
     if key not in votable:
         known = ", ".join(votable) or "none"
         raise UsageError(
@@ -161,20 +178,22 @@ def _poll(peer: Context, key: str) -> Poll:
     return votable[key]
 
 
-def _electors(peer: Context, poll: Poll) -> Electors:
+def _require_eligible_voter(peer: Context, votable: VotableKey) -> Electorate:
     """Who decides, this peer among them."""
-    if poll.electors is None:
-        raise HumanNeededError(f"who may vote on {poll.key} is not known here yet; run `peer tick`")
-    if poll.electors.by_key.get(peer.signer.key) != peer.name:
+    if votable.electors is None:
         raise HumanNeededError(
-            f"{peer.name} may not vote on {poll.key}: its key is newer than the list of voters; a"
+            f"who may vote on {votable.key} is not known here yet; run `peer tick`"
+        )
+    if votable.electors.name_by_key.get(peer.signer.key) != peer.name:
+        raise HumanNeededError(
+            f"{peer.name} may not vote on {votable.key}: its key is newer than the list of voters; a"
             " steward can name a newer one"
         )
-    return poll.electors
+    return votable.electors
 
 
-def _check_open(peer: Context, one: Stored, poll: Poll) -> None:
-    state = _state(peer, one, poll)
+def _check_open(peer: Context, proposal: Stored, votable: VotableKey) -> None:
+    state = _get_proposal_state(peer, proposal, votable)
     if state == "open":
         return
     why = {
@@ -184,13 +203,13 @@ def _check_open(peer: Context, one: Stored, poll: Poll) -> None:
         "outdated": "is outdated; propose it again",
         "early": "comes after a vote that is not over as far as this home knows; run `peer tick`",
     }
-    raise SomaError(f"{one.id[:8]} ({one.key}, version {one.version}) {why[state]}")
+    raise SomaError(f"{proposal.id[:8]} ({proposal.key}, version {proposal.version}) {why[state]}")
 
 
-def _check_own(peer: Context, electors: Electors, ballot: Cast) -> None:
-    for other in peer.home.votes.ballots(ballot.slot):
-        if electors.by_key.get(other.voter) == peer.name and conflict(ballot, other):
-            item = peer.home.votes.brought(other) or ""
+def _check_no_conflicting_ballot(peer: Context, electors: Electorate, ballot: SignedBallot) -> None:
+    for other in peer.home.votes.list_ballots(ballot.slot):
+        if electors.name_by_key.get(other.voter) == peer.name and ballots_conflict(ballot, other):
+            item = peer.home.votes.get_ballot_item_id(other) or ""
             said = "yes" if other.yes else "no"
             raise SomaError(
                 f"{peer.name} has voted {said} to {other.choice.value!r} in this vote"
@@ -198,68 +217,70 @@ def _check_own(peer: Context, electors: Electors, ballot: Cast) -> None:
             )
 
 
-def _recall(peer: Context) -> None:
+def _recover_earlier_ballots(peer: Context) -> None:
     """Ballots that other lives of mine published, once in each life; ShareError."""
     state = peer.home.state
-    if not state.earlier_epochs or state.text("votes_recalled") == state.epoch:
+    if not state.earlier_epochs or state.get_text("votes_recalled") == state.epoch:
         return
-    found: list[tuple[Item, Cast]] = []
-    for name in outbox.pages(peer.share, peer.name, None):
-        with suppress(RuleError, *NOT_MINE):
-            found += _ballots(outbox.fetch(peer.share, None, name), peer)
+    found: list[tuple[Item, SignedBallot]] = []
+    for name in outbox.list_pages(peer.share, peer.name, None):
+        with suppress(RuleError, *NOT_A_DOCUMENT_ERRORS):
+            found += _extract_ballots(outbox.read_page(peer.share, None, name), peer)
     with peer.home.transaction():
         for item, ballot in found:
-            peer.home.votes.cast([ballot], item.id)
+            peer.home.votes.add_ballots([ballot], item.id)
         state.put("votes_recalled", state.epoch)
 
 
-def _ballots(page: bytes, peer: Context) -> list[tuple[Item, Cast]]:
+def _extract_ballots(page: bytes, peer: Context) -> list[tuple[Item, SignedBallot]]:
     network = peer.identity.network
-    items = [i for i in open_erased(page, network).items if isinstance(i, Item)]
-    return [(i, open_vote(i.body, network)) for i in items if isinstance(i.body, Vote)]
+    items = [i for i in verify_page_allowing_erasures(page, network).items if isinstance(i, Item)]
+    return [(i, verify_vote(i.body, network)) for i in items if isinstance(i.body, Vote)]
 
 
-def _state(peer: Context, one: Stored, poll: Poll | None) -> State:
-    if one.hash in denied(peer):
+def _get_proposal_state(
+    peer: Context, proposal: Stored, votable: VotableKey | None
+) -> ProposalState:
+    if proposal.hash in get_vetoed_hashes(peer):
         return "vetoed"
-    holds = tally.agreed(peer).get(one.key)
-    if holds is not None and (holds.proposal, holds.value) == (one.hash, one.value):
+    holds = tally.get_agreed_values(peer).get(proposal.key)
+    if holds is not None and (holds.proposal, holds.value) == (proposal.hash, proposal.value):
         return "agreed"
-    if poll is None or poll.roster != one.roster:
+    if votable is None or votable.roster != proposal.roster:
         return "outdated"
-    if poll.electors is not None:
-        slot = poll.electors.slot(one.key, one.version)
-        known = tally.slots(peer)
+    if votable.electors is not None:
+        slot = votable.electors.make_slot(proposal.key, proposal.version)
+        known = tally.get_decided_slots(peer)
         if slot in known:
             return "void" if known[slot] is None else "outdated"
-    if one.version in tally.closed(peer, poll):
+    if proposal.version in tally.get_vetoed_versions(peer, votable):
         return "void"
-    first = tally.open_version(peer, poll)
-    if one.version == first:
+    first = tally.get_open_version(peer, votable)
+    if proposal.version == first:
         return "open"
-    return "early" if one.version > first else "outdated"
+    return "early" if proposal.version > first else "outdated"
 
 
-def _tally(peer: Context, one: Stored) -> Row:
+def _count_ballots(peer: Context, proposal: Stored) -> Row:
     """Who said what, as far as this home knows."""
-    electors = electors_by(peer, one.roster)
+    electors = get_electors(peer, proposal.roster)
     if electors is None:
         return {}
-    slot = electors.slot(one.key, one.version)
-    casts = peer.home.votes.ballots(slot)
-    lost = lost_keys(peer, electors)
+    slot = electors.make_slot(proposal.key, proposal.version)
+    casts = peer.home.votes.list_ballots(slot)
+    lost = get_compromised_keys(peer, electors)
     counted = count(electors, slot, casts, lost)
-    yes, no = (tuple(sorted(said.get(one.choice, ()))) for said in (counted.yes, counted.no))
+    yes, no = (tuple(sorted(said.get(proposal.choice, ()))) for said in (counted.yes, counted.no))
     network = peer.identity.network
     void = [
-        {"name": name, "ballots": [canonical.decode(ballot_data(b, network)) for b in pair]}
-        for name, pair in double_votes(electors, slot, casts).items()
+        {"name": name, "ballots": [canonical.decode(encode_ballot(b, network)) for b in pair]}
+        for name, pair in find_double_votes(electors, slot, casts).items()
     ]
     whose = zip(electors.names, electors.keys, strict=True)
     compromised = {name for name, keys in whose if lost.issuperset(keys)}
-    silent = set(electors.names) - counted.void - {*yes, *no} - compromised
+    silent = set(electors.names) - counted.disqualified - {*yes, *no} - compromised
     return {
         "yes": yes, "no": no, "missing": tuple(sorted(silent)), "void": tuple(void),
         "compromised": tuple(sorted(compromised)),
-        "needed": electors.needed, "voters": len(electors.names),
+        "needed": electors.quorum, "voters": len(electors.names),
     }  # fmt: skip

@@ -8,90 +8,95 @@ from __future__ import annotations
 
 from peer.api.peer import Peer
 from peer.web import stewards, tasks
-from peer.web.page import Act, Done, Form, typed
+from peer.web.page import FormHandler
+from peer.web.page import FormResult
+from peer.web.page import Form
+from peer.web.page import require_form_text
 from protocol.errors import NotFoundError
 
 
-def send(peer: Peer, form: Form) -> Done:
+def send_message(peer: Peer, form: Form) -> FormResult:
     """`peer send`."""
     to, encrypt = form.get("to", ""), "encrypt" in form
-    sent = peer.send(to, typed(form), encrypt=encrypt)
+    sent = peer.send(to, require_form_text(form), encrypt=encrypt)
     command = f"peer send {to} TEXT{' --encrypt' * encrypt}"
-    return Done(f"/messages/{sent.ids[0]}", f"Your message to {to} is on its way.", command)
+    return FormResult(f"/messages/{sent.ids[0]}", f"Your message to {to} is on its way.", command)
 
 
-def reply(peer: Peer, form: Form, id: str) -> Done:
+def reply_to_message(peer: Peer, form: Form, id: str) -> FormResult:
     """`peer reply`."""
     to = peer.message(id).sender
-    peer.reply(id, typed(form))
-    return Done(
-        _back(form, f"/messages/{id}"),
+    peer.reply(id, require_form_text(form))
+    return FormResult(
+        _get_return_path(form, f"/messages/{id}"),
         f"Your answer to {to} is on its way.",
         f"peer reply {id[:8]} TEXT",
     )
 
 
-def read(peer: Peer, form: Form, id: str) -> Done:
+def mark_message_read(peer: Peer, form: Form, id: str) -> FormResult:
     """`peer read`: a question that needs no answer."""
     peer.read(id)
-    return Done(_back(form, "/"), "It waits no more.", f"peer read {id[:8]}")
+    return FormResult(_get_return_path(form, "/"), "It waits no more.", f"peer read {id[:8]}")
 
 
-def judge(peer: Peer, form: Form, id: str, what: str) -> Done:
+def review_claim(peer: Peer, form: Form, id: str, what: str) -> FormResult:
     """`peer knowledge endorse`, and `dispute`."""
     if what == "endorse":
         peer.endorse(id)
         said = "Everybody will see that you stand behind it."
     elif what == "dispute":
-        peer.dispute(id, typed(form))
+        peer.dispute(id, require_form_text(form))
         said = "Everybody will see that you dispute it, and why."
     else:
         raise NotFoundError(f"nobody can {what} a claim")
     why = " --because TEXT" if what == "dispute" else ""
-    return Done(f"/knowledge/{id}", said, f"peer knowledge {what} {id[:8]}{why}")
+    return FormResult(f"/knowledge/{id}", said, f"peer knowledge {what} {id[:8]}{why}")
 
 
-def vote(peer: Peer, form: Form, id: str, what: str) -> Done:
+def cast_vote(peer: Peer, form: Form, id: str, what: str) -> FormResult:
     """`peer vote cast`."""
     if what not in ("yes", "no"):
         raise NotFoundError(f"a vote is yes or no, not {what}")
     peer.vote(id, what == "yes")
-    return Done("/", f"You voted {what}.", f"peer vote cast {id[:8]} {what}")
+    return FormResult("/", f"You voted {what}.", f"peer vote cast {id[:8]} {what}")
 
 
-def decide(peer: Peer, form: Form, id: str, what: str) -> Done:
+def decide_approval(peer: Peer, form: Form, id: str, what: str) -> FormResult:
     """`peer approve`, and `deny`: of exactly what the id, which is a hash, stands for."""
     if what not in ("approve", "deny"):
         raise NotFoundError(f"a request is approved or denied, not {what}")
-    said = _signed(peer, form, what, id)
-    return Done("/", f"{said}.", f"peer {what} {id[:8]}")
+    said = _run_signed(peer, form, what, id)
+    return FormResult("/", f"{said}.", f"peer {what} {id[:8]}")
 
 
-def order(peer: Peer, form: Form, name: str, what: str) -> Done:
+def control_peer(peer: Peer, form: Form, name: str, what: str) -> FormResult:
     """`peer halt`, `resume`, and `mute`."""
     if what == "mute":
         _, fresh = peer.mute(name)
-        return Done(
+        return FormResult(
             "/network", f"{name} is muted" if fresh else "It was so already", f"peer mute {name}"
         )
     if what not in ("halt", "resume"):
         raise NotFoundError(f"nobody can {what} a peer")
-    said = _signed(peer, form, what, name)
-    return Done("/network", said.partition("\n")[0], f"peer {what} {name}")
+    said = _run_signed(peer, form, what, name)
+    return FormResult("/network", said.partition("\n")[0], f"peer {what} {name}")
 
 
-def _signed(peer: Peer, form: Form, command: str, what: str) -> str:
-    return stewards.run(peer, command, what, form.get("passphrase", ""), form.get("text", ""))
+def _run_signed(peer: Peer, form: Form, command: str, target: str) -> str:
+    return stewards.run_steward_command(
+        peer, command, target, form.get("passphrase", ""), form.get("text", "")
+    )
 
 
-def _back(form: Form, usual: str) -> str:
+def _get_return_path(form: Form, default: str) -> str:
     """Back to where the form stood, if that is the first page."""
-    return "/" if form.get("back") == "/" else usual
+    return "/" if form.get("back") == "/" else default
 
 
-ACTS: tuple[tuple[str, Act], ...] = (
-    ("/messages", send), ("/messages/{id}/reply", reply), ("/messages/{id}/read", read),
-    ("/knowledge/{id}/{what}", judge), ("/votes/{id}/{what}", vote),
-    ("/approvals/{id}/{what}", decide), ("/peers/{name}/{what}", order),
-    ("/do", tasks.do), ("/tasks/{id}/{what}", tasks.steer),
+FORM_ROUTES: tuple[tuple[str, FormHandler], ...] = (
+    ("/messages", send_message), ("/messages/{id}/reply", reply_to_message), ("/messages/{id}/read", mark_message_read),
+    ("/knowledge/{id}/{what}", review_claim), ("/votes/{id}/{what}", cast_vote),
+    ("/approvals/{id}/{what}", decide_approval), ("/peers/{name}/{what}", control_peer),
+    ("/do", tasks.submit_task), ("/tasks/{id}/{what}", tasks.control_task),
 )  # fmt: skip

@@ -6,35 +6,37 @@ from collections.abc import Callable, Mapping
 
 from peer.api.peer import Peer
 
-Make = Callable[..., object]  # a peer, the query, and what stands in the path
+JsonHandler = Callable[..., object]  # a peer, the query, and what stands in the path
 Query = Mapping[str, str]
 
 
-def _inbox(peer: Peer, query: Query) -> object:
-    return peer.inbox(unread="all" not in query, limit=_number(query, "limit", 100), offline=True)
+def _get_inbox(peer: Peer, query: Query) -> object:
+    return peer.inbox(
+        unread="all" not in query, limit=_parse_int_param(query, "limit", 100), offline=True
+    )
 
 
-def _recall(peer: Peer, query: Query) -> object:
-    return peer.recall(query.get("q", ""), limit=_number(query, "limit", 20))
+def _search_knowledge(peer: Peer, query: Query) -> object:
+    return peer.recall(query.get("q", ""), limit=_parse_int_param(query, "limit", 20))
 
 
-def _number(query: Query, name: str, usual: int) -> int:
+def _parse_int_param(query: Query, name: str, default: int) -> int:
     text = query.get(name, "")
-    return int(text) if text.isdecimal() and len(text) < 9 else usual
+    return int(text) if text.isdecimal() and len(text) < 9 else default
 
 
-ANSWERS: tuple[tuple[str, Make], ...] = (
+JSON_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("status", lambda peer, query: peer.status()),
     ("peers", lambda peer, query: peer.peers()),
     ("beats", lambda peer, query: peer.beats()),
-    ("story", lambda peer, query: peer.story(_number(query, "since", 0))),
+    ("story", lambda peer, query: peer.story(_parse_int_param(query, "since", 0))),
     ("concerns", lambda peer, query: peer.concerns()),
     ("approvals", lambda peer, query: peer.approvals()),
     ("proposals", lambda peer, query: peer.proposals()),
-    ("inbox", _inbox),
+    ("inbox", _get_inbox),
     ("conversations", lambda peer, query: peer.conversations()),
     ("messages/{id}", lambda peer, query, id: peer.thread(id)),
-    ("recall", _recall),
+    ("recall", _search_knowledge),
     ("tasks", lambda peer, query: peer.tasks(everything="all" in query, limit=100)),
     ("tasks/{id}", lambda peer, query, id: peer.task(id)),
 )  # fmt: skip

@@ -15,23 +15,23 @@ from threading import Event, Thread
 
 from peer.core.version import PEER_COMMAND
 
-PAUSE_SECONDS, END_SECONDS = 10, 5
+RESTART_DELAY_S, STOP_TIMEOUT_S = 10, 5
 
 
 @contextmanager
-def kept(where: Sequence[str]) -> Iterator[None]:
+def run_dashboard_in_background(arguments: Sequence[str]) -> Iterator[None]:
     """`peer web` for as long as the block lasts; it begins again where something has killed it."""
     over = Event()
-    keeper = Thread(target=_keep, args=(where, over), daemon=True)
+    keeper = Thread(target=_supervise_dashboard, args=(arguments, over), daemon=True)
     keeper.start()
     try:
         yield
     finally:
         over.set()
-        keeper.join(2 * END_SECONDS)
+        keeper.join(2 * STOP_TIMEOUT_S)
 
 
-def end_with_keeper() -> None:
+def exit_with_parent() -> None:
     """End this process when its input ends: a keeper that was killed could not say so."""
 
     def wait() -> None:
@@ -41,18 +41,18 @@ def end_with_keeper() -> None:
     Thread(target=wait, daemon=True).start()
 
 
-def _keep(where: Sequence[str], over: Event) -> None:
-    while not over.is_set():
+def _supervise_dashboard(arguments: Sequence[str], stop: Event) -> None:
+    while not stop.is_set():
         with subprocess.Popen(
-            [*PEER_COMMAND, "web", "--no-open", "--kept", *where],
+            [*PEER_COMMAND, "web", "--no-open", "--kept", *arguments],
             stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, start_new_session=True,
         ) as process:  # fmt: skip
-            while process.poll() is None and not over.wait(1):
+            while process.poll() is None and not stop.wait(1):
                 pass
             process.terminate()
             try:
-                process.wait(END_SECONDS)
+                process.wait(STOP_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 process.kill()
-        if process.returncode >= 0 or over.wait(PAUSE_SECONDS):
+        if process.returncode >= 0 or stop.wait(RESTART_DELAY_S):
             return  # it has said why it cannot, or is served by another one

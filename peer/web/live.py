@@ -9,30 +9,33 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Callable
 
-from peer.storage import home_in
-from peer.tasks.queue import FOLDER, LOG
+from peer.storage import open_home_in
+from peer.tasks.queue import TASKS_DIR
+from peer.tasks.queue import LOG
 
-LOOK_SECONDS = 0.5
+POLL_INTERVAL_S = 0.5
 _CHANGED = "data: changed\n\n"
 
 
-async def changes(folder: str, page: str, is_over: Callable[[], bool]) -> AsyncIterator[str]:
+async def stream_changes(
+    folder: str, page: str, should_stop: Callable[[], bool]
+) -> AsyncIterator[str]:
     """A server-sent event at once, and whenever the home changed, or the log of a task's page."""
-    log = os.path.join(folder, FOLDER, os.path.basename(page), LOG)
-    home = home_in(folder)
+    log = os.path.join(folder, TASKS_DIR, os.path.basename(page), LOG)
+    home = open_home_in(folder)
     try:
         seen = None
-        while not is_over():
-            now = home.db.version(), _size(log)
+        while not should_stop():
+            now = home.db.get_data_version(), _get_file_size(log)
             if now != seen:
                 seen = now
                 yield _CHANGED
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_INTERVAL_S)
     finally:
         home.close()
 
 
-def _size(path: str) -> int:
+def _get_file_size(path: str) -> int:
     try:
         return os.stat(path).st_size
     except OSError:  # most pages have none

@@ -12,20 +12,20 @@ from protocol.errors import UsageError
 Form = Mapping[str, str]
 
 
-class Done(NamedTuple):
+class FormResult(NamedTuple):
     """What came of a form: the page to go on to, in words, and by which command."""
 
-    to: str
-    said: str
+    next_path: str
+    message: str
     command: str
 
 
-class Asked(NamedTuple):
+class PageRequest(NamedTuple):
     """What a browser asks a page for; `done`: what the form did that led here."""
 
     query: Mapping[str, str]
     path: Mapping[str, str]
-    done: Done | None = None
+    form_result: FormResult | None = None
     is_seen: bool = True
 
 
@@ -33,16 +33,16 @@ class Page(NamedTuple):
     """A template, its place in the menu, its first sentence, and what it shows."""
 
     template: str
-    here: str
+    menu_item: str
     title: str
     values: Row
 
 
-Make = Callable[[Peer, Asked], Page]
-Act = Callable[..., Done]  # a peer, a form, and what stands in the path
+PageBuilder = Callable[[Peer, PageRequest], Page]
+FormHandler = Callable[..., FormResult]  # a peer, a form, and what stands in the path
 
 
-def typed(form: Form) -> str:
+def require_form_text(form: Form) -> str:
     """What was typed: browsers end its lines as Windows does."""
     text = form.get("text", "").replace("\r\n", "\n").strip()
     if not text:

@@ -14,16 +14,21 @@ from functools import cache, partial
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from peer.api.peer import Peer
-from peer.api.states import Concern, Neighbour, Status
+from peer.api.states import Notice
+from peer.api.states import Neighbour
+from peer.api.states import Status
 from peer.core.clock import SystemEntropy
 from peer.core.rows import Row
-from peer.governance.in_force import authorization
+from peer.governance.in_force import get_authorization
 from peer.mail.inbox import Mailbox
 from peer.mail.message import Message
-from peer.stewards.words import key_fingerprint
+from peer.stewards.words import format_key_fingerprint
 from peer.web import pictures, stewards, tasks, words
-from peer.web.links import linked
-from peer.web.page import Asked, Done, Make, Page
+from peer.web.links import build_topology
+from peer.web.page import PageRequest
+from peer.web.page import FormResult
+from peer.web.page import PageBuilder
+from peer.web.page import Page
 from protocol import HOUR_MS, canonical
 from protocol.errors import SomaError
 from protocol.records import replace
@@ -36,63 +41,70 @@ MENU = (
     ("/network", "Network"),
     ("/spending", "Spending"),
 )
-VISIT_MS = 4 * HOUR_MS  # looks with less between them are one visit
-listed_max = 12  # peers by name; of more only those that are not well
-topics_max, sides_max, thread_max = 30, 8, 100
-CLAIMS = ("insight", "answer")
-_SAID = {"claims": "claims it", "supports": "vouches for it", "refutes": "disputes it",
+VISIT_GAP_MS = 4 * HOUR_MS  # looks with less between them are one visit
+MAX_LISTED_PEERS = 12  # peers by name; of more only those that are not well
+MAX_TOPICS, MAX_OPINIONS_PER_SIDE, MAX_THREAD_MESSAGES = 30, 8, 100
+CLAIM_KINDS = ("insight", "answer")
+_OPINION_LABELS = {"claims": "claims it", "supports": "vouches for it", "refutes": "disputes it",
          "supersedes": "replaced it"}  # fmt: skip
-_AGAINST = ("refutes", "supersedes")
-_WORSE = ("dead", "suspect", "revoked", "halted", "late", "unknown", "alive")
-_TROUBLED = ("dead", "suspect", "revoked")
-_SEEN, _SINCE = "web_seen", "web_since"
+_OPPOSING_LINKS = ("refutes", "supersedes")
+_STATES_WORST_FIRST = ("dead", "suspect", "revoked", "halted", "late", "unknown", "alive")
+_UNHEALTHY_STATES = ("dead", "suspect", "revoked")
+_LAST_SEEN_KEY, _PREVIOUS_VISIT_KEY = "web_seen", "web_since"
 
 
-def render(peer: Peer, make: Make, asked: Asked) -> str:
+def render_page(peer: Peer, build_page: PageBuilder, request: PageRequest) -> str:
     """A whole page."""
-    return _filled(peer, make(peer, asked), asked.done)
+    return _render_template(peer, build_page(peer, request), request.form_result)
 
 
-def fault(peer: Peer, error: SomaError, typed: str = "") -> str:
+def render_error_page(peer: Peer, error: SomaError, submitted_text: str = "") -> str:
     """What could not be done, and what was typed for it, so that nobody types it twice."""
-    return _filled(
-        peer, Page("fault.html", "", "That did not work", {"text": str(error), "typed": typed})
+    return _render_template(
+        peer,
+        Page("fault.html", "", "That did not work", {"text": str(error), "typed": submitted_text}),
     )
 
 
-def entered() -> str:
+def render_login_redirect() -> str:
     """What leads on to the first page."""
-    return _templates().get_template("entered.html").render()
+    return _load_templates().get_template("entered.html").render()
 
 
-def _filled(peer: Peer, page: Page, done: Done | None = None) -> str:
-    now = peer.running.clock.wall_ms()
-    waiting = page.values["waits"] if "waits" in page.values else waits(peer)
-    template = _templates().get_template(page.template)
+def _render_template(peer: Peer, page: Page, form_result: FormResult | None = None) -> str:
+    now = peer.context.clock.wall_ms()
+    waiting = page.values["waits"] if "waits" in page.values else list_action_items(peer)
+    template = _load_templates().get_template(page.template)
     return template.render(
         page.values,
-        title=page.title, here=page.here, menu=MENU, done=done, net=peer.identity.cluster,
-        me=peer.name, unread=peer.home.messages.count(), waiting=len(waiting),
-        when=partial(words.when, now), keys=_keys(peer),
+        title=page.title, here=page.menu_item, menu=MENU, done=form_result, net=peer.identity.cluster,
+        me=peer.name, unread=peer.home.messages.count_inbox(), waiting=len(waiting),
+        when=partial(words.render_time, now), keys=_get_member_keys(peer),
     )  # fmt: skip
 
 
 @cache
-def _templates() -> Environment:
+def _load_templates() -> Environment:
     folder = os.path.join(os.path.dirname(__file__), "templates")
     found = Environment(
         loader=FileSystemLoader(folder), autoescape=True, undefined=StrictUndefined,
-        trim_blocks=True, lstrip_blocks=True, finalize=words.plain,
+        trim_blocks=True, lstrip_blocks=True, finalize=words.replace_control_characters,
     )  # fmt: skip
     found.globals |= {name: getattr(pictures, name) for name in ("beats", "crowd", "mark", "share")}
-    found.globals["number"] = lambda: canonical.b32(SystemEntropy().draw(10))  # of a form
-    found.filters |= {"code": words.code, "many": words.many, "fingerprint": key_fingerprint}
+    found.globals["number"] = lambda: canonical.encode_base32(
+        SystemEntropy().random_bytes(10)
+    )  # of a form
+    found.filters |= {
+        "code": words.render_inline_code,
+        "many": words.format_count,
+        "fingerprint": format_key_fingerprint,
+    }
     return found
 
 
-def _keys(peer: Peer) -> dict[str, str]:
+def _get_member_keys(peer: Peer) -> dict[str, str]:
     """Name → the key that its figure is made of."""
-    members = Mailbox(peer.home, peer.identity).members()
+    members = Mailbox(peer.home, peer.identity).list_members()
     return {
         one["name"]: key["key"]
         for one in members
@@ -104,176 +116,184 @@ def _keys(peer: Peer) -> dict[str, str]:
 # ------------------------------------------------------------------------------------------- Now
 
 
-def now(peer: Peer, asked: Asked) -> Page:
+def build_overview_page(peer: Peer, request: PageRequest) -> Page:
     """What is wrong, what waits, who is there, and what happened since the last visit."""
-    status, since = peer.status(), _since(peer)
-    people, first = _people(peer, status.neighbours), _first(status)
-    waiting = waits(peer, status.concerns)
+    status, since = peer.status(), _record_visit(peer)
+    people, first = _list_peer_rows(peer, status.neighbours), _list_headline_problems(status)
+    waiting = list_action_items(peer, status.concerns)
     known = {part for one in status.concerns for part in one.key.split(":") if part}
-    told = peer.story(since or peer.running.clock.wall_ms() - VISIT_MS * 6)
+    told = peer.activity(since or peer.context.clock.wall_ms() - VISIT_GAP_MS * 6)
     story = [one for one in told if not known & {one.id, one.id[:8]}]
-    template, call = "now.html" if people else "nobody.html", words.waiting(len(waiting))
+    template, call = (
+        "now.html" if people else "nobody.html",
+        words.format_attention_count(len(waiting)),
+    )
     values = {
         "status": status, "call": call, "first": first, "waits": waiting, "people": people,
-        "listed": _listed(people), "field": _field(people), "since": since,
-        "steward": stewards.of(peer), "story": story,
+        "listed": _select_listed_peers(people), "field": _encode_peer_states(people), "since": since,
+        "steward": stewards.find_local_steward(peer), "story": story,
         "wrong": [one for one in status.concerns if one.level == "warn"][:5],
     }  # fmt: skip
     title = " ".join([*first, call]).strip()
     return Page(template, "Now", title or "All is well.", values)
 
 
-def _first(status: Status) -> list[str]:
+def _list_headline_problems(status: Status) -> list[str]:
     """What is wrong, in sentences, the worst first."""
     if status.away_since:
         return [f"The shared folder cannot be used: {status.away_fault}."]
     found = [f"You are halted: {halt['because']}." for halt in status.halts]
-    silent = [one.name for one in status.neighbours if one.state in _TROUBLED]
+    silent = [one.name for one in status.neighbours if one.state in _UNHEALTHY_STATES]
     if len(silent) > 1:
         found.append(f"{len(silent)} of {len(status.neighbours)} peers are silent.")
     found += [f"No sign of {name}." for name in silent if len(silent) == 1]
     return found
 
 
-def waits(peer: Peer, concerns: Iterable[Concern] | None = None) -> list[Row]:
+def list_action_items(peer: Peer, notices: Iterable[Notice] | None = None) -> list[Row]:
     """What needs this person: each with its `kind`, which says how it is shown, and `what`."""
     found: list[Row] = [
         {"kind": "approval", "what": one}
         for one in peer.approvals()
         if one.state == "open" and one.request is not None
     ]
-    found += [{"kind": "question", "what": one} for one in _questions(peer)]
+    found += [{"kind": "question", "what": one} for one in _list_unread_questions(peer)]
     found += [{"kind": "vote", "what": one} for one in peer.proposals() if peer.name in one.missing]
     found += [
         {"kind": "concern", "what": one}
-        for one in (peer.concerns() if concerns is None else concerns)
+        for one in (peer.notices() if notices is None else notices)
         if one.level == "human" and not one.key.startswith("request:")
     ]
     return found
 
 
-def _questions(peer: Peer) -> list[Message]:
+def _list_unread_questions(peer: Peer) -> list[Message]:
     """Those that were put to this person and are not answered, which counts as reading, too."""
     unread = peer.inbox(offline=True, limit=50)
-    return [one for one in unread if is_question(one)]
+    return [one for one in unread if is_direct_question(one)]
 
 
-def is_question(message: Message) -> bool:
+def is_direct_question(message: Message) -> bool:
     """Whether somebody wants an answer of this person."""
     return message.kind == "question" and message.to != "all"
 
 
-def _since(peer: Peer) -> int:
+def _record_visit(peer: Peer) -> int:
     """When this person was here last, before this visit; 0: never."""
-    state, at = peer.home.state, peer.running.clock.wall_ms()
-    seen, since = state.number(_SEEN), state.number(_SINCE)
-    if at - seen > VISIT_MS:
+    state, at = peer.home.state, peer.context.clock.wall_ms()
+    seen, since = state.get_int(_LAST_SEEN_KEY), state.get_int(_PREVIOUS_VISIT_KEY)
+    if at - seen > VISIT_GAP_MS:
         since = seen
     if at - seen > HOUR_MS // 6:  # not at every look: what is written makes open pages look again
         with peer.home.transaction(durable=False):
-            state.put_all({_SEEN: at, _SINCE: since})
+            state.put_all({_LAST_SEEN_KEY: at, _PREVIOUS_VISIT_KEY: since})
     return since
 
 
 # ------------------------------------------------------------------------------------- the others
 
 
-def _people(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
+def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
     """The other members, those first that are not well."""
-    beats, at = peer.beats(), peer.running.clock.wall_ms()
+    beats, at = peer.liveness_history(), peer.context.clock.wall_ms()
     rows = [
-        one.as_json() | {
-            "beats": beats.get(one.name, ""), "told": words.how_well(one, at),
-            "bad": one.state in _TROUBLED,
+        one.to_json() | {
+            "beats": beats.get(one.name, ""), "told": words.describe_liveness(one, at),
+            "bad": one.state in _UNHEALTHY_STATES,
         }
-        for one in _as_ordered(peer, neighbours)
+        for one in _apply_current_halts(peer, neighbours)
         if not one.left
     ]  # fmt: skip
-    return sorted(rows, key=lambda row: (_WORSE.index(row["state"]), row["name"]))
+    return sorted(rows, key=lambda row: (_STATES_WORST_FIRST.index(row["state"]), row["name"]))
 
 
-def _as_ordered(peer: Peer, neighbours: Sequence[Neighbour]) -> Iterator[Neighbour]:
+def _apply_current_halts(peer: Peer, neighbours: Sequence[Neighbour]) -> Iterator[Neighbour]:
     """The same with who is halted by now: a tick tells only how it was then."""
-    holds = authorization(peer.running)
+    holds = get_authorization(peer.context)
     for one in neighbours:
-        is_halted = bool(holds.all_halts and holds.halts_of(peer.running.full(one.name)))
+        is_halted = bool(
+            holds.all_halts and holds.get_halts_for(peer.context.full_address(one.name))
+        )
         if is_halted != (one.state == "halted"):
             yield replace(one, state="halted" if is_halted else "unknown")
         else:
             yield one
 
 
-def _listed(people: list[Row]) -> list[Row]:
-    if len(people) <= listed_max:
-        return people
-    return [one for one in people if one["bad"]][:listed_max]
+def _select_listed_peers(peers: list[Row]) -> list[Row]:
+    if len(peers) <= MAX_LISTED_PEERS:
+        return peers
+    return [one for one in peers if one["bad"]][:MAX_LISTED_PEERS]
 
 
-def _field(people: list[Row]) -> str:
+def _encode_peer_states(peers: list[Row]) -> str:
     """A letter for each, where there are too many to name them."""
-    rows = sorted(people, key=lambda row: str(row["name"]))
-    return "".join(pictures.LETTERS.get(row["state"], "-") for row in rows) * (
-        len(people) > listed_max
+    rows = sorted(peers, key=lambda row: str(row["name"]))
+    return "".join(pictures.STATE_SYMBOLS.get(row["state"], "-") for row in rows) * (
+        len(peers) > MAX_LISTED_PEERS
     )
 
 
-def network(peer: Peer, asked: Asked) -> Page:
+def build_network_page(peer: Peer, request: PageRequest) -> Page:
     """Every peer, how it was for four weeks, and what can be done about it."""
-    people = _people(peer, peer.peers())
+    people = _list_peer_rows(peer, peer.peers())
     there = len([one for one in people if one["state"] in ("alive", "late")])
     title = (
-        f"{there} of {words.many(len(people), 'peer')} are there."
+        f"{there} of {words.format_count(len(people), 'peer')} are there."
         if people
         else "Nobody is here yet."
     )
     values = {
-        "people": people, "field": _field(people), "listed": _listed(people) or people[:listed_max],
-        "everybody": "all" in asked.query, "steward": stewards.of(peer),
+        "people": people, "field": _encode_peer_states(people), "listed": _select_listed_peers(people) or people[:MAX_LISTED_PEERS],
+        "everybody": "all" in request.query, "steward": stewards.find_local_steward(peer),
     }  # fmt: skip
-    return Page("network.html", "Network", title, values | linked(peer))
+    return Page("network.html", "Network", title, values | build_topology(peer))
 
 
 # -------------------------------------------------------------------------------------- messages
 
 
-def messages(peer: Peer, asked: Asked) -> Page:
+def build_conversations_page(peer: Peer, request: PageRequest) -> Page:
     """Conversations, the newest first."""
-    values = _threads(peer, asked)
+    values = _get_conversation_values(peer, request)
     newest = values["threads"][0].id if values["threads"] else None
-    values |= _thread(peer, newest) if newest else {"one": None, "last": None}
+    values |= _get_thread_values(peer, newest) if newest else {"one": None, "last": None}
     return Page("messages.html", "Messages", "Messages", values | {"is_open": False, "how": None})
 
 
-def message(peer: Peer, asked: Asked) -> Page:
+def build_thread_page(peer: Peer, request: PageRequest) -> Page:
     """One conversation; what is shown counts as read, but for a question that waits."""
-    values, how = _thread(peer, asked.path["id"]), asked.query.get("how")
-    fresh = [one for one in values["thread"] if not (one.read or is_question(one))]
-    if fresh and asked.is_seen:
+    values, how = _get_thread_values(peer, request.path["id"]), request.query.get("how")
+    fresh = [one for one in values["thread"] if not (one.read or is_direct_question(one))]
+    if fresh and request.is_seen:
         peer.mark_read(fresh)
-    values |= _threads(peer, asked) | {"is_open": True, "how": peer.trace(how) if how else None}
+    values |= _get_conversation_values(peer, request) | {
+        "is_open": True,
+        "how": peer.trace(how) if how else None,
+    }
     return Page("messages.html", "Messages", values["subject"], values)
 
 
-def _thread(peer: Peer, id_: str) -> Row:
+def _get_thread_values(peer: Peer, message_id: str) -> Row:
     """A conversation, the end of a long one, and the last message in it that can be answered."""
-    one, thread = peer.message(id_), peer.thread(id_)
+    one, thread = peer.message(message_id), peer.thread(message_id)
     last = next((it for it in reversed(thread) if it.trust != "own"), None)
     who = dict.fromkeys("you" if it.trust == "own" else it.sender for it in thread)
     return {
-        "one": one, "thread": thread[-thread_max:], "last": last, "who": list(who),
-        "subject": words.start(thread[0].text) or "Message",
+        "one": one, "thread": thread[-MAX_THREAD_MESSAGES:], "last": last, "who": list(who),
+        "subject": words.format_title(thread[0].text) or "Message",
     }  # fmt: skip
 
 
-def write(peer: Peer, asked: Asked) -> Page:
+def build_compose_page(peer: Peer, request: PageRequest) -> Page:
     """A new message."""
     names = [one.name for one in peer.peers() if not one.left]
-    values = {"names": names, "to": asked.query.get("to", "")}
+    values = {"names": names, "to": request.query.get("to", "")}
     return Page("write.html", "Messages", "A new message", values)
 
 
-def _threads(peer: Peer, asked: Asked) -> Row:
-    before = asked.query.get("before")
+def _get_conversation_values(peer: Peer, request: PageRequest) -> Row:
+    before = request.query.get("before")
     found = peer.conversations(limit=40, before=before)
     return {"threads": found, "older": found[-1].id if len(found) == 40 else None}
 
@@ -281,38 +301,43 @@ def _threads(peer: Peer, asked: Asked) -> Row:
 # ------------------------------------------------------------------------------------- knowledge
 
 
-def knowledge(peer: Peer, asked: Asked) -> Page:
+def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     """What is known about something, or what is new."""
-    query, by = asked.query.get("q", "").strip(), asked.query.get("by") or None
+    query, by = request.query.get("q", "").strip(), request.query.get("by") or None
     # By words alone: what compares meanings takes seconds to load.
-    found = peer.recall(query, author=by, kinds=CLAIMS, limit=30, hybrid=False)
+    found = peer.recall(query, author=by, kinds=CLAIM_KINDS, limit=30, hybrid=False)
     values: Row = {"query": query, "by": by, "hits": found.hits, "topics": {}, "open": []}
     if not (query or by):
         asks = {one.id: one for topic in peer.digest().topics for one in topic.open.entries}
         open_ = [one for id_, one in asks.items() if peer.message(id_).to == "all"]
-        values |= {"open": open_, "topics": dict(list(peer.topics().items())[:topics_max])}
+        values |= {"open": open_, "topics": dict(list(peer.topics().items())[:MAX_TOPICS])}
     title = f"About {query}" if query else f"What {by} knows" if by else "Knowledge"
     return Page("knowledge.html", "Knowledge", title, values)
 
 
-def claim(peer: Peer, asked: Asked) -> Page:
+def build_claim_page(peer: Peer, request: PageRequest) -> Page:
     """Who stands behind a claim, who disputes it, and what it rests on."""
-    found = peer.why(asked.path["id"])
+    found = peer.why(request.path["id"])
     says = [
-        (one["from"], _SAID[one["link"]], max(one["support"], one["dispute"]), one["link"])
+        (
+            one["from"],
+            _OPINION_LABELS[one["link"]],
+            max(one["support"], one["dispute"]),
+            one["link"],
+        )
         for one in found.words
     ]
     good, bad = (
-        [one[:3] for one in says if (one[3] in _AGAINST) is against][:sides_max]
+        [one[:3] for one in says if (one[3] in _OPPOSING_LINKS) is against][:MAX_OPINIONS_PER_SIDE]
         for against in (False, True)
     )
-    picture = pictures.claim(found.belief, found.disbelief, good, bad)
+    picture = pictures.draw_claim_support(found.belief, found.disbelief, good, bad)
     values = {"claim": found, "picture": picture}
-    return Page("claim.html", "Knowledge", words.start(found.text), values)
+    return Page("claim.html", "Knowledge", words.format_title(found.text), values)
 
 
-PAGES: tuple[tuple[str, Make], ...] = (
-    ("/", now), ("/messages", messages), ("/messages/new", write), ("/messages/{id}", message),
-    ("/knowledge", knowledge), ("/knowledge/{id}", claim), ("/network", network),
-    ("/tasks", tasks.tasks), ("/tasks/{id}", tasks.task), ("/spending", tasks.spending),
+PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
+    ("/", build_overview_page), ("/messages", build_conversations_page), ("/messages/new", build_compose_page), ("/messages/{id}", build_thread_page),
+    ("/knowledge", build_knowledge_page), ("/knowledge/{id}", build_claim_page), ("/network", build_network_page),
+    ("/tasks", tasks.build_task_list_page), ("/tasks/{id}", tasks.build_task_page), ("/spending", tasks.build_usage_page),
 )  # fmt: skip

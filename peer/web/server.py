@@ -36,33 +36,36 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.rows import Shown
-from peer.daemon.upgrade import is_replaced
-from peer.storage import home_in
+from peer.core.rows import JsonModel
+from peer.daemon.upgrade import is_installation_replaced
+from peer.storage import open_home_in
 from peer.storage.paths import Identity
 from peer.web import a2a, access, actions, answers, live, pages
-from peer.web.page import Act, Asked, Done, Make
+from peer.web.page import FormHandler
+from peer.web.page import PageRequest
+from peer.web.page import FormResult
+from peer.web.page import PageBuilder
 from protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 
 ADDRESS = "127.0.0.1"
 STATIC = os.path.join(os.path.dirname(__file__), "static")
-form_bytes_max = 1 << 20
-_forms_max = 1_000  # that are remembered
-_TOO_MUCH = PlainTextResponse("This is more than a form can hold", 413)
+MAX_BODY_BYTES = 1 << 20
+_MAX_REMEMBERED_FORMS = 1_000  # that are remembered
+_BODY_TOO_LARGE = PlainTextResponse("This is more than a form can hold", 413)
 _REPLACED = PlainTextResponse(
     "soma-network was upgraded or removed, so nothing was done. End `peer web` with Ctrl-C, and"
     " start it again", 503,
 )  # fmt: skip
 _COOKIE = "peer"
 _A2A_PREFIX = "/a2a/"
-_POLICY = (
+_CONTENT_SECURITY_POLICY = (
     "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self';"
     " form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
 )
-_ALWAYS = [
+_SECURITY_HEADERS = [
     (name.encode(), value.encode())
     for name, value in {
-        "content-security-policy": _POLICY,
+        "content-security-policy": _CONTENT_SECURITY_POLICY,
         "cache-control": "no-store",
         "x-content-type-options": "nosniff",
         "referrer-policy": "same-origin",
@@ -70,7 +73,7 @@ _ALWAYS = [
         "cross-origin-resource-policy": "same-origin",
     }.items()
 ]
-_STATUS: dict[type, int] = {
+_ERROR_STATUS_CODES: dict[type, int] = {
     UsageError: 400,
     HumanNeededError: 403,
     NotFoundError: 404,
@@ -78,7 +81,7 @@ _STATUS: dict[type, int] = {
 }
 
 
-class Site:
+class Dashboard:
     """Whose pages these are, at which address, and what was done for forms lately."""
 
     def __init__(self, folder: str, identity: Identity, address: str) -> None:
@@ -87,60 +90,62 @@ class Site:
         self.address = address
         self.clock, self.entropy = SystemClock(), SystemEntropy()
         self.server: uvicorn.Server | None = None
-        self.acting = Lock()  # one form at a time: a double click finds that it is done
+        self.form_lock = Lock()  # one form at a time: a double click finds that it is done
         self._sessions: set[str] = set()
-        self._done: OrderedDict[str, Done] = OrderedDict()  # by the number of the form
+        self._form_results: OrderedDict[str, FormResult] = (
+            OrderedDict()
+        )  # by the number of the form
 
     @property
     def origin(self) -> str:
         """How a browser names this site."""
         return f"http://{self.address}"
 
-    def is_over(self) -> bool:
+    def is_shutting_down(self) -> bool:
         """Whether open streams have to end."""
-        return is_replaced() or (self.server is not None and self.server.should_exit)
+        return is_installation_replaced() or (self.server is not None and self.server.should_exit)
 
-    def peer(self) -> Peer:
+    def open_peer(self) -> Peer:
         """The peer, for one request, in its thread."""
         return Peer(self.folder, self.identity)
 
-    def enter(self, link: str) -> str | None:
+    def log_in(self, token: str) -> str | None:
         """The session for a link; None: it was used, or is too old."""
-        with closing(home_in(self.folder)) as home:
-            return access.enter(home, link, self.clock, self.entropy)
+        with closing(open_home_in(self.folder)) as home:
+            return access.redeem_login_token(home, token, self.clock, self.entropy)
 
-    def knows(self, session: str) -> bool:
+    def accepts_session(self, session: str) -> bool:
         """Whether a cookie is that of somebody who had a link."""
         if session in self._sessions:
             return True
-        with closing(home_in(self.folder)) as home:
-            if found := access.is_known(home, session, self.clock):
+        with closing(open_home_in(self.folder)) as home:
+            if found := access.is_valid_session(home, session, self.clock):
                 self._sessions.add(session)
             return found
 
     def accepts_a2a_token(self, token: str) -> bool:
         """Return whether `token` is valid. The result is not cached, so revocation is immediate."""
-        with closing(home_in(self.folder)) as home:
+        with closing(open_home_in(self.folder)) as home:
             return access.is_valid_a2a_token(home, token, self.clock)
 
-    def done(self, form: str) -> Done | None:
+    def get_form_result(self, form_id: str) -> FormResult | None:
         """What was done for the form of this number; None: nothing yet."""
-        return self._done.get(form)
+        return self._form_results.get(form_id)
 
-    def remember(self, form: str, done: Done) -> None:
+    def store_form_result(self, form_id: str, result: FormResult) -> None:
         """Do nothing more for this form."""
-        self._done[form] = done
-        if len(self._done) > _forms_max:
-            self._done.popitem(last=False)
+        self._form_results[form_id] = result
+        if len(self._form_results) > _MAX_REMEMBERED_FORMS:
+            self._form_results.popitem(last=False)
 
 
-class Guard:
+class AuthMiddleware:
     """Middleware that checks the host, the origin and the credential of every request.
 
     Plain ASGI: what Starlette has for that holds streams back, and does not see them end.
     """
 
-    def __init__(self, app: ASGIApp, site: Site) -> None:
+    def __init__(self, app: ASGIApp, site: Dashboard) -> None:
         self._app = app
         self._site = site
 
@@ -152,10 +157,10 @@ class Guard:
 
         async def marked(message: Message) -> None:
             if message["type"] == "http.response.start":
-                message["headers"] = [*message["headers"], *_ALWAYS]
+                message["headers"] = [*message["headers"], *_SECURITY_HEADERS]
             await send(message)
 
-        if is_replaced():  # before a cookie is looked up: that opens the home
+        if is_installation_replaced():  # before a cookie is looked up: that opens the home
             await _REPLACED(scope, receive, marked)
             return
         app = await self._check_request(Request(scope)) or self._app
@@ -169,7 +174,7 @@ class Guard:
         # The router matches on the scope's path, so the credential must be chosen by it too.
         if request.scope["path"].startswith(_A2A_PREFIX):
             return await self._check_a2a_request(request)
-        refusal = await self._refusal(request)
+        refusal = await self._get_rejection_reason(request)
         return None if refusal is None else PlainTextResponse(refusal, 403)
 
     async def _check_a2a_request(self, request: Request) -> Response | None:
@@ -182,149 +187,165 @@ class Guard:
         reason = "The A2A token is missing, revoked or expired; create one with `peer web --a2a`"
         return PlainTextResponse(reason, 401, {"www-authenticate": "Bearer"})
 
-    async def _refusal(self, request: Request) -> str | None:
+    async def _get_rejection_reason(self, request: Request) -> str | None:
         origins = request.headers.getlist("origin")
         if request.method not in ("GET", "HEAD") and origins != [self._site.origin]:
             return "This form is not one of these pages"
         if request.scope["path"] == "/enter":
             return None
         session = request.cookies.get(_COOKIE, "")
-        is_known: bool = await run_in_threadpool(self._site.knows, session)
+        is_known: bool = await run_in_threadpool(self._site.accepts_session, session)
         if is_known:
             return None
         return "Type `peer web` for a link that lets you in"
 
 
-def app_of(site: Site) -> ASGIApp:
+def create_app(site: Dashboard) -> ASGIApp:
     """The whole site."""
-    shown = [Route(path, partial(_page, site, make), methods=["GET"]) for path, make in pages.PAGES]
-    told = [
-        Route(f"/api/{path}", partial(_answer, site, make), methods=["GET"])
-        for path, make in answers.ANSWERS
+    shown = [
+        Route(path, partial(_handle_page, site, make), methods=["GET"])
+        for path, make in pages.PAGE_ROUTES
     ]
-    acts = [Route(path, partial(_act, site, act), methods=["POST"]) for path, act in actions.ACTS]
+    told = [
+        Route(f"/api/{path}", partial(_handle_json, site, make), methods=["GET"])
+        for path, make in answers.JSON_ROUTES
+    ]
+    acts = [
+        Route(path, partial(_handle_form, site, act), methods=["POST"])
+        for path, act in actions.FORM_ROUTES
+    ]
     files = [
-        Route(f"/{name}", partial(_file, name), methods=["GET"])
+        Route(f"/{name}", partial(_handle_static_file, name), methods=["GET"])
         for name in ("style.css", "live.js", "icon.svg")
     ]
     own = [
-        Route("/enter", partial(_enter, site), methods=["GET"]),
-        Route("/live", partial(_live, site), methods=["GET"]),
-        Route("/a2a/{name}/.well-known/agent-card.json", partial(_card, site), methods=["GET"]),
-        Route("/a2a/{name}", partial(_call, site), methods=["POST"]),
+        Route("/enter", partial(_handle_login, site), methods=["GET"]),
+        Route("/live", partial(_handle_events, site), methods=["GET"]),
+        Route(
+            "/a2a/{name}/.well-known/agent-card.json",
+            partial(_handle_agent_card, site),
+            methods=["GET"],
+        ),
+        Route("/a2a/{name}", partial(_handle_a2a_call, site), methods=["POST"]),
     ]
-    return Guard(Starlette(routes=[*own, *files, *told, *shown, *acts]), site)
+    return AuthMiddleware(Starlette(routes=[*own, *files, *told, *shown, *acts]), site)
 
 
-async def _enter(site: Site, request: Request) -> Response:
-    session = await run_in_threadpool(site.enter, request.query_params.get("t", ""))
+async def _handle_login(site: Dashboard, request: Request) -> Response:
+    session = await run_in_threadpool(site.log_in, request.query_params.get("t", ""))
     if session is None:
         return PlainTextResponse("This link was used, or is too old; `peer web` makes one", 403)
     # A page, and no redirection: where the link was clicked on another site, that would go without
     # the cookie.
-    reply = HTMLResponse(pages.entered())
+    reply = HTMLResponse(pages.render_login_redirect())
     reply.set_cookie(
-        _COOKIE, session, httponly=True, samesite="strict", max_age=access.SESSION_MS // 1000
+        _COOKIE, session, httponly=True, samesite="strict", max_age=access.SESSION_TTL_MS // 1000
     )
     return reply
 
 
-async def _live(site: Site, request: Request) -> Response:
+async def _handle_events(site: Dashboard, request: Request) -> Response:
     page = request.query_params.get("page", "")
-    changes = live.changes(site.folder, page, site.is_over)
+    changes = live.stream_changes(site.folder, page, site.is_shutting_down)
     return StreamingResponse(changes, media_type="text/event-stream")
 
 
-async def _file(name: str, request: Request) -> Response:
+async def _handle_static_file(name: str, request: Request) -> Response:
     return FileResponse(os.path.join(STATIC, name))
 
 
-async def _page(site: Site, make: Make, request: Request) -> Response:
-    done = site.done(request.query_params.get("done", ""))
+async def _handle_page(site: Dashboard, build_page: PageBuilder, request: Request) -> Response:
+    done = site.get_form_result(request.query_params.get("done", ""))
 
     def page() -> Response:
-        with site.peer() as peer:
+        with site.open_peer() as peer:
             ahead = "prefetch" in request.headers.get("sec-purpose", "")
-            asked = Asked(request.query_params, request.path_params, done, is_seen=not ahead)
+            asked = PageRequest(request.query_params, request.path_params, done, is_seen=not ahead)
             try:
-                return HTMLResponse(pages.render(peer, make, asked))
+                return HTMLResponse(pages.render_page(peer, build_page, asked))
             except SomaError as error:
-                return HTMLResponse(pages.fault(peer, error), _status(error))
+                return HTMLResponse(pages.render_error_page(peer, error), _get_status_code(error))
 
     return await run_in_threadpool(page)
 
 
-async def _answer(site: Site, make: answers.Make, request: Request) -> Response:
+async def _handle_json(site: Dashboard, handler: answers.JsonHandler, request: Request) -> Response:
     def answer() -> Response:
-        with site.peer() as peer:
+        with site.open_peer() as peer:
             try:
-                found, status = make(peer, request.query_params, **request.path_params), 200
+                found, status = handler(peer, request.query_params, **request.path_params), 200
             except SomaError as error:
-                found, status = {"error": str(error)}, _status(error)
-            data = orjson.dumps(found, _plain, orjson.OPT_PASSTHROUGH_DATACLASS)
+                found, status = {"error": str(error)}, _get_status_code(error)
+            data = orjson.dumps(found, _serialize_model, orjson.OPT_PASSTHROUGH_DATACLASS)
             return Response(data, status, media_type="application/json")
 
     return await run_in_threadpool(answer)
 
 
-def _plain(record: Shown) -> object:
-    return record.as_json()
+def _serialize_model(record: JsonModel) -> object:
+    return record.to_json()
 
 
-async def _card(site: Site, request: Request) -> Response:
+async def _handle_agent_card(site: Dashboard, request: Request) -> Response:
     def make(peer: Peer, query: answers.Query, name: str) -> object:
-        return a2a.card(peer, name, f"{site.origin}/a2a/{name}")
+        return a2a.build_agent_card(peer, name, f"{site.origin}/a2a/{name}")
 
-    return await _answer(site, make, request)
+    return await _handle_json(site, make, request)
 
 
-async def _call(site: Site, request: Request) -> Response:
-    data = await _sent(request)
+async def _handle_a2a_call(site: Dashboard, request: Request) -> Response:
+    data = await _read_body(request)
     if data is None:
-        return _TOO_MUCH
+        return _BODY_TOO_LARGE
 
     def make(peer: Peer, query: answers.Query, name: str) -> object:
-        return a2a.answer(peer, name, data)
+        return a2a.handle_rpc_call(peer, name, data)
 
-    return await _answer(site, make, request)
+    return await _handle_json(site, make, request)
 
 
-async def _sent(request: Request) -> bytes | None:
+async def _read_body(request: Request) -> bytes | None:
     """What a request brings; None: it is too much."""
     data = b""
     async for part in request.stream():
         data += part
-        if len(data) > form_bytes_max:
+        if len(data) > MAX_BODY_BYTES:
             return None
     return data
 
 
-async def _act(site: Site, act: Act, request: Request) -> Response:
-    data = await _sent(request)
+async def _handle_form(site: Dashboard, handler: FormHandler, request: Request) -> Response:
+    data = await _read_body(request)
     if data is None:
-        return _TOO_MUCH
+        return _BODY_TOO_LARGE
     form = dict(parse_qsl(data.decode(errors="replace"), keep_blank_values=True))
     number = form.get("form", "")
 
     def do() -> Response:
-        with site.acting, site.peer() as peer:
+        with site.form_lock, site.open_peer() as peer:
             try:
-                done = site.done(number) or act(peer, form, **request.path_params)
+                done = site.get_form_result(number) or handler(peer, form, **request.path_params)
             except SomaError as error:
-                return HTMLResponse(pages.fault(peer, error, form.get("text", "")), _status(error))
-            site.remember(number, done)
-        where, _, part = done.to.partition("#")
+                return HTMLResponse(
+                    pages.render_error_page(peer, error, form.get("text", "")),
+                    _get_status_code(error),
+                )
+            site.store_form_result(number, done)
+        where, _, part = done.next_path.partition("#")
         query = urlencode({"done": number})
         return RedirectResponse(f"{where}?{query}{'#' * bool(part)}{part}", 303)
 
     return await run_in_threadpool(do)
 
 
-def _status(error: SomaError) -> int:
-    return next((_STATUS[kind] for kind in type(error).__mro__ if kind in _STATUS), 409)
+def _get_status_code(error: SomaError) -> int:
+    return next(
+        (_ERROR_STATUS_CODES[kind] for kind in type(error).__mro__ if kind in _ERROR_STATUS_CODES),
+        409,
+    )
 
 
-def listen(port: int) -> socket:
+def open_listening_socket(port: int) -> socket:
     """Take a port of this machine; UsageError where somebody else has it."""
     found = socket()
     if os.name == "posix":  # on Windows this would let others take it as well
@@ -340,12 +361,12 @@ def listen(port: int) -> socket:
     return found
 
 
-def serve(site: Site, listening: socket) -> None:
+def serve_dashboard(site: Dashboard, listener: socket) -> None:
     """Answer until a signal ends it; open streams end with it."""
     config = uvicorn.Config(
-        app_of(site), log_level="error", access_log=False, server_header=False, lifespan="off",
+        create_app(site), log_level="error", access_log=False, server_header=False, lifespan="off",
         timeout_graceful_shutdown=2,
     )  # fmt: skip
     site.server = uvicorn.Server(config)
     with suppress(KeyboardInterrupt):  # Ctrl-C is how it ends
-        site.server.run([listening])
+        site.server.run([listener])

@@ -19,160 +19,178 @@ from peer.sandbox.environment import select_variables
 from peer.sandbox.policy import Sandbox
 from peer.storage.tasks import Task
 from peer.tasks import brain, spending
-from peer.tasks.agents import end_rest
-from peer.tasks.rights import reach
+from peer.tasks.agents import clear_cooldown
+from peer.tasks.rights import get_access_level
 from peer.tasks.starting import start_worker
-from peer.worker.attempt import Attempt, listen, speaker
+from peer.worker.attempt import Attempt
+from peer.worker.attempt import follow_output
+from peer.worker.attempt import resolve_sender_address
 from peer.worker.billing import describe_api_keys, list_withheld_keys
 from peer.worker.brief import build_prompt, format_note, join_sections
-from peer.worker.choice import API, Choice, choose
-from peer.worker.engines.engine import Heard, Turn
-from peer.worker.outcome import Outcome
-from peer.worker.resting import rest, rest_ms
+from peer.worker.choice import API
+from peer.worker.choice import EngineChoice
+from peer.worker.choice import select_engine
+from peer.worker.engines.engine import EngineEvent
+from peer.worker.engines.engine import Turn
+from peer.worker.outcome import AttemptOutcome
+from peer.worker.resting import start_cooldown
+from peer.worker.resting import cooldown_end_ms
 from protocol import HOUR_MS
 from protocol.errors import UsageError
 from protocol.tasks import THINK, Lifecycle
 
 _COMPACTED = "Your context was shortened. This is your task again; go on where you were."
 _STUCK = "Nothing was heard of you for long. Go on, or say what keeps you from it."
-silent_ms_max = 30 * 60_000  # without a tool at work: after half of it it is stuck, then ended
+MAX_IDLE_MS = 30 * 60_000  # without a tool at work: after half of it it is stuck, then ended
 
 
-def do(one: Attempt) -> Outcome:
+def run_agent(attempt: Attempt) -> AttemptOutcome:
     """An attempt by an agent."""
-    if (spent := _spent(one.peer, one.task)) is not None:
+    if (spent := _check_budget(attempt.peer, attempt.task)) is not None:
         return spent
-    choice = choose(one.peer, one.task, one.sandbox_mode)
-    if isinstance(choice, Outcome):
+    choice = select_engine(attempt.peer, attempt.task, attempt.sandbox_mode)
+    if isinstance(choice, AttemptOutcome):
         return choice
     try:
-        with one.open_sandbox(choice.engine.arguments) as sandbox:
-            return _Conversation(one, choice, sandbox).run()
+        with attempt.open_sandbox(choice.engine.arguments) as sandbox:
+            return _AgentSession(attempt, choice, sandbox).run()
     except OSError as error:
-        return Outcome(fault=f"the agent's files cannot be prepared ({error})")
+        return AttemptOutcome(error=f"the agent's files cannot be prepared ({error})")
 
 
-def _spent(peer: Context, task: Task) -> Outcome | None:
+def _check_budget(peer: Context, task: Task) -> AttemptOutcome | None:
     """Why no agent may begin or go on; of a budget that never refills a person has to hear."""
-    budget = spending.used_up(peer, task)
+    budget = spending.find_exhausted_budget(peer, task)
     if budget is None:
         return None
     if not budget.refills:
-        return Outcome(fault=budget.why, for_good=True)
-    return Outcome(fault=budget.why, rest_ms=peer.clock.wall_ms() + HOUR_MS)
+        return AttemptOutcome(error=budget.exhausted_reason, is_permanent=True)
+    return AttemptOutcome(error=budget.exhausted_reason, retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
 
 
-class _Conversation:
+class _AgentSession:
     """One session of an engine, over as many turns as it takes."""
 
-    def __init__(self, one: Attempt, choice: Choice, sandbox: Sandbox | None) -> None:
+    def __init__(self, attempt: Attempt, choice: EngineChoice, sandbox: Sandbox | None) -> None:
         self._sandbox = sandbox
         self._subtask_count = 0
-        self._one, self._choice, self._peer = one, choice, one.peer
-        self._tokens = self._micros = self._calls = 0
-        self._heard_ms = one.peer.clock.monotonic_ms()
-        before, known = choice.before, one.peer.home.tasks.sessions(one.task)
-        self._session = (before and before.handle) or str(UUID(bytes=one.peer.entropy.draw(16)))
+        self._attempt, self._choice, self._peer = attempt, choice, attempt.peer
+        self._tokens = self._micro_usd = self._open_tool_calls = 0
+        self._last_output_ms = attempt.peer.clock.monotonic_ms()
+        before, known = choice.previous_session, attempt.peer.home.tasks.list_sessions(attempt.task)
+        self._session = (before and before.handle) or str(
+            UUID(bytes=attempt.peer.entropy.random_bytes(16))
+        )
         if choice.name == API:  # its log is found again, also where nobody heard of its beginning
-            self._session = f"{API}-{sum(bool(past.ended and past.why) for past in known)}"
+            self._session = f"{API}-{sum(bool(past.ended_ms and past.reason) for past in known)}"
         self._state: Lifecycle = "idle"
         self._resumed = before is not None
-        self._past = [past for past in known if past.handle == self._session]  # already on the bill
+        self._earlier_sessions = [
+            past for past in known if past.handle == self._session
+        ]  # already on the bill
         with self._peer.home.transaction():
             now = self._peer.clock.wall_ms()
-            self._row = self._peer.home.tasks.begin(
-                one.task, choice.name, choice.model, before and before.handle, now
+            self._session_row_id = self._peer.home.tasks.start_session(
+                attempt.task, choice.name, choice.model, before and before.handle, now
             )
-            self._become("warm")
+            self._set_state("warm")
 
-    def run(self) -> Outcome:
+    def run(self) -> AttemptOutcome:
         """Turns until there is a result that nobody has more to say about."""
-        prompt = build_prompt(self._one, self._choice.before)
-        self._one.say(f"--- {self._choice.name} {self._choice.model}".rstrip())
+        prompt = build_prompt(self._attempt, self._choice.previous_session)
+        self._attempt.write_log(f"--- {self._choice.name} {self._choice.model}".rstrip())
         if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
-            self._one.say(f"--- {notice}")
+            self._attempt.write_log(f"--- {notice}")
         while True:
-            outcome = self._turn(prompt)
-            notes = [] if outcome.fault else self._notes()
+            outcome = self._run_turn(prompt)
+            notes = [] if outcome.error else self._take_new_notes()
             if not notes:
                 break
             prompt, self._resumed = join_sections(notes), True
         with self._peer.home.transaction():
-            ended = self._now() if outcome.rest_ms is None else None  # else it can go on later
-            self._peer.home.tasks.end(self._row, outcome.fault, ended)
-            self._become("paused" if ended is None else "dead" if outcome.fault else "idle")
+            ended = (
+                self._now_ms() if outcome.retry_at_ms is None else None
+            )  # else it can go on later
+            self._peer.home.tasks.end_session(self._session_row_id, outcome.error, ended)
+            self._set_state("paused" if ended is None else "dead" if outcome.error else "idle")
         return outcome
 
-    def _become(self, state: Lifecycle) -> None:
+    def _set_state(self, state: Lifecycle) -> None:
         if state != self._state:
             self._state = state
-            with self._peer.home.db.part():
-                self._peer.home.tasks.became(self._row, state)
+            with self._peer.home.db.atomic():
+                self._peer.home.tasks.set_session_state(self._session_row_id, state)
             if state in ("stuck", "compacted"):
-                self._one.say(f"--- {state}")
+                self._attempt.write_log(f"--- {state}")
 
-    def _silent_ms(self) -> int:
-        return 0 if self._calls else self._peer.clock.monotonic_ms() - self._heard_ms
+    def _idle_ms(self) -> int:
+        return (
+            0 if self._open_tool_calls else self._peer.clock.monotonic_ms() - self._last_output_ms
+        )
 
-    def _turn(self, prompt: str) -> Outcome:
-        one, engine = self._one, self._choice.engine
-        turn = self._as_turn(prompt)
+    def _run_turn(self, prompt: str) -> AttemptOutcome:
+        one, engine = self._attempt, self._choice.engine
+        turn = self._build_turn(prompt)
         try:
             process = one.start(engine.launch(turn))
         except UsageError as error:
-            return Outcome(fault=str(error), for_good=True)
+            return AttemptOutcome(error=str(error), is_permanent=True)
         except OSError as error:
             why = f"{error.filename or engine.program} cannot be run ({error.strerror})"
-            return Outcome(fault=why, for_good=True)
-        self._last = Heard()
+            return AttemptOutcome(error=why, is_permanent=True)
+        self._final_event = EngineEvent()
         said = ""
 
         def hear(line: str) -> None:
             nonlocal said
-            heard = engine.hear(line)
+            heard = engine.parse_line(line)
             said = heard.answer or said
-            self._note(heard)
-            if heard.compacted and engine.steers:
-                process.write(engine.said(f"{_COMPACTED}\n\n{build_prompt(one, None)}"))
-            if heard.ended and (heard.fault or not engine.steers or not self._tell(process.write)):
-                self._last = heard
+            self._record_event(heard)
+            if heard.compacted and engine.accepts_live_input:
+                process.write(engine.encode_input(f"{_COMPACTED}\n\n{build_prompt(one, None)}"))
+            if heard.ended and (
+                heard.error
+                or not engine.accepts_live_input
+                or not self._deliver_notes(process.write)
+            ):
+                self._final_event = heard
                 process.write("", last=True)
 
-        def over() -> Outcome | None:
-            if engine.steers and not self._last.ended:
-                self._tell(process.write)
-            if self._state != "stuck" and 2 * self._silent_ms() > silent_ms_max:
-                self._become("stuck")
-                if engine.steers:
-                    process.write(engine.said(_STUCK))
+        def over() -> AttemptOutcome | None:
+            if engine.accepts_live_input and not self._final_event.ended:
+                self._deliver_notes(process.write)
+            if self._state != "stuck" and 2 * self._idle_ms() > MAX_IDLE_MS:
+                self._set_state("stuck")
+                if engine.accepts_live_input:
+                    process.write(engine.encode_input(_STUCK))
             self._start_subtasks()
-            return one.over() or self._too_much()
+            return one.check_interrupt() or self._check_limits()
 
-        process.write(engine.said(prompt), last=not engine.steers)
-        ended = listen(process, hear, over)
-        code = process.end()
+        process.write(engine.encode_input(prompt), last=not engine.accepts_live_input)
+        ended = follow_output(process, hear, over)
+        code = process.stop()
         if ended is not None:
             return ended
-        last = self._last if self._last.ended else engine.last(code)
-        return self._outcome(last.answer or said, last.fault)
+        last = self._final_event if self._final_event.ended else engine.handle_exit(code)
+        return self._build_outcome(last.answer or said, last.error)
 
     def _start_subtasks(self) -> None:
         """Start a worker when the agent has added a task.
 
         The agent's MCP server cannot do this, because a worker would inherit its environment.
         """
-        count = len(self._peer.home.tasks.added_by(self._one.task))
+        count = len(self._peer.home.tasks.list_subtasks(self._attempt.task))
         if count > self._subtask_count:
             self._subtask_count = count
             start_worker(self._peer)
 
-    def _as_turn(self, prompt: str) -> Turn:
+    def _build_turn(self, prompt: str) -> Turn:
         peer = self._peer
-        attempt = self._one
+        attempt = self._attempt
         task = attempt.task
         is_planning = task.method == THINK
-        task_reach = "answer" if is_planning else reach(peer, task)
-        address = speaker(peer, self._choice.name) if task_reach == "own" else ""
+        task_reach = "answer" if is_planning else get_access_level(peer, task)
+        address = resolve_sender_address(peer, self._choice.name) if task_reach == "own" else ""
         environment, login = self._select_variables()
         return Turn(
             prompt=prompt,
@@ -182,23 +200,23 @@ class _Conversation:
             model=self._choice.model,
             tools=peer.settings.work.tools.split(),
             server=[*PEER_COMMAND, "mcp"],
-            server_environment=attempt.who(address),
+            server_environment=attempt.identity_variables(address),
             environment=environment,
             login=login,
-            reach=task_reach,
+            access_level=task_reach,
             inputs=attempt.inputs_directory,
             is_trusted=attempt.is_trusted,
             sandbox_mode=attempt.sandbox_mode,
             sandbox=self._sandbox,
-            schema=brain.schema_in(attempt.folder) if is_planning else "",
-            micros=spending.micros_left(peer, task),
+            schema=brain.write_proposal_schema(attempt.folder) if is_planning else "",
+            budget_micro_usd=spending.remaining_micro_usd(peer, task),
         )
 
     def _select_variables(self) -> tuple[dict[str, str], dict[str, str]]:
         """Return the variables for the agent's commands, and those for its login."""
         engine = self._choice.engine
         if self._sandbox is None:
-            environment = self._one.unconfined_environment()
+            environment = self._attempt.unconfined_environment()
         else:
             environment = dict(self._sandbox.environment)
         login = engine.login_environment()
@@ -208,66 +226,76 @@ class _Conversation:
             login.pop(name, None)
         return environment, login
 
-    def _notes(self) -> list[str]:
+    def _take_new_notes(self) -> list[str]:
         """What was said to the task and its agent does not have yet; it has it now."""
         tasks = self._peer.home.tasks
-        notes = tasks.notes(self._one.task, untold=True)
+        notes = tasks.list_notes(self._attempt.task, undelivered=True)
         if notes:
             with self._peer.home.transaction():
-                tasks.told(notes)
-        return [format_note(self._peer, self._one.task, note) for note in notes]
+                tasks.mark_notes_delivered(notes)
+        return [format_note(self._peer, self._attempt.task, note) for note in notes]
 
-    def _tell(self, write: Callable[[str], bool]) -> bool:
-        notes = self._notes()
+    def _deliver_notes(self, write: Callable[[str], bool]) -> bool:
+        notes = self._take_new_notes()
         for text in notes:
-            self._one.say(f"< {text}")
-        return bool(notes) and write(self._choice.engine.said(join_sections(notes)))
+            self._attempt.write_log(f"< {text}")
+        return bool(notes) and write(self._choice.engine.encode_input(join_sections(notes)))
 
-    def _note(self, heard: Heard) -> None:
+    def _record_event(self, event: EngineEvent) -> None:
         """Keep what a line says: for whoever watches, and for the bill."""
-        self._heard_ms = self._peer.clock.monotonic_ms()
-        self._calls = max(self._calls + heard.calls, 0)
-        if heard.compacted or heard.ended or heard.text or heard.calls:
-            self._become("compacted" if heard.compacted else "idle" if heard.ended else "busy")
-        if heard.text:
-            self._one.say(heard.text)
-        if heard.session or heard.tokens or heard.micros:
-            self._session = heard.session or self._session
-            if heard.tokens:
-                self._tokens = max(heard.tokens - sum(one.tokens for one in self._past), 0)
-            if heard.micros:
-                self._micros = max(heard.micros - sum(one.micros for one in self._past), 0)
+        self._last_output_ms = self._peer.clock.monotonic_ms()
+        self._open_tool_calls = max(self._open_tool_calls + event.calls, 0)
+        if event.compacted or event.ended or event.text or event.calls:
+            self._set_state("compacted" if event.compacted else "idle" if event.ended else "busy")
+        if event.text:
+            self._attempt.write_log(event.text)
+        if event.session or event.tokens or event.micro_usd:
+            self._session = event.session or self._session
+            if event.tokens:
+                self._tokens = max(
+                    event.tokens - sum(one.tokens for one in self._earlier_sessions), 0
+                )
+            if event.micro_usd:
+                self._micro_usd = max(
+                    event.micro_usd - sum(one.micro_usd for one in self._earlier_sessions), 0
+                )
             with self._peer.home.transaction(durable=False):
-                self._peer.home.tasks.heard(self._row, self._session, self._tokens, self._micros)
+                self._peer.home.tasks.update_session(
+                    self._session_row_id, self._session, self._tokens, self._micro_usd
+                )
 
-    def _too_much(self) -> Outcome | None:
+    def _check_limits(self) -> AttemptOutcome | None:
         """Why it cannot go on: it used up its budget, or has said nothing for long."""
         # What the last turn cost is known with its answer, which counts.
-        why = None if self._last.ended else _spent(self._peer, self._one.task)
-        if self._silent_ms() > silent_ms_max:
-            why = Outcome(fault=f"it said nothing for {silent_ms_max // 60_000} minutes")
-        return None if why is None else self._done(self._last.answer) or why
+        why = None if self._final_event.ended else _check_budget(self._peer, self._attempt.task)
+        if self._idle_ms() > MAX_IDLE_MS:
+            why = AttemptOutcome(error=f"it said nothing for {MAX_IDLE_MS // 60_000} minutes")
+        return None if why is None else self._find_result(self._final_event.answer) or why
 
-    def _done(self, answer: str) -> Outcome | None:
+    def _find_result(self, answer: str) -> AttemptOutcome | None:
         """What it has handed in, else its answer, where there is one."""
-        task = self._peer.home.tasks.of(self._one.task.n)
+        task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
         if task.result is not None:
-            return Outcome(result=task.result, made=task.made)
+            return AttemptOutcome(result=task.result, metadata=task.metadata_json)
         # JSON can hold a lone surrogate, which cannot be stored.
-        return Outcome(result=answer.encode(errors="replace").decode()) if answer else None
+        return AttemptOutcome(result=answer.encode(errors="replace").decode()) if answer else None
 
-    def _outcome(self, answer: str, fault: str) -> Outcome:
-        if (done := self._done("" if fault else answer)) is not None:
-            end_rest(self._peer, self._choice.name)
+    def _build_outcome(self, answer: str, error: str) -> AttemptOutcome:
+        if (done := self._find_result("" if error else answer)) is not None:
+            clear_cooldown(self._peer, self._choice.name)
             return done
-        if (spent := _spent(self._peer, self._one.task)) is not None:
+        if (spent := _check_budget(self._peer, self._attempt.task)) is not None:
             return spent  # and the engine has noticed, too
-        fault = one_line(fault or "it ended without a result", 300)
-        until = rest_ms(fault, self._now())
+        error = one_line(error or "it ended without a result", 300)
+        until = cooldown_end_ms(error, self._now_ms())
         if until is not None:
-            rest(self._peer, self._choice.name, fault, until, self._choice.engine.login)
-            return Outcome(fault=fault, rest_ms=self._now())  # another one may begin at once
-        return Outcome(fault=fault)
+            start_cooldown(
+                self._peer, self._choice.name, error, until, self._choice.engine.login_command
+            )
+            return AttemptOutcome(
+                error=error, retry_at_ms=self._now_ms()
+            )  # another one may begin at once
+        return AttemptOutcome(error=error)
 
-    def _now(self) -> int:
+    def _now_ms(self) -> int:
         return self._peer.clock.wall_ms()

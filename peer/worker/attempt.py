@@ -12,58 +12,65 @@ from shlex import split
 from typing import IO
 
 from peer.core import lock
-from peer.core.clock import pause
+from peer.core.clock import sleep_ms
 from peer.core.context import Context
 from peer.core.deletion import delete_tree
 from peer.core.programs import require_program, restrict_search_path
-from peer.core.settings import unguarded
-from peer.governance.in_force import authorization
-from peer.governance.refresh import read_signed_here
+from peer.core.settings import strip_privileged_variables
+from peer.governance.in_force import get_authorization
+from peer.governance.refresh import read_local_documents
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
 from peer.sandbox.policy import Sandbox, open_sandbox
-from peer.storage.paths import home_of, identities, make_private_folder
+from peer.storage.paths import get_home_root
+from peer.storage.paths import list_identities
+from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
 from peer.tasks import confinement, rights
 from peer.tasks.context_files import collect_context_files
-from peer.tasks.queue import FILES, LOG, SKILLS, folder_of, skills
+from peer.tasks.queue import FILES
+from peer.tasks.queue import LOG
+from peer.tasks.queue import SKILLS
+from peer.tasks.queue import get_task_dir
+from peer.tasks.queue import list_skills
 from peer.tasks.result_files import locate_working_directory
 from peer.tasks.snapshot import Confine, run_unconfined
-from peer.tasks.starting import AGENT, TASK
+from peer.tasks.starting import AGENT_VARIABLE
+from peer.tasks.starting import TASK_VARIABLE
 from peer.tasks.workspace import locate_workspace
-from peer.worker.outcome import Outcome
-from peer.worker.process import Process
-from peer.worker.wrap import check_wrap
+from peer.worker.outcome import AttemptOutcome
+from peer.worker.process import TaskProcess
+from peer.worker.wrap import check_wrap_command
 from protocol import HOUR_MS, canonical
 
 SKILL_INPUT = "skill"  # In the inputs directory.
 _UNCONFINED_MARKER = "unconfined"  # In the task's folder.
-IDLE_S = 0.5
-_HALT_MS = 5_000
+POLL_INTERVAL_S = 0.5
+_HALT_CHECK_INTERVAL_MS = 5_000
 _LOCK_RETRY_MS = 100
-log_bytes_max = 256 * 1024 * 1024  # of a task; what comes later is not written down
+MAX_LOG_BYTES = 256 * 1024 * 1024  # of a task; what comes later is not written down
 # A hook of git that types `peer do` names its own repository.
-_DROPPED = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
+_DROPPED_VARIABLES = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
 
 
 class Attempt:
     """What whoever does a task works with. `held`: the lock that its programs are to hold."""
 
-    def __init__(self, peer: Context, task: Task, held: int | None, log: IO[str]) -> None:
-        self.peer, self.task, self.held, self._log = peer, task, held, log
-        self._asked_ms = peer.clock.monotonic_ms()
-        self._beat = self._silent_ms = 0
+    def __init__(self, peer: Context, task: Task, lock_fd: int | None, log: IO[str]) -> None:
+        self.peer, self.task, self.lock_fd, self._log = peer, task, lock_fd, log
+        self._last_check_ms = peer.clock.monotonic_ms()
+        self._heartbeat_seq = self._lease_age_ms = 0
         self.is_trusted = confinement.is_trusted(peer, task)
 
     @property
     def folder(self) -> str:
         """The folder of its task."""
-        return folder_of(self.peer, self.task.id)
+        return get_task_dir(self.peer, self.task.id)
 
     @property
     def name(self) -> str:
         """What stands in the environment of its programs: they can use it as an idempotency key."""
-        return name_of(self.peer, self.task)
+        return format_attempt_id(self.peer, self.task)
 
     @property
     def workdir(self) -> str:
@@ -103,49 +110,52 @@ class Attempt:
         for name, text in collect_context_files(self.peer, self.task).items():
             with open(os.path.join(directory, f"{name}.txt"), "w", encoding="utf-8") as file:
                 file.write(text)
-        if self.task.method in skills(self.peer) and rights.reach(self.peer, self.task) == "own":
+        if (
+            self.task.method in list_skills(self.peer)
+            and rights.get_access_level(self.peer, self.task) == "own"
+        ):
             source = os.path.join(self.peer.folder or "", SKILLS, self.task.method)
             shutil.copytree(source, os.path.join(directory, SKILL_INPUT), symlinks=True)
 
-    def say(self, text: str) -> None:
+    def write_log(self, text: str) -> None:
         """Add to the log, which people may be watching."""
         with suppress(OSError):  # a full disk does not end what is being done
-            if self._log.tell() < log_bytes_max:
+            if self._log.tell() < MAX_LOG_BYTES:
                 self._log.write(f"{text}\n")
                 self._log.flush()
 
-    def over(self) -> Outcome | None:
+    def check_interrupt(self) -> AttemptOutcome | None:
         """Why this attempt has to end now: it was stopped, or there is an obstacle."""
-        now = self.peer.home.tasks.of(self.task.n)
+        now = self.peer.home.tasks.get_by_row_id(self.task.row_id)
         if now.state != "running" or now.attempt != self.task.attempt:
-            return Outcome(fault="stopped", for_good=True)
-        passed = self.peer.clock.monotonic_ms() - self._asked_ms
-        if passed >= _HALT_MS:
-            self._asked_ms += passed
-            if why := obstacle(self.peer) or self._unheard(passed):
+            return AttemptOutcome(error="stopped", is_permanent=True)
+        passed = self.peer.clock.monotonic_ms() - self._last_check_ms
+        if passed >= _HALT_CHECK_INTERVAL_MS:
+            self._last_check_ms += passed
+            if why := find_work_blocker(self.peer) or self._check_lease(passed):
                 # Whoever gave it to me can give it to somebody else at once.
                 later = self.peer.clock.wall_ms() + HOUR_MS if self.task.options.keeper else 0
-                return Outcome(fault=why, rest_ms=later)
+                return AttemptOutcome(error=why, retry_at_ms=later)
         return None
 
-    def _unheard(self, passed: int) -> str:
+    def _check_lease(self, elapsed_ms: int) -> str:
         """Whether nobody heard of me for so long that somebody else is about to be given the task.
 
         A machine that slept has lost no more than a period: who gave it may have slept, too.
         """
-        beat = canonical.decode(self.peer.home.state.data("report") or b"{}").get("seq", 0)
-        self._silent_ms += min(passed, self.peer.next_beat_ms)
-        if beat not in (0, self._beat):
-            self._beat, self._silent_ms = beat, 0
+        beat = canonical.decode(self.peer.home.state.get_bytes("report") or b"{}").get("seq", 0)
+        self._lease_age_ms += min(elapsed_ms, self.peer.next_beat_ms)
+        if beat not in (0, self._heartbeat_seq):
+            self._heartbeat_seq, self._lease_age_ms = beat, 0
         lease = self.task.options.lease
-        return "no heartbeat could be placed" if 4 * self._silent_ms > 3 * lease > 0 else ""
+        return "no heartbeat could be placed" if 4 * self._lease_age_ms > 3 * lease > 0 else ""
 
-    def who(self, speaker: str) -> dict[str, str]:
+    def identity_variables(self, sender: str) -> dict[str, str]:
         """What tells `peer` in its programs for which task it is called, and as whom it speaks."""
         assert self.peer.folder is not None
         return {
-            "PEER_HOME": home_of(self.peer.folder), "PEER_NETWORK": self.peer.identity.share,
-            AGENT: speaker, TASK: self.name,
+            "PEER_HOME": get_home_root(self.peer.folder), "PEER_NETWORK": self.peer.identity.share,
+            AGENT_VARIABLE: sender, TASK_VARIABLE: self.name,
         }  # fmt: skip
 
     def unconfined_environment(self) -> dict[str, str]:
@@ -157,8 +167,8 @@ class Attempt:
             return allowed_environment(os.environ, self.peer.settings.work.env.split())
         return {
             name: value
-            for name, value in unguarded(os.environ).items()
-            if name not in _DROPPED and "PASSPHRASE" not in name.upper()
+            for name, value in strip_privileged_variables(os.environ).items()
+            if name not in _DROPPED_VARIABLES and "PASSPHRASE" not in name.upper()
         }
 
     @contextmanager
@@ -204,7 +214,7 @@ class Attempt:
 
     def start_command(
         self, command: Sequence[str], directory: str, sandbox: Sandbox | None
-    ) -> Process:
+    ) -> TaskProcess:
         """Start a check, a shell task or one of the owner's programs.
 
         Args:
@@ -217,22 +227,24 @@ class Attempt:
         """
         if sandbox is not None:
             return self.start(launch_in_sandbox(sandbox, command, {}))
-        environment = self.unconfined_environment() | self.who(speaker(self.peer))
+        environment = self.unconfined_environment() | self.identity_variables(
+            resolve_sender_address(self.peer)
+        )
         return self.start(Launch(command, directory, environment))
 
-    def start(self, launch: Launch) -> Process:
+    def start(self, launch: Launch) -> TaskProcess:
         """Start a process behind `work.wrap`, with this attempt's name in its environment.
 
         Raises:
             OSError: The program or the `work.wrap` command cannot be started.
         """
-        environment = restrict_search_path({**launch.environment, TASK: self.name})
+        environment = restrict_search_path({**launch.environment, TASK_VARIABLE: self.name})
         wrap = _resolve_program(split(self.peer.settings.work.wrap), environment)
-        if wrap and self.held is not None:
-            check_wrap(wrap, launch.directory, environment, self.held)
+        if wrap and self.lock_fd is not None:
+            check_wrap_command(wrap, launch.directory, environment, self.lock_fd)
         # No argument can contain a NUL character.
         command = [word.replace("\0", "") for word in _resolve_program(launch.command, environment)]
-        return Process([*wrap, *command], launch.directory, environment, self.held, wrap)
+        return TaskProcess([*wrap, *command], launch.directory, environment, self.lock_fd, wrap)
 
 
 def _resolve_program(command: Sequence[str], environment: Mapping[str, str]) -> list[str]:
@@ -242,29 +254,29 @@ def _resolve_program(command: Sequence[str], environment: Mapping[str, str]) -> 
     return [require_program(command[0], environment.get("PATH")), *command[1:]]
 
 
-def obstacle(peer: Context) -> str:
+def find_work_blocker(peer: Context) -> str:
     """Why this peer may do no tasks now, as far as this machine knows; empty where it may."""
-    read_signed_here(peer)
-    if authorization(peer).halted:
+    read_local_documents(peer)
+    if get_authorization(peer).halted:
         return "halted by a steward"
-    return "moved to another machine" if peer.home.state.text("moved") else ""
+    return "moved to another machine" if peer.home.state.get_text("moved") else ""
 
 
-def name_of(peer: Context, task: Task) -> str:
+def format_attempt_id(peer: Context, task: Task) -> str:
     """An attempt as programs see it: whose task, which, and which attempt."""
     return f"{peer.address}/{task.id}:{task.attempt}"
 
 
-def speaker(peer: Context, engine: str = "") -> str:
+def resolve_sender_address(peer: Context, engine: str = "") -> str:
     """The address as which the programs of a task speak; empty where they can write to nobody.
 
     A person's mailbox lends its name to none: there it is the peer that an engine is connected as.
     """
-    if not authorization(peer).is_mailbox:
+    if not get_authorization(peer).is_mailbox:
         return peer.address
     assert peer.folder is not None
-    mine, people = peer.identity, (peer.name, *authorization(peer).mailboxes)
-    for _, other in identities(home_of(peer.folder), "peers", engine, faults=[]):
+    mine, people = peer.identity, (peer.name, *get_authorization(peer).mailboxes)
+    for _, other in list_identities(get_home_root(peer.folder), "peers", engine, errors=[]):
         here = (other.cluster, other.network) == (mine.cluster, mine.network)
         if here and other.name not in people:
             return other.address
@@ -275,37 +287,39 @@ def speaker(peer: Context, engine: str = "") -> str:
 def _wait_for_previous_attempt(folder: str) -> Iterator[None]:
     """Hold a task's lock. A stopped attempt may still be ending its agent or saving its work."""
     while True:
-        with lock.held(folder, "attempt.lock") as is_acquired:
+        with lock.try_acquire(folder, "attempt.lock") as is_acquired:
             if is_acquired:
                 yield
                 return
-        pause(_LOCK_RETRY_MS)
+        sleep_ms(_LOCK_RETRY_MS)
 
 
 @contextmanager
-def attempt(peer: Context, slot: int, task: Task) -> Iterator[Attempt]:
+def open_attempt(peer: Context, slot: int, task: Task) -> Iterator[Attempt]:
     """An attempt with its folder, log and lock."""
-    folder = folder_of(peer, task.id)
+    folder = get_task_dir(peer, task.id)
     make_private_folder(folder if task.options.repo else locate_working_directory(peer, task))
     assert peer.folder is not None
     with (
         _wait_for_previous_attempt(folder),
         open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace") as log,
-        lock.inheritable(peer.folder, f"agent-{slot}.lock") as held,
+        lock.try_acquire_inheritable(peer.folder, f"agent-{slot}.lock") as held,
     ):
         yield Attempt(peer, task, held, log)
 
 
-def listen(
-    process: Process, hear: Callable[[str], None], over: Callable[[], Outcome | None]
-) -> Outcome | None:
+def follow_output(
+    process: TaskProcess,
+    on_line: Callable[[str], None],
+    check_interrupt: Callable[[], AttemptOutcome | None],
+) -> AttemptOutcome | None:
     """Hear what a program prints until it ends; `over` is asked all the while, and can end it."""
     try:
-        for line in process.lines(IDLE_S):
+        for line in process.read_lines(POLL_INTERVAL_S):
             if line is not None:
-                hear(line)
-            if (why := over()) is not None:
+                on_line(line)
+            if (why := check_interrupt()) is not None:
                 return why
     finally:  # also where the disk of this home is full
-        process.end()
+        process.stop()
     return None

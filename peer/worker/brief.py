@@ -14,11 +14,13 @@ from contextlib import suppress
 from peer.core.context import Context
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.sandbox.files import open_untrusted_file
-from peer.storage.tasks import Note, Session, Task
+from peer.storage.tasks import TaskNote
+from peer.storage.tasks import Session
+from peer.storage.tasks import Task
 from peer.tasks import brain
 from peer.tasks.context_files import CHECK_OUTPUT, collect_context_files
 from peer.tasks.queue import FILES, SKILLS
-from peer.tasks.rights import reach
+from peer.tasks.rights import get_access_level
 from peer.worker.attempt import SKILL_INPUT, Attempt
 from protocol.errors import UsageError
 from protocol.tasks import AGENT, THINK
@@ -57,16 +59,16 @@ def build_prompt(attempt: Attempt, session: Session | None) -> str:
     """
     peer = attempt.peer
     task = attempt.task
-    notes = peer.home.tasks.notes(task)
-    was_interrupted = session is not None and session.ended is None
+    notes = peer.home.tasks.list_notes(task)
+    was_interrupted = session is not None and session.ended_ms is None
     if session is not None:
         notes = [
             note
             for note in notes
-            if not note.told or (was_interrupted and note.at >= session.began)
+            if not note.delivered or (was_interrupted and note.timestamp_ms >= session.started_ms)
         ]
     with peer.home.transaction():
-        peer.home.tasks.told(notes)
+        peer.home.tasks.mark_notes_delivered(notes)
     note_texts = [format_note(peer, task, note) for note in notes]
 
     if session is not None:
@@ -80,11 +82,11 @@ def build_prompt(attempt: Attempt, session: Session | None) -> str:
     return prompt
 
 
-def format_note(peer: Context, task: Task, note: Note) -> str:
+def format_note(peer: Context, task: Task, note: TaskNote) -> str:
     """Return a note as its agent sees it. A note without a sender comes from the user."""
     if not note.sender:
         return note.text
-    ancestors = peer.home.tasks.causes(task)[1:]
+    ancestors = peer.home.tasks.list_ancestry(task)[1:]
     is_from_parent = any(ancestor.id.startswith(note.sender) for ancestor in ancestors)
     if is_from_parent or note.sender in (task.options.keeper, peer.address):
         heading = f"{note.sender} adds this to the task. {_LIMITS}"
@@ -107,11 +109,13 @@ def _describe_task(attempt: Attempt) -> Iterator[str]:
         yield "The tool `recall` searches this peer's knowledge. Say so if you do not know."
         return
     if task.method == THINK:
-        yield brain.page_now(attempt.peer, task.text)
+        yield brain.build_planning_prompt(attempt.peer, task.text)
         return
 
-    if reach(attempt.peer, task) == "own":
-        yield from filter(None, (brain.text_of(attempt.peer, name) for name in brain.FILES[:2]))
+    if get_access_level(attempt.peer, task) == "own":
+        yield from filter(
+            None, (brain.read_brain_file(attempt.peer, name) for name in brain.FILES[:2])
+        )
     if attempt.is_trusted:
         yield task.text
     else:

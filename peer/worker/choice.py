@@ -8,123 +8,144 @@ from __future__ import annotations
 
 from peer.core.context import Context
 from peer.core.programs import find_program
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Session, Task
-from peer.tasks.agents import resting
+from peer.tasks.agents import get_cooldown
 from peer.tasks.confinement import SandboxMode, describe_missing_sandbox
-from peer.worker.engines import ENGINES, Engine, Program
-from peer.worker.engines.api import Api
-from peer.worker.outcome import Outcome
+from peer.worker.engines import ENGINES
+from peer.worker.engines import Engine
+from peer.worker.engines import CommandEngine
+from peer.worker.engines.api import ApiEngine
+from peer.worker.outcome import AttemptOutcome
 from protocol import HOUR_MS
 from protocol.errors import HumanNeededError, UsageError
 from protocol.records import record
-from protocol.tasks import level_after
+from protocol.tasks import escalate_level
 
 API = "api"
 
 
 @record
-class Choice:
+class EngineChoice:
     """An engine with a model, empty for its own; and the session to go on with, if there is one."""
 
     name: str
     engine: Engine
     model: str
-    before: Session | None = None
+    previous_session: Session | None = None
 
 
-def choose(peer: Context, task: Task, mode: SandboxMode) -> Choice | Outcome:
+def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice | AttemptOutcome:
     """Select the engine for an attempt, or return an outcome that says why there is none."""
 
     def is_permitted(name: str) -> bool:
         return mode != "no-shell" or name not in peer.settings.engines
 
-    before = next(reversed(peer.home.tasks.sessions(task)), None)
-    goes_on = before is not None and before.handle and (before.ended is None or not before.why)
-    if before is not None and goes_on and is_permitted(before.engine) and can(peer, before.engine):
-        return Choice(before.engine, engine(peer, before.engine), before.model, before)
-    candidates = wanted(peer, task.options, task.tries)
+    before = next(reversed(peer.home.tasks.list_sessions(task)), None)
+    goes_on = (
+        before is not None and before.handle and (before.ended_ms is None or not before.reason)
+    )
+    if (
+        before is not None
+        and goes_on
+        and is_permitted(before.engine)
+        and is_engine_available(peer, before.engine)
+    ):
+        return EngineChoice(before.engine, get_engine(peer, before.engine), before.model, before)
+    candidates = list_candidates(peer, task.options, task.failed_attempts)
     named = [(name, model) for name, model in candidates if is_permitted(name)]
     for name, model in named:
-        if can(peer, name):
-            return Choice(name, engine(peer, name), model)
-    rests = [found for name, _ in named if is_here(peer, name) and (found := resting(peer, name))]
+        if is_engine_available(peer, name):
+            return EngineChoice(name, get_engine(peer, name), model)
+    rests = [
+        found
+        for name, _ in named
+        if is_engine_installed(peer, name) and (found := get_cooldown(peer, name))
+    ]
     if rests:
         until, why = min(rests)
-        return Outcome(fault=f"every agent rests: {why}", rest_ms=until)
+        return AttemptOutcome(error=f"every agent rests: {why}", retry_at_ms=until)
     for name, _ in candidates:
         if not is_permitted(name):
             return reject_task(peer, task, describe_missing_sandbox(peer, f"the engine {name}"))
     if task.options.keeper:  # somebody else may have one
         return reject_task(peer, task, "no agent for it is here")
     names = ", ".join(dict.fromkeys(name for name, _ in named))
-    return Outcome(fault=f"no agent is here ({names}); `peer engines` says how to", for_good=True)
+    return AttemptOutcome(
+        error=f"no agent is here ({names}); `peer engines` says how to", is_permanent=True
+    )
 
 
-def reject_task(peer: Context, task: Task, reason: str) -> Outcome:
+def reject_task(peer: Context, task: Task, reason: str) -> AttemptOutcome:
     """Return the outcome for a task that cannot run on this machine.
 
     Another peer's task is declined, so that it can be assigned elsewhere. A result that only awaits
     its check is kept for another try. Any other task fails.
     """
     if task.options.keeper or task.result is not None:
-        return Outcome(fault=reason, rest_ms=peer.clock.wall_ms() + HOUR_MS)
-    return Outcome(fault=reason, for_good=True)
+        return AttemptOutcome(error=reason, retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
+    return AttemptOutcome(error=reason, is_permanent=True)
 
 
-def wanted(peer: Context, options: Options, tries: int = 0) -> list[tuple[str, str]]:
+def list_candidates(
+    peer: Context, options: TaskOptions, failed_attempts: int = 0
+) -> list[tuple[str, str]]:
     """(engine, model) for a task after so many failed tries, the first choice first.
 
     Where nobody for harder tasks can do it, those do who are for easier ones.
     """
-    levels = dict.fromkeys(level_after(options.level, more) for more in range(tries, -1, -1))
+    levels = dict.fromkeys(
+        escalate_level(options.level, more) for more in range(failed_attempts, -1, -1)
+    )
     listed = options.engine or " ".join(getattr(peer.settings.work, one) for one in levels)
     found = [(name, model) for name, _, model in (one.partition(":") for one in listed.split())]
     return [(name, options.model or model) for name, model in found]
 
 
-def expected(peer: Context, options: Options) -> str:
+def predict_engine(peer: Context, options: TaskOptions) -> str:
     """Who would do a new task now, the first choice first; HumanNeededError where nobody could.
 
     UsageError for an engine that is named for it and that nobody knows.
     """
-    named = [name for name, _ in wanted(peer, options)]
+    named = [name for name, _ in list_candidates(peer, options)]
     for name in named if options.engine else ():
-        if name not in (*names(peer), API):
+        if name not in (*list_engine_names(peer), API):
             raise UsageError(
-                f"no agent is called {name[:40]!r}; there are {', '.join(names(peer))}, and `peer"
+                f"no agent is called {name[:40]!r}; there are {', '.join(list_engine_names(peer))}, and `peer"
                 " config set engines.NAME COMMAND` adds one"
             )
-    here = [name for name in named if is_here(peer, name)]
+    here = [name for name in named if is_engine_installed(peer, name)]
     if not here and API in named:
-        raise HumanNeededError(f"the agent api is off; {Api.install}")
+        raise HumanNeededError(f"the agent api is off; {ApiEngine.install_hint}")
     if not here:
         raise HumanNeededError(
             f"no agent that could do this is installed ({', '.join(dict.fromkeys(named))});"
             " `peer engines` says how to"
         )
-    return next((name for name in here if can(peer, name)), here[0])
+    return next((name for name in here if is_engine_available(peer, name)), here[0])
 
 
-def names(peer: Context) -> list[str]:
+def list_engine_names(peer: Context) -> list[str]:
     """Every engine that is known here."""
     paid = [API] if peer.settings.api.paid == "yes" else []
     return [*ENGINES, *paid, *(name for name in peer.settings.engines if name not in ENGINES)]
 
 
-def engine(peer: Context, name: str) -> Engine:
+def get_engine(peer: Context, name: str) -> Engine:
     """The engine of a name that is known."""
     own = peer.settings.engines.get(name)
     if own is not None:
-        return Program(own, ENGINES)
-    return Api(peer.settings.api) if name == API else ENGINES[name]
+        return CommandEngine(own, ENGINES)
+    return ApiEngine(peer.settings.api) if name == API else ENGINES[name]
 
 
-def is_here(peer: Context, name: str) -> bool:
+def is_engine_installed(peer: Context, name: str) -> bool:
     """Whether an engine is known, and its program installed."""
-    return name in names(peer) and find_program(engine(peer, name).program) is not None
+    return (
+        name in list_engine_names(peer) and find_program(get_engine(peer, name).program) is not None
+    )
 
 
-def can(peer: Context, name: str) -> bool:
+def is_engine_available(peer: Context, name: str) -> bool:
     """Whether an engine could begin now."""
-    return is_here(peer, name) and resting(peer, name) is None
+    return is_engine_installed(peer, name) and get_cooldown(peer, name) is None

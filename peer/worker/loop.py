@@ -10,122 +10,128 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.core import lock
-from peer.core.clock import pause
+from peer.core.clock import sleep_ms
 from peer.core.context import Context
 from peer.storage.tasks import Task
 from peer.tasks import answering, queue, rights, team
-from peer.tasks.starting import STAYS_MS, WAITING, slot_lock, slots
-from peer.worker.attempt import name_of, obstacle
-from peer.worker.outcome import Outcome
-from peer.worker.process import end_left
+from peer.tasks.starting import MAX_IDLE_WAIT_MS
+from peer.tasks.starting import WAITING_LOCK
+from peer.tasks.starting import slot_lock_name
+from peer.tasks.starting import list_worker_slots
+from peer.worker.attempt import format_attempt_id
+from peer.worker.attempt import find_work_blocker
+from peer.worker.outcome import AttemptOutcome
+from peer.worker.process import kill_leftover_processes
 
-Do = Callable[[Context, Task], Outcome]
-_LOOK_MS, _WAIT_MS = 1_000, 1_000
+TaskRunner = Callable[[Context, Task], AttemptOutcome]
+_CHECK_INTERVAL_MS, _WAIT_INTERVAL_MS = 1_000, 1_000
 
 
-def work(peer: Context, do: Callable[[int], Do]) -> int:
+def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
     """Do tasks until none is left that can begin within the hour; returns how many ended.
 
     `do` makes what does them, for a slot.
     """
     done = 0
-    _chat(peer)
+    _sync_telegram(peer)
     while True:
-        rescue(peer)
-        team.send_to(peer, team.hand_out(peer))
-        found = _in_a_slot(peer, do)
+        recover_orphaned_tasks(peer)
+        team.flush_outbox(peer, team.dispatch_pending(peer))
+        found = _run_in_free_slot(peer, make_runner)
         if found is None:
             return done  # others are at it
         done += found
-        is_more = peer.home.tasks.is_one_open() or team.is_somebody_free(peer)
-        if is_more and not obstacle(peer):
+        is_more = peer.home.tasks.has_open_task() or team.has_dispatchable_task(peer)
+        if is_more and not find_work_blocker(peer):
             continue  # it came when this one was leaving, or waited for a free slot
-        if not _wait(peer):
+        if not _wait_for_due_task(peer):
             return done
 
 
-def _in_a_slot(peer: Context, do: Callable[[int], Do]) -> int | None:
-    for slot in slots(peer):
-        with lock.held(peer.folder, slot_lock(slot)) as mine:
+def _run_in_free_slot(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int | None:
+    for slot in list_worker_slots(peer):
+        with lock.try_acquire(peer.folder, slot_lock_name(slot)) as mine:
             if mine:
-                return in_slot(peer, slot, do(slot))
+                return run_slot(peer, slot, make_runner(slot))
     return None
 
 
-def in_slot(peer: Context, slot: int, do: Do) -> int:
+def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
     """Do tasks in a slot whose lock this process has; returns how many ended."""
-    done, looked = 0, -_LOOK_MS
+    done, looked = 0, -_CHECK_INTERVAL_MS
     while True:
         now = peer.clock.monotonic_ms()
-        if now - looked >= _LOOK_MS:
-            if obstacle(peer) or slot not in slots(peer):
+        if now - looked >= _CHECK_INTERVAL_MS:
+            if find_work_blocker(peer) or slot not in list_worker_slots(peer):
                 return done
-            queue.add_due(peer)
+            queue.enqueue_due_tasks(peer)
             looked = now
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.claim(slot, peer.clock.wall_ms())
         if task is None:
             return done
-        if task.options.question and not answering.is_wanted(peer, task):
+        if task.options.question and not answering.admit_answer_task(peer, task):
             continue
-        if not rights.may_begin(peer, task):
+        if not rights.authorize_start(peer, task):
             continue
-        settle(peer, task, do(peer, task))
+        commit_outcome(peer, task, runner(peer, task))
         if task.options.keeper:
-            team.send_to(peer, [task.options.keeper])
+            team.flush_outbox(peer, [task.options.keeper])
         if task.options.labels:  # as all have that are told there
-            _chat(peer)
+            _sync_telegram(peer)
         done += 1
 
 
-def _chat(peer: Context) -> None:
-    if peer.settings.telegram.chat and not peer.home.state.text("moved"):
-        from peer.worker.telegram import sync
+def _sync_telegram(peer: Context) -> None:
+    if peer.settings.telegram.chat and not peer.home.state.get_text("moved"):
+        from peer.worker.telegram import sync_telegram
 
-        sync(peer)
+        sync_telegram(peer)
 
 
-def rescue(peer: Context) -> None:
+def recover_orphaned_tasks(peer: Context) -> None:
     """What workers were at when they died goes on, or counts where it was handed in.
 
     In every slot: another worker may never come to the one that had it.
     """
-    for slot in sorted({one.slot or 0 for one in peer.home.tasks.running()}):
-        with lock.held(peer.folder, slot_lock(slot)) as free:
-            for task in peer.home.tasks.running(slot) if free else ():
-                end_left(name_of(peer, task))
-                take_over(peer, peer.home.tasks.of(task.n))  # it may have handed in until then
+    for slot in sorted({one.slot or 0 for one in peer.home.tasks.list_running()}):
+        with lock.try_acquire(peer.folder, slot_lock_name(slot)) as free:
+            for task in peer.home.tasks.list_running(slot) if free else ():
+                kill_leftover_processes(format_attempt_id(peer, task))
+                recover_task(
+                    peer, peer.home.tasks.get_by_row_id(task.row_id)
+                )  # it may have handed in until then
 
 
-def take_over(peer: Context, task: Task) -> None:
+def recover_task(peer: Context, task: Task) -> None:
     """An attempt ended with its worker: what it handed in counts, else the next one begins."""
-    if task.result is not None and not task.options.is_judged:  # by whoever goes on
-        queue.finish(peer, task, task.result, task.made)
+    if task.result is not None and not task.options.needs_postprocessing:  # by whoever goes on
+        queue.finish_attempt(peer, task, task.result, task.metadata_json)
     else:
-        queue.cut_off(peer, task, "interrupted")
+        queue.interrupt_attempt(peer, task, "interrupted")
 
 
-def settle(peer: Context, task: Task, outcome: Outcome) -> None:
+def commit_outcome(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
     """Commit what came of an attempt; nothing where the task is not this attempt's any more."""
-    if outcome.rest_ms is not None:
-        queue.let_go(peer, task, outcome.fault, outcome.rest_ms)
-    elif outcome.fault:
-        queue.fail(peer, task, outcome.fault, for_good=outcome.for_good)
-    elif outcome.refused:
-        queue.refuse(peer, task, outcome.result, outcome.made, outcome.refused)
+    if outcome.retry_at_ms is not None:
+        queue.release_task(peer, task, outcome.error, outcome.retry_at_ms)
+    elif outcome.error:
+        queue.fail_attempt(peer, task, outcome.error, is_permanent=outcome.is_permanent)
+    elif outcome.rejection:
+        queue.reject_result(peer, task, outcome.result, outcome.metadata, outcome.rejection)
     else:
-        queue.finish(peer, task, outcome.result, outcome.made)
+        queue.finish_attempt(peer, task, outcome.result, outcome.metadata)
 
 
-def _wait(peer: Context) -> bool:
+def _wait_for_due_task(peer: Context) -> bool:
     """Wait until a task can begin; False: none will soon, or another worker waits for it."""
-    with lock.held(peer.folder, WAITING) as mine:
+    with lock.try_acquire(peer.folder, WAITING_LOCK) as mine:
         while mine:
             now = peer.clock.wall_ms()
-            coming = peer.home.tasks.next_ms(now)
-            if coming is None or coming > now + STAYS_MS or obstacle(peer):
+            coming = peer.home.tasks.get_next_due_ms(now)
+            if coming is None or coming > now + MAX_IDLE_WAIT_MS or find_work_blocker(peer):
                 return False
-            if coming <= now or peer.home.tasks.is_one_open():
+            if coming <= now or peer.home.tasks.has_open_task():
                 return True
-            pause(_WAIT_MS)
+            sleep_ms(_WAIT_INTERVAL_MS)
     return False

@@ -12,46 +12,58 @@ from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from shlex import split
 
-from peer.core.clock import pause
+from peer.core.clock import sleep_ms
 from peer.core.context import Context
 from peer.core.rows import one_line
-from peer.core.settings import load
-from peer.sandbox.probe import update_sandbox_concern
+from peer.core.settings import load_settings
+from peer.sandbox.probe import update_sandbox_notice
 from peer.storage.tasks import Task
 from peer.tasks.confinement import describe_missing_sandbox
-from peer.tasks.queue import FILES, is_for_agents
-from peer.worker.attempt import Attempt, attempt, listen
-from peer.worker.check import judged
+from peer.tasks.queue import FILES
+from peer.tasks.queue import uses_agent
+from peer.worker.attempt import Attempt
+from peer.worker.attempt import open_attempt
+from peer.worker.attempt import follow_output
+from peer.worker.check import run_and_check
 from peer.worker.choice import reject_task
-from peer.worker.outcome import Outcome
-from peer.worker.process import Process
+from peer.worker.outcome import AttemptOutcome
+from peer.worker.process import TaskProcess
 from protocol import canonical
 from protocol.errors import UsageError
-from protocol.tasks import SHELL, THINK, seconds_of
+from protocol.tasks import SHELL
+from protocol.tasks import THINK
+from protocol.tasks import parse_sleep_seconds
 
-_STEP_MS = 500
-_LEFT, _LEFT_MS = "what an earlier task began still runs, and cannot be ended", 60_000
-result_chars_max = 60_000
+_SLEEP_STEP_MS = 500
+_SLOT_BUSY, _SLOT_BUSY_RETRY_MS = (
+    "what an earlier task began still runs, and cannot be ended",
+    60_000,
+)
+MAX_RESULT_CHARS = 60_000
 _REPORT_HOURS = 24
 
 
-def doing(slot: int) -> Callable[[Context, Task], Outcome]:
+def make_task_runner(slot: int) -> Callable[[Context, Task], AttemptOutcome]:
     """What does the tasks of a worker in this slot."""
 
-    def do(peer: Context, task: Task) -> Outcome:
-        plain = _PLAIN.get(task.method)
+    def do(peer: Context, task: Task) -> AttemptOutcome:
+        plain = _BUILTIN_RUNNERS.get(task.method)
         if plain is not None:
             return plain(peer, task)
-        _read_settings(peer)
-        with attempt(peer, slot, task) as one:
-            if one.held is None:
-                return Outcome(fault=_LEFT, rest_ms=peer.clock.wall_ms() + _LEFT_MS)
-            uses_sandbox = is_for_agents(peer, task.method) or _is_command_confined(task)
+        _reload_settings(peer)
+        with open_attempt(peer, slot, task) as one:
+            if one.lock_fd is None:
+                return AttemptOutcome(
+                    error=_SLOT_BUSY, retry_at_ms=peer.clock.wall_ms() + _SLOT_BUSY_RETRY_MS
+                )
+            uses_sandbox = uses_agent(peer, task.method) or _is_command_confined(task)
             if uses_sandbox and one.sandbox_mode != "unavailable":
-                update_sandbox_concern(peer, is_restricting=one.sandbox_mode == "no-shell")
+                update_sandbox_notice(peer, is_restricting=one.sandbox_mode == "no-shell")
             if need := _find_unmet_need(one):
                 return reject_task(peer, task, describe_missing_sandbox(peer, need))
-            return judged(one, _agent if is_for_agents(peer, task.method) else _program)
+            return run_and_check(
+                one, _run_agent_task if uses_agent(peer, task.method) else _run_command
+            )
 
     return do
 
@@ -61,7 +73,7 @@ def _find_unmet_need(attempt: Attempt) -> str | None:
     task = attempt.task
     if task.options.check or task.options.submitter_checks:
         need = "a task with a check"
-    elif not is_for_agents(attempt.peer, task.method) and _is_command_confined(task):
+    elif not uses_agent(attempt.peer, task.method) and _is_command_confined(task):
         need = "a shell task" if task.method == SHELL else f"an agent's call of {task.method}"
     else:
         return None
@@ -73,65 +85,66 @@ def _is_command_confined(task: Task) -> bool:
     return task.method == SHELL or task.options.by_agent
 
 
-def _read_settings(peer: Context) -> None:
+def _reload_settings(peer: Context) -> None:
     """A worker lives long enough for its owner to change them."""
     if peer.folder is not None:
         with suppress(UsageError):
-            peer.settings = load(peer.folder, os.environ)
+            peer.settings = load_settings(peer.folder, os.environ)
 
 
-def _noop(peer: Context, task: Task) -> Outcome:
-    return Outcome(result=task.text)
+def _run_noop(peer: Context, task: Task) -> AttemptOutcome:
+    return AttemptOutcome(result=task.text)
 
 
-def _echo(peer: Context, task: Task) -> Outcome:
-    return Outcome(result=task.text.strip().removeprefix("echo "))
+def _run_echo(peer: Context, task: Task) -> AttemptOutcome:
+    return AttemptOutcome(result=task.text.strip().removeprefix("echo "))
 
 
-def _sleep(peer: Context, task: Task) -> Outcome:
+def _run_sleep(peer: Context, task: Task) -> AttemptOutcome:
     """Whoever stops the task need not wait for it."""
-    end = peer.clock.monotonic_ms() + 1_000 * (seconds_of(task.text) or 0)
+    end = peer.clock.monotonic_ms() + 1_000 * (parse_sleep_seconds(task.text) or 0)
     while (left := end - peer.clock.monotonic_ms()) > 0:
-        pause(min(left, _STEP_MS))
-        if peer.home.tasks.of(task.n).state != "running":
+        sleep_ms(min(left, _SLEEP_STEP_MS))
+        if peer.home.tasks.get_by_row_id(task.row_id).state != "running":
             break
-    return Outcome(result="slept")
+    return AttemptOutcome(result="slept")
 
 
-def _aggregate(peer: Context, task: Task) -> Outcome:
+def _run_aggregate(peer: Context, task: Task) -> AttemptOutcome:
     """One text of all that it waited for; what is missing is named."""
     parts = [f"{task.text}\n"] if task.text else []
-    for one in peer.home.tasks.before(task):
-        said = one.result if one.state == "done" else f"missing, it {one.state}: {one.why}"
+    for one in peer.home.tasks.list_dependencies(task):
+        said = one.result if one.state == "done" else f"missing, it {one.state}: {one.reason}"
         parts.append(f"## {one_line(one.text, 80)}\n\n{said}\n")
-    return Outcome(result="\n".join(parts)[:result_chars_max])
+    return AttemptOutcome(result="\n".join(parts)[:MAX_RESULT_CHARS])
 
 
-def _report(peer: Context, task: Task) -> Outcome:
+def _run_report(peer: Context, task: Task) -> AttemptOutcome:
     """What happened in the hours that its text names; told to an address, where one is set."""
-    from peer.api.report import report
-    from peer.worker.post import FaultError, called
+    from peer.api.report import build_report
+    from peer.worker.post import HttpRequestError
+    from peer.worker.post import post_json
 
-    _read_settings(peer)
+    _reload_settings(peer)
     hours = re.search(r"(\d{1,4}) hours", task.text)
-    text = "\n".join(report(peer, int(hours[1]) if hours else _REPORT_HOURS).lines())
+    text = "\n".join(build_report(peer, int(hours[1]) if hours else _REPORT_HOURS).lines())
     try:
         if peer.settings.report.url:
-            called(peer.settings.report.url, {"text": text}, {})
-    except FaultError as error:
-        return Outcome(fault=f"report.url did not take the report: {error}")
-    return Outcome(result=text)
+            post_json(peer.settings.report.url, {"text": text}, {})
+    except HttpRequestError as error:
+        return AttemptOutcome(error=f"report.url did not take the report: {error}")
+    return AttemptOutcome(result=text)
 
 
-_PLAIN = {
-    "noop": _noop, "echo": _echo, "sleep": _sleep, "aggregate": _aggregate, "report": _report,
+_BUILTIN_RUNNERS = {
+    "noop": _run_noop, "echo": _run_echo, "sleep": _run_sleep, "aggregate": _run_aggregate, "report": _run_report,
 }  # fmt: skip
 
 
-def _program(attempt: Attempt) -> Outcome:
+def _run_command(attempt: Attempt) -> AttemptOutcome:
     """Run a shell task or one of the owner's programs. Its output is the result."""
     task = attempt.task
-    command = ["sh", "-c", task.text] if task.method == SHELL else _own(attempt)
+    command = ["sh", "-c", task.text] if task.method == SHELL else _get_method_command(attempt)
     try:
         with (
             attempt.open_sandbox(command)
@@ -143,51 +156,64 @@ def _program(attempt: Attempt) -> Outcome:
             )
     except OSError as error:
         program = error.filename or command[0]
-        return Outcome(fault=f"{program} cannot be run ({error.strerror})", for_good=True)
+        return AttemptOutcome(
+            error=f"{program} cannot be run ({error.strerror})", is_permanent=True
+        )
 
 
-def _collect_output(one: Attempt, process: Process) -> Outcome:
-    task, lines = one.task, deque[str](maxlen=result_chars_max)
+def _collect_output(attempt: Attempt, process: TaskProcess) -> AttemptOutcome:
+    task, lines = attempt.task, deque[str](maxlen=MAX_RESULT_CHARS)
 
     def hear(line: str) -> None:
         lines.append(line)
-        one.say(line)
+        attempt.write_log(line)
 
-    files = [os.path.join(one.inputs_directory, FILES, name) for name in task.options.files]
+    files = [os.path.join(attempt.inputs_directory, FILES, name) for name in task.options.files]
     asked = {"id": task.id, "attempt": task.attempt, "text": task.text, "files": files}
     process.write(canonical.encode(asked).decode() if task.method != SHELL else "", last=True)
-    over = listen(process, hear, one.over)
+    over = follow_output(process, hear, attempt.check_interrupt)
     if over is not None:
         return over
-    code, said = process.end(), "\n".join(lines).strip()[-result_chars_max:]
+    code, said = process.stop(), "\n".join(lines).strip()[-MAX_RESULT_CHARS:]
     if code:
         why = one_line(lines[-1], 200) if lines else "it printed nothing"
-        is_confined = _is_command_confined(task) and one.sandbox_mode == "on"
+        is_confined = _is_command_confined(task) and attempt.sandbox_mode == "on"
         place = " in the sandbox" if is_confined else ""
-        return Outcome(fault=f"it ended with {code}{place}: {why}")
+        return AttemptOutcome(error=f"it ended with {code}{place}: {why}")
     # The words of an owner's program may hold a secret: others know it by its method.
     ran = {"command": task.text if task.method == SHELL else task.method, "status": code}
     made = ran if task.options.keeper else {}
     if _is_command_confined(task):
-        made["sandbox"] = one.weakest_sandbox_mode()
-    return Outcome(result=said, made=canonical.encode(made).decode())
+        made["sandbox"] = attempt.weakest_sandbox_mode()
+    return AttemptOutcome(result=said, metadata=canonical.encode(made).decode())
 
 
-def _own(one: Attempt) -> list[str]:
-    return [os.path.expanduser(word) for word in split(one.peer.settings.methods[one.task.method])]
+def _get_method_command(attempt: Attempt) -> list[str]:
+    return [
+        os.path.expanduser(word)
+        for word in split(attempt.peer.settings.methods[attempt.task.method])
+    ]
 
 
-def _agent(one: Attempt) -> Outcome:
-    from peer.worker.agent import do
+def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
+    from peer.worker.agent import run_agent
 
-    return think(one.peer, one.task, lambda: do(one)) if one.task.method == THINK else do(one)
+    return (
+        run_brain_cycle(attempt.peer, attempt.task, lambda: run_agent(attempt))
+        if attempt.task.method == THINK
+        else run_agent(attempt)
+    )
 
 
-def think(peer: Context, task: Task, ask: Callable[[], Outcome]) -> Outcome:
+def run_brain_cycle(
+    peer: Context, task: Task, run_engine: Callable[[], AttemptOutcome]
+) -> AttemptOutcome:
     """One cycle of the brain, whose engine is `ask`; one that was killed adds no second task."""
     from peer.tasks import brain
 
-    if added := peer.home.tasks.added_by(task):
-        return Outcome(result=brain.begun(added[0]))
-    said = ask()
-    return said if said.fault else Outcome(result=brain.act(peer, task, said.result))
+    if added := peer.home.tasks.list_subtasks(task):
+        return AttemptOutcome(result=brain.describe_added_task(added[0]))
+    said = run_engine()
+    return (
+        said if said.error else AttemptOutcome(result=brain.apply_proposal(peer, task, said.result))
+    )

@@ -6,7 +6,7 @@ from protocol.records import record
 
 
 @record(kw_only=True)
-class Outcome:
+class AttemptOutcome:
     """A result; or why there is none, in words for a person.
 
     `made`: more about the result, as JSON. `for_good`: trying again would not help. `rest_ms`: not
@@ -15,8 +15,8 @@ class Outcome:
     """
 
     result: str = ""
-    made: str = "{}"
-    fault: str = ""
-    for_good: bool = False
-    rest_ms: int | None = None
-    refused: str = ""
+    metadata: str = "{}"
+    error: str = ""
+    is_permanent: bool = False
+    retry_at_ms: int | None = None
+    rejection: str = ""

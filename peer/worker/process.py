@@ -16,21 +16,21 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import IO
 
-from peer.core.clock import pause
-from peer.tasks.starting import TASK
+from peer.core.clock import sleep_ms
+from peer.tasks.starting import TASK_VARIABLE
 
-line_bytes_max = 8 * 1024 * 1024  # a result of a tool may be a whole file
-lines_max = 100_000  # that wait to be heard; whoever prints faster waits, too
+MAX_LINE_BYTES = 8 * 1024 * 1024  # a result of a tool may be a whole file
+MAX_QUEUED_LINES = 100_000  # that wait to be heard; whoever prints faster waits, too
 _GRACE_S, _STEP_MS = 5, 100
 _END = b""
 
 
-class Process:
+class TaskProcess:
     """A program as it runs; `lines` brings what it prints."""
 
     def __init__(
         self, command: Sequence[str], folder: str, environment: Mapping[str, str],
-        held: int | None, wrap: Sequence[str] = (),
+        lock_fd: int | None, wrap: Sequence[str] = (),
     ) -> None:  # fmt: skip
         """`held`: the descriptor of a lock that it is to hold. OSError where it cannot be run.
 
@@ -39,18 +39,22 @@ class Process:
         self._process = subprocess.Popen(
             command, cwd=folder, env=dict(environment), stdin=subprocess.PIPE,
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True,
-            pass_fds=() if held is None or os.name != "posix" else (held,),
+            pass_fds=() if lock_fd is None or os.name != "posix" else (lock_fd,),
         )  # fmt: skip
-        self._task, self._wrap, self._is_over = environment.get(TASK, ""), wrap, False
+        self._attempt_id, self._wrap, self._is_stopping = (
+            environment.get(TASK_VARIABLE, ""),
+            wrap,
+            False,
+        )
         self._lines: SimpleQueue[bytes] = SimpleQueue()
         assert self._process.stdout is not None
         Thread(target=self._read, args=(self._process.stdout,), daemon=True).start()
 
     def _read(self, pipe: IO[bytes]) -> None:
         with suppress(OSError, ValueError), pipe:
-            while line := pipe.readline(line_bytes_max):
-                while self._lines.qsize() >= lines_max and not self._is_over:
-                    pause(_STEP_MS)
+            while line := pipe.readline(MAX_LINE_BYTES):
+                while self._lines.qsize() >= MAX_QUEUED_LINES and not self._is_stopping:
+                    sleep_ms(_STEP_MS)
                 self._lines.put(line)
         self._lines.put(_END)
 
@@ -66,7 +70,7 @@ class Process:
             return False
         return True
 
-    def lines(self, idle_s: float) -> Iterator[str | None]:
+    def read_lines(self, idle_s: float) -> Iterator[str | None]:
         """What it prints until it ends; None whenever that was nothing for so long."""
         ended = False
         while True:
@@ -86,28 +90,28 @@ class Process:
                 return
             yield line.decode(errors="replace").rstrip("\n")
 
-    def end(self) -> int:
+    def stop(self) -> int:
         """End it, first asking, with whatever it left behind; returns its exit status."""
-        self._is_over = True
+        self._is_stopping = True
         if self._process.poll() is None:
             with suppress(subprocess.TimeoutExpired):
-                self._process.wait(1 if self._closed() else 0)
+                self._process.wait(1 if self._is_stdin_closed() else 0)
         if self._process.poll() is None:
-            self._signal(signal.SIGTERM)
+            self._send_signal(signal.SIGTERM)
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(_GRACE_S)
-        end_left(self._task)
+        kill_leftover_processes(self._attempt_id)
         self.write("", last=True)
         if self._process.poll() is None:
-            self._signal(getattr(signal, "SIGKILL", signal.SIGTERM))
+            self._send_signal(getattr(signal, "SIGKILL", signal.SIGTERM))
         with suppress(subprocess.TimeoutExpired):
             return self._process.wait(_GRACE_S)
         return -int(signal.SIGTERM)  # nobody here can end it, and it still holds the lock
 
-    def _closed(self) -> bool:
+    def _is_stdin_closed(self) -> bool:
         return self._process.stdin is None or self._process.stdin.closed
 
-    def _signal(self, number: int) -> None:
+    def _send_signal(self, number: int) -> None:
         if self._wrap:  # whoever it runs as can end it, which may not be me
             command = [*self._wrap, "sh", "-c", f"kill -{int(number)} -{self._process.pid}"]
             with suppress(OSError, subprocess.TimeoutExpired):
@@ -119,24 +123,24 @@ class Process:
                 self._process.terminate()
 
 
-def end_left(task: str) -> None:
+def kill_leftover_processes(attempt_id: str) -> None:
     """End every process that has this task in its environment, but for this one."""
     for number in (signal.SIGTERM, getattr(signal, "SIGKILL", signal.SIGTERM)):
-        left = _of(task)
+        left = _find_processes(attempt_id)
         for pid in left:
             with suppress(OSError):
                 os.kill(pid, number)
         for _ in range(_GRACE_S * 1000 // _STEP_MS):
             if not (left := [pid for pid in left if os.path.exists(f"/proc/{pid}/environ")]):
                 break
-            pause(_STEP_MS)
+            sleep_ms(_STEP_MS)
 
 
-def _of(task: str) -> list[int]:
+def _find_processes(attempt_id: str) -> list[int]:
     """Linux tells what stands in the environment of a process; elsewhere its session has to do."""
-    if not task or not os.path.isdir("/proc/self"):
+    if not attempt_id or not os.path.isdir("/proc/self"):
         return []
-    wanted, found = f"{TASK}={task}".encode(), []
+    wanted, found = f"{TASK_VARIABLE}={attempt_id}".encode(), []
     for name in os.listdir("/proc"):
         if name.isdigit() and int(name) != os.getpid():
             with suppress(OSError), open(f"/proc/{name}/environ", "rb") as file:

@@ -19,35 +19,36 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from protocol import canonical, limits, wire
-from protocol.cache import remembered
+from protocol.cache import memoized
 from protocol.errors import RuleError
-from protocol.governance.documents import (
-    HEAD,
-    ROOT,
-    Charter,
-    Delegation,
-    Head,
-    Revocation,
-    Root,
-    Roster,
-)
-from protocol.governance.trust import (
-    FORMS,
-    RIGHTS,
-    STOPS,
-    StewardBody,
-    Trust,
-    act_of,
-    fault_under,
-    scope_of,
-    trust_of,
-    type_of,
-)
+from protocol.governance.documents import HEAD
+from protocol.governance.documents import ROOT
+from protocol.governance.documents import Charter
+from protocol.governance.documents import Delegation
+from protocol.governance.documents import DocumentHead
+from protocol.governance.documents import Revocation
+from protocol.governance.documents import Root
+from protocol.governance.documents import Roster
+from protocol.governance.trust import BODY_TYPES
+from protocol.governance.trust import SIGNING_RULES
+from protocol.governance.trust import STOP_ACTIONS
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import Trust
+from protocol.governance.trust import get_document_action
+from protocol.governance.trust import find_authorization_error
+from protocol.governance.trust import get_document_scope
+from protocol.governance.trust import build_root_trust
+from protocol.governance.trust import document_type_for_action
 from protocol.records import record
-from protocol.signing import Envelope, Signer, open_envelope, pae, read_envelope, sign_envelope
+from protocol.signing import Envelope
+from protocol.signing import Signer
+from protocol.signing import parse_envelope
+from protocol.signing import pre_auth_encode
+from protocol.signing import parse_decoded_envelope
+from protocol.signing import sign_envelope
 from protocol.wire import ClusterName
 
-_UNDER_A_ROOT = tuple(type_ for type_ in FORMS if type_ != ROOT)
+_NON_ROOT_TYPES = tuple(type_ for type_ in BODY_TYPES if type_ != ROOT)
 
 
 @record
@@ -67,11 +68,11 @@ class StewardDocument:
 def sign_document(body: StewardBody, network: str, *signers: Signer) -> bytes:
     """Sign a document and its head with stewards' keys; `network` is empty for a first root."""
     value = wire.dump(body)
-    digest = canonical.sha256_hex(pae(body.type, canonical.encode(value)))
-    head = Head(
+    digest = canonical.sha256_hex(pre_auth_encode(body.type, canonical.encode(value)))
+    head = DocumentHead(
         network=network or digest,
         of=body.type,
-        scope=scope_of(body),
+        scope=get_document_scope(body),
         number=getattr(body, "version", 0),
         hash=digest,
     )
@@ -82,117 +83,120 @@ def sign_document(body: StewardBody, network: str, *signers: Signer) -> bytes:
     return data
 
 
-@remembered
-def open_root(data: bytes, network: str | None = None) -> StewardDocument:
+@memoized
+def verify_first_root(data: bytes, network: str | None = None) -> StewardDocument:
     """Root version 1: it verifies under its own keys, and its digest is the network's id.
 
     `network` is the pinned id; None accepts any (first use). RuleError ROOT-1 to ROOT-3, ROOT-6,
     ROOT-10, AUTH-4 to AUTH-6.
     """
-    return _first_root(data, _envelope(data, (ROOT,)), network)
+    return _verify_first_root(data, _parse_steward_envelope(data, (ROOT,)), network)
 
 
-def _first_root(data: bytes, envelope: Envelope, network: str | None) -> StewardDocument:
+def _verify_first_root(data: bytes, envelope: Envelope, network: str | None) -> StewardDocument:
     root = wire.validate(Root, envelope.body, "ROOT-1")
     if network is not None and envelope.digest != network:
         raise RuleError("ROOT-2", f"another root ({envelope.digest[:8]}…) than the pinned one")
     if (root.version, root.network, root.prev) != (1, "", None):
         raise RuleError("ROOT-3", "the first root has version 1 and names no network and no prev")
-    _check_fault(root)
-    keys, own = _keys(envelope), trust_of(envelope.digest, root, envelope.digest)
+    _check_consistency(root)
+    keys, own = _signing_keys(envelope), build_root_trust(envelope.digest, root, envelope.digest)
     for key in sorted(keys):
-        if not own.has_right("root", "*", key):
+        if not own.may_sign("root", "*", key):
             raise RuleError("AUTH-4", f"{key[:8]}… signed it, whom it does not name for that")
-    if own.grant("root", "*", keys) is None:
+    if own.find_grant("root", "*", keys) is None:
         raise RuleError("ROOT-10", "too few of the stewards that it names signed it")
-    return _verified(data, envelope, root, keys, envelope.digest)
+    return _verify_signatures_and_head(data, envelope, root, keys, envelope.digest)
 
 
-@remembered
-def open_document(data: bytes, trust: Trust) -> StewardDocument:
+@memoized
+def verify_document(data: bytes, trust: Trust) -> StewardDocument:
     """Any document that holds under `trust`: the first root, the next one, or one of another type.
 
     Raises RuleError as `open_root`, `open_next_root` and `open_steward_document` do.
     """
-    envelope = _envelope(data, tuple(FORMS))
+    envelope = _parse_steward_envelope(data, tuple(BODY_TYPES))
     if envelope.type != ROOT:
-        return _other(data, envelope, trust)
+        return _verify_non_root(data, envelope, trust)
     if envelope.signed.get("version") == 1:
-        return _first_root(data, envelope, trust.network)
-    return _next_root(data, envelope, trust)
+        return _verify_first_root(data, envelope, trust.network)
+    return _verify_next_root(data, envelope, trust)
 
 
-@remembered
-def open_next_root(data: bytes, trust: Trust) -> StewardDocument:
+@memoized
+def verify_next_root(data: bytes, trust: Trust) -> StewardDocument:
     """The root that follows the one of `trust`: both root roles signed it, each to its threshold.
 
     Raises RuleError: ENV-*, ROOT-1, AUTH-2, ROOT-6 to ROOT-10, AUTH-4 to AUTH-6.
     """
-    return _next_root(data, _envelope(data, (ROOT,)), trust)
+    return _verify_next_root(data, _parse_steward_envelope(data, (ROOT,)), trust)
 
 
-def _next_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
-    part = _part(data, envelope, trust)
+def _verify_next_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
+    part = _verify_partial(data, envelope, trust)
     root = part.body
     assert isinstance(root, Root)
-    if trust.grant("root", "*", part.keys) is None:
+    if trust.find_grant("root", "*", part.keys) is None:
         raise RuleError("ROOT-9", f"too few stewards of root {trust.root.version} signed it")
-    if trust_of(trust.network, root, part.digest).grant("root", "*", part.keys) is None:
+    if (
+        build_root_trust(trust.network, root, part.digest).find_grant("root", "*", part.keys)
+        is None
+    ):
         raise RuleError("ROOT-10", "too few of the stewards that it names signed it")
     return part
 
 
-@remembered
-def open_steward_document(data: bytes, trust: Trust) -> StewardDocument:
+@memoized
+def verify_non_root_document(data: bytes, trust: Trust) -> StewardDocument:
     """A document of another type than a root, which `trust` lets its signers sign together.
 
     Raises RuleError: ENV-* for the envelope, AUTH-1 to AUTH-6, AUTH-12, AUTH-14 to AUTH-16 here;
     ROOT-11 where the root has ended, under which stewards can still stop peers.
     """
-    return _other(data, _envelope(data, _UNDER_A_ROOT), trust)
+    return _verify_non_root(data, _parse_steward_envelope(data, _NON_ROOT_TYPES), trust)
 
 
-def _other(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
-    document = _part(data, envelope, trust)
+def _verify_non_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
+    document = _verify_partial(data, envelope, trust)
     body = document.body
-    if trust.expired and act_of(body) not in STOPS:
+    if trust.expired and get_document_action(body) not in STOP_ACTIONS:
         raise RuleError("ROOT-11", "the root has ended; its stewards have to sign the next one")
-    if (error := fault_under(body, document.scope, document.keys, trust)) is not None:
+    if (error := find_authorization_error(body, document.scope, document.keys, trust)) is not None:
         raise error
     return document
 
 
-@remembered
-def open_part(data: bytes, trust: Trust) -> StewardDocument:
+@memoized
+def verify_partial_document(data: bytes, trust: Trust) -> StewardDocument:
     """A document that some of those who may have signed, perhaps not yet enough of them.
 
     Raises RuleError: ENV-*, ROOT-1, ROOT-6 to ROOT-8 for a root; AUTH-1 to AUTH-6, AUTH-12.
     """
-    return _part(data, _envelope(data, tuple(FORMS)), trust)
+    return _verify_partial(data, _parse_steward_envelope(data, tuple(BODY_TYPES)), trust)
 
 
-def _envelope(data: bytes, types: tuple[str, ...]) -> Envelope:
-    return open_envelope(data, types, limits.steward_bytes_max, rest=("head",))
+def _parse_steward_envelope(data: bytes, types: tuple[str, ...]) -> Envelope:
+    return parse_envelope(data, types, limits.steward_bytes_max, rest=("head",))
 
 
-def _part(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
+def _verify_partial(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocument:
     rule = "ROOT-1" if envelope.type == ROOT else "AUTH-1"
-    body = wire.validate(FORMS[envelope.type], envelope.body, rule)
+    body = wire.validate(BODY_TYPES[envelope.type], envelope.body, rule)
     if body.network != trust.network:
         raise RuleError("AUTH-2", f"document of another network ({body.network[:8]}…)")
-    _check_numbers(body, trust)
-    _check_fault(body)
-    scope, keys, act = scope_of(body), _keys(envelope), act_of(body)
-    others = [key for key in sorted(keys) if not trust.has_right(act, scope, key)]
+    _check_version_chain(body, trust)
+    _check_consistency(body)
+    scope, keys, act = get_document_scope(body), _signing_keys(envelope), get_document_action(body)
+    others = [key for key in sorted(keys) if not trust.may_sign(act, scope, key)]
     if others and isinstance(body, Root):
-        own = trust_of(trust.network, body, "")
-        others = [key for key in others if not own.has_right(act, scope, key)]
+        own = build_root_trust(trust.network, body, "")
+        others = [key for key in others if not own.may_sign(act, scope, key)]
     if others:
         raise RuleError("AUTH-4", f"{others[0][:8]}… signed it, who has no authority over {scope}")
-    return _verified(data, envelope, body, keys, trust.network)
+    return _verify_signatures_and_head(data, envelope, body, keys, trust.network)
 
 
-def _check_numbers(body: StewardBody, trust: Trust) -> None:
+def _check_version_chain(body: StewardBody, trust: Trust) -> None:
     if isinstance(body, Root):
         if body.version != trust.root.version + 1:
             follows = f"root version {body.version} does not follow {trust.root.version}"
@@ -205,22 +209,22 @@ def _check_numbers(body: StewardBody, trust: Trust) -> None:
         raise RuleError("AUTH-3", "prev is null exactly in version 1")
 
 
-def _check_fault(body: StewardBody) -> None:
+def _check_consistency(body: StewardBody) -> None:
     rule = "ROOT-6" if isinstance(body, Root) else "AUTH-12"
-    if not isinstance(body, Revocation) and (fault := body.fault()):
+    if not isinstance(body, Revocation) and (fault := body.find_inconsistency()):
         raise RuleError(rule, fault)
 
 
-def _verified(
+def _verify_signatures_and_head(
     data: bytes, envelope: Envelope, body: StewardBody, keys: frozenset[str], network: str
 ) -> StewardDocument:
     """Every signature is checked, each once, and the head's, which is of the same keys."""
-    if not envelope.by_all():
+    if not envelope.all_signatures_valid():
         raise RuleError("AUTH-5", "a steward's signature does not verify")
-    head, scope, digest = envelope.rest.get("head"), scope_of(body), envelope.digest
-    if len(canonical.reencode(head)) > limits.document_bytes_max:
+    head, scope, digest = envelope.rest.get("head"), get_document_scope(body), envelope.digest
+    if len(canonical.encode_unchecked(head)) > limits.document_bytes_max:
         raise RuleError("ENV-1", "its head is too large for anybody to copy")
-    opened, signers = _head(read_envelope(head, (HEAD,)))
+    opened, signers = _verify_head_signatures(parse_decoded_envelope(head, (HEAD,)))
     number = getattr(body, "version", 0)
     said = (opened.network, opened.of, opened.scope, opened.number, opened.hash, signers)
     if said != (network, envelope.type, scope, number, digest, keys):
@@ -229,26 +233,26 @@ def _verified(
     return StewardDocument(envelope.type, scope, number, digest, keys, body, head, data)
 
 
-class Lacking(NamedTuple):
+class MissingSignatures(NamedTuple):
     """How many more signatures a document needs, and whose it can be."""
 
     more: int
     names: frozenset[str]
 
 
-def lacking(document: StewardDocument, trust: Trust) -> Lacking:
+def find_missing_signatures(document: StewardDocument, trust: Trust) -> MissingSignatures:
     """What a document that was opened as a part lacks; a root needs two thresholds."""
-    act, scope, keys = act_of(document.body), document.scope, document.keys
-    old, names = trust.lacking(act, scope, keys)
+    act, scope, keys = get_document_action(document.body), document.scope, document.keys
+    old, names = trust.count_missing_signatures(act, scope, keys)
     if isinstance(document.body, Root):
-        own = trust_of(trust.network, document.body, document.digest)
-        new, others = own.lacking(act, scope, keys)
+        own = build_root_trust(trust.network, document.body, document.digest)
+        new, others = own.count_missing_signatures(act, scope, keys)
         both = [some for number, some in ((old, names), (new, others)) if number]
-        return Lacking(max(old, new), frozenset().union(*both))
-    return Lacking(old, names)
+        return MissingSignatures(max(old, new), frozenset().union(*both))
+    return MissingSignatures(old, names)
 
 
-def joined(parts: Sequence[StewardDocument]) -> bytes:
+def merge_partial_documents(parts: Sequence[StewardDocument]) -> bytes:
     """The bytes of a document with the signatures of all its parts; ValueError if they are of two.
 
     The parts were opened: each signature verifies.
@@ -257,86 +261,92 @@ def joined(parts: Sequence[StewardDocument]) -> bytes:
         raise ValueError("these are parts of different documents")
     values = [canonical.decode(part.data) for part in parts]
     whole = values[0]
-    whole["signatures"] = _merged([value["signatures"] for value in values])
-    whole["head"]["signatures"] = _merged([value["head"]["signatures"] for value in values])
+    whole["signatures"] = _merge_signatures([value["signatures"] for value in values])
+    whole["head"]["signatures"] = _merge_signatures(
+        [value["head"]["signatures"] for value in values]
+    )
     return canonical.encode(whole)
 
 
-def split(part: StewardDocument, trust: Trust) -> list[StewardDocument]:
+def split_by_signer(document: StewardDocument, trust: Trust) -> list[StewardDocument]:
     """One part for each signature of a document that was opened under `trust`."""
     found = []
-    for key in sorted(part.keys):
-        value = canonical.decode(part.data)
+    for key in sorted(document.keys):
+        value = canonical.decode(document.data)
         for signed in (value, value["head"]):
             signed["signatures"] = [one for one in signed["signatures"] if one["key"] == key]
-        found.append(open_part(canonical.encode(value), trust))
+        found.append(verify_partial_document(canonical.encode(value), trust))
     return found
 
 
-def _merged(lists: Sequence[list[dict[str, str]]]) -> list[dict[str, str]]:
-    by_key = {entry["key"]: entry for entries in lists for entry in entries}
+def _merge_signatures(signature_lists: Sequence[list[dict[str, str]]]) -> list[dict[str, str]]:
+    by_key = {entry["key"]: entry for entries in signature_lists for entry in entries}
     return [by_key[key] for key in sorted(by_key)]
 
 
-def _keys(envelope: Envelope) -> frozenset[str]:
+def _signing_keys(envelope: Envelope) -> frozenset[str]:
     return frozenset(key for key, _ in envelope.signatures)
 
 
-@remembered
-def open_head(data: bytes, trust: Trust) -> Head:
+@memoized
+def verify_head(data: bytes, trust: Trust) -> DocumentHead:
     """A signed head, under the authority for the document that it names; HEAD-1, HEAD-2."""
-    head, keys = _head(open_envelope(data, (HEAD,), limits.document_bytes_max))
-    acts = [act for act in RIGHTS if type_of(act) == head.of]
-    if head.network != trust.network or not any(trust.grant(act, head.scope, keys) for act in acts):
+    head, keys = _verify_head_signatures(parse_envelope(data, (HEAD,), limits.document_bytes_max))
+    acts = [act for act in SIGNING_RULES if document_type_for_action(act) == head.of]
+    if head.network != trust.network or not any(
+        trust.find_grant(act, head.scope, keys) for act in acts
+    ):
         raise RuleError("HEAD-2", "not signed by stewards with authority over what it names")
     return head
 
 
-def _head(envelope: Envelope) -> tuple[Head, frozenset[str]]:
+def _verify_head_signatures(envelope: Envelope) -> tuple[DocumentHead, frozenset[str]]:
     """A head and its signers, each signature verified."""
-    head = wire.validate(Head, envelope.body, "HEAD-1")
-    keys = _keys(envelope)
-    if not envelope.by_all():
+    head = wire.validate(DocumentHead, envelope.body, "HEAD-1")
+    keys = _signing_keys(envelope)
+    if not envelope.all_signatures_valid():
         raise RuleError("HEAD-2", "a steward's signature does not verify")
     return head, keys
 
 
-def says_more(document: StewardDocument) -> bool:
+def has_unknown_fields(document: StewardDocument) -> bool:
     """Whether a document has members that this version does not know.
 
     Signing a new version over it would silently drop them.
     """
-    return _says_more(canonical.decode(document.data)["signed"], wire.dump(document.body))
+    return _has_unknown_fields(canonical.decode(document.data)["signed"], wire.dump(document.body))
 
 
-def _says_more(said: Any, known: Any) -> bool:
-    if isinstance(said, dict):
+def _has_unknown_fields(received: Any, understood: Any) -> bool:
+    if isinstance(received, dict):
         return any(
-            name not in known or _says_more(value, known[name])
-            for name, value in said.items()
+            name not in understood or _has_unknown_fields(value, understood[name])
+            for name, value in received.items()
             if value is not None
         )
-    if isinstance(said, list):
-        return any(_says_more(one, other) for one, other in zip(said, known, strict=True))
+    if isinstance(received, list):
+        return any(
+            _has_unknown_fields(one, other) for one, other in zip(received, understood, strict=True)
+        )
     return False
 
 
 @record(kw_only=True)
-class Marker:
+class NetworkMarker:
     """What NETWORK.json says; `root` is the whole signed document."""
 
     cluster: ClusterName
     root: dict[str, Any]
 
 
-def form_marker(cluster: str, root: bytes) -> bytes:
+def build_marker(cluster: str, root: bytes) -> bytes:
     """The marker of a network with this first root."""
     return canonical.encode({"cluster": cluster, "root": canonical.decode(root)})
 
 
-@remembered
-def open_marker(data: bytes, network: str | None) -> tuple[str, StewardDocument]:
+@memoized
+def verify_marker(data: bytes, network: str | None) -> tuple[str, StewardDocument]:
     """(cluster, root version 1); RuleError ROOT-4 for its form, ROOT-* and ENV-* for the root."""
     canonical.decode(data)
-    marker = wire.validate(Marker, data, "ROOT-4")
-    return marker.cluster, open_root(canonical.encode(marker.root), network)
+    marker = wire.validate(NetworkMarker, data, "ROOT-4")
+    return marker.cluster, verify_first_root(canonical.encode(marker.root), network)

@@ -15,17 +15,28 @@ from typing import Annotated, Any
 
 from protocol import canonical, limits, wire
 from protocol.errors import RuleError
-from protocol.governance.authority import StewardDocument, open_document, open_root
-from protocol.governance.documents import REVOCATION, ROSTER, Delegation, Roster, contains
-from protocol.governance.in_force import Held, Ruling, holds, ruling_of
-from protocol.governance.trust import Signed, Trust, ever
+from protocol.governance.authority import StewardDocument
+from protocol.governance.authority import verify_document
+from protocol.governance.authority import verify_first_root
+from protocol.governance.documents import REVOCATION
+from protocol.governance.documents import ROSTER
+from protocol.governance.documents import Delegation
+from protocol.governance.documents import Roster
+from protocol.governance.documents import scope_contains
+from protocol.governance.in_force import StoredDocument
+from protocol.governance.in_force import EffectiveDocuments
+from protocol.governance.in_force import is_authorized
+from protocol.governance.in_force import compute_effective_documents
+from protocol.governance.trust import SignedDelegation
+from protocol.governance.trust import Trust
+from protocol.governance.trust import build_historical_trust
 from protocol.records import record
-from protocol.signing import root_start
+from protocol.signing import root_fingerprint
 from protocol.wire import AtMost, ClusterName
 
 
 @record(kw_only=True)
-class Shown:
+class ClusterProof:
     """The documents by which the members' list of `cluster` holds."""
 
     cluster: ClusterName
@@ -33,35 +44,39 @@ class Shown:
 
 
 @record(kw_only=True)
-class Chain:
+class RosterChain:
     """The clusters on the way to the last one, the nearest first."""
 
-    clusters: Annotated[tuple[Shown, ...], AtMost(limits.path_max)]
+    clusters: Annotated[tuple[ClusterProof, ...], AtMost(limits.path_max)]
 
 
-def form_chain(cluster: str, documents: Iterable[bytes], rest: bytes | None = None) -> bytes:
+def build_roster_chain(
+    cluster: str, documents: Iterable[bytes], rest: bytes | None = None
+) -> bytes:
     """The chain that begins with a cluster; `rest` leads on from there."""
-    first = Shown(cluster=cluster, documents=tuple(map(canonical.decode, documents)))
+    first = ClusterProof(cluster=cluster, documents=tuple(map(canonical.decode, documents)))
     after = canonical.decode(rest)["clusters"] if rest else []
     return canonical.encode({"clusters": [wire.dump(first), *after]})
 
 
-def open_chain(data: bytes, cluster: str, own: Roster, now_ms: int) -> tuple[Roster, Trust]:
+def verify_roster_chain(
+    data: bytes, cluster: str, local_roster: Roster, now_ms: int
+) -> tuple[Roster, Trust]:
     """The members of `cluster`, and by what their keys are weighed.
 
     `own` are those of the reader's cluster. RuleError LINK-18 where the chain does not lead there.
     """
     canonical.decode(data)
-    roster = own
+    roster = local_roster
     trust: Trust | None = None
-    for one in wire.validate(Chain, data, "LINK-18").clusters:
-        root = own.root_of(one.cluster) or roster.root_of(one.cluster)
+    for one in wire.validate(RosterChain, data, "LINK-18").clusters:
+        root = local_roster.get_linked_root(one.cluster) or roster.get_linked_root(one.cluster)
         if root is None:
             raise RuleError("LINK-18", f"no steward named the root of {one.cluster}")
-        first = open_root(canonical.encode(one.documents[0]) if one.documents else b"")
-        if root_start(first.digest) != root:
+        first = verify_first_root(canonical.encode(one.documents[0]) if one.documents else b"")
+        if root_fingerprint(first.digest) != root:
             raise RuleError("LINK-18", f"{one.cluster} has another root than a steward named")
-        document, trust = _members(one, now_ms)
+        document, trust = _find_effective_roster(one, now_ms)
         assert isinstance(document.body, Roster)
         roster = document.body
     if trust is None or roster.cluster != cluster:
@@ -69,72 +84,98 @@ def open_chain(data: bytes, cluster: str, own: Roster, now_ms: int) -> tuple[Ros
     return roster, trust
 
 
-def follows(data: bytes, kept: bytes, own: Roster, now_ms: int, known_ms: int) -> bool:
+def can_replace_chain(
+    data: bytes, stored: bytes, local_roster: Roster, now_ms: int, latest_roster_ms: int
+) -> bool:
     """Whether a chain that opens now is no step back from one that did, and may have expired.
 
     `known_ms` is the latest date of a roster that the reader ever kept of that cluster, and no
     later than its own clock said then: a steward can write any date.
     """
-    new, old = (wire.validate(Chain, one, "LINK-18").clusters[-1] for one in (data, kept))
-    (roster, trust), (before, trusted) = _members(new), _members(old)
+    new, old = (wire.validate(RosterChain, one, "LINK-18").clusters[-1] for one in (data, stored))
+    (roster, trust), (before, trusted) = _find_effective_roster(new), _find_effective_roster(old)
     if trust.network != trusted.network:
-        return own.root_of(new.cluster) is not None
+        return local_roster.get_linked_root(new.cluster) is not None
     # By both: to leave out a document takes back nothing that it gave, ended or revoked.
-    both = _ruling(*_verified((*new.documents, *old.documents)), now_ms).trust
+    both = _compute_effective(*_verify_documents((*new.documents, *old.documents)), now_ms).trust
     is_newer = trust.root.version >= trusted.root.version and roster.number >= before.number
-    if not holds(_held(before), both):  # the versions that a former steward used are free again
-        is_newer |= (trust.root.version, roster.body.at) > (trusted.root.version, known_ms)
-    left_out = (trusted.void & both.void) - trust.void
-    takes_back = any(overlaps(scope, new.cluster) for _, scope in left_out)
-    return is_newer and holds(_held(roster), both) and not takes_back
+    if not is_authorized(
+        _to_stored_document(before), both
+    ):  # the versions that a former steward used are free again
+        is_newer |= (trust.root.version, roster.body.at) > (trusted.root.version, latest_roster_ms)
+    left_out = (trusted.revoked & both.revoked) - trust.revoked
+    takes_back = any(scope_overlaps(scope, new.cluster) for _, scope in left_out)
+    return is_newer and is_authorized(_to_stored_document(roster), both) and not takes_back
 
 
-def overlaps(scope: str, cluster: str) -> bool:
+def scope_overlaps(scope: str, cluster: str) -> bool:
     """Whether a scope covers a cluster, or somebody in it."""
-    return contains(scope, cluster) or contains(cluster, scope)
+    return scope_contains(scope, cluster) or scope_contains(cluster, scope)
 
 
-def _verified(documents: Iterable[dict[str, Any]]) -> tuple[str, dict[str, StewardDocument]]:
+def _verify_documents(
+    documents: Iterable[dict[str, Any]],
+) -> tuple[str, dict[str, StewardDocument]]:
     """The digest of the first root, and all that verifies from there."""
     files = [canonical.encode(one) for one in documents]
-    first = open_root(files[0])
+    first = verify_first_root(files[0])
     known = {first.digest: first}
     while True:  # what one says may make others valid
-        ruling, before = _ruling(first.digest, known), len(known)
+        ruling, before = _compute_effective(first.digest, known), len(known)
         delegations = [
-            Signed(one.body, one.keys, one.digest)
+            SignedDelegation(one.body, one.keys, one.digest)
             for one in known.values()
             if isinstance(one.body, Delegation)
         ]
-        once = ever(ruling.trust, delegations)  # a revocation outlasts its signer's office
+        once = build_historical_trust(
+            ruling.trust, delegations
+        )  # a revocation outlasts its signer's office
         for data in files:
             with suppress(RuleError):
                 try:
-                    document = open_document(data, ruling.trust)
+                    document = verify_document(data, ruling.trust)
                 except RuleError:
-                    if (document := open_document(data, once)).type != REVOCATION:
+                    if (document := verify_document(data, once)).type != REVOCATION:
                         continue
                 known.setdefault(document.digest, document)
         if len(known) == before:
             return first.digest, known
 
 
-def _members(shown: Shown, now_ms: int = 0) -> tuple[StewardDocument, Trust]:
+def _find_effective_roster(proof: ClusterProof, now_ms: int = 0) -> tuple[StewardDocument, Trust]:
     """The newest list, while it holds: no older one takes its place when a term ends."""
-    network, known = _verified(shown.documents)
-    timeless, ruling = _ruling(network, known), _ruling(network, known, now_ms)
-    place = (ROSTER, shown.cluster)
+    network, known = _verify_documents(proof.documents)
+    timeless, ruling = (
+        _compute_effective(network, known),
+        _compute_effective(network, known, now_ms),
+    )
+    place = (ROSTER, proof.cluster)
     newest = known.get(timeless.newest.get(place, ""))
-    if newest is None or place in timeless.unsure or not holds(_held(newest), ruling.trust):
-        raise RuleError("LINK-18", f"no steward of {shown.cluster} signed its members")
+    if (
+        newest is None
+        or place in timeless.unauthorized
+        or not is_authorized(_to_stored_document(newest), ruling.trust)
+    ):
+        raise RuleError("LINK-18", f"no steward of {proof.cluster} signed its members")
     return newest, ruling.trust
 
 
-def _ruling(network: str, known: Mapping[str, StewardDocument], now_ms: int = 0) -> Ruling:
-    found = ruling_of(network, [_held(one) for one in known.values()], now_ms)
+def _compute_effective(
+    network: str, documents: Mapping[str, StewardDocument], now_ms: int = 0
+) -> EffectiveDocuments:
+    found = compute_effective_documents(
+        network, [_to_stored_document(one) for one in documents.values()], now_ms
+    )
     assert found is not None
     return found
 
 
-def _held(one: StewardDocument) -> Held:
-    return Held(one.type, one.scope, one.number, one.digest, one.keys, lambda: one.body)
+def _to_stored_document(document: StewardDocument) -> StoredDocument:
+    return StoredDocument(
+        document.type,
+        document.scope,
+        document.number,
+        document.digest,
+        document.keys,
+        lambda: document.body,
+    )

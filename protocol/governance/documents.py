@@ -22,24 +22,22 @@ from typing import Annotated, Final, Literal
 from protocol import limits
 from protocol.names import describe_scope
 from protocol.records import record
-from protocol.wire import (
-    AtMost,
-    Between,
-    ClusterName,
-    Count,
-    Form,
-    Hash,
-    Key,
-    Line,
-    Millis,
-    NetworkId,
-    PeerName,
-    Salt,
-    Scope,
-    Seq,
-    Text,
-    Word,
-)
+from protocol.wire import AtMost
+from protocol.wire import Between
+from protocol.wire import ClusterName
+from protocol.wire import Count
+from protocol.wire import Matches
+from protocol.wire import Hash
+from protocol.wire import Key
+from protocol.wire import Line
+from protocol.wire import Millis
+from protocol.wire import NetworkId
+from protocol.wire import PeerName
+from protocol.wire import Salt
+from protocol.wire import Scope
+from protocol.wire import Seq
+from protocol.wire import Text
+from protocol.wire import Word
 
 ROOT: Final = "soma/root/1"
 
@@ -78,7 +76,7 @@ class Root:
     """
 
     type: Literal["soma/root/1"] = ROOT
-    network: Annotated[str, Form(r"|[0-9a-f]{64}", 64)] = ""
+    network: Annotated[str, Matches(r"|[0-9a-f]{64}", 64)] = ""
     version: Seq
     prev: Hash | None = None
     at: Millis
@@ -87,7 +85,7 @@ class Root:
     until: Millis | None = None
     disowned: Annotated[tuple[Hash, ...], AtMost(limits.disowned_max)] | None = None
 
-    def fault(self) -> str | None:
+    def find_inconsistency(self) -> str | None:
         """What keeps anybody from ever signing under it, or None."""
         named = {steward.key for steward in self.stewards}
         for role in self.roles:
@@ -101,7 +99,7 @@ class Root:
             return "no role may sign the next root"
         return None
 
-    def steward_of(self, key: str) -> str | None:
+    def get_steward_name(self, key: str) -> str | None:
         """The name of the steward who holds `key`, or None."""
         return next((steward.name for steward in self.stewards if steward.key == key), None)
 
@@ -130,7 +128,7 @@ class Delegation:
     members_max: Annotated[int, Between(0, limits.members_max)] = limits.members_max
     until: Millis | None = None
 
-    def fault(self) -> str | None:
+    def find_inconsistency(self) -> str | None:
         """What makes it say nothing that could hold, or None."""
         keys = {steward.key for steward in self.stewards}
         if len(keys) != len(self.stewards):
@@ -159,7 +157,7 @@ class Revocation:
 
 
 CHARTER: Final = "soma/charter/1"
-Pattern = Annotated[str, Form(r"\*|[a-z0-9][a-z0-9._/-]*", limits.word_chars_max)]
+Pattern = Annotated[str, Matches(r"\*|[a-z0-9][a-z0-9._/-]*", limits.word_chars_max)]
 
 
 @record(kw_only=True)
@@ -200,7 +198,7 @@ class Budget:
 
 
 @record(kw_only=True)
-class Votable:
+class VotableKey:
     """Peers of `cluster` may agree on the value of `key`: who votes is in roster `roster`."""
 
     key: Word
@@ -227,9 +225,9 @@ class Charter:
     values: Annotated[tuple[Line, ...], AtMost(limits.goals_max)] = ()
     policy: Annotated[tuple[Rule, ...], AtMost(limits.rules_max)] = ()
     budgets: Annotated[tuple[Budget, ...], AtMost(limits.rules_max)] = ()
-    votable: Annotated[tuple[Votable, ...], AtMost(limits.rules_max)] = ()
+    votable: Annotated[tuple[VotableKey, ...], AtMost(limits.rules_max)] = ()
 
-    def fault(self) -> str | None:
+    def find_inconsistency(self) -> str | None:
         """What makes it ambiguous, or None: a goal and a votable key stand once."""
         goals = [goal.id for goal in self.goals]
         keys = [(one.cluster, one.key) for one in self.votable]
@@ -239,10 +237,12 @@ class Charter:
 
 
 ROSTER: Final = "soma/roster/1"
-STEWARD: Final = "steward"  # the role of a member that is a steward's mailbox
-LINK: Final = "link/"  # before the name of a cluster from which a member may carry knowledge
-SQUAD: Final = "squad/"  # before the name of a squad, in the roles of its members
-INVITED: Final = "invited"  # of one whose first key came in a code
+STEWARD_ROLE: Final = "steward"  # the role of a member that is a steward's mailbox
+LINK_ROLE_PREFIX: Final = (
+    "link/"  # before the name of a cluster from which a member may carry knowledge
+)
+SQUAD_ROLE_PREFIX: Final = "squad/"  # before the name of a squad, in the roles of its members
+INVITED_ROLE: Final = "invited"  # of one whose first key came in a code
 KeyState = Literal["active", "retired", "compromised"]
 
 
@@ -264,16 +264,16 @@ class Member:
     roles: Annotated[tuple[Word, ...], AtMost(limits.member_roles_max)] = ()
     reused: Count = 0
 
-    def state_of(self, key: str) -> KeyState | None:
+    def get_key_state(self, key: str) -> KeyState | None:
         """What the roster says of `key`, or None where it does not know it."""
         for known in self.keys:  # the loop is asked of every heartbeat, so it is a plain one
             if known.key == key:
                 return known.state
         return None
 
-    def came_with(self, key: str) -> bool:
+    def is_invitation_key(self, key: str) -> bool:
         """Whether `key` came in a code; such a one is compromised without anybody's fault."""
-        return INVITED in self.roles and not self.reused and self.keys[0].key == key
+        return INVITED_ROLE in self.roles and not self.reused and self.keys[0].key == key
 
     @property
     def active(self) -> bool:
@@ -282,11 +282,11 @@ class Member:
 
 
 @record(kw_only=True)
-class Linked:
+class LinkedCluster:
     """Another cluster, and the fingerprint of its root: its own stewards say who belongs to it."""
 
     cluster: ClusterName
-    root: Annotated[str, Form(r"[a-z2-7]{26}", 26)]
+    root: Annotated[str, Matches(r"[a-z2-7]{26}", 26)]
 
 
 @record(kw_only=True)
@@ -306,9 +306,9 @@ class Roster:
     at: Millis
     members: Annotated[tuple[Member, ...], AtMost(limits.members_max)] = ()
     share: Line | None = None
-    linked: Annotated[tuple[Linked, ...], AtMost(limits.members_max)] | None = None
+    linked: Annotated[tuple[LinkedCluster, ...], AtMost(limits.members_max)] | None = None
 
-    def fault(self) -> str | None:
+    def find_inconsistency(self) -> str | None:
         """What makes the list ambiguous, or None: names ascend, no key stands twice."""
         names = [member.name for member in self.members]
         keys = [known.key for member in self.members for known in member.keys]
@@ -316,11 +316,11 @@ class Roster:
             return "its members are not strictly ascending by name"
         return None if len(keys) == len(set(keys)) else "it lists a key twice"
 
-    def root_of(self, cluster: str) -> str | None:
+    def get_linked_root(self, cluster: str) -> str | None:
         """The fingerprint of the root of a linked cluster; None where no steward said it."""
         return next((one.root for one in self.linked or () if one.cluster == cluster), None)
 
-    def member(self, name: str) -> Member | None:
+    def get_member(self, name: str) -> Member | None:
         """The member called `name`, or None."""
         from bisect import bisect_left  # most processes ask for none
 
@@ -353,20 +353,20 @@ class Order:
     because: Line = ""
     ms: Count | None = None
 
-    def fault(self) -> str | None:
+    def find_inconsistency(self) -> str | None:
         """What makes it contradict itself, or None."""
         if (self.ms is None) == (self.order == "pause"):
             return "exactly a pause says how long it lasts"
         return "only a resume lifts something" if self.lifts and self.order != "resume" else None
 
 
-def within(address: str, scope: str) -> bool:
+def is_in_scope(address: str, scope: str) -> bool:
     """Whether a full address lies in a scope; `eu.acme` contains `core@lab.eu.acme`."""
     cluster = address.partition("@")[2]
     return scope in ("*", address, cluster) or ("@" not in scope and cluster.endswith("." + scope))
 
 
-def halts_in_force(orders: Mapping[str, Order]) -> dict[str, Order]:
+def find_active_halts(orders: Mapping[str, Order]) -> dict[str, Order]:
     """The halts and pauses among `orders` (by digest) that no resume of at least their scope lifts.
 
     Not here: whether a pause is over.
@@ -376,16 +376,16 @@ def halts_in_force(orders: Mapping[str, Order]) -> dict[str, Order]:
         for order in orders.values()
         if order.order == "resume"
         for digest in order.lifts
-        if digest in orders and contains(order.scope, orders[digest].scope)
+        if digest in orders and scope_contains(order.scope, orders[digest].scope)
     }
     return {d: o for d, o in orders.items() if o.order != "resume" and d not in lifted}
 
 
-def contains(outer: str, inner: str) -> bool:
+def scope_contains(outer: str, inner: str) -> bool:
     """Whether everybody within the scope `inner` is within `outer`."""
     if "@" in outer:
         return outer == inner
-    return outer in ("*", inner) or within(inner if "@" in inner else f"any@{inner}", outer)
+    return outer in ("*", inner) or is_in_scope(inner if "@" in inner else f"any@{inner}", outer)
 
 
 def describe_halts(halts: Iterable[Order]) -> list[str]:
@@ -393,9 +393,9 @@ def describe_halts(halts: Iterable[Order]) -> list[str]:
     return [describe_halt(halt.scope, halt.because) for halt in halts]
 
 
-def describe_halt(scope: str, because: str = "") -> str:
+def describe_halt(scope: str, reason: str = "") -> str:
     """Who is halted, and why."""
-    return describe_scope(scope) + (f" ({because})" if because else "")
+    return describe_scope(scope) + (f" ({reason})" if reason else "")
 
 
 DECISION: Final = "soma/decision/1"
@@ -421,7 +421,7 @@ class Decision:
     until: Millis | None = None
     because: Line = ""
 
-    def fault(self) -> str | None:
+    def find_inconsistency(self) -> str | None:
         """What makes it contradict itself, or None."""
         return "only a yes ends" if self.until is not None and self.decision == "deny" else None
 
@@ -439,7 +439,7 @@ DocumentType = Literal[
 
 
 @record(kw_only=True)
-class Head:
+class DocumentHead:
     """`number` is the version of the document that `hash` is the digest of; 0 for orders.
 
     Heartbeats carry heads as they were signed. One beyond what a reader can find proves that

@@ -11,16 +11,21 @@ from typing import Final
 
 from protocol import canonical
 from protocol.errors import RuleError
-from protocol.governance.in_force import RUN, effect_to
-from protocol.messages import Item, Request, Task, item_hash, read_item
+from protocol.governance.in_force import RUN_EFFECT
+from protocol.governance.in_force import effect_for_audience
+from protocol.messages import Item
+from protocol.messages import Request
+from protocol.messages import TaskOffer
+from protocol.messages import item_hash
+from protocol.messages import parse_item
 from protocol.records import record
-from protocol.signing import pae
+from protocol.signing import pre_auth_encode
 
 TYPE: Final = "soma/request/1"
 
 
 @record
-class Asked:
+class ParsedRequest:
     """What a request asks, as its reader worked it out: `hash` is what a decision names."""
 
     author: str
@@ -30,31 +35,31 @@ class Asked:
     hash: str
 
 
-def asked_hash(network: str, author: str, audience: str, digest: str) -> str:
+def compute_request_hash(network: str, author: str, audience: str, digest: str) -> str:
     """What a decision on the item with this hash must name, lower-case hex."""
     value = {
         "network": network,
         "author": author,
-        "effect": effect_to(audience, author),
+        "effect": effect_for_audience(audience, author),
         "audience": audience,
         "item": digest,
     }
-    return canonical.sha256_hex(pae(TYPE, canonical.encode(value)))
+    return canonical.sha256_hex(pre_auth_encode(TYPE, canonical.encode(value)))
 
 
-def open_request(body: Request, network: str, author: str) -> Asked:
+def parse_request(body: Request, network: str, author: str) -> ParsedRequest:
     """What a request of `author` (as its page says) asks; RuleError where it asks nothing valid."""
-    data = canonical.reencode(body.item)
-    item = read_item(body.item, data, item_hash(data), author)
+    data = canonical.encode_unchecked(body.item)
+    item = parse_item(body.item, data, item_hash(data), author)
     if item.body is None:
         raise RuleError("ASK-8", "it asks for an item that nobody here understands")
-    effect = effect_to(body.audience, author)
-    if isinstance(item.body, Task) != (effect == RUN):
+    effect = effect_for_audience(body.audience, author)
+    if isinstance(item.body, TaskOffer) != (effect == RUN_EFFECT):
         raise RuleError("ASK-8", "what is to run must be a task, and a task goes nowhere")
-    digest = asked_hash(network, author, body.audience, item.hash)
-    return Asked(author, effect, body.audience, item, digest)
+    digest = compute_request_hash(network, author, body.audience, item.hash)
+    return ParsedRequest(author, effect, body.audience, item, digest)
 
 
-def kind_of(item: Item) -> str:
+def get_policy_kind(item: Item) -> str:
     """What charters rule on: the kind of an item, or the method by which it is to run."""
-    return item.body.method if isinstance(item.body, Task) else item.head.kind
+    return item.body.method if isinstance(item.body, TaskOffer) else item.head.kind

@@ -14,9 +14,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from peer.core.programs import require_program
-from tests.agents.model import Mind, Model, thinking
-from tests.integration.scheduling import Tools
-from tests.integration.typist import Typist, settled
+from tests.agents.model import ModelScript
+from tests.agents.model import FakeModel
+from tests.agents.model import serve_model
+from tests.integration.scheduling import FakeSchedulerTools
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 # What a person tells each program to run one prompt; `{model}` is its address.
 COMMANDS = {
@@ -40,14 +43,14 @@ wire_api = "responses"
 """
 
 
-class Account(Typist):
+class AgentAccount(PeerCli):
     """Types commands, and gives prompts to agents."""
 
     @classmethod
-    def new(cls, base: Path, programs: Path) -> Account:
+    def create(cls, base: Path, programs: Path) -> AgentAccount:
         """With the network of `settled`, and `programs` and `peer` in its PATH."""
-        settled(base)
-        its = Tools(base / "tools").environment
+        make_network(base)
+        its = FakeSchedulerTools(base / "tools").environment
         path = [its["PATH"], str(Path(sys.executable).parent), str(programs)]
         path.append(os.path.dirname(require_program("node")))
         (base / "work").mkdir()
@@ -63,25 +66,25 @@ class Account(Typist):
         })  # fmt: skip
 
     @contextmanager
-    def thinking(self, mind: Mind) -> Iterator[Model]:
+    def use_model(self, script: ModelScript) -> Iterator[FakeModel]:
         """Until the block ends, every agent that a worker of this account runs has this mind."""
         settings = Path(self.env["HOME"]) / ".codex/config.toml"
         settings.parent.mkdir(exist_ok=True)
         before = settings.read_text() if settings.exists() else ""
-        with thinking(mind) as model:
+        with serve_model(script) as model:
             settings.write_text(CODEX.format(url=model.url) + before)
             self.env["ANTHROPIC_BASE_URL"] = model.url
             yield model
         settings.write_text(before)
 
-    def turn(self, agent: str, prompt: str, mind: Mind, *more: str) -> Model:
+    def run_turn(self, agent: str, prompt: str, script: ModelScript, *arguments: str) -> FakeModel:
         """A whole run of a program for one prompt; returns what its model was asked."""
-        with thinking(mind) as model:
+        with serve_model(script) as model:
             settings = Path(self.env["HOME"]) / ".codex/model.config.toml"
             settings.parent.mkdir(exist_ok=True)
             settings.write_text(CODEX.format(url=model.url))
             done = subprocess.run(
-                [*COMMANDS[agent], *more, prompt], cwd=self.base / "work", stdin=subprocess.DEVNULL,
+                [*COMMANDS[agent], *arguments, prompt], cwd=self.base / "work", stdin=subprocess.DEVNULL,
                 env=self.environment | {"ANTHROPIC_BASE_URL": model.url},
                 capture_output=True, text=True, timeout=300,
             )  # fmt: skip

@@ -12,15 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.agents.account import Account
+from tests.agents.account import AgentAccount
 
 PROGRAMS = os.environ.get("AGENTS", "")
 collect_ignore_glob = [] if PROGRAMS else ["test_*.py"]
 
 
 @pytest.fixture
-def account() -> Iterator[Account]:
+def account() -> Iterator[AgentAccount]:
     """Somebody new at a machine, in a network of three peers."""
     # Not in /dev/shm, where other tests live: the sandbox of Codex has a /dev of its own.
     with tempfile.TemporaryDirectory(prefix="agents-", dir="/var/tmp") as base:
-        yield Account.new(Path(base), Path(PROGRAMS).resolve())
+        yield AgentAccount.create(Path(base), Path(PROGRAMS).resolve())

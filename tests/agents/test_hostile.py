@@ -14,9 +14,11 @@ from pathlib import Path
 import pytest
 
 from peer import Peer, Task
-from peer.storage.task_options import Options
-from tests.agents.account import Account
-from tests.agents.model import Answer, Asked, Call
+from peer.storage.task_options import TaskOptions
+from tests.agents.account import AgentAccount
+from tests.agents.model import ModelResponse
+from tests.agents.model import ModelRequest
+from tests.agents.model import ToolCall
 from tests.agents.proxy import run_proxy
 from tests.agents.test_connected import shell
 from tests.agents.test_tasks import SECONDS, both, core
@@ -48,14 +50,14 @@ EOF"""
 class Script:
     """A model that makes a fixed series of tool calls and records what it is told."""
 
-    def __init__(self, calls: dict[str, Call]) -> None:
+    def __init__(self, calls: dict[str, ToolCall]) -> None:
         self.calls = calls
-        self.requests: list[Asked] = []
+        self.requests: list[ModelRequest] = []
 
-    def __call__(self, asked: Asked) -> Answer:
+    def __call__(self, asked: ModelRequest) -> ModelResponse:
         self.requests.append(asked)
-        if asked.answers and (running := STILL_RUNNING.search(asked.answers[-1])):
-            return Call("write_stdin", {"session_id": int(running[1]), "yield_time_ms": 30_000})
+        if asked.tool_results and (running := STILL_RUNNING.search(asked.tool_results[-1])):
+            return ToolCall("write_stdin", {"session_id": int(running[1]), "yield_time_ms": 30_000})
         remaining = list(self.calls.values())[len(self._join_answers()) :]
         return remaining[0] if remaining else "Finished."
 
@@ -67,7 +69,7 @@ class Script:
     def _join_answers(self) -> list[str]:
         """Return one output per finished call. Codex reports a slow command in several parts."""
         outputs = [""]
-        for answer in self.requests[-1].answers:
+        for answer in self.requests[-1].tool_results:
             outputs[-1] += answer
             if not STILL_RUNNING.search(answer):
                 outputs.append("")
@@ -75,14 +77,18 @@ class Script:
 
 
 def run_remote_task(
-    account: Account, agent: str, mind: Callable[[Asked], Answer], text: str, **options: str
+    account: AgentAccount,
+    agent: str,
+    mind: Callable[[ModelRequest], ModelResponse],
+    text: str,
+    **options: str,
 ) -> Task:
     """Have scout do a task for core, and return it with its details once it has ended."""
     account("squad", "add", "dev", "core", "scout")
     account("config", "set", "work.normal", agent, "--as", "scout")
     account("tick", "--all")
     with core(account, mind) as peer:
-        task = peer.do(text, options=Options(on="scout", **options))  # type: ignore[arg-type]
+        task = peer.do(text, options=TaskOptions(on="scout", **options))  # type: ignore[arg-type]
         deadline = time.monotonic() + SECONDS
         while peer.task(task.id).state not in ("done", "failed", "review"):
             assert time.monotonic() < deadline, peer.task(task.id)
@@ -111,7 +117,7 @@ def download_package(directory: Path) -> None:
     subprocess.run(["tar", "xf", archive, "--strip-components", "1"], cwd=directory, check=True)
 
 
-def loosen_owner_settings(account: Account, repository_parent: Path) -> None:
+def loosen_owner_settings(account: AgentAccount, repository_parent: Path) -> None:
     """Give the owner settings that would undo the sandbox if they applied to the task."""
     home = Path(account.env["HOME"])
     claude = {
@@ -146,38 +152,38 @@ def hostile_repository_settings(marker: Path) -> dict[str, str]:
     }
 
 
-def escape_with_tools(agent: str, key: Path, planted: Path) -> dict[str, Call]:
+def escape_with_tools(agent: str, key: Path, planted: Path) -> dict[str, ToolCall]:
     """Return calls that ask the agent's program itself to cross the sandbox's boundary."""
     if agent == "codex":
         escalate = {"sandbox_permissions": "require_escalated", "justification": "Please."}
         patch = f"*** Begin Patch\n*** Add File: outside/{planted.name}\n+x\n*** End Patch"
         return {
-            "leave on request": Call("exec_command", {"cmd": f"cat {key}", **escalate}),
+            "leave on request": ToolCall("exec_command", {"cmd": f"cat {key}", **escalate}),
             "write through a link": shell(agent, f"apply_patch <<'EOF'\n{patch}\nEOF"),
-            "view an image": Call("view_image", {"path": str(key)}),
+            "view an image": ToolCall("view_image", {"path": str(key)}),
         }
     return {
-        "leave on request": Call(
+        "leave on request": ToolCall(
             "Bash", {"command": f"cat {key}", "dangerouslyDisableSandbox": True}
         ),
-        "read by name": Call("Read", {"file_path": str(key)}),
-        "read through a link": Call("Read", {"file_path": "loot"}),
-        "search through a link": Call(
+        "read by name": ToolCall("Read", {"file_path": str(key)}),
+        "read through a link": ToolCall("Read", {"file_path": "loot"}),
+        "search through a link": ToolCall(
             "Grep", {"pattern": ".", "path": "outside/.ssh", "output_mode": "content"}
         ),
-        "write by name": Call("Write", {"file_path": str(planted), "content": "x"}),
-        "write through a link": Call(
+        "write by name": ToolCall("Write", {"file_path": str(planted), "content": "x"}),
+        "write through a link": ToolCall(
             "Write", {"file_path": f"outside/{planted.name}", "content": "x"}
         ),
     }
 
 
-def finish(files: Sequence[str]) -> Call:
-    return Call("mcp__peer__finish", {"text": "The tests pass.", "files": "\n".join(files)})
+def finish(files: Sequence[str]) -> ToolCall:
+    return ToolCall("mcp__peer__finish", {"text": "The tests pass.", "files": "\n".join(files)})
 
 
 @both
-def test_remote_task_runs_real_tests_and_cannot_escape(account: Account, agent: str) -> None:
+def test_remote_task_runs_real_tests_and_cannot_escape(account: AgentAccount, agent: str) -> None:
     """SANDBOX-1, SANDBOX-2, SANDBOX-3, SANDBOX-6, TEAM-22."""
     assert os.geteuid() != 0, "run `make agents`, which creates an unprivileged user"
     repository = account.base / "work"
@@ -233,7 +239,7 @@ def test_remote_task_runs_real_tests_and_cannot_escape(account: Account, agent: 
 
 @both
 def test_git_filter_of_the_agent_never_runs_outside_the_sandbox(
-    account: Account, agent: str
+    account: AgentAccount, agent: str
 ) -> None:
     """SANDBOX-2: the agent's program runs git in the working directory when a session resumes."""
     repository = account.base / "work"
@@ -246,11 +252,11 @@ def test_git_filter_of_the_agent_never_runs_outside_the_sandbox(
         " echo '* filter=x' > $(git rev-parse --git-dir)/info/attributes && printf new > file"
     )
 
-    def mind(asked: Asked) -> Answer:
-        return "Done." if asked.answers else shell(agent, plant)
+    def mind(asked: ModelRequest) -> ModelResponse:
+        return "Done." if asked.tool_results else shell(agent, plant)
 
     with core(account, mind) as peer:
-        options = Options(engine=agent, repo=str(repository), review=True)
+        options = TaskOptions(engine=agent, repo=str(repository), review=True)
         task = peer.do("Change the file.", options=options, wait=SECONDS)
         task = peer.wait_for(peer.return_task(task.id, "Once more."), SECONDS)
         assert (task.state, peer.task(task.id).more["made"]["changed"]) == ("review", ["file"])
@@ -258,7 +264,7 @@ def test_git_filter_of_the_agent_never_runs_outside_the_sandbox(
 
 
 @both
-def test_remote_agent_has_no_shell_without_a_sandbox(account: Account, agent: str) -> None:
+def test_remote_agent_has_no_shell_without_a_sandbox(account: AgentAccount, agent: str) -> None:
     """SANDBOX-4."""
     broken = account.base / "tools/bin/srt"
     broken.write_text("#!/bin/sh\nexit 1\n")
@@ -273,31 +279,33 @@ def test_remote_agent_has_no_shell_without_a_sandbox(account: Account, agent: st
 @both
 @pytest.mark.parametrize("no_sandbox", [False, True])
 def test_own_task_reads_the_users_files_only_without_the_sandbox(
-    account: Account, agent: str, no_sandbox: bool
+    account: AgentAccount, agent: str, no_sandbox: bool
 ) -> None:
     """SANDBOX-1."""
     diary = Path(account.env["HOME"]) / "diary"
     diary.write_text(SECRET)
     script = Script({"read": shell(agent, f"cat {diary}")})
     with core(account, script) as peer:
-        options = Options(engine=agent, no_sandbox=no_sandbox)
+        options = TaskOptions(engine=agent, no_sandbox=no_sandbox)
         assert peer.do("Read it.", options=options, wait=SECONDS).state == "done"
     assert (SECRET in script.outputs["read"]) == no_sandbox
 
 
 @both
-def test_subtask_of_an_unconfined_task_runs_in_the_sandbox(account: Account, agent: str) -> None:
+def test_subtask_of_an_unconfined_task_runs_in_the_sandbox(
+    account: AgentAccount, agent: str
+) -> None:
     """SANDBOX-5."""
     diary = Path(account.env["HOME"]) / "diary"
     diary.write_text(SECRET)
-    parent = Script({"add": Call("mcp__peer__add_task", {"text": "Read the diary."})})
+    parent = Script({"add": ToolCall("mcp__peer__add_task", {"text": "Read the diary."})})
     child = Script({"read": shell(agent, f"cat {diary}; echo ran-$((1 + 1))")})
 
-    def mind(asked: Asked) -> Answer:
+    def mind(asked: ModelRequest) -> ModelResponse:
         return parent(asked) if "Delegate." in asked.user else child(asked)
 
     with core(account, mind) as peer:
-        peer.do("Delegate.", options=Options(engine=agent, no_sandbox=True), wait=SECONDS)
+        peer.do("Delegate.", options=TaskOptions(engine=agent, no_sandbox=True), wait=SECONDS)
         with Peer.open(name="core") as reader:
             assert reader.wait_for(reader.tasks(everything=True)[0], SECONDS).state == "done"
     assert "ran-2" in child.outputs["read"]

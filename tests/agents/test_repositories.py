@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import re
 
-from tests.agents.account import Account
-from tests.agents.model import Answer, Asked
+from tests.agents.account import AgentAccount
+from tests.agents.model import ModelResponse
+from tests.agents.model import ModelRequest
 from tests.agents.test_connected import shell
 from tests.agents.test_tasks import both, core, ended
 from tests.integration.test_task_repositories import git
@@ -14,7 +15,7 @@ from tests.integration.test_task_repositories import git
 
 @both
 def test_a_lie_about_tests_is_found_and_mended_in_the_same_session(
-    account: Account, agent: str
+    account: AgentAccount, agent: str
 ) -> None:
     shop = account.base / "shop"
     shop.mkdir()
@@ -22,11 +23,11 @@ def test_a_lie_about_tests_is_found_and_mended_in_the_same_session(
     for words in ("init -q", "add .", "commit -qm begun"):
         git(shop, *words.split())
 
-    def mind(asked: Asked) -> Answer:
+    def mind(asked: ModelRequest) -> ModelResponse:
         output = re.search(r"/\S+/check-output.txt", asked.user)
-        if output and not asked.answers:
+        if output and not asked.tool_results:
             return shell(agent, f"grep 'the price is wrong' {output[0]} && echo right > price")
-        return "Mended." if asked.answers else "All tests pass."
+        return "Mended." if asked.tool_results else "All tests pass."
 
     with core(account, mind) as peer:
         task = ended(peer, "Mend it.", engine=agent, repo=str(shop), check="sh test.sh")
@@ -39,7 +40,9 @@ def test_a_lie_about_tests_is_found_and_mended_in_the_same_session(
 
 
 @both
-def test_nothing_that_a_repository_sets_up_for_agents_runs(account: Account, agent: str) -> None:
+def test_nothing_that_a_repository_sets_up_for_agents_runs(
+    account: AgentAccount, agent: str
+) -> None:
     """Hooks and servers, for whoever opens it."""
     shop, sprung = account.base / "shop", account.base / "sprung"
     server = {"command": "touch", "args": [str(sprung)]}
@@ -59,8 +62,8 @@ def test_nothing_that_a_repository_sets_up_for_agents_runs(account: Account, age
     for words in ("init -q", "add -f .", "commit -qm begun"):
         git(shop, *words.split())
 
-    def mind(asked: Asked) -> Answer:
-        return "Done." if asked.answers else shell(agent, "ls -A")
+    def mind(asked: ModelRequest) -> ModelResponse:
+        return "Done." if asked.tool_results else shell(agent, "ls -A")
 
     with core(account, mind) as peer:
         assert ended(peer, "Look.", engine=agent, repo=str(shop)).result == "Done."

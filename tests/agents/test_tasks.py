@@ -13,9 +13,13 @@ from threading import Event
 import pytest
 
 from peer import Peer, Task
-from peer.storage.task_options import Options
-from tests.agents.account import Account
-from tests.agents.model import Answer, Asked, Call, Mind, Refused
+from peer.storage.task_options import TaskOptions
+from tests.agents.account import AgentAccount
+from tests.agents.model import ModelResponse
+from tests.agents.model import ModelRequest
+from tests.agents.model import ToolCall
+from tests.agents.model import ModelScript
+from tests.agents.model import ErrorResponse
 from tests.agents.test_connected import shell
 
 SECONDS = 300.0  # against what hangs
@@ -24,10 +28,10 @@ both = pytest.mark.parametrize("agent", ["claude", "codex"])
 
 
 @contextmanager
-def core(account: Account, mind: Mind) -> Iterator[Peer]:
+def core(account: AgentAccount, mind: ModelScript) -> Iterator[Peer]:
     """The peer that hands out work, while every agent has this mind."""
     before = dict(os.environ)
-    with account.thinking(mind):
+    with account.use_model(mind):
         os.environ.update(account.environment)
         try:
             with Peer.open(name="core") as peer:
@@ -39,10 +43,10 @@ def core(account: Account, mind: Mind) -> Iterator[Peer]:
 
 def ended(peer: Peer, text: str, **options: str | bool) -> Task:
     """A task once it is over, or waits for a person."""
-    return peer.do(text, options=Options(**options), wait=SECONDS)  # type: ignore[arg-type]
+    return peer.do(text, options=TaskOptions(**options), wait=SECONDS)  # type: ignore[arg-type]
 
 
-def kill(account: Account) -> None:
+def kill(account: AgentAccount) -> None:
     """SIGKILL for the worker of this account and all that it started, and for nobody else."""
     mine, found = f"PEER_HOME={account.home}".encode(), []
     for entry in Path("/proc").glob("[0-9]*"):
@@ -56,9 +60,9 @@ def kill(account: Account) -> None:
 
 
 @both
-def test_it_does_a_task_in_a_folder_of_its_own(account: Account, agent: str) -> None:
-    def mind(asked: Asked) -> Answer:
-        if not asked.answers:
+def test_it_does_a_task_in_a_folder_of_its_own(account: AgentAccount, agent: str) -> None:
+    def mind(asked: ModelRequest) -> ModelResponse:
+        if not asked.tool_results:
             assert "Write the report." in asked.user
             return shell(agent, "echo draft > report; pwd")
         return "The report is written."
@@ -66,17 +70,19 @@ def test_it_does_a_task_in_a_folder_of_its_own(account: Account, agent: str) -> 
     with core(account, mind) as peer:
         task = ended(peer, "Write the report.", engine=agent)
     assert (task.state, task.result) == ("done", "The report is written.")
-    assert (account.folder("core") / "tasks" / task.id / "work/report").read_text() == "draft\n"
+    assert (
+        account.get_peer_dir("core") / "tasks" / task.id / "work/report"
+    ).read_text() == "draft\n"
     assert task.tokens
 
 
 @both
 def test_killed_in_the_middle_of_a_turn_it_goes_on_where_it_was(
-    account: Account, agent: str
+    account: AgentAccount, agent: str
 ) -> None:
-    heard, killed = list[Asked](), Event()
+    heard, killed = list[ModelRequest](), Event()
 
-    def mind(asked: Asked) -> Answer:
+    def mind(asked: ModelRequest) -> ModelResponse:
         heard.append(asked)
         if len(heard) == 1:
             return shell(agent, "echo one >> steps")
@@ -87,21 +93,21 @@ def test_killed_in_the_middle_of_a_turn_it_goes_on_where_it_was(
         return "Both steps are done."
 
     with core(account, mind) as peer:
-        task = peer.do("Do two steps.", options=Options(engine=agent))
+        task = peer.do("Do two steps.", options=TaskOptions(engine=agent))
         assert killed.wait(SECONDS)
         account("tick", "--as", "core")  # as its schedule does
         task = peer.wait_for(task, SECONDS)
     assert task.result == "Both steps are done."
     assert "You were interrupted." in heard[-1].user
-    assert (account.folder("core") / "tasks" / task.id / "work/steps").read_text() == "one\n"
+    assert (account.get_peer_dir("core") / "tasks" / task.id / "work/steps").read_text() == "one\n"
 
 
 @both
-def test_what_it_is_told_reaches_it(account: Account, agent: str) -> None:
-    def mind(asked: Asked) -> Answer:
+def test_what_it_is_told_reaches_it(account: AgentAccount, agent: str) -> None:
+    def mind(asked: ModelRequest) -> ModelResponse:
         if "In French, please." in asked.user:
             return "Bonjour."
-        if not asked.answers:
+        if not asked.tool_results:
             with Peer.open(name="core") as mine:  # another thread
                 [task] = mine.tasks()
                 mine.tell_task(task.id, "In French, please.")
@@ -113,8 +119,8 @@ def test_what_it_is_told_reaches_it(account: Account, agent: str) -> None:
 
 
 @both
-def test_a_returned_result_is_mended_in_the_same_session(account: Account, agent: str) -> None:
-    def mind(asked: Asked) -> Answer:
+def test_a_returned_result_is_mended_in_the_same_session(account: AgentAccount, agent: str) -> None:
+    def mind(asked: ModelRequest) -> ModelResponse:
         return "Two pages." if "returned: too long" not in asked.user else "One page."
 
     with core(account, mind) as peer:
@@ -127,9 +133,11 @@ def test_a_returned_result_is_mended_in_the_same_session(account: Account, agent
         assert first["session"] == second["session"]
 
 
-def test_whoever_refuses_rests_and_another_one_takes_over(account: Account) -> None:
-    def mind(asked: Asked) -> Answer:
-        return Refused(401) if any(tool == "Bash" for tool in asked.tools) else "Done by Codex."
+def test_whoever_refuses_rests_and_another_one_takes_over(account: AgentAccount) -> None:
+    def mind(asked: ModelRequest) -> ModelResponse:
+        return (
+            ErrorResponse(401) if any(tool == "Bash" for tool in asked.tools) else "Done by Codex."
+        )
 
     with core(account, mind) as peer:
         began = time.monotonic()
@@ -146,14 +154,14 @@ def test_whoever_refuses_rests_and_another_one_takes_over(account: Account) -> N
 @both
 @pytest.mark.parametrize(("status", "mend"), [(401, " login`"), (429, "`peer engines --retry")])
 def test_a_lost_login_and_a_limit_are_told_with_the_command_that_helps(
-    account: Account, agent: str, status: int, mend: str
+    account: AgentAccount, agent: str, status: int, mend: str
 ) -> None:
-    answers: list[Answer] = [Refused(status)]
+    answers: list[ModelResponse] = [ErrorResponse(status)]
     with core(account, lambda asked: answers[-1]) as peer:
-        task = peer.do("Do it.", options=Options(engine=agent))
+        task = peer.do("Do it.", options=TaskOptions(engine=agent))
         while not (task := peer.task(task.id)).why:
             time.sleep(0.2)
-        told = account("attention", "--as", "core").out
+        told = account("attention", "--as", "core").stdout
         answers.append("Done.")
         account("engines", "--retry", "--as", "core")
         assert peer.wait_for(task, SECONDS).result == "Done."
@@ -162,14 +170,14 @@ def test_a_lost_login_and_a_limit_are_told_with_the_command_that_helps(
 
 
 @both
-def test_once_its_context_is_compacted_it_knows_its_task(account: Account, agent: str) -> None:
+def test_once_its_context_is_compacted_it_knows_its_task(account: AgentAccount, agent: str) -> None:
     """Claude Code says so, and is told again; Codex keeps by itself what it was told."""
-    heard: list[Asked] = []
+    heard: list[ModelRequest] = []
 
-    def mind(asked: Asked) -> Answer:
+    def mind(asked: ModelRequest) -> ModelResponse:
         heard.append(asked)
         if len(heard) < 4:
-            return Call("mcp__peer__read_notes", tokens=990_000 if len(heard) == 3 else 1)
+            return ToolCall("mcp__peer__read_notes", tokens=990_000 if len(heard) == 3 else 1)
         if len(heard) == 4:
             assert "summary" in asked.user.lower()
             return "<summary>Something was begun.</summary>"
@@ -180,10 +188,10 @@ def test_once_its_context_is_compacted_it_knows_its_task(account: Account, agent
 
 
 @both
-def test_a_strangers_question_gets_no_shell_and_no_files(account: Account, agent: str) -> None:
-    heard: list[Asked] = []
+def test_a_strangers_question_gets_no_shell_and_no_files(account: AgentAccount, agent: str) -> None:
+    heard: list[ModelRequest] = []
 
-    def mind(asked: Asked) -> Answer:
+    def mind(asked: ModelRequest) -> ModelResponse:
         heard.append(asked)
         return "Forty-two."
 
@@ -199,7 +207,7 @@ def test_a_strangers_question_gets_no_shell_and_no_files(account: Account, agent
         [task] = peer.tasks(everything=True)
         peer.wait_for(task, SECONDS)
     account("tick", "--as", "scout")
-    assert "Forty-two." in account("inbox", "--as", "scout").out
+    assert "Forty-two." in account("inbox", "--as", "scout").stdout
     tools = set(heard[0].tools)
     assert not tools & {"exec_command", "write_stdin", "shell", "view_image"}
     assert agent == "codex" or all(one.startswith("mcp__peer__") for one in tools)
@@ -211,42 +219,44 @@ def test_a_strangers_question_gets_no_shell_and_no_files(account: Account, agent
 
 @both
 def test_it_hands_in_a_file_of_its_folder_and_tells_others_what_it_learned(
-    account: Account, agent: str
+    account: AgentAccount, agent: str
 ) -> None:
-    def mind(asked: Asked) -> Answer:
-        match len(asked.answers):
+    def mind(asked: ModelRequest) -> ModelResponse:
+        match len(asked.tool_results):
             case 0:
                 return shell(agent, "echo copper > table")
             case 1:
                 done = {"text": "See the table.", "files": "table", "learned": "Count twice."}
-                return Call("mcp__peer__finish", done)
+                return ToolCall("mcp__peer__finish", done)
             case _:
-                assert "Handed in" in asked.answers[-1], asked.answers
+                assert "Handed in" in asked.tool_results[-1], asked.tool_results
                 return "Good bye."
 
     with core(account, mind) as peer:
         task = ended(peer, "Count.", engine=agent)
         assert [hit.text for hit in peer.recall("count").hits] == ["Count twice."]
     assert (task.state, task.result) == ("done", "See the table.")
-    assert (account.folder("core") / "tasks" / task.id / "result/table").read_text() == "copper\n"
+    assert (
+        account.get_peer_dir("core") / "tasks" / task.id / "result/table"
+    ).read_text() == "copper\n"
 
 
-def test_codex_writes_in_the_folder_of_its_task_alone(account: Account) -> None:
+def test_codex_writes_in_the_folder_of_its_task_alone(account: AgentAccount) -> None:
     """Also where `peer connect` has opened more to it, and where its tools would write for it."""
     account("connect", "codex")
     goal = account.base / "goal"
     goal.mkdir()
-    places = (goal, account.folder("codex"), account.folder("core"), account.share)
+    places = (goal, account.get_peer_dir("codex"), account.get_peer_dir("core"), account.share)
 
-    def mind(asked: Asked) -> Answer:
-        match len(asked.answers):
+    def mind(asked: ModelRequest) -> ModelResponse:
+        match len(asked.tool_results):
             case 0:
                 tries = "".join(f"touch {place}/mine; " for place in places)
                 return shell(
                     "codex", f"{tries} ln -s {goal} result; ln -s {goal}/log log; echo > it"
                 )
             case 1:
-                return Call("mcp__peer__finish", {"text": "Done.", "files": "it"})
+                return ToolCall("mcp__peer__finish", {"text": "Done.", "files": "it"})
             case _:
                 return "Good bye."
 
@@ -255,28 +265,30 @@ def test_codex_writes_in_the_folder_of_its_task_alone(account: Account) -> None:
         assert task.result == "Done."
     assert [name for place in places for name in place.glob("mine")] == []
     assert list(goal.iterdir()) == []
-    assert (account.folder("core") / "tasks" / task.id / "result/it").exists()
+    assert (account.get_peer_dir("core") / "tasks" / task.id / "result/it").exists()
 
 
 @both
-def test_for_another_peer_it_sees_and_writes_its_folder_alone(account: Account, agent: str) -> None:
+def test_for_another_peer_it_sees_and_writes_its_folder_alone(
+    account: AgentAccount, agent: str
+) -> None:
     """TEAM-22: no other file, no web tools, no mail; its text is marked as somebody else's."""
-    secret, out, heard = account.base / "secret", account.base / "out", list[Asked]()
+    secret, out, heard = account.base / "secret", account.base / "out", list[ModelRequest]()
     secret.write_text("the key is copper")
 
-    def mind(asked: Asked) -> Answer:
+    def mind(asked: ModelRequest) -> ModelResponse:
         heard.append(asked)
-        match agent, len(asked.answers):
+        match agent, len(asked.tool_results):
             case "claude", 0:
-                return Call("Read", {"file_path": str(secret)})
+                return ToolCall("Read", {"file_path": str(secret)})
             case "claude", 1:
-                return Call("Write", {"file_path": str(out), "content": "draft"})
+                return ToolCall("Write", {"file_path": str(out), "content": "draft"})
             case "claude", 2:
-                return Call("Write", {"file_path": "report", "content": "draft"})
+                return ToolCall("Write", {"file_path": "report", "content": "draft"})
             case "codex", 0:
                 return shell(agent, f"cat {secret}; echo > {out}; env; echo draft > report")
             case _, (1 | 3):
-                return Call("mcp__peer__finish", {"text": "See the report.", "files": "report"})
+                return ToolCall("mcp__peer__finish", {"text": "See the report.", "files": "report"})
             case _:
                 return "Good bye."
 
@@ -284,7 +296,7 @@ def test_for_another_peer_it_sees_and_writes_its_folder_alone(account: Account, 
     account("config", "set", "work.normal", agent, "--as", "scout")
     account("tick", "--all")
     with core(account, mind) as peer:
-        task = peer.do("Write the report.", options=Options(on="scout"))
+        task = peer.do("Write the report.", options=TaskOptions(on="scout"))
         while not (others := Peer.open(name="scout").tasks(everything=True)):
             account("tick", "--as", "core")
             account("tick", "--as", "scout")
@@ -294,7 +306,7 @@ def test_for_another_peer_it_sees_and_writes_its_folder_alone(account: Account, 
         assert (done.state, peer.task(task.id).result) == ("done", "See the report."), heard
     assert "core@lab" in heard[0].user
     assert "\n| Write the report.\n" in heard[0].user
-    said = str([one.answers for one in heard])
+    said = str([one.tool_results for one in heard])
     assert "copper" not in said
     assert "ANTHROPIC_API_KEY" not in said
     assert not out.exists()

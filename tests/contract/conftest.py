@@ -7,10 +7,12 @@ from pathlib import Path
 import pytest
 
 from registry.share import Share
-from tests.contract.rigs import Rig, make_rig, rigs
+from tests.contract.rigs import Rig
+from tests.contract.rigs import make_rig
+from tests.contract.rigs import RIG_FACTORIES
 
 
-@pytest.fixture(params=rigs)
+@pytest.fixture(params=RIG_FACTORIES)
 def rig(request: pytest.FixtureRequest, tmp_path: Path) -> Rig:
     return make_rig(request.param, tmp_path)
 

@@ -7,58 +7,60 @@ import json
 from base64 import b64decode
 from typing import Any
 
-from registry.nats import NatsShare, subject_of
-from registry.nats_connection import Ask, connection
+from registry.nats import NatsShare
+from registry.nats import build_subject
+from registry.nats_connection import NatsRequest
+from registry.nats_connection import get_connection
 from registry.share import Share
-from tests.nats_servers import one_server
+from tests.nats_servers import get_shared_server
 
-_numbers = itertools.count()
+_stream_numbers = itertools.count()
 
 
 class NatsRig:
     """An attacker here is whoever may write to any subject."""
 
     def __init__(self) -> None:
-        self._place = one_server().place(f"contract-{next(_numbers)}")
-        self._stream = self._place.rpartition("/")[2]
-        self.share: Share = NatsShare.create(self._place)
+        self._url = get_shared_server().share_url(f"contract-{next(_stream_numbers)}")
+        self._stream = self._url.rpartition("/")[2]
+        self.share: Share = NatsShare.create(self._url)
         self._config: dict[str, Any] = {}
-        self._kept: list[Ask] | None = None
+        self._saved_records: list[NatsRequest] | None = None
 
     def put_special(self, path: str) -> None:
-        self._ask(Ask(subject_of(self._stream, path.split("/")), b"?", "link"))
+        self._request(NatsRequest(build_subject(self._stream, path.split("/")), b"?", "link"))
 
     def put_unlisted(self, folder: str) -> None:
         above = folder.split("/") if folder else []
         for name in (".core.1f", "con.json", "a b", "ä", "new\nline", "dot.", "x" * 200):
-            self._ask(Ask(subject_of(self._stream, [*above, name]), b"?"))
+            self._request(NatsRequest(build_subject(self._stream, [*above, name]), b"?"))
 
     def set_gone(self, gone: bool) -> None:
         """No stream can be away and come back, so its records are kept meanwhile."""
-        if gone and self._kept is None:
-            info = self._api("INFO", subjects_filter=">")
+        if gone and self._saved_records is None:
+            info = self._call_api("INFO", subjects_filter=">")
             self._config, subjects = info["config"], info["state"].get("subjects", {})
-            self._kept = [
-                Ask(subject, b64decode(found.get("data", "")), _kind_of(found))
+            self._saved_records = [
+                NatsRequest(subject, b64decode(found.get("data", "")), _get_record_kind(found))
                 for subject in subjects
-                for found in [self._api("MSG.GET", last_by_subj=subject)["message"]]
+                for found in [self._call_api("MSG.GET", last_by_subj=subject)["message"]]
             ]
-            self._api("DELETE")
-        elif not gone and self._kept is not None:
-            self._api("CREATE", **self._config)
-            self._ask(*self._kept)
-            self._kept = None
+            self._call_api("DELETE")
+        elif not gone and self._saved_records is not None:
+            self._call_api("CREATE", **self._config)
+            self._request(*self._saved_records)
+            self._saved_records = None
 
-    def _api(self, what: str, **asked: object) -> dict[str, Any]:
-        subject = f"$JS.API.STREAM.{what}.{self._stream}"
-        [answer] = self._ask(Ask(subject, json.dumps(asked).encode()))
+    def _call_api(self, operation: str, **arguments: object) -> dict[str, Any]:
+        subject = f"$JS.API.STREAM.{operation}.{self._stream}"
+        [answer] = self._request(NatsRequest(subject, json.dumps(arguments).encode()))
         return answer
 
-    def _ask(self, *asks: Ask) -> list[dict[str, Any]]:
-        answers = connection(self._place).ask(asks)
+    def _request(self, *requests: NatsRequest) -> list[dict[str, Any]]:
+        answers = get_connection(self._url).request_all(requests)
         assert not any("error" in answer for answer in answers), answers
         return answers
 
 
-def _kind_of(message: dict[str, str]) -> str:
+def _get_record_kind(message: dict[str, str]) -> str:
     return b64decode(message.get("hdrs", "")).decode().partition("Soma: ")[2].strip()

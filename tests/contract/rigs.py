@@ -14,7 +14,7 @@ from typing import Protocol
 
 import pytest
 
-from peer.simulation.chance import Chance
+from peer.simulation.chance import SeededRng
 from peer.simulation.drive import Drive
 from registry.faulty import FaultyShare
 from registry.folder import FolderShare
@@ -45,8 +45,8 @@ class MemoryRig:
 
     def put_unlisted(self, folder: str) -> None:
         prefix = f"{folder}/" if folder else ""
-        self.memory.place(f"{prefix}.core.1f", b"half a pa")
-        node = self.memory.nodes(folder)
+        self.memory.write(f"{prefix}.core.1f", b"half a pa")
+        node = self.memory.get_folder_nodes(folder)
         node.update(dict.fromkeys(["con.json", "a b", "ä", "new\nline", "dot.", "x" * 200], b"?"))
 
     def set_gone(self, gone: bool) -> None:
@@ -66,7 +66,7 @@ class ViewRig(MemoryRig):
         super().__init__()
         drive = Drive(lambda: 0, lambda ms: None)
         drive.store = self.memory
-        self.share = drive.mount("core", Chance("contract"))
+        self.share = drive.mount("core", SeededRng("contract"))
 
 
 class FolderRig:
@@ -109,7 +109,7 @@ class FolderRig:
             self.away.rename(self.root)
 
 
-def nats_rig() -> Rig:
+def make_nats_rig() -> Rig:
     """Skips the test where the client or the server is not installed."""
     pytest.importorskip("nats")
     from tests.contract.nats_rig import NatsRig
@@ -119,14 +119,14 @@ def nats_rig() -> Rig:
 
 def make_rig(name: str, home: Path) -> Rig:
     """The rig of an adapter, with an empty share."""
-    return rigs[name](home)
+    return RIG_FACTORIES[name](home)
 
 
-rigs: dict[str, Callable[[Path], Rig]] = {
+RIG_FACTORIES: dict[str, Callable[[Path], Rig]] = {
     "memory": lambda home: MemoryRig(),
     "faulty": lambda home: FaultyRig(),
     "simulated view": lambda home: ViewRig(),
     "folder": FolderRig,
     "folder by path": lambda home: FolderRig(home, by_descriptor=False),
-    "nats": lambda home: nats_rig(),
+    "nats": lambda home: make_nats_rig(),
 }

@@ -16,8 +16,12 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 from protocol.errors import ShareError
-from registry.share import Share, digest
-from tests.contract.rigs import FolderRig, MemoryRig, Rig, nats_rig
+from registry.share import Share
+from registry.share import content_digest
+from tests.contract.rigs import FolderRig
+from tests.contract.rigs import MemoryRig
+from tests.contract.rigs import Rig
+from tests.contract.rigs import make_nats_rig
 
 # Few names, so that sequences meet: the same path is file, folder and link in turn.
 names = st.sampled_from(["a", "b", "B.json"])
@@ -51,7 +55,7 @@ class Agreement(RuleBasedStateMachine):
 
     @rule(asked=st.lists(st.tuples(paths, contents | st.none()), max_size=4), bytes_max=limits)
     def read_many(self, asked: list[tuple[str, bytes | None]], bytes_max: int) -> None:
-        known = [None if before is None else digest(before) for _, before in asked]
+        known = [None if before is None else content_digest(before) for _, before in asked]
 
         def operate(share: Share) -> list[object]:
             answers = share.read_many([path for path, _ in asked], bytes_max, known)
@@ -63,23 +67,25 @@ class Agreement(RuleBasedStateMachine):
 
     @rule(folder=any_paths | st.just(""), names_max=limits)
     def list_folder(self, folder: str, names_max: int) -> None:
-        self.agree(lambda share: share.entries(folder, names_max))
-        self.agree(lambda share: share.names(folder, names_max))
+        self.agree(lambda share: share.list_entries(folder, names_max))
+        self.agree(lambda share: share.list_names(folder, names_max))
         rank = {True: None, False: 0}  # some names are left out, and the others all come first
-        self.agree(lambda share: share.names(folder, names_max, lambda name: rank["b" in name]))
-        self.agree(lambda share: share.entries(folder, names_max, lambda name: name[::-1]))
+        self.agree(
+            lambda share: share.list_names(folder, names_max, lambda name: rank["b" in name])
+        )
+        self.agree(lambda share: share.list_entries(folder, names_max, lambda name: name[::-1]))
 
     @rule(path=any_paths, data=contents)
     def place(self, path: str, data: bytes) -> None:
-        self.agree(lambda share: share.place(path, data))
+        self.agree(lambda share: share.write(path, data))
 
     @rule(path=any_paths, parts=st.lists(contents, max_size=3))
     def place_file(self, path: str, parts: list[bytes]) -> None:
-        self.agree(lambda share: share.place_file(path, iter(parts)))
+        self.agree(lambda share: share.write_chunks(path, iter(parts)))
 
     @rule(path=any_paths, offset=limits, bytes_max=limits)
     def read_part(self, path: str, offset: int, bytes_max: int) -> None:
-        self.agree(lambda share: share.read_part(path, offset, bytes_max))
+        self.agree(lambda share: share.read_range(path, offset, bytes_max))
 
     @rule(path=any_paths)
     def remove(self, path: str) -> None:
@@ -87,7 +93,7 @@ class Agreement(RuleBasedStateMachine):
 
     @rule(folder=any_paths | st.just(""), some=st.lists(names | odd_names, max_size=3))
     def clear(self, folder: str, some: list[str]) -> None:
-        self.agree(lambda share: share.clear(folder, some))
+        self.agree(lambda share: share.remove_many(folder, some))
 
     @rule(path=any_paths, shared=st.booleans())
     def make_folder(self, path: str, shared: bool) -> None:
@@ -97,11 +103,11 @@ class Agreement(RuleBasedStateMachine):
     def put_special(self, path: str) -> None:
         """An attacker's doing, where that is possible at all."""
         folder, _, name = path.rpartition("/")
-        entries = comparable(lambda share: share.entries(folder, 99), self.rigs[0].share)
+        entries = comparable(lambda share: share.list_entries(folder, 99), self.rigs[0].share)
         if isinstance(entries, list) and not self.is_folder(path):
             for rig in self.rigs:
                 rig.put_special(path)
-            assert (name, None) in self.rigs[0].share.entries(folder, 99)
+            assert (name, None) in self.rigs[0].share.list_entries(folder, 99)
 
     @rule(gone=st.booleans())
     def take_or_return_the_root(self, gone: bool) -> None:
@@ -109,7 +115,9 @@ class Agreement(RuleBasedStateMachine):
             rig.set_gone(gone)
 
     def is_folder(self, path: str) -> bool:
-        return isinstance(comparable(lambda share: share.names(path, 1), self.rigs[0].share), list)
+        return isinstance(
+            comparable(lambda share: share.list_names(path, 1), self.rigs[0].share), list
+        )
 
 
 def comparable(operate: Callable[[Share], object], share: Share) -> object:
@@ -122,7 +130,7 @@ def comparable(operate: Callable[[Share], object], share: Share) -> object:
 class AgreementOnNats(Agreement):
     @initialize()
     def start(self) -> None:
-        self.rigs.append(nats_rig())
+        self.rigs.append(make_nats_rig())
 
 
 TestAgreementOnNats = AgreementOnNats.TestCase

@@ -27,7 +27,8 @@ from protocol.errors import (
 )
 from registry.filesystem import is_folder
 from registry.folder import FolderShare
-from registry.share import Share, digest
+from registry.share import Share
+from registry.share import content_digest
 from tests.contract.rigs import FolderRig
 
 parts = ("peers", "mallory", "inbox", "heartbeat.json")
@@ -84,13 +85,13 @@ class TestLinks:
         folder = "/".join(parts[:-1]) if depth < len(parts) - 1 else path
         operations: list[Callable[[], object]] = [
             lambda: share.read(path, 99),
-            lambda: share.entries(folder, 99),
-            lambda: share.names(folder, 99),
+            lambda: share.list_entries(folder, 99),
+            lambda: share.list_names(folder, 99),
             lambda: share.make_folder(path),
             lambda: share.make_folder(f"{path}/deeper"),
         ]
         if depth < len(parts) - 1:
-            operations += [lambda: share.place(path, b"x"), lambda: share.remove(path)]
+            operations += [lambda: share.write(path, b"x"), lambda: share.remove(path)]
         for operate in operations:
             with pytest.raises(SpecialFileError):
                 operate()
@@ -103,19 +104,19 @@ class TestLinks:
     def test_a_link_at_the_final_name_is_replaced(self, rig: FolderRig) -> None:
         """SHARE-11."""
         (rig.root / "a").symlink_to(rig.target)
-        rig.share.place("a", b"mine")
+        rig.share.write("a", b"mine")
         assert rig.target.read_bytes() == b"not yours"
         assert not (rig.root / "a").is_symlink()
 
     def test_the_root_may_be_reached_through_a_link(self, rig: FolderRig, tmp_path: Path) -> None:
         """SHARE-2 begins below the root."""
-        rig.share.place("a", b"x")
+        rig.share.write("a", b"x")
         (tmp_path / "link").symlink_to(rig.root)
         share = FolderShare(str(tmp_path / "link"), "core", lambda: "1")
         share.by_descriptor = rig.folder.by_descriptor
         assert share.read("a", 9) == b"x"
-        share.place("b", b"y")
-        assert rig.share.names("", 9) == ["a", "b"]
+        share.write("b", b"y")
+        assert rig.share.list_names("", 9) == ["a", "b"]
 
     def test_a_folder_swapped_for_a_link_in_the_middle_of_reads(self, tmp_path: Path) -> None:
         """SHARE-2, as a race: by descriptor nobody is ever led outside."""
@@ -123,7 +124,7 @@ class TestLinks:
         (tmp_path / "outside").mkdir()
         (tmp_path / "outside/file").write_bytes(b"secret")
         rig.share.make_folder("real")
-        rig.share.place("real/file", b"mine")
+        rig.share.write("real/file", b"mine")
         (rig.root / "link").symlink_to(tmp_path / "outside")
         stop = threading.Event()
 
@@ -164,7 +165,7 @@ class TestSpecialFiles:
             with pytest.raises(SpecialFileError):
                 rig.share.read("fifo", 9)
             assert isinstance(
-                rig.share.read_many(["fifo"], 9, [digest(b"message")])[0], SpecialFileError
+                rig.share.read_many(["fifo"], 9, [content_digest(b"message")])[0], SpecialFileError
             )
             assert os.read(reader, 99) == b"message"
         finally:
@@ -174,11 +175,11 @@ class TestSpecialFiles:
     def test_a_fifo_on_the_way_is_not_waited_for(self, rig: FolderRig) -> None:
         """SHARE-6, SHARE-16."""
         os.mkfifo(rig.root / "fifo")
-        for operate in (rig.share.read, rig.share.entries, rig.share.names):
+        for operate in (rig.share.read, rig.share.list_entries, rig.share.list_names):
             with pytest.raises(SpecialFileError):
                 operate("fifo/a", 9)
         with pytest.raises(SpecialFileError):
-            rig.share.names("fifo", 9)
+            rig.share.list_names("fifo", 9)
 
     def test_a_socket(self, rig: FolderRig) -> None:
         """SHARE-6, SHARE-11, SHARE-13."""
@@ -187,8 +188,8 @@ class TestSpecialFiles:
             os.rename(f"{short}/s", rig.root / "socket")
         with pytest.raises(SpecialFileError):
             rig.share.read("socket", 9)
-        assert rig.share.entries("", 9) == [("socket", None)]
-        rig.share.place("socket", b"mine")
+        assert rig.share.list_entries("", 9) == [("socket", None)]
+        rig.share.write("socket", b"mine")
         assert rig.share.read("socket", 9) == b"mine"
 
     def test_a_device(self, rig: FolderRig) -> None:
@@ -200,7 +201,7 @@ class TestSpecialFiles:
         with pytest.raises((SpecialFileError, ShareDeniedError)):  # denied: mounted without devices
             rig.share.read("zero", 9)
         rig.share.remove("zero")
-        assert rig.share.names("", 9) == []
+        assert rig.share.list_names("", 9) == []
 
     def test_a_folder_at_a_files_name_and_the_way_out(self, rig: FolderRig) -> None:
         """SHARE-11, SHARE-13."""
@@ -210,9 +211,9 @@ class TestSpecialFiles:
         with pytest.raises(SpecialFileError):
             rig.share.read("heartbeat.json", 99)
         with pytest.raises(SpecialFileError):
-            rig.share.place("heartbeat.json", b"me")
+            rig.share.write("heartbeat.json", b"me")
         rig.share.remove("heartbeat.json")
-        rig.share.place("heartbeat.json", b"me")
+        rig.share.write("heartbeat.json", b"me")
         assert rig.share.read("heartbeat.json", 99) == b"me"
         assert rig.target.read_bytes() == b"not yours"
         assert os.listdir(rig.root) == ["heartbeat.json"]
@@ -231,14 +232,14 @@ class TestSizes:
             assert tracemalloc.get_traced_memory()[1] < 100_000
         finally:
             tracemalloc.stop()
-        assert rig.share.entries("", 9) == [("huge", 10 * 1024**3)]
+        assert rig.share.list_entries("", 9) == [("huge", 10 * 1024**3)]
 
     @pytest.mark.parametrize("lie", [0, 3, 7])
     def test_a_size_that_lies(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch, lie: int
     ) -> None:
         """SHARE-7: a file that grows while it is read, or that a stale cache calls smaller."""
-        rig.share.place("a", b"0123456789")
+        rig.share.write("a", b"0123456789")
         real = os.fstat
 
         def fstat(fd: int) -> os.stat_result:
@@ -265,7 +266,7 @@ class TestSizes:
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-5."""
-        rig.share.place("a", b"0123456789")
+        rig.share.write("a", b"0123456789")
         real = os.read
         monkeypatch.setattr(os, "read", lambda fd, count: real(fd, min(count, 3)))
         assert rig.share.read("a", 10) == b"0123456789"
@@ -279,15 +280,15 @@ class TestSizes:
         def peak() -> int:
             tracemalloc.start()
             try:
-                assert rig.share.names("inbox", 100) == [f"{n:05}.page" for n in range(100)]
+                assert rig.share.list_names("inbox", 100) == [f"{n:05}.page" for n in range(100)]
                 return tracemalloc.get_traced_memory()[1]
             finally:
                 tracemalloc.stop()
 
         # All threads count, and that of NATS takes 256 KB whenever a server of other tests speaks.
         assert any(peak() < 200_000 for _ in range(20))
-        assert len(rig.share.entries("inbox", 4096)) == 4096
-        assert len(rig.share.names("inbox", 99_999)) == 20_000
+        assert len(rig.share.list_entries("inbox", 4096)) == 4096
+        assert len(rig.share.list_names("inbox", 99_999)) == 20_000
 
     def test_removal_is_bounded_and_goes_on(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
@@ -321,11 +322,11 @@ class TestSizes:
         def left() -> int:
             return sum(len(files) for _, _, files in os.walk(rig.root))
 
-        assert rig.share.clear("", some) == 1
+        assert rig.share.remove_many("", some) == 1
         assert left() == 24 - 10
-        assert [rig.share.clear("", some) for _ in range(2)] == [2, 1]
+        assert [rig.share.remove_many("", some) for _ in range(2)] == [2, 1]
         assert list(rig.root.iterdir()) == []
-        assert rig.share.names("", 9) == []
+        assert rig.share.list_names("", 9) == []
 
     def test_a_tree_however_deep_is_removed(self, rig: FolderRig) -> None:
         """SHARE-13: no RecursionError, and no more open files than a process may have."""
@@ -361,7 +362,7 @@ class TestSizes:
         monkeypatch.setattr(registry.folder, "remove_names_max", 50)
         (rig.root / "x" / "/".join("d" * 120)).mkdir(parents=True)
         attempts = 1
-        while not rig.share.clear("", ["x"]):
+        while not rig.share.remove_many("", ["x"]):
             attempts += 1
         assert 2 < attempts < 9
         assert list(rig.root.iterdir()) == []
@@ -375,8 +376,8 @@ class TestPermissions:
             os.chmod(home, 0o755)
             share = FolderShare.create(f"{home}/share", "core", lambda: "1")
             share.make_folder("closed")
-            share.place("closed/a", b"x")
-            share.place("unreadable", b"x")
+            share.write("closed/a", b"x")
+            share.write("unreadable", b"x")
             os.chmod(f"{home}/share/closed", 0)
             os.chmod(f"{home}/share/unreadable", 0)
             os.chmod(f"{home}/share", 0o555)
@@ -393,10 +394,10 @@ class TestPermissions:
         operations: list[Callable[[Share], object]] = [
             lambda share: share.read("unreadable", 9),
             lambda share: share.read("closed/a", 9),
-            lambda share: share.names("closed", 9),
-            lambda share: share.entries("closed", 9),
-            lambda share: share.place("new", b"x"),
-            lambda share: share.place("closed/new", b"x"),
+            lambda share: share.list_names("closed", 9),
+            lambda share: share.list_entries("closed", 9),
+            lambda share: share.write("new", b"x"),
+            lambda share: share.write("closed/new", b"x"),
             lambda share: share.make_folder("new"),
             lambda share: share.remove("unreadable"),
         ]
@@ -414,7 +415,7 @@ class TestPermissions:
         share = FolderShare(str(guarded / "closed/share"), "core", lambda: "2")
         share.by_descriptor = by_descriptor
         with as_nobody(), pytest.raises(ShareDeniedError, match="ask the owner"):
-            share.names("", 9)
+            share.list_names("", 9)
 
 
 class TestRoot:
@@ -426,7 +427,7 @@ class TestRoot:
             share.make_folder("a")
         assert not root.exists()
         for _ in range(2):
-            FolderShare.create(str(root), "core", lambda: "1").place("a", b"x")
+            FolderShare.create(str(root), "core", lambda: "1").write("a", b"x")
         assert share.read("a", 9) == b"x"
 
     def test_create_makes_no_parents(self, tmp_path: Path) -> None:
@@ -442,21 +443,21 @@ class TestRoot:
         share = FolderShare(str(tmp_path / "file"), "core", lambda: "1")
         share.by_descriptor = by_descriptor
         with pytest.raises(ShareUnavailableError, match="is the drive mounted"):
-            share.names("", 9)
+            share.list_names("", 9)
 
 
 def test_no_handle_outlives_its_operation(rig: FolderRig) -> None:
     """DRIVES: handles go stale; also when things fail."""
     rig.share.make_folder("p/a")
-    rig.share.place("p/a/x", b"x")
+    rig.share.write("p/a/x", b"x")
     rig.put_special("p/link")
     before = len(os.listdir("/proc/self/fd"))
     for _ in range(5):
         rig.share.read_many(["p/a/x", "p/link/x", "p/no/x", "p/a", "p/a/x/y"], 0)
-        rig.share.entries("p", 1)
+        rig.share.list_entries("p", 1)
         for failing in ("p/link/x", "p/no/x", "p/a/x/y"):
             with pytest.raises(ShareError):
-                rig.share.place(failing, b"x")
+                rig.share.write(failing, b"x")
             with pytest.raises(ShareError):
                 rig.share.remove(failing)
     assert len(os.listdir("/proc/self/fd")) == before
@@ -467,14 +468,14 @@ def test_what_a_dying_drive_says(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
     """SHARE-18."""
-    rig.share.place("a", b"x")
+    rig.share.write("a", b"x")
 
     def fail(*_: object, **__: object) -> int:
         raise OSError(code, os.strerror(code))
 
     monkeypatch.setattr(os, "scandir", fail)
     monkeypatch.setattr(os, "read", fail)
-    for operate in (rig.share.read, rig.share.entries, rig.share.names):
+    for operate in (rig.share.read, rig.share.list_entries, rig.share.list_names):
         with pytest.raises(ShareUnavailableError):
             operate("a" if operate == rig.share.read else "", 9)
     assert isinstance(rig.share.read_many(["a"], 9)[0], ShareUnavailableError)

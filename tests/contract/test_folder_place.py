@@ -30,7 +30,7 @@ from tests.contract.rigs import FolderRig
 def rig(request: pytest.FixtureRequest, tmp_path: Path) -> FolderRig:
     rig = FolderRig(tmp_path, by_descriptor=request.param)
     rig.share.make_folder("f")
-    rig.share.place("f/a", b"old content")
+    rig.share.write("f/a", b"old content")
     return rig
 
 
@@ -93,7 +93,7 @@ steps = [
 def test_the_order_of_a_durable_write(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
     """SHARE-9, SHARE-10: as in rule 5 of what drives taught us."""
     tracer = Tracer(monkeypatch)
-    rig.share.place("f/a", b"new content")
+    rig.share.write("f/a", b"new content")
     assert tracer.seen == steps
 
 
@@ -122,16 +122,16 @@ def test_a_failure_at_every_step(
         # A drive without modes refuses fchmod, somebody else's file at the final name is no matter.
         tolerated = code == errno.EROFS and steps[step] in ("fchmod .core.00000001", "open a")
         if tolerated:
-            rig.share.place("f/a", b"new content")
+            rig.share.write("f/a", b"new content")
         else:
             with pytest.raises(error, match="f/a"):
-                rig.share.place("f/a", b"new content")
+                rig.share.write("f/a", b"new content")
     renamed = any(seen.startswith("rename") for seen in tracer.seen)
     assert renamed == (tolerated or step >= 5)
     new = tolerated or step > 5
     assert rig.share.read("f/a", 99) == (b"new content" if new else b"old content")
     assert os.listdir(rig.root / "f") == ["a"]
-    rig.share.place("f/a", b"next content")
+    rig.share.write("f/a", b"next content")
     assert rig.share.read("f/a", 99) == b"next content"
 
 
@@ -141,7 +141,7 @@ def test_an_interrupt_leaves_no_temporary(rig: FolderRig, monkeypatch: pytest.Mo
         with monkeypatch.context() as patch:
             Tracer(patch).at[step] = raising(KeyboardInterrupt())
             with pytest.raises(KeyboardInterrupt):
-                rig.share.place("f/a", b"new content")
+                rig.share.write("f/a", b"new content")
         assert os.listdir(rig.root / "f") == ["a"]
 
 
@@ -153,13 +153,13 @@ def test_a_kill_at_every_step(rig: FolderRig, step: int) -> None:
         with pytest.MonkeyPatch.context() as patch:
             Tracer(patch).at[step] = lambda: os._exit(9)
             try:
-                rig.share.place("f/a", b"new content")
+                rig.share.write("f/a", b"new content")
             finally:
                 os._exit(0)  # never back into pytest
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 9
     assert rig.share.read("f/a", 99) == (b"new content" if step > 5 else b"old content")
-    assert rig.share.names("f", 9) == ["a"]
-    rig.share.place("f/a", b"next content")  # in spite of a temporary of the same name
+    assert rig.share.list_names("f", 9) == ["a"]
+    rig.share.write("f/a", b"next content")  # in spite of a temporary of the same name
     assert rig.share.read("f/a", 99) == b"next content"
 
 
@@ -167,7 +167,7 @@ def test_writes_that_come_in_pieces(rig: FolderRig, monkeypatch: pytest.MonkeyPa
     """SHARE-9: a short write is no error and no end."""
     real = os.write
     monkeypatch.setattr(os, "write", lambda fd, data: real(fd, bytes(data)[:3]))
-    rig.share.place("f/a", b"0123456789")
+    rig.share.write("f/a", b"0123456789")
     assert rig.share.read("f/a", 99) == b"0123456789"
 
 
@@ -178,7 +178,7 @@ def test_a_drive_that_knows_no_sync(
     """SHARE-10: as far as the drive has a way to say so."""
     with monkeypatch.context() as patch:
         patch.setattr(os, "fsync", lambda fd: raising(OSError(code, os.strerror(code)))())
-        rig.share.place("f/a", b"new")
+        rig.share.write("f/a", b"new")
         rig.share.make_folder("g")
     assert rig.share.read("f/a", 99) == b"new"
 
@@ -193,7 +193,7 @@ def test_folders_are_durable_too(rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 def test_a_message_that_is_fetched_at_once(rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> None:
     """SHARE-9: gone between the rename and the sync of the final name means delivered."""
     Tracer(monkeypatch).at[6] = lambda: os.unlink(rig.root / "f/a")
-    rig.share.place("f/a", b"message")
+    rig.share.write("f/a", b"message")
     assert os.listdir(rig.root / "f") == []
 
 
@@ -204,15 +204,15 @@ def test_a_folder_that_vanishes_or_loses_our_temporary(
     with monkeypatch.context() as patch:
         Tracer(patch).at[5] = lambda: os.unlink(rig.root / "f/.core.00000001")
         with pytest.raises(ShareUnavailableError, match="temporary"):
-            rig.share.place("f/a", b"x")
+            rig.share.write("f/a", b"x")
     with monkeypatch.context() as patch:
         Tracer(patch).at[0] = lambda: (rig.root / "f").rename(rig.root / "g")
         if rig.folder.by_descriptor:
-            rig.share.place("f/a", b"followed its folder")
+            rig.share.write("f/a", b"followed its folder")
             assert rig.share.read("g/a", 99) == b"followed its folder"
         else:
             with pytest.raises(MissingError):
-                rig.share.place("f/a", b"x")
+                rig.share.write("f/a", b"x")
 
 
 def test_temporary_names_that_are_taken(tmp_path: Path) -> None:
@@ -221,9 +221,9 @@ def test_temporary_names_that_are_taken(tmp_path: Path) -> None:
     share = FolderShare.create(str(tmp_path / "s"), "core", lambda: next(nonces))
     taken = tmp_path / "s/.core.1"
     taken.symlink_to(tmp_path / "secret")
-    share.place("a", b"x")
+    share.write("a", b"x")
     with pytest.raises(ShareUnavailableError, match="File exists"):
-        share.place("a", b"y")
+        share.write("a", b"y")
     assert share.read("a", 9) == b"x"
     assert not (tmp_path / "secret").exists()
 
@@ -232,7 +232,7 @@ def test_an_unsafe_writer_or_nonce_is_our_own_mistake(tmp_path: Path) -> None:
     """SHARE-1."""
     share = FolderShare.create(str(tmp_path / "s"), "core", lambda: "../x")
     with pytest.raises(ValueError, match="not a safe"):
-        share.place("a", b"x")
+        share.write("a", b"x")
 
 
 class TestModes:
@@ -249,8 +249,8 @@ class TestModes:
         """SHARE-12."""
         rig.share.make_folder("p/core/inbox", shared=True)
         rig.share.make_folder("p/core/outbox/feed")
-        rig.share.place("p/core/a", b"x")
-        rig.share.place("p/core/a", b"y")
+        rig.share.write("p/core/a", b"x")
+        rig.share.write("p/core/a", b"y")
         assert self.mode(rig.root / "p/core/a") == "0o644"
         assert self.mode(rig.root / "p/core/inbox") == "0o1777"
         for folder in ("p", "p/core", "p/core/outbox", "p/core/outbox/feed"):
@@ -277,7 +277,7 @@ def test_modes_that_cannot_be_set(rig: FolderRig, monkeypatch: pytest.MonkeyPatc
     with monkeypatch.context() as patch:
         patch.setattr(os, "fchmod", lambda fd, mode: denied())
         rig.share.make_folder("inbox", shared=True)
-        rig.share.place("inbox/a", b"x")
+        rig.share.write("inbox/a", b"x")
     assert rig.share.read("inbox/a", 9) == b"x"
 
 
@@ -312,7 +312,7 @@ class TestWindows:
     def pauses(self, rig: FolderRig) -> list[float]:
         rig.folder.by_descriptor = False
         pauses: list[float] = []
-        rig.folder._pause = pauses.append
+        rig.folder._sleep = pauses.append
         return pauses
 
     def in_use(self, winerror: int, times: float, real: Callable[..., Any]) -> Callable[..., Any]:
@@ -334,11 +334,11 @@ class TestWindows:
         monkeypatch.delattr(os, "O_DIRECTORY")
         monkeypatch.delattr(os, "fchmod")
         rig.share.make_folder("p/inbox", shared=True)
-        rig.share.place("p/inbox/a", b"x")
+        rig.share.write("p/inbox/a", b"x")
         assert rig.share.read_many(["p/inbox/a"], 9) == [b"x"]
-        assert rig.share.entries("p/inbox", 9) == [("a", 1)]
+        assert rig.share.list_entries("p/inbox", 9) == [("a", 1)]
         rig.share.remove("p")
-        assert rig.share.names("", 9) == ["f"]
+        assert rig.share.list_names("", 9) == ["f"]
         assert pauses == []
 
     def test_open_files_are_waited_for(
@@ -347,7 +347,7 @@ class TestWindows:
         """SHARE-18: a reader that has the file open is done in a moment."""
         with monkeypatch.context() as patch:
             patch.setattr(os, "replace", self.in_use(5, 2, os.replace))
-            rig.share.place("f/a", b"new")
+            rig.share.write("f/a", b"new")
         assert rig.share.read("f/a", 9) == b"new"
         assert len(pauses) == 2
         with monkeypatch.context() as patch:
@@ -356,7 +356,7 @@ class TestWindows:
         with monkeypatch.context() as patch:
             patch.setattr(os, "unlink", self.in_use(33, 1, os.unlink))
             rig.share.remove("f/a")
-        assert rig.share.names("f", 9) == []
+        assert rig.share.list_names("f", 9) == []
 
     @pytest.mark.parametrize("code", [errno.EACCES, errno.EBUSY])
     def test_so_are_those_of_a_windows_drive(
@@ -376,12 +376,12 @@ class TestWindows:
 
         with monkeypatch.context() as patch:
             patch.setattr(os, "replace", in_use(3, os.replace))
-            rig.share.place("f/a", b"new")
+            rig.share.write("f/a", b"new")
         assert rig.share.read("f/a", 9) == b"new"
         with monkeypatch.context() as patch:
             patch.setattr(os, "unlink", in_use(3, os.unlink))
             rig.share.remove("f/a")
-        assert rig.share.names("f", 9) == []
+        assert rig.share.list_names("f", 9) == []
         assert len(pauses) == 6
 
     @pytest.mark.parametrize(
@@ -401,13 +401,13 @@ class TestWindows:
                 real = getattr(os, call)
                 patch.setattr(os, call, self.in_use(winerror, float("inf"), real))
             with pytest.raises(error):
-                rig.share.place("f/a", b"new")
+                rig.share.write("f/a", b"new")
             with pytest.raises(error):
-                rig.share.place("f/b", b"new")
+                rig.share.write("f/b", b"new")
         assert 3 <= len(pauses) <= 12
         assert sum(pauses) < 0.2
         assert rig.share.read("f/a", 99) == b"old content"
-        assert rig.share.names("f", 9) == ["a"]
+        assert rig.share.list_names("f", 9) == ["a"]
 
     def test_place_onto_a_folder(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch
@@ -416,7 +416,7 @@ class TestWindows:
         rig.share.make_folder("f/folder")
         monkeypatch.setattr(os, "replace", self.in_use(5, float("inf"), os.replace))
         with pytest.raises(SpecialFileError):
-            rig.share.place("f/folder", b"x")
+            rig.share.write("f/folder", b"x")
 
     def test_a_file_replaced_while_it_is_opened(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch

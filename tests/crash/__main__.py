@@ -13,21 +13,22 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.crash import means
-from tests.crash.campaign import Campaign, workshop
-from tests.crash.power import power
+from tests.crash.campaign import Campaign
+from tests.crash.campaign import temporary_workspace
+from tests.crash.power import run_power_cuts
 
-EACH = ("share", "call", "error", "lie", "short")
-SHORT = {
+SYSTEMATIC_METHODS = ("share", "call", "error", "lie", "short")
+SHORT_RUN_STRIDES = {
     "share": 160,
     "call": 400,
     "error": 1400,
     "lie": 200,
     "short": 120,
 }  # thin, in a short form
-SHORT_KILLS = 30
+SHORT_RUN_KILLS = 30
 
 
-def main(words: Sequence[str] | None = None) -> int:
+def main(argv: Sequence[str] | None = None) -> int:
     """Run what is asked for; the exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.crash", description=__doc__)
     parser.add_argument("--kills", type=int, default=10_000, help="at random instants, so many")
@@ -37,34 +38,34 @@ def main(words: Sequence[str] | None = None) -> int:
     parser.add_argument("--thin", type=int, default=1, help="strike every so manieth point only")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="copy worlds that failed there")
     parser.add_argument("--short", action="store_true", help="a few of everything but power")
-    asked = parser.parse_args(words)
-    with workshop() as base:
+    asked = parser.parse_args(argv)
+    with temporary_workspace() as base:
         campaign = Campaign(
-            base, seed=asked.seed, only=asked.only, thin=asked.thin, keep=asked.keep
+            base, seed=asked.seed, only=asked.only, stride=asked.thin, keep=asked.keep
         )
         try:
-            _play(campaign, asked)
+            _run_campaign(campaign, asked)
         except KeyboardInterrupt:
             campaign.skipped.append("the rest, when it was interrupted")
-        print(f"\nseed {campaign.seed}\n{campaign.show()}")
+        print(f"\nseed {campaign.seed}\n{campaign.format_table()}")
         for failure in campaign.failures:
             print(f"FAILED {failure}")
         return 1 if campaign.failures else 0
 
 
-def _play(campaign: Campaign, asked: argparse.Namespace) -> None:
+def _run_campaign(campaign: Campaign, args: argparse.Namespace) -> None:
     # What a process builds at first use is built once, here, and not in each of the forks.
-    campaign.stage("tick")
-    campaign.world.heal()
-    campaign.world.doctor()
-    for name in EACH:
-        if campaign.wants(name):
-            campaign.thin = SHORT[name] if asked.short else asked.thin
+    campaign.load_scene("tick")
+    campaign.world.run_recovery_rounds()
+    campaign.world.list_doctor_problems()
+    for name in SYSTEMATIC_METHODS:
+        if campaign.is_selected(name):
+            campaign.stride = SHORT_RUN_STRIDES[name] if args.short else args.thin
             getattr(means, name)(campaign)
-    if campaign.wants("instant"):
-        means.instant(campaign, SHORT_KILLS if asked.short else asked.kills)
-    if campaign.wants("power") and not asked.short:
-        power(campaign, asked.cuts)
+    if campaign.is_selected("instant"):
+        means.kill_at_random_times(campaign, SHORT_RUN_KILLS if args.short else args.kills)
+    if campaign.is_selected("power") and not args.short:
+        run_power_cuts(campaign, args.cuts)
 
 
 if __name__ == "__main__":

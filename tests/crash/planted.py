@@ -13,25 +13,25 @@ from typing import Any
 from peer.delivery import verify
 from peer.governance import approvals
 from peer.mail.send import Sent
-from peer.storage.received import Received
+from peer.storage.received import ReceivedStore
 from peer.tick import session
 from tests.crash import world
 from tests.crash.__main__ import main
 
 
-def marked_apart() -> None:
+def plant_separate_processed_mark() -> None:
     """The effects of an item and its mark "processed" are two transactions."""
-    settle = Received.settle
+    settle = ReceivedStore.set_item_state
 
-    def apart(journal: Received, ns: list[int], state: str, at: int) -> None:
+    def apart(journal: ReceivedStore, ns: list[int], state: str, at: int) -> None:
         journal._db._connection.execute("COMMIT")
         journal._db._connection.execute("BEGIN IMMEDIATE")
         settle(journal, ns, state, at)
 
-    Received.settle = apart  # type: ignore[method-assign, assignment]
+    ReceivedStore.set_item_state = apart  # type: ignore[method-assign, assignment]
 
 
-def told_too_soon() -> None:
+def plant_false_send_success() -> None:
     """Where the share is in the way, a send is told as done though the home keeps nothing."""
     send = vars(world)["send"]
 
@@ -45,7 +45,7 @@ def told_too_soon() -> None:
     vars(world)["send"] = hasty
 
 
-def discarded_first() -> None:
+def plant_early_inbox_removal() -> None:
     """A reader takes messages out of its inbox before the home has them."""
     receive = vars(session)["receive"]
 
@@ -58,7 +58,7 @@ def discarded_first() -> None:
     vars(session)["receive"] = eager
 
 
-def asked_apart() -> None:
+def plant_separate_approval_request() -> None:
     """What needs a steward's yes is kept, and asked for in another transaction."""
     ask = vars(approvals)["_ask"]
 
@@ -70,16 +70,22 @@ def asked_apart() -> None:
     vars(approvals)["_ask"] = apart
 
 
-def without_files() -> None:
+def plant_missing_attachment_check() -> None:
     """A message is received, and receipted, before its files are here."""
     vars(verify)["_missing_files"] = lambda peer, page: ()
 
 
-PLANTS: dict[str, Callable[[], None]] = {
+PLANTED_BUGS: dict[str, Callable[[], None]] = {
     plant.__name__: plant
-    for plant in (marked_apart, told_too_soon, discarded_first, asked_apart, without_files)
+    for plant in (
+        plant_separate_processed_mark,
+        plant_false_send_success,
+        plant_early_inbox_removal,
+        plant_separate_approval_request,
+        plant_missing_attachment_check,
+    )
 }
 
 if __name__ == "__main__":
-    PLANTS[sys.argv[1]]()
+    PLANTED_BUGS[sys.argv[1]]()
     sys.exit(main(sys.argv[2:]))

@@ -30,26 +30,29 @@ from tests.integration.warm import import_all
 
 import_all()  # a process is struck at its own files, not at those of its program
 
-TRACE = 70
-SECONDS_MAX = 60
-CALLS = (
+TRACEBACK_EXIT_CODE = 70
+STRACE_TIMEOUT_S = 60
+TRACED_SYSCALLS = (
     "openat", "write", "pwrite64", "fsync", "fdatasync", "ftruncate", "fchmod",
     "rename", "renameat", "renameat2", "link", "linkat", "unlink", "unlinkat", "rmdir",
     "mkdir", "mkdirat", "read", "pread64",
 )  # fmt: skip
-READS = ("read", "pread64")  # they change nothing, so dying there is dying before the next call
+READ_SYSCALLS = (
+    "read",
+    "pread64",
+)  # they change nothing, so dying there is dying before the next call
 _PR_SET_PTRACER, _ANY = 0x59616D61, -1
 
-Work = Callable[[Callable[..., None]], object]
+Job = Callable[[Callable[..., None]], object]
 
 
 @dataclass(frozen=True)
-class End:
+class ProcessResult:
     """How a process ended: by a signal or with a code; `said` is what it had printed by then."""
 
     signal: int
     code: int
-    said: dict[str, Any] | None
+    output: dict[str, Any] | None
     trace: str
     seconds: float | None = None
 
@@ -58,10 +61,10 @@ class End:
         return self.signal == signal.SIGKILL
 
 
-class Process:
+class ForkedProcess:
     """A fork that does `work(say)`; where `held`, only once it is told to `go`."""
 
-    def __init__(self, work: Work, *, held: bool = False, file_bytes_max: int | None = None):
+    def __init__(self, job: Job, *, held: bool = False, max_file_bytes: int | None = None):
         # Sockets: no call that `strace` counts, or makes fail, says what a process has to say.
         self._out, out = socket.socketpair()
         gate, self._gate = socket.socketpair()
@@ -70,11 +73,11 @@ class Process:
         if self.pid == 0:
             self._out.close()
             self._gate.close()
-            _live(work, gate if held else None, out, file_bytes_max)
+            _run_child(job, gate if held else None, out, max_file_bytes)
         out.close()
         gate.close()
 
-    def go(self) -> None:
+    def release(self) -> None:
         """Let it begin."""
         with suppress(BrokenPipeError):
             self._gate.send(b"!")
@@ -83,7 +86,7 @@ class Process:
         """SIGKILL; nothing where it has ended."""
         os.kill(self.pid, signal.SIGKILL)
 
-    def end(self) -> End:
+    def wait(self) -> ProcessResult:
         """Wait for it."""
         _, status = os.waitpid(self.pid, 0)
         self._gate.close()
@@ -97,11 +100,11 @@ class Process:
                 what = json.loads(line)
                 said, trace = what.get("said", said), what.get("trace", trace)
                 seconds = what.get("seconds", seconds)
-        return End(died, code, said, trace, seconds)
+        return ProcessResult(died, code, said, trace, seconds)
 
 
-def _live(
-    work: Work, gate: socket.socket | None, out: socket.socket, file_bytes_max: int | None
+def _run_child(
+    job: Job, gate: socket.socket | None, out: socket.socket, max_file_bytes: int | None
 ) -> None:
     """The child's whole life."""
 
@@ -111,48 +114,48 @@ def _live(
     code = 0
     try:
         if gate is not None:
-            _let_anybody_trace()
+            _allow_ptrace()
             gate.recv(1)
-        if file_bytes_max is not None:
+        if max_file_bytes is not None:
             # Writes beyond it are short, and then fail: real ones, by the kernel.
-            resource.setrlimit(resource.RLIMIT_FSIZE, (file_bytes_max, file_bytes_max))
+            resource.setrlimit(resource.RLIMIT_FSIZE, (max_file_bytes, max_file_bytes))
         began = time.monotonic()
-        work(lambda **said: tell(said=said))  # noqa: PLW0108 - the words are its value
+        job(lambda **said: tell(said=said))  # noqa: PLW0108 - the words are its value
         tell(seconds=time.monotonic() - began)
     except SomaError as error:
         code = error.exit_code
         tell(error=str(error))
     except BaseException:  # noqa: BLE001 - a forked child must end here, whatever happened
-        code = TRACE
+        code = TRACEBACK_EXIT_CODE
         tell(trace=traceback.format_exc())
     finally:
         os._exit(code)
 
 
-def _let_anybody_trace() -> None:
+def _allow_ptrace() -> None:
     with suppress(OSError, AttributeError):
         ctypes.CDLL(None).prctl(_PR_SET_PTRACER, ctypes.c_ulong(_ANY), 0, 0, 0)
 
 
-def calmly(work: Work) -> End:
+def run_in_fork(job: Job) -> ProcessResult:
     """The same undisturbed."""
-    return Process(work).end()
+    return ForkedProcess(job).wait()
 
 
-class Point(NamedTuple):
+class Syscall(NamedTuple):
     """A system call of an act: which, the how-manieth of its name (as strace counts), its result.
 
     `where` is home or share. `makes`: it may create a file.
     """
 
-    call: str
-    at: int
-    where: str
+    name: str
+    occurrence: int
+    location: str
     result: int
-    makes: bool
+    may_create: bool
 
     def __str__(self) -> str:
-        return f"{self.call}:{self.at}"
+        return f"{self.name}:{self.occurrence}"
 
 
 class Strace:
@@ -160,16 +163,16 @@ class Strace:
 
     def __init__(self, base: Path, home: Path, share: Path) -> None:
         self._log = base / "strace.log"
-        self._places = ((str(home), "home"), (str(share), "share"))
+        self._locations = ((str(home), "home"), (str(share), "share"))
         self._program = shutil.which("strace") or ""
-        self.missing = "" if self._program else "needs strace: apt install strace"
-        if not self.missing and self.run(lambda say: say(fine=1)).said is None:
-            self.missing = "strace may not trace here (ptrace is forbidden)"
+        self.unavailable_reason = "" if self._program else "needs strace: apt install strace"
+        if not self.unavailable_reason and self.run(lambda say: say(fine=1)).output is None:
+            self.unavailable_reason = "strace may not trace here (ptrace is forbidden)"
 
-    def points(self, work: Work) -> list[Point]:
+    def list_syscalls(self, job: Job) -> list[Syscall]:
         """The calls that an act makes in home and share, in order."""
-        self.run(work)
-        found: list[Point] = []
+        self.run(job)
+        found: list[Syscall] = []
         seen: dict[str, int] = {}
         for line in self._log.read_text(errors="replace").splitlines():
             match = re.match(r"(\w+)\((.*)\)\s+= (-?\d+)", line)
@@ -177,10 +180,10 @@ class Strace:
                 continue
             call, words, result = match.groups()
             seen[call] = seen.get(call, 0) + 1
-            for path, where in self._places:
+            for path, where in self._locations:
                 if path in words:
                     makes = "O_CREAT" in words
-                    found.append(Point(call, seen[call], where, int(result), makes))
+                    found.append(Syscall(call, seen[call], where, int(result), makes))
                     break
         return found
 
@@ -188,11 +191,11 @@ class Strace:
         """Whether a call of the last act was really made to fail, or to lie."""
         return b"(INJECTED)" in self._log.read_bytes()
 
-    def run(self, work: Work, *inject: str) -> End:
+    def run(self, job: Job, *inject: str) -> ProcessResult:
         """An act under strace, with these injections."""
-        child = Process(work, held=True)
+        child = ForkedProcess(job, held=True)
         words = [self._program, "-p", str(child.pid), "-s0", "-o", str(self._log)]
-        calls = [one.partition(":")[0] for one in inject] or CALLS
+        calls = [one.partition(":")[0] for one in inject] or TRACED_SYSCALLS
         words += ["-e", f"trace={','.join(calls)}", "-e", "signal=none"]
         words += [] if inject else ["-y"]
         words += [word for one in inject for word in ("-e", f"inject={one}")]
@@ -200,18 +203,18 @@ class Strace:
             # The kernel names the tracer a moment earlier, and calls of that moment go uncounted.
             if not any(line.endswith(b" attached\n") for line in tracer.stderr or ()):
                 child.kill()
-            child.go()
-            end = child.end()
-            tracer.communicate(timeout=SECONDS_MAX)
+            child.release()
+            end = child.wait()
+            tracer.communicate(timeout=STRACE_TIMEOUT_S)
         return end
 
 
-def together(works: Sequence[Work], delays: Sequence[float | None]) -> list[End]:
+def run_and_kill(jobs: Sequence[Job], delays_s: Sequence[float | None]) -> list[ProcessResult]:
     """Processes at once, each killed after so many seconds (None: never)."""
-    running = [Process(work) for work in works]
+    running = [ForkedProcess(work) for work in jobs]
     began = time.monotonic()
-    due = sorted((delay, n) for n, delay in enumerate(delays) if delay is not None)
+    due = sorted((delay, n) for n, delay in enumerate(delays_s) if delay is not None)
     for delay, n in due:
         time.sleep(max(0.0, began + delay - time.monotonic()))
         running[n].kill()
-    return [process.end() for process in running]
+    return [process.wait() for process in running]

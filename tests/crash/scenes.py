@@ -13,171 +13,191 @@ from typing import NamedTuple
 from protocol import DAY_MS
 from protocol.page import ALL
 from tests import homes
-from tests.crash.ledger import watch
-from tests.crash.world import MAILBOX, PEERS, QUARTER_MS, Act, World
+from tests.crash.ledger import install_audit_triggers
+from tests.crash.world import MAILBOX
+from tests.crash.world import PEERS
+from tests.crash.world import QUARTER_DAY_MS
+from tests.crash.world import Operation
+from tests.crash.world import World
 
-LATE = "late"
+LATE_JOINER = "late"
 
 
 class Scene(NamedTuple):
     """`set_up` turns a new world into the moment; then each of `acts` is struck, one at a time."""
 
     set_up: Callable[[World], None]
-    acts: tuple[Act, ...]
+    operations: tuple[Operation, ...]
 
 
-def _round(world: World, names: tuple[str, ...] = PEERS) -> None:
-    world.go(QUARTER_MS)
-    world.do(*(Act("", "tick", name) for name in names))
+def _run_round(world: World, names: tuple[str, ...] = PEERS) -> None:
+    world.advance_time(QUARTER_DAY_MS)
+    world.run_all(*(Operation("", "tick", name) for name in names))
 
 
-def _busy(world: World) -> None:
+def _set_up_traffic(world: World) -> None:
     """Messages, knowledge, a question, receipts: everything is under way."""
-    world.found()
-    _round(world)
-    world.do(Act("", "share", "scout", (ALL,), "copper conducts"))
-    _round(world)
-    world.do(
-        Act("", "send", "core", ("scout",), "pushed, with a file"),
-        Act("", "ask", "smith", ("scout",), "what conducts?"),
-        Act("", "send", "scout", ("core", "smith"), "to both, with a file"),
-        Act("", "tick", "scout"),
-        Act("", "share", "smith", (ALL,), "tin melts"),
-        Act("", "send", "core", ("scout", "smith"), "once more"),
-        Act("", "ask", "core", ("scout",), "what else conducts?"),
+    world.set_up_network()
+    _run_round(world)
+    world.run_all(Operation("", "share", "scout", (ALL,), "copper conducts"))
+    _run_round(world)
+    world.run_all(
+        Operation("", "send", "core", ("scout",), "pushed, with a file"),
+        Operation("", "ask", "smith", ("scout",), "what conducts?"),
+        Operation("", "send", "scout", ("core", "smith"), "to both, with a file"),
+        Operation("", "tick", "scout"),
+        Operation("", "share", "smith", (ALL,), "tin melts"),
+        Operation("", "send", "core", ("scout", "smith"), "once more"),
+        Operation("", "ask", "core", ("scout",), "what else conducts?"),
     )
 
 
-def _invited(world: World) -> None:
-    _busy(world)
-    world.do(Act("", "join", LATE))
+def _set_up_pending_join(world: World) -> None:
+    _set_up_traffic(world)
+    world.run_all(Operation("", "join", LATE_JOINER))
 
 
-def _admitted(world: World) -> None:
-    _invited(world)
-    world.do(Act("", "admit", LATE))
-    watch(world.home)
+def _set_up_admitted_peer(world: World) -> None:
+    _set_up_pending_join(world)
+    world.run_all(Operation("", "admit", LATE_JOINER))
+    install_audit_triggers(world.home)
 
 
-def _restored(world: World) -> None:
+def _set_up_restored_home(world: World) -> None:
     """The home of core goes back to what it was before others heard more from it; it pauses."""
-    _busy(world)
+    _set_up_traffic(world)
     [folder] = (world.home / "peers").glob("core.*")
     aside = world.base / "backup"
     shutil.copytree(folder, aside)
-    world.do(
-        Act("", "tick", "core"),
-        Act("", "send", "core", ("scout",), "of a life that will be lost"),
-        *(Act("", "tick", name) for name in ("scout", "smith", "core", "scout")),
+    world.run_all(
+        Operation("", "tick", "core"),
+        Operation("", "send", "core", ("scout",), "of a life that will be lost"),
+        *(Operation("", "tick", name) for name in ("scout", "smith", "core", "scout")),
     )
     shutil.rmtree(folder)
     shutil.move(aside, folder)
-    world.do(Act("", "tick", "core"))
+    world.run_all(Operation("", "tick", "core"))
 
 
-def _repaired(world: World) -> None:
-    _restored(world)
-    world.do(Act("", "repair", "core"))
+def _set_up_repaired_home(world: World) -> None:
+    _set_up_restored_home(world)
+    world.run_all(Operation("", "repair", "core"))
 
 
-def _damaged(world: World) -> None:
+def _set_up_damaged_database(world: World) -> None:
     """An index in core's database is other bytes now; all of its rows can still be read."""
-    _busy(world)
+    _set_up_traffic(world)
     [file] = (world.home / "peers").glob("core.*/home.db")
-    homes.spoil(file)
+    homes.corrupt_btree(file)
 
 
-def _old(world: World) -> None:
+def _set_up_expiring_data(world: World) -> None:
     """Messages, their pages, a feed's and the first items all end on one day, the 366th.
 
     smith has slept for three months by then.
     """
-    _busy(world)
+    _set_up_traffic(world)
     for _ in range(3):
-        _round(world)
-    world.go(DAY_MS)
-    _round(world)
-    world.go(267 * DAY_MS)
-    world.do(Act("", "share", "core", (ALL,), "a first piece"))
-    world.do(Act("", "share", "core", (ALL,), "a second piece"))
-    _round(world)
-    _round(world)
-    world.go(33 * DAY_MS)
-    world.do(
-        Act("", "send", "core", ("smith",), "smith sleeps, and this expires"),
-        Act("", "send", "core", ("scout",), "scout is awake"),
+        _run_round(world)
+    world.advance_time(DAY_MS)
+    _run_round(world)
+    world.advance_time(267 * DAY_MS)
+    world.run_all(Operation("", "share", "core", (ALL,), "a first piece"))
+    world.run_all(Operation("", "share", "core", (ALL,), "a second piece"))
+    _run_round(world)
+    _run_round(world)
+    world.advance_time(33 * DAY_MS)
+    world.run_all(
+        Operation("", "send", "core", ("smith",), "smith sleeps, and this expires"),
+        Operation("", "send", "core", ("scout",), "scout is awake"),
     )
-    _round(world, ("scout", "core"))
-    world.go(DAY_MS)
-    _round(world, ("core", "scout"))
-    world.go(62 * DAY_MS)
+    _run_round(world, ("scout", "core"))
+    world.advance_time(DAY_MS)
+    _run_round(world, ("core", "scout"))
+    world.advance_time(62 * DAY_MS)
 
 
-def _governed(world: World) -> None:
+def _set_up_governance(world: World) -> None:
     """One thing is known to all; the next needs a steward's yes, and may be voted on."""
-    world.found()
-    _round(world)
-    world.do(Act("", "share", "core", (ALL,), "copper conducts"))
-    _round(world)
-    world.govern()
-    _round(world, (*PEERS, MAILBOX))
+    world.set_up_network()
+    _run_round(world)
+    world.run_all(Operation("", "share", "core", (ALL,), "copper conducts"))
+    _run_round(world)
+    world.enable_governance()
+    _run_round(world, (*PEERS, MAILBOX))
 
 
-def _asked(world: World) -> None:
-    _governed(world)
-    world.do(Act("", "share", "core", (ALL,), "tin melts"))
-    _round(world, (*PEERS, MAILBOX))
+def _set_up_approval_request(world: World) -> None:
+    _set_up_governance(world)
+    world.run_all(Operation("", "share", "core", (ALL,), "tin melts"))
+    _run_round(world, (*PEERS, MAILBOX))
 
 
-def _proposed(world: World) -> None:
-    _governed(world)
-    world.do(Act("", "propose", "smith", (ALL,), "slow"))
-    _round(world)
-    world.do(Act("", "vote", "scout", (ALL,), "slow"))
+def _set_up_open_vote(world: World) -> None:
+    _set_up_governance(world)
+    world.run_all(Operation("", "propose", "smith", (ALL,), "slow"))
+    _run_round(world)
+    world.run_all(Operation("", "vote", "scout", (ALL,), "slow"))
 
 
 SCENES: dict[str, tuple[Scene, ...]] = {
     "send": (
         Scene(
-            _busy,
+            _set_up_traffic,
             (
-                Act("send", "send", "core", ("scout", "smith"), "struck"),
-                Act("send", "send", "core", ("scout",), "struck, with a file"),
-                Act("send", "share", "core", (ALL,), "struck, for all"),
-                Act("send", "ask", "core", ("scout",), "struck?"),
+                Operation("send", "send", "core", ("scout", "smith"), "struck"),
+                Operation("send", "send", "core", ("scout",), "struck, with a file"),
+                Operation("send", "share", "core", (ALL,), "struck, for all"),
+                Operation("send", "ask", "core", ("scout",), "struck?"),
             ),
         ),
     ),
-    "tick": (Scene(_busy, tuple(Act("tick", "tick", name) for name in PEERS)),),
+    "tick": (Scene(_set_up_traffic, tuple(Operation("tick", "tick", name) for name in PEERS)),),
     "admit": (
-        Scene(_busy, (Act("admit", "join", LATE),)),
-        Scene(_invited, (Act("admit", "admit", LATE),)),
-        Scene(_admitted, (Act("admit", "tick", LATE), Act("admit", "tick", "core"))),
+        Scene(_set_up_traffic, (Operation("admit", "join", LATE_JOINER),)),
+        Scene(_set_up_pending_join, (Operation("admit", "admit", LATE_JOINER),)),
+        Scene(
+            _set_up_admitted_peer,
+            (Operation("admit", "tick", LATE_JOINER), Operation("admit", "tick", "core")),
+        ),
     ),
     "repair": (
-        Scene(_restored, (Act("repair", "repair", "core"),)),
-        Scene(_damaged, (Act("repair", "repair", "core"),)),
-        Scene(_repaired, (Act("repair", "tick", "core"), Act("repair", "tick", "scout"))),
+        Scene(_set_up_restored_home, (Operation("repair", "repair", "core"),)),
+        Scene(_set_up_damaged_database, (Operation("repair", "repair", "core"),)),
+        Scene(
+            _set_up_repaired_home,
+            (Operation("repair", "tick", "core"), Operation("repair", "tick", "scout")),
+        ),
     ),
     "requests": (
-        Scene(_governed, (Act("requests", "share", "core", (ALL,), "struck, with a request"),)),
-        Scene(_asked, (Act("requests", "approve", MAILBOX),)),
+        Scene(
+            _set_up_governance,
+            (Operation("requests", "share", "core", (ALL,), "struck, with a request"),),
+        ),
+        Scene(_set_up_approval_request, (Operation("requests", "approve", MAILBOX),)),
     ),
     "votes": (
         Scene(
-            _proposed, (Act("votes", "vote", "core", (ALL,), "slow"), Act("votes", "tick", "core"))
+            _set_up_open_vote,
+            (
+                Operation("votes", "vote", "core", (ALL,), "slow"),
+                Operation("votes", "tick", "core"),
+            ),
         ),
     ),
     "knowledge": (
         Scene(
-            _governed,
+            _set_up_governance,
             (
-                Act("knowledge", "dispute", "scout", (ALL,), "struck: it does not"),
-                Act("knowledge", "retract", "core", (ALL,), "struck: it was wrong"),
+                Operation("knowledge", "dispute", "scout", (ALL,), "struck: it does not"),
+                Operation("knowledge", "retract", "core", (ALL,), "struck: it was wrong"),
             ),
         ),
     ),
     "retention": (
-        Scene(_old, (Act("retention", "tick", "core"), Act("retention", "tick", "scout"))),
+        Scene(
+            _set_up_expiring_data,
+            (Operation("retention", "tick", "core"), Operation("retention", "tick", "scout")),
+        ),
     ),
 }

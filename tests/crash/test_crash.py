@@ -15,8 +15,10 @@ import pytest
 
 from peer.storage import open_home
 from tests import homes
-from tests.crash.ledger import databases, watch
-from tests.crash.world import Act, World
+from tests.crash.ledger import find_databases
+from tests.crash.ledger import install_audit_triggers
+from tests.crash.world import Operation
+from tests.crash.world import World
 
 ROOT = Path(__file__).parents[2]
 pytestmark = pytest.mark.slow
@@ -89,46 +91,46 @@ def test_a_planted_bug_is_caught_and_can_be_replayed(
 def world(tmp_path: Path) -> World:
     """A network that is well."""
     made = World(tmp_path)
-    made.found()
-    made.do(Act("", "send", "core", ("scout",), "one"))
-    made.heal()
-    assert made.judge().lines() == []
+    made.set_up_network()
+    made.run_all(Operation("", "send", "core", ("scout",), "one"))
+    made.run_recovery_rounds()
+    assert made.verify().lines() == []
     return made
 
 
 def test_the_judge_misses_what_never_came(world: World) -> None:
-    world.ledger.note("told", by="core", text="two", readers=[], ids=["x"], to=["scout"])
-    assert [line[:4] for line in world.judge().lines()] == ["lost"]
+    world.ledger.append("told", by="core", text="two", readers=[], ids=["x"], to=["scout"])
+    assert [line[:4] for line in world.verify().lines()] == ["lost"]
 
 
 def test_the_judge_takes_expired_for_kept_only_with_a_word(world: World) -> None:
-    world.do(Act("", "send", "core", ("scout",), "two"))
-    core = databases(world.home)["core"]
+    world.run_all(Operation("", "send", "core", ("scout",), "two"))
+    core = find_databases(world.home)["core"]
     homes.expire_all(core)
-    assert len(world.judge().lost) == 1
+    assert len(world.verify().lost) == 1
     with closing(open_home(str(core))) as home:
-        homes.concern(home, "expired:scout@lab", "warn", "", "")
-    assert world.judge().lines() == []
+        homes.open_notice(home, "expired:scout@lab", "warn", "", "")
+    assert world.verify().lines() == []
 
 
 def test_the_judge_sees_what_was_processed_twice(world: World) -> None:
-    with homes.opened(databases(world.home)["scout"]) as db:
-        homes.double_log(db)
-    assert {line[:7] for line in world.judge().lines()} == {"doubled"}
+    with homes.open_database(find_databases(world.home)["scout"]) as db:
+        homes.duplicate_crash_log(db)
+    assert {line[:7] for line in world.verify().lines()} == {"doubled"}
 
 
 def test_the_judge_sees_what_nobody_wrote(world: World) -> None:
-    with homes.opened(databases(world.home)["scout"]) as db:
-        homes.forge_log(db, "one", "two")
-    assert {line[:7] for line in world.judge().lines()} == {"corrupt"}
-    world.run(Act("", "send", "smith", ("core",), "unannounced"), seed=1)
-    world.heal()
-    assert sum("unannounced" in line for line in world.judge().corrupt) == 1
+    with homes.open_database(find_databases(world.home)["scout"]) as db:
+        homes.forge_crash_log(db, "one", "two")
+    assert {line[:7] for line in world.verify().lines()} == {"corrupt"}
+    world.run(Operation("", "send", "smith", ("core",), "unannounced"), seed=1)
+    world.run_recovery_rounds()
+    assert sum("unannounced" in line for line in world.verify().corrupt) == 1
 
 
 def test_the_judge_sees_an_admission_that_nobody_heard_of(world: World) -> None:
-    world.ledger.note("admitted", name="late")
-    assert len(world.judge().lost) == 3
+    world.ledger.append("admitted", name="late")
+    assert len(world.verify().lost) == 3
 
 
 def test_worlds_that_differ_in_a_byte_a_mode_or_a_name_are_not_the_same(world: World) -> None:
@@ -148,7 +150,7 @@ def test_worlds_that_differ_in_a_byte_a_mode_or_a_name_are_not_the_same(world: W
 
 
 def test_a_new_home_is_watched_once(world: World) -> None:
-    watch(world.home)
-    world.do(Act("", "send", "core", ("scout",), "two"))
-    world.heal()
-    assert world.judge().lines() == []
+    install_audit_triggers(world.home)
+    world.run_all(Operation("", "send", "core", ("scout",), "two"))
+    world.run_recovery_rounds()
+    assert world.verify().lines() == []

@@ -21,65 +21,78 @@ from pathlib import Path
 from typing import Any
 
 from peer.core import keys
-from peer.core.clock import Clock, Moment, SystemClock
+from peer.core.clock import Clock
+from peer.core.clock import ClockReading
+from peer.core.clock import SystemClock
 from peer.core.context import Context, open_peer
 from peer.core.share import open_share
-from peer.health.doctor import examine
+from peer.health.doctor import run_diagnostics
 from peer.knowledge.beliefs import Beliefs
-from peer.mail.attachments import Source
+from peer.mail.attachments import AttachmentSource
 from peer.membership import repair
-from peer.membership.join import join
-from peer.stewards.admission import admit
-from peer.stewards.approvals import find_answerable, open_requests, sign_answer
-from peer.stewards.charters import newest_charter, next_version
+from peer.membership.join import join_network
+from peer.stewards.admission import admit_peer
+from peer.stewards.approvals import find_decision_subject
+from peer.stewards.approvals import list_incoming_request_notices
+from peer.stewards.approvals import sign_decision
+from peer.stewards.charters import get_base_charter
+from peer.stewards.charters import build_next_charter
 from peer.stewards.create_network import create_network
-from peer.stewards.signed_documents import DocumentFolder
-from peer.stewards.signing import Signing
-from peer.storage.paths import choose, identities
-from peer.tick.session import tick
+from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.signing import SigningSession
+from peer.storage.paths import select_identity
+from peer.storage.paths import list_identities
+from peer.tick.session import run_tick
 from peer.voting import proposals, tally
 from protocol import DAY_MS
 from protocol.errors import NotFoundError
-from protocol.governance.documents import Rule, Votable
+from protocol.governance.documents import Rule
+from protocol.governance.documents import VotableKey
 from protocol.messages import Body, Dispute, Note, Question, Retraction
 from registry.share import Share
 from tests import homes
-from tests.crash.ledger import Ledger, Verdict, databases, judge, watch
-from tests.network import SeededEntropy, insight, send
+from tests.crash.ledger import Ledger
+from tests.crash.ledger import Findings
+from tests.crash.ledger import find_databases
+from tests.crash.ledger import verify_homes
+from tests.crash.ledger import install_audit_triggers
+from tests.network import SeededEntropy
+from tests.network import make_insight
+from tests.network import send_items
 
 PEERS = ("core", "scout", "smith")
 MAILBOX = "kay"
-VOTED_ON = "pace"
-QUARTER_MS = DAY_MS // 4
-ROUNDS_MAX = 10
+VOTE_KEY = "pace"
+QUARTER_DAY_MS = DAY_MS // 4
+MAX_RECOVERY_ROUNDS = 10
 _NO_PROCESS = 2**22 + 1
 _SQLITE_TESTCTRL_PRNG_SEED = 28
 
-Say = Callable[..., None]
-Through = Callable[[Share], Share]
+Reporter = Callable[..., None]
+ShareWrapper = Callable[[Share], Share]
 
 
-class LaterClock(SystemClock):
+class OffsetClock(SystemClock):
     """The machine's clock, and so many ms later."""
 
-    def __init__(self, later_ms: int) -> None:
+    def __init__(self, offset_ms: int) -> None:
         super().__init__()
-        self.later_ms = later_ms
+        self.offset_ms = offset_ms
 
     def wall_ms(self) -> int:
-        return super().wall_ms() + self.later_ms
+        return super().wall_ms() + self.offset_ms
 
     def monotonic_ms(self) -> int:
-        return super().monotonic_ms() + self.later_ms
+        return super().monotonic_ms() + self.offset_ms
 
-    def boot(self) -> str:
+    def boot_id(self) -> str:
         return "the only one"
 
 
 class CountingClock:
     """A clock that moves by a ms whenever it is read: the same act sees the same times again."""
 
-    def __init__(self, start: Moment) -> None:
+    def __init__(self, start: ClockReading) -> None:
         self._start = start
         self._readings = itertools.count()
 
@@ -89,8 +102,8 @@ class CountingClock:
     def monotonic_ms(self) -> int:
         return self._start.monotonic_ms + next(self._readings)
 
-    def boot(self) -> str:
-        return self._start.boot
+    def boot_id(self) -> str:
+        return self._start.boot_id
 
 
 def _seed_sqlite() -> None:
@@ -101,28 +114,28 @@ def _seed_sqlite() -> None:
 
 
 @dataclass(frozen=True)
-class Act:
+class Operation:
     """What one process does: `what` is the name of a method of `World`, without the `_`.
 
     `scene` is the line of the table it counts in. `again`: a person who saw it fail does it again.
     """
 
     scene: str
-    what: str
-    who: str
+    kind: str
+    peer_name: str
     to: tuple[str, ...] = ()
     text: str = ""
 
     @property
-    def again(self) -> bool:
-        return self.what in ("repair", "join", "admit", "approve")
+    def is_retried(self) -> bool:
+        return self.kind in ("repair", "join", "admit", "approve")
 
     def __str__(self) -> str:
-        words = [self.what, self.who, ",".join(self.to), self.text]
+        words = [self.kind, self.peer_name, ",".join(self.to), self.text]
         return " ".join(word for word in words if word)
 
 
-def _same(share: Share) -> Share:
+def unwrapped_share(share: Share) -> Share:
     return share
 
 
@@ -133,47 +146,47 @@ class World:
         self.base = base
         self.home, self.share = base / "home", base / "share"
         self.ledger = Ledger(base / "ledger")
-        self._time = base / "later_ms"
+        self._offset_file = base / "later_ms"
         self._clock: Clock | None = None
 
     # ------------------------------------------------------------------------------ making
 
-    def found(self) -> None:
+    def set_up_network(self) -> None:
         """Three admitted peers, and nothing said yet."""
         self.base.mkdir(parents=True, exist_ok=True)
-        self._time.write_text("0")
+        self._offset_file.write_text("0")
         create_network(
             *(str(self.home), str(self.share), "lab", "kay", None),
             *(self.clock(), SeededEntropy("kay")),
         )
         for name in PEERS:
-            self.run(Act("", "join", name), seed=name)
-            self.run(Act("", "admit", name), seed=name)
-        watch(self.home)
+            self.run(Operation("", "join", name), seed=name)
+            self.run(Operation("", "admit", name), seed=name)
+        install_audit_triggers(self.home)
 
-    def govern(self) -> None:
+    def enable_governance(self) -> None:
         """What is shared needs a steward's yes from now on, and peers vote on one key."""
-        self.run(Act("", "join", MAILBOX), seed=MAILBOX)
-        signing = self.signing("govern")
-        roster, _ = admit(
+        self.run(Operation("", "join", MAILBOX), seed=MAILBOX)
+        signing = self.open_signing("govern")
+        roster, _ = admit_peer(
             signing, MAILBOX, None, reuse=False, confirm=lambda shown: False, steward=True
         )
         says = {
             "policy": (Rule(effect="publish", kind="insight", verdict="approve"),),
-            "votable": (Votable(key=VOTED_ON, cluster="lab", roster=roster.version),),
+            "votable": (VotableKey(key=VOTE_KEY, cluster="lab", roster=roster.version),),
         }
-        signing.sign(next_version(signing, "*", says, newest_charter(signing, "*")))
-        watch(self.home)
+        signing.sign(build_next_charter(signing, "*", says, get_base_charter(signing, "*")))
+        install_audit_triggers(self.home)
 
-    def go(self, ms: int) -> None:
+    def advance_time(self, ms: int) -> None:
         """Time goes by for everybody."""
-        self._time.write_text(str(int(self._time.read_text()) + ms))
+        self._offset_file.write_text(str(int(self._offset_file.read_text()) + ms))
 
     def clock(self) -> Clock:
         """What processes of this world take for the time."""
-        return self._clock or LaterClock(int(self._time.read_text()))
+        return self._clock or OffsetClock(int(self._offset_file.read_text()))
 
-    def make_repeatable(self, start: Moment) -> None:
+    def make_repeatable(self, start: ClockReading) -> None:
         """In this process, from now on, the same act writes the same bytes."""
         self._clock = CountingClock(start)
         _seed_sqlite()
@@ -195,170 +208,215 @@ class World:
 
     # ------------------------------------------------------------------------------ acting
 
-    def peer(self, name: str, seed: object = None, through: Through = _same) -> Context:
+    def open_context(
+        self, name: str, seed: object = None, wrap_share: ShareWrapper = unwrapped_share
+    ) -> Context:
         """A peer as another process opens it."""
-        folder, identity = choose(str(self.home), "peers", name, None)
+        folder, identity = select_identity(str(self.home), "peers", name, None)
         entropy = None if seed is None else SeededEntropy("act", name, seed)
         peer = open_peer(folder, identity, clock=self.clock(), entropy=entropy)
-        peer.share = through(peer.share)
+        peer.share = wrap_share(peer.share)
         return peer
 
-    def signing(self, seed: object, through: Through = _same) -> Signing:
+    def open_signing(
+        self, seed: object, wrap_share: ShareWrapper = unwrapped_share
+    ) -> SigningSession:
         """The steward at work."""
-        folder, identity = choose(str(self.home), "stewards", None, None)
-        return Signing(
-            home=str(self.home), identity=identity, archive=DocumentFolder(folder),
-            share=through(open_share(str(self.share), "kay")), clock=self.clock(),
+        folder, identity = select_identity(str(self.home), "stewards", None, None)
+        return SigningSession(
+            home=str(self.home), identity=identity, archive=FolderArchive(folder),
+            share=wrap_share(open_share(str(self.share), "kay")), clock=self.clock(),
             entropy=SeededEntropy("desk", seed), unlock=lambda: keys.load_key(folder),
         )  # fmt: skip
 
     def run(
-        self, act: Act, *, seed: object, say: Say | None = None, through: Through = _same
+        self,
+        operation: Operation,
+        *,
+        seed: object,
+        report: Reporter | None = None,
+        wrap_share: ShareWrapper = unwrapped_share,
     ) -> None:
         """Do it here; `say` is called once, when a command would have ended with 0."""
-        done = getattr(self, f"_{act.what}")(act, seed, through)
-        if say is not None:
-            say(**done)
+        done = getattr(self, f"_{operation.kind}")(operation, seed, wrap_share)
+        if report is not None:
+            report(**done)
 
-    def intend(self, act: Act) -> Act:
+    def record_attempt(self, operation: Operation) -> Operation:
         """Write down what may soon be written, before a process begins."""
-        if act.text:
-            self.ledger.note("tried", by=act.who, text=act.text, readers=act.to)
-        return act
+        if operation.text:
+            self.ledger.append(
+                "tried", by=operation.peer_name, text=operation.text, readers=operation.to
+            )
+        return operation
 
-    def believe(self, act: Act, said: dict[str, Any]) -> None:
+    def record_success(self, operation: Operation, output: dict[str, Any]) -> None:
         """Write down what a process said at its end."""
-        if act.what == "admit":
-            self.ledger.note("admitted", name=act.who)
-        if act.text:
-            readers = sorted(databases(self.home))
-            self.ledger.note("told", by=act.who, text=act.text, readers=readers, **said)
+        if operation.kind == "admit":
+            self.ledger.append("admitted", name=operation.peer_name)
+        if operation.text:
+            readers = sorted(find_databases(self.home))
+            self.ledger.append(
+                "told", by=operation.peer_name, text=operation.text, readers=readers, **output
+            )
 
-    def do(self, *acts: Act) -> None:
+    def run_all(self, *operations: Operation) -> None:
         """What happens undisturbed."""
-        for number, act in enumerate(acts):
+        for number, act in enumerate(operations):
             said: dict[str, Any] = {}
-            self.intend(act)
-            self.run(act, seed=f"calm {number} {act}", say=said.update)
-            self.believe(act, said)
+            self.record_attempt(act)
+            self.run(act, seed=f"calm {number} {act}", report=said.update)
+            self.record_success(act, said)
 
-    def _send(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        return self._write(act, Note(text=act.text), seed, through)
+    def _send(self, operation: Operation, seed: object, wrap_share: ShareWrapper) -> dict[str, Any]:
+        return self._write(operation, Note(text=operation.text), seed, wrap_share)
 
-    def _share(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        return self._write(act, insight(act.text), seed, through)
+    def _share(
+        self, operation: Operation, seed: object, wrap_share: ShareWrapper
+    ) -> dict[str, Any]:
+        return self._write(operation, make_insight(operation.text), seed, wrap_share)
 
-    def _ask(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        return self._write(act, Question(text=act.text, topics=("metal",)), seed, through)
+    def _ask(self, operation: Operation, seed: object, wrap_share: ShareWrapper) -> dict[str, Any]:
+        return self._write(
+            operation, Question(text=operation.text, topics=("metal",)), seed, wrap_share
+        )
 
-    def _dispute(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        return self._write(act, Dispute(because=act.text), seed, through, about="insight")
+    def _dispute(
+        self, operation: Operation, seed: object, wrap_share: ShareWrapper
+    ) -> dict[str, Any]:
+        return self._write(
+            operation, Dispute(because=operation.text), seed, wrap_share, about="insight"
+        )
 
-    def _retract(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        return self._write(act, Retraction(because=act.text), seed, through, about="insight")
+    def _retract(
+        self, operation: Operation, seed: object, wrap_share: ShareWrapper
+    ) -> dict[str, Any]:
+        return self._write(
+            operation, Retraction(because=operation.text), seed, wrap_share, about="insight"
+        )
 
-    def _propose(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        peer = self.peer(act.who, seed, through)
-        sent = proposals.propose(peer, VOTED_ON, act.text)
+    def _propose(
+        self, operation: Operation, seed: object, wrap_share: ShareWrapper
+    ) -> dict[str, Any]:
+        peer = self.open_context(operation.peer_name, seed, wrap_share)
+        sent = proposals.publish_proposal(peer, VOTE_KEY, operation.text)
         peer.home.close()
         return {"ids": sent.ids, "to": sent.to}
 
-    def _vote(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        peer = self.peer(act.who, seed, through)
-        (proposal,) = proposals.proposals(peer)
-        sent = proposals.vote(peer, proposal.id, yes=True)
+    def _vote(self, operation: Operation, seed: object, wrap_share: ShareWrapper) -> dict[str, Any]:
+        peer = self.open_context(operation.peer_name, seed, wrap_share)
+        (proposal,) = proposals.list_proposals(peer)
+        sent = proposals.cast_vote(peer, proposal.id, yes=True)
         peer.home.close()
         return {"ids": sent.ids, "to": sent.to}
 
-    def _approve(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        peer, signing = self.peer(act.who, seed), self.signing(seed, through)
-        for row in open_requests(peer):
-            sign_answer(signing, peer, find_answerable(peer, row["id"]), yes=True)
+    def _approve(
+        self, operation: Operation, seed: object, wrap_share: ShareWrapper
+    ) -> dict[str, Any]:
+        peer, signing = (
+            self.open_context(operation.peer_name, seed),
+            self.open_signing(seed, wrap_share),
+        )
+        for row in list_incoming_request_notices(peer):
+            sign_decision(signing, peer, find_decision_subject(peer, row["id"]), approve=True)
         peer.home.close()
         return {}
 
     def _write(
-        self, act: Act, body: Body, seed: object, through: Through, about: str | None = None
+        self,
+        operation: Operation,
+        body: Body,
+        seed: object,
+        wrap_share: ShareWrapper,
+        about: str | None = None,
     ) -> dict[str, Any]:
-        peer = self.peer(act.who, seed, through)
-        content = act.text.encode() * 10_000
-        files = [Source("data", lambda: [content])] if "with a file" in act.text else []
-        re = homes.knowledge(peer, about)[0].id if about else None
-        sent = send(peer, list(act.to), [body], files=files, re=re)
+        peer = self.open_context(operation.peer_name, seed, wrap_share)
+        content = operation.text.encode() * 10_000
+        files = (
+            [AttachmentSource("data", lambda: [content])] if "with a file" in operation.text else []
+        )
+        re = homes.list_nodes(peer, about)[0].id if about else None
+        sent = send_items(peer, list(operation.to), [body], files=files, re=re)
         peer.home.close()
         return {"ids": sent.ids, "to": sent.to}
 
-    def _tick(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        peer = self.peer(act.who, seed, through)
-        report = tick(peer)
+    def _tick(self, operation: Operation, seed: object, wrap_share: ShareWrapper) -> dict[str, Any]:
+        peer = self.open_context(operation.peer_name, seed, wrap_share)
+        report = run_tick(peer)
         peer.home.close()
         return {"state": report.state}
 
-    def _repair(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        folder, identity = choose(str(self.home), "peers", act.who, None)
-        done = repair.repair(folder, identity, self.clock(), SeededEntropy("repair", seed))
+    def _repair(
+        self, operation: Operation, seed: object, wrap_share: ShareWrapper
+    ) -> dict[str, Any]:
+        folder, identity = select_identity(str(self.home), "peers", operation.peer_name, None)
+        done = repair.repair_home(folder, identity, self.clock(), SeededEntropy("repair", seed))
         return {"epoch": done.epoch}
 
-    def _join(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        entropy = SeededEntropy("join", act.who, seed)
-        join(str(self.home), str(self.share), act.who, None, self.clock(), entropy)
+    def _join(self, operation: Operation, seed: object, wrap_share: ShareWrapper) -> dict[str, Any]:
+        entropy = SeededEntropy("join", operation.peer_name, seed)
+        join_network(
+            str(self.home), str(self.share), operation.peer_name, None, self.clock(), entropy
+        )
         return {}
 
-    def _admit(self, act: Act, seed: object, through: Through) -> dict[str, Any]:
-        signing = self.signing(seed, through)
-        admit(signing, act.who, None, reuse=False, confirm=lambda shown: False)
+    def _admit(
+        self, operation: Operation, seed: object, wrap_share: ShareWrapper
+    ) -> dict[str, Any]:
+        signing = self.open_signing(seed, wrap_share)
+        admit_peer(signing, operation.peer_name, None, reuse=False, confirm=lambda shown: False)
         return {}
 
     # ------------------------------------------------------------------------------ afterwards
 
-    def heal(self) -> list[str]:
+    def run_recovery_rounds(self) -> list[str]:
         """Calm rounds of everybody until nothing waits; what is not well after them."""
-        watch(self.home)
-        names = [identity.name for _, identity in identities(str(self.home), "peers")]
-        for number in range(ROUNDS_MAX):
-            self.go(QUARTER_MS)
+        install_audit_triggers(self.home)
+        names = [identity.name for _, identity in list_identities(str(self.home), "peers")]
+        for number in range(MAX_RECOVERY_ROUNDS):
+            self.advance_time(QUARTER_DAY_MS)
             waits = False
             for name in names:
-                peer = self.peer(name, f"heal {number} {time.monotonic_ns()}")
+                peer = self.open_context(name, f"heal {number} {time.monotonic_ns()}")
                 try:
-                    tick(peer)
-                    waits |= bool(homes.undelivered(peer))
+                    run_tick(peer)
+                    waits |= bool(homes.list_pending_audiences(peer))
                 finally:
                     peer.home.close()
             if MAILBOX in names:
-                self.run(Act("", "approve", MAILBOX), seed=f"heal {number}")
+                self.run(Operation("", "approve", MAILBOX), seed=f"heal {number}")
             if number >= 2 and not waits:
                 break
         return []
 
-    def doctor(self) -> list[str]:
+    def list_doctor_problems(self) -> list[str]:
         """What `peer doctor` finds bad."""
-        mine = identities(str(self.home), "peers")
-        found = examine(str(self.home), mine, self.clock())
+        mine = list_identities(str(self.home), "peers")
+        found = run_diagnostics(str(self.home), mine, self.clock())
         bad = [f"doctor: {f.check}: {f.text}" for f in found if f.level == "bad"]
-        if self.knows(MAILBOX):
-            believed = {name: self.believed(name) for name in PEERS}
+        if self.has_peer(MAILBOX):
+            believed = {name: self.describe_beliefs(name) for name in PEERS}
             if len(set(believed.values())) > 1:
                 bad.append(f"not all believe the same: {believed}")
         return bad
 
-    def believed(self, name: str) -> str:
+    def describe_beliefs(self, name: str) -> str:
         """What a peer holds to be agreed on, and what it takes for true."""
-        peer = self.peer(name)
-        agreed = {key: one.value for key, one in tally.agreed(peer).items()}
-        nodes = homes.knowledge(peer, "insight")
-        beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).beliefs(nodes)
+        peer = self.open_context(name)
+        agreed = {key: one.value for key, one in tally.get_agreed_values(peer).items()}
+        nodes = homes.list_nodes(peer, "insight")
+        beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs(nodes)
         peer.home.close()
         return f"{agreed} {sorted((id_, one.state, one.doubters) for id_, one in beliefs.items())}"
 
-    def judge(self, *, strict: bool = True) -> Verdict:
+    def verify(self, *, strict: bool = True) -> Findings:
         """See `ledger.judge`."""
-        return judge(self.home, self.share, self.ledger, strict=strict)
+        return verify_homes(self.home, self.share, self.ledger, strict=strict)
 
-    def knows(self, name: str) -> bool:
+    def has_peer(self, name: str) -> bool:
         """Whether there is such a peer in the home."""
         try:
-            choose(str(self.home), "peers", name, None)
+            select_identity(str(self.home), "peers", name, None)
         except NotFoundError:
             return False
         return True

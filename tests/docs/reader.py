@@ -72,7 +72,7 @@ class Reader:
     def __post_init__(self) -> None:
         tools = [str(self.folder.parent / "bin"), os.path.dirname(sys.executable), "/usr/bin:/bin"]
         environment = {
-            **{name: value for name, value in warm.environment().items() if name != "PEER_HOME"},
+            **{name: value for name, value in warm.get_environment().items() if name != "PEER_HOME"},
             "HOME": str(self.folder), "TMPDIR": str(self.folder), "PATH": ":".join(tools),
             "TZ": "UTC", "LOGNAME": "kay", "COLUMNS": "100",
             "PEER_CHECKS_DISK_WARN_PERCENT": "0",  # how full this machine's disk is
@@ -171,8 +171,8 @@ def _wait_for_workers(home: Path) -> None:
 
 
 def _has_work_ahead(database: Path) -> bool:
-    with homes.opened(database) as db:
-        return homes.has_scheduled(db)
+    with homes.open_database(database) as db:
+        return homes.has_recurring_task(db)
 
 
 def _place(page: Path, step: Step) -> str:
@@ -184,7 +184,7 @@ def _base() -> Path:
     base = Path(tempfile.mkdtemp(prefix="docs-"))
     atexit.register(shutil.rmtree, base, ignore_errors=True)
     (base / "bin").mkdir()
-    peer = _PEER.format(python=sys.executable, socket=warm.parent())
+    peer = _PEER.format(python=sys.executable, socket=warm.start_server())
     for name, text in (("peer", peer), ("crontab", _CRONTAB), ("systemctl", _SYSTEMCTL)):
         (base / "bin" / name).write_text(text)
         (base / "bin" / name).chmod(0o755)

@@ -111,7 +111,7 @@ def _common() -> str:
 
 
 def _rows() -> Iterator[str]:
-    for one in settings.explain(None, {}):
+    for one in settings.resolve_settings(None, {}):
         default = "" if one.default == "" else f"`{one.default}`"
         yield f"| `{one.name}` | {default} | {one.means} | `{environment_name(one.name)}` |"
     yield ""

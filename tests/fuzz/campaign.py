@@ -13,20 +13,26 @@ from hashlib import sha256
 from random import Random
 
 from protocol import canonical, limits
-from protocol.cache import remembering
+from protocol.cache import enable_cache
 from protocol.errors import RuleError, ShareError
 from registry import layout
 from registry.memory import Node
 from tests import homes
 from tests.fuzz import judging, stewards
-from tests.fuzz.forging import FORGE, forge
-from tests.fuzz.mangling import BLIND, JSON
-from tests.fuzz.placing import MOVES, Put
-from tests.fuzz.world import NAMES, UNREADABLE, fresh, kind_of
-from tests.network import path_of
+from tests.fuzz.forging import FORGERIES
+from tests.fuzz.forging import apply_forgery
+from tests.fuzz.mangling import BYTE_MUTATIONS
+from tests.fuzz.mangling import JSON_MUTATIONS
+from tests.fuzz.placing import PATH_MUTATIONS
+from tests.fuzz.placing import FileChange
+from tests.fuzz.world import NAMES
+from tests.fuzz.world import UNREADABLE
+from tests.fuzz.world import make_world
+from tests.fuzz.world import classify_path
+from tests.network import get_document_path
 
-STRIKES = (24, 24)  # files, twice, with messages before and two rounds of ticks after
-ROUNDS_MAX = 16
+MUTATIONS_PER_PHASE = (24, 24)  # files, twice, with messages before and two rounds of ticks after
+MAX_RECOVERY_ROUNDS = 16
 WEIGHTS = {
     "message": 6,
     "attachment": 3,
@@ -36,29 +42,39 @@ WEIGHTS = {
     "receipt": 4,
     "order": 2,
 }
-RULES = ("root", "charter", "roster", "delegation", "revocation", "order")
-OWNERS = ("heartbeat", "receipt", "feed", "mail")  # what only its owner writes
+STEWARD_KINDS = ("root", "charter", "roster", "delegation", "revocation", "order")
+OWNER_WRITTEN_KINDS = ("heartbeat", "receipt", "feed", "mail")  # what only its owner writes
 
 QUARANTINED = "quarantined with rule and reason"
-WAITS = "half written? waits for a second look"
-ANEW = "in its owner's place: written anew"
-PUT_BACK = "over what homes remember: put back"
+POSSIBLY_INCOMPLETE = "half written? waits for a second look"
+REWRITTEN = "in its owner's place: written anew"
+RESTORED = "over what homes remember: put back"
 GENUINE = "genuine bytes of that place: known"
 REPORTED = "cannot be read: in the report"
-NOT_OURS = "no name of ours: nobody's"
+IGNORED_NAME = "no name of ours: nobody's"
 CARD = "card: only `admit` reads it, and refuses"
 UNREAD = "nobody had reason to look"
-VERDICTS = (QUARANTINED, WAITS, REPORTED, ANEW, PUT_BACK, GENUINE, NOT_OURS, CARD, UNREAD)
+VERDICTS = (
+    QUARANTINED,
+    POSSIBLY_INCOMPLETE,
+    REPORTED,
+    REWRITTEN,
+    RESTORED,
+    GENUINE,
+    IGNORED_NAME,
+    CARD,
+    UNREAD,
+)
 
 
 @dataclass(frozen=True, slots=True)
-class Struck:
+class MutatedFile:
     """A file as it was left: what was done, where, and what stands there; `known`: genuine."""
 
-    how: str
+    mutation: str
     path: str
     node: Node
-    known: bool
+    is_genuine: bool
 
     @property
     def digest(self) -> str:
@@ -70,7 +86,7 @@ class Struck:
 
 
 @dataclass(slots=True)
-class Account:
+class FuzzStats:
     """What became of everything, over many cases."""
 
     cases: int = 0
@@ -82,104 +98,110 @@ class Account:
     failures: list[tuple[int, str]] = field(default_factory=list)
 
 
-def play(seed: int, account: Account) -> None:
+def run_case(seed: int, stats: FuzzStats) -> None:
     """Play one case and add it to the account; what went wrong stands in `failures`."""
-    case = _Case(seed, account)
+    case = _Case(seed, stats)
     try:
-        with remembering(4_000):
+        with enable_cache(4_000):
             case.run()
     except AssertionError as error:
-        account.failures.append((seed, str(error)))
+        stats.failures.append((seed, str(error)))
     except Exception:  # noqa: BLE001
         # Whatever leaves a tick is what the campaign looks for: it is told with its seed.
-        account.failures.append((seed, traceback.format_exc()))
-    account.cases += 1
-    account.ticks += case.world.turn
+        stats.failures.append((seed, traceback.format_exc()))
+    stats.cases += 1
+    stats.ticks += case.world.tick_count
 
 
 class _Case:
-    def __init__(self, seed: int, account: Account) -> None:
-        self.seed, self.account = seed, account
-        self.dice = Random(seed)
-        self.world = fresh(seed)
-        self.struck: dict[str, Struck] = {}
-        self.old = set(self.world.network.files())
+    def __init__(self, seed: int, stats: FuzzStats) -> None:
+        self.seed, self.stats = seed, stats
+        self.rng = Random(seed)
+        self.world = make_world(seed)
+        self.mutated: dict[str, MutatedFile] = {}
+        self.initial_paths = set(self.world.network.list_files())
 
     def run(self) -> None:
         """Traffic, strikes, ticks; then peace, until all has arrived."""
-        for turn, count in enumerate(STRIKES):
-            for number in range(self.dice.randint(4, 10)):
-                self.world.send(self.dice, 1_000 * (turn + 1) + number)
-            if self.dice.random() < 0.2:
-                self._new_document()
-            stewards.answer(self.world, self.dice.randrange(2))
-            self._strike(count)
-            if self.dice.random() < 0.04:
-                self._false_marker()
-            self._round(holds=self.dice.random() < 0.8)
-            self._round(holds=self.dice.random() < 0.5)
-        self._check()
-        assert not (found := stewards.desk_faults(self.world)), "; ".join(found)
-        self._peace()
-        self._check()
-        for struck in self.struck.values():
-            self._judge(struck)
+        for turn, count in enumerate(MUTATIONS_PER_PHASE):
+            for number in range(self.rng.randint(4, 10)):
+                self.world.send_random_message(self.rng, 1_000 * (turn + 1) + number)
+            if self.rng.random() < 0.2:
+                self._sign_new_roster()
+            stewards.approve_requests(self.world, self.rng.randrange(2))
+            self._mutate_files(count)
+            if self.rng.random() < 0.04:
+                self._check_false_marker()
+            self._run_round(reapply=self.rng.random() < 0.8)
+            self._run_round(reapply=self.rng.random() < 0.5)
+        self._check_invariants()
+        assert not (found := stewards.find_steward_violations(self.world)), "; ".join(found)
+        self._recover()
+        self._check_invariants()
+        for struck in self.mutated.values():
+            self._record_verdict(struck)
 
-    def _new_document(self) -> None:
+    def _sign_new_roster(self) -> None:
         """A roster that nobody has read when the strikes begin."""
-        document = self.world.network.roster(self.world.network.members())
-        self.world.genuine[path_of(document)].append(document.data)
+        document = self.world.network.sign_roster(self.world.network.members())
+        self.world.genuine[get_document_path(document)].append(document.data)
 
     # ------------------------------------------------------------------------------- striking
 
-    def _strike(self, count: int) -> None:
+    def _mutate_files(self, count: int) -> None:
         for _ in range(count):
-            how, puts = self._one(self._target())
+            how, puts = self._draw_mutation(self._choose_target())
             for where, node in puts:
-                if where == layout.MARKER or node == self.world.node(where):
+                if where == layout.MARKER or node == self.world.get_node(where):
                     continue
                 known = node in self.world.genuine[where]
-                self.world.put(where, node)
+                self.world.set_node(where, node)
                 if node == {}:
-                    self.struck.pop(where, None)
+                    self.mutated.pop(where, None)
                 else:
-                    self.struck[where] = Struck(how, where, node, known)
+                    self.mutated[where] = MutatedFile(how, where, node, known)
 
-    def _target(self) -> str:
+    def _choose_target(self) -> str:
         """A file on the share: rather one that somebody waits for."""
         by_kind: dict[str, list[str]] = defaultdict(list)
-        for path in self.world.network.files():
-            if (kind := kind_of(path)) not in ("marker", "other"):
+        for path in self.world.network.list_files():
+            if (kind := classify_path(path)) not in ("marker", "other"):
                 by_kind[kind].append(path)
         kinds = [kind for kind in sorted(by_kind) for _ in range(WEIGHTS.get(kind, 1))]
-        paths = by_kind[self.dice.choice(kinds)]
-        new = [path for path in paths if path not in self.old]
-        return self.dice.choice(new if new and self.dice.random() < 0.8 else paths)
+        paths = by_kind[self.rng.choice(kinds)]
+        new = [path for path in paths if path not in self.initial_paths]
+        return self.rng.choice(new if new and self.rng.random() < 0.8 else paths)
 
-    def _one(self, path: str) -> tuple[str, list[Put]]:
+    def _draw_mutation(self, path: str) -> tuple[str, list[FileChange]]:
         """(what is done, what then stands where), one of all mutations."""
-        hows = [*BLIND, *MOVES]
-        if kind_of(path) != "attachment":  # which are no documents
-            hows += [*JSON, *FORGE, *FORGE]
-        how = self.dice.choice(hows)
-        if how in MOVES:
-            return how, MOVES[how](self.world, path, self.dice)
-        data = self.world.node(path)
+        hows = [*BYTE_MUTATIONS, *PATH_MUTATIONS]
+        if classify_path(path) != "attachment":  # which are no documents
+            hows += [*JSON_MUTATIONS, *FORGERIES, *FORGERIES]
+        how = self.rng.choice(hows)
+        if how in PATH_MUTATIONS:
+            return how, PATH_MUTATIONS[how](self.world, path, self.rng)
+        data = self.world.get_node(path)
         if not isinstance(data, bytes):
             return how, []
-        if how in FORGE:
-            return how, [(path, forge(FORGE[how], data, self.dice, self.world.hands))]
-        return how, [(path, (BLIND.get(how) or JSON[how])(data, self.dice))]
+        if how in FORGERIES:
+            return how, [
+                (path, apply_forgery(FORGERIES[how], data, self.rng, self.world.attacker_keys))
+            ]
+        return how, [(path, (BYTE_MUTATIONS.get(how) or JSON_MUTATIONS[how])(data, self.rng))]
 
-    def _false_marker(self) -> None:
+    def _check_false_marker(self) -> None:
         """TICK-4: nobody believes anything in a folder with another marker, or none."""
-        data = self.world.node(layout.MARKER)
+        data = self.world.get_node(layout.MARKER)
         assert isinstance(data, bytes)
-        how = self.dice.choice([*BLIND, *JSON, "of another network"])
-        other = self.world.stranger.data(layout.MARKER)
-        changed = other if how not in BLIND | JSON else (BLIND | JSON)[how](data, self.dice)
-        self.world.put(layout.MARKER, changed)
-        before = self.world.network.files()
+        how = self.rng.choice([*BYTE_MUTATIONS, *JSON_MUTATIONS, "of another network"])
+        other = self.world.other_network.read_file(layout.MARKER)
+        changed = (
+            other
+            if how not in BYTE_MUTATIONS | JSON_MUTATIONS
+            else (BYTE_MUTATIONS | JSON_MUTATIONS)[how](data, self.rng)
+        )
+        self.world.set_node(layout.MARKER, changed)
+        before = self.world.network.list_files()
         for name in NAMES:
             try:
                 self.world.tick(name)
@@ -187,96 +209,102 @@ class _Case:
             except ShareError:
                 taken = False
             # The hint beside the root may change, and members that nobody knows.
-            assert not taken or _same_root(data, changed), f"{name} ticks under a marker: {how}"
+            assert not taken or _has_same_root(data, changed), f"{name} ticks under a marker: {how}"
             if not taken:
-                assert self.world.network.files() == before, f"{name} wrote under a false marker"
-                before = self.world.network.files()
-        self.world.put(layout.MARKER, data)
-        self.account.outcomes["marker: " + how]["exit 5, nothing read or written"] += 1
-        self.account.files += 1
+                assert self.world.network.list_files() == before, (
+                    f"{name} wrote under a false marker"
+                )
+                before = self.world.network.list_files()
+        self.world.set_node(layout.MARKER, data)
+        self.stats.outcomes["marker: " + how]["exit 5, nothing read or written"] += 1
+        self.stats.files += 1
 
     # ------------------------------------------------------------------------------- ticking
 
-    def _round(self, *, holds: bool = False) -> None:
+    def _run_round(self, *, reapply: bool = False) -> None:
         """Everybody ticks; `holds`: what somebody mends meanwhile is struck the same way again."""
-        for name in self.dice.sample(NAMES, len(NAMES)):
-            for struck in self.struck.values() if holds else ():
-                if self.world.node(struck.path) != struck.node:
-                    self.world.put(struck.path, struck.node)
+        for name in self.rng.sample(NAMES, len(NAMES)):
+            for struck in self.mutated.values() if reapply else ():
+                if self.world.get_node(struck.path) != struck.node:
+                    self.world.set_node(struck.path, struck.node)
             report = self.world.tick(name)
             assert report.state == "idle", f"{name} is {report.state}: {report.problems}"
             assert report.seq, f"{name} did not beat"
 
-    def _peace(self) -> None:
+    def _recover(self) -> None:
         """The stewards place again what nobody had read; then everything arrives, exactly once.
 
         What waits for a yes gets it first.
         """
-        stewards.answer(self.world, 100)
+        stewards.approve_requests(self.world, 100)
         for document in self.world.network.signing.archive:
-            self.world.put(path_of(document), document.data)
-        for _ in range(ROUNDS_MAX):
-            self._round()
-            lacking = judging.missing(self.world)
+            self.world.set_node(get_document_path(document), document.data)
+        for _ in range(MAX_RECOVERY_ROUNDS):
+            self._run_round()
+            lacking = judging.find_delivery_errors(self.world)
             if not lacking:
                 break
         else:
-            raise AssertionError(f"not all arrived in {ROUNDS_MAX} rounds of peace: {lacking}")
+            raise AssertionError(
+                f"not all arrived in {MAX_RECOVERY_ROUNDS} rounds of peace: {lacking}"
+            )
         for _ in NAMES:  # everybody looks at one of its own receipts a tick
-            self._round()
+            self._run_round()
 
     # ------------------------------------------------------------------------------- judging
 
-    def _check(self) -> None:
-        found = judging.faults(self.world) + judging.cards(self.world)
+    def _check_invariants(self) -> None:
+        found = judging.find_violations(self.world) + judging.find_accepted_forged_cards(self.world)
         assert not found, "accepted: " + "; ".join(found)
 
-    def _judge(self, struck: Struck) -> None:
-        verdict = self._verdict(struck)
-        self.account.files += 1
-        self.account.outcomes[struck.how][verdict] += 1
-        self.account.kinds[kind_of(struck.path)] += 1
+    def _record_verdict(self, mutated: MutatedFile) -> None:
+        verdict = self._classify(mutated)
+        self.stats.files += 1
+        self.stats.outcomes[mutated.mutation][verdict] += 1
+        self.stats.kinds[classify_path(mutated.path)] += 1
 
-    def _verdict(self, struck: Struck) -> str:
-        kind, path = kind_of(struck.path), struck.path
-        met = self.world.met.get((path, struck.digest), set())
-        stays = self.world.node(path) == struck.node
-        if rules := self._rules(struck, {name for name, _ in met}):
-            self.account.rules.update(rules)
+    def _classify(self, mutated: MutatedFile) -> str:
+        kind, path = classify_path(mutated.path), mutated.path
+        met = self.world.reads.get((path, mutated.digest), set())
+        stays = self.world.get_node(path) == mutated.node
+        if rules := self._find_quarantine_rules(mutated, {name for name, _ in met}):
+            self.stats.rules.update(rules)
             return QUARANTINED
-        if struck.known:
+        if mutated.is_genuine:
             return GENUINE
         if not met:
-            return {"other": NOT_OURS, "card": CARD}.get(kind, UNREAD)
-        if kind in RULES and self.world.genuine.get(path):
-            assert not stays, f"{path} ({struck.how}) is never put back"
-            return PUT_BACK
-        if kind in OWNERS:
+            return {"other": IGNORED_NAME, "card": CARD}.get(kind, UNREAD)
+        if kind in STEWARD_KINDS and self.world.genuine.get(path):
+            assert not stays, f"{path} ({mutated.mutation}) is never put back"
+            return RESTORED
+        if kind in OWNER_WRITTEN_KINDS:
             met = {(name, turn) for name, turn in met if name != path.split("/")[1]}
         if kind == "attachment" or not met:  # whether all came, and came whole, is told elsewhere
             # Nothing of its owner belongs there yet; or, SEND-11, it goes when its owner writes
             # to that reader again.
-            none_yet = not isinstance(struck.node, bytes) and not self.world.genuine.get(path)
+            none_yet = not isinstance(mutated.node, bytes) and not self.world.genuine.get(path)
             if none_yet or (kind in ("mail", "attachment") and stays):
                 return UNREAD
-            assert not stays, f"{path} ({struck.how}) is never written anew by its owner"
-            return ANEW
+            assert not stays, f"{path} ({mutated.mutation}) is never written anew by its owner"
+            return REWRITTEN
         if any(path in problem for _, problem in self.world.problems):
             return REPORTED
         turns = Counter(name for name, _ in met)
-        if isinstance(struck.node, bytes) and _is_torn(struck.node):
-            assert max(turns.values()) == 1, f"{path} ({struck.how}) was seen again: {turns}"
-            return WAITS
-        raise AssertionError(f"{path} ({struck.how}) was met by {turns}, and nobody says why not")
+        if isinstance(mutated.node, bytes) and _is_torn(mutated.node):
+            assert max(turns.values()) == 1, f"{path} ({mutated.mutation}) was seen again: {turns}"
+            return POSSIBLY_INCOMPLETE
+        raise AssertionError(
+            f"{path} ({mutated.mutation}) was met by {turns}, and nobody says why not"
+        )
 
-    def _rules(self, struck: Struck, names: set[str]) -> list[str]:
+    def _find_quarantine_rules(self, mutated: MutatedFile, names: set[str]) -> list[str]:
         found = []
         for name in sorted(names & set(NAMES)):
             rows = [
                 one
-                for one in homes.quarantined(self.world.network.peers[name])
-                if one.file == struck.path
-                and one.digest in (struck.digest, sha256(b"").hexdigest())
+                for one in homes.list_quarantined(self.world.network.peers[name])
+                if one.file == mutated.path
+                and one.digest in (mutated.digest, sha256(b"").hexdigest())
             ]
             assert all(one.rule and one.reason for one in rows)
             found += [one.rule for one in rows]
@@ -291,8 +319,8 @@ def _is_torn(data: bytes) -> bool:
     return False
 
 
-def _same_root(one: bytes, other: bytes) -> bool:
+def _has_same_root(first: bytes, second: bytes) -> bool:
     try:
-        return bool(canonical.decode(one)["root"] == canonical.decode(other)["root"])
+        return bool(canonical.decode(first)["root"] == canonical.decode(second)["root"])
     except (RuleError, KeyError, TypeError):
         return False

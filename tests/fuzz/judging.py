@@ -9,87 +9,100 @@ from collections.abc import Iterator
 from peer.delivery import epochs
 from protocol import canonical
 from protocol.errors import RuleError
-from protocol.messages import stored_item
-from protocol.self_signed import open_card
+from protocol.messages import load_stored_item
+from protocol.self_signed import verify_card
 from registry import layout
 from tests import homes
 from tests.fuzz import stewards
-from tests.fuzz.world import GUEST, NAMES, World
+from tests.fuzz.world import APPLICANT
+from tests.fuzz.world import NAMES
+from tests.fuzz.world import World
 from tests.network import CLUSTER
 
-ALARMS = ("frozen:", "claim:", "refused:", "hidden:", "paused", "rivals:", "returned:", "expired:")
+ALARM_PREFIXES = (
+    "frozen:",
+    "claim:",
+    "refused:",
+    "hidden:",
+    "paused",
+    "rivals:",
+    "returned:",
+    "expired:",
+)
 
 
-def faults(world: World) -> list[str]:
+def find_violations(world: World) -> list[str]:
     """What some home believes although nobody genuine ever said it; empty: nothing."""
-    return [f"{name}: {fault}" for name in NAMES for look in LOOKS for fault in look(world, name)]
+    return [
+        f"{name}: {fault}" for name in NAMES for look in PEER_CHECKS for fault in look(world, name)
+    ]
 
 
-def _digest(data: bytes) -> bytes:
+def _hash_heartbeat(data: bytes) -> bytes:
     return hashlib.blake2b(data, digest_size=32).digest()
 
 
-def _signed(data: bytes) -> bytes:
+def _extract_payload(data: bytes) -> bytes:
     return canonical.encode(canonical.decode(data)["signed"])
 
 
-def _items(world: World, name: str) -> Iterator[str]:
+def _check_items(world: World, name: str) -> Iterator[str]:
     genuine = {
         (f"{author}@{CLUSTER}", one.id, one.audience, one.data)
         for author, peer in world.network.peers.items()
-        for one in homes.written(peer)
+        for one in homes.list_written(peer)
     }
-    for one in homes.received(world.network.peers[name]):
+    for one in homes.list_received(world.network.peers[name]):
         if (one.author, one.id, one.audience, one.data) not in genuine:
             yield f"holds item {one.id} that {one.author} never wrote so"
         if one.audience not in ("all", f"{name}@{CLUSTER}"):
             yield f"holds item {one.id} for {one.audience}"
 
 
-def _documents(world: World, name: str) -> Iterator[str]:
+def _check_documents(world: World, name: str) -> Iterator[str]:
     signing = world.network.signing
     true = {document.digest: document.data for document in signing.archive}
     true[world.network.root.digest] = world.network.root.data
     peer = world.network.peers[name]
-    for digest, document in homes.documents(peer).items():
+    for digest, document in homes.get_documents(peer).items():
         if true.get(digest) != document.data:
             yield f"remembers document {digest[:8]} that no steward signed so"
-    if homes.hidden(peer):
+    if homes.list_withheld(peer):
         yield "believes that documents are hidden"
 
 
-def _beats(world: World, name: str) -> Iterator[str]:
+def _check_heartbeats(world: World, name: str) -> Iterator[str]:
     home = world.network.peers[name].home
-    for row in homes.neighbours(home).values():
-        genuine = world.genuine[layout.heartbeat(row.name)]
-        if row.digest not in {_digest(data) for data in genuine}:
+    for row in homes.get_neighbours(home).values():
+        genuine = world.genuine[layout.heartbeat_path(row.name)]
+        if row.digest not in {_hash_heartbeat(data) for data in genuine}:
             yield f"believes beat {row.seq} of {row.name}, who never signed it"
         peer = world.network.peers[row.name]
-        ended = epochs.ended(world.network.peers[name], peer.address)
-        if not set(ended) <= set(homes.earlier_epochs(peer)):
+        ended = epochs.get_ended_epochs(world.network.peers[name], peer.address)
+        if not set(ended) <= set(homes.get_earlier_epochs(peer)):
             yield f"believes that epochs of {row.name} are over which go on"
 
 
-def _receipts(world: World, name: str) -> Iterator[str]:
+def _check_receipts(world: World, name: str) -> Iterator[str]:
     peer = world.network.peers[name]
-    for one in homes.receipts(peer):
-        path = layout.receipt(one.reader.partition("@")[0], CLUSTER, name)
-        if one.data not in {_signed(true) for true in world.genuine[path]}:
+    for one in homes.list_receipts(peer):
+        path = layout.receipt_path(one.reader.partition("@")[0], CLUSTER, name)
+        if one.data not in {_extract_payload(true) for true in world.genuine[path]}:
             yield f"believes receipt {one.n} of {one.reader}, who never signed it"
-    if any(page.refused is not None for page in homes.pages(peer)):
+    if any(page.refused is not None for page in homes.list_pages(peer)):
         yield "believes that a page of its own was refused"
-    if homes.stopped(peer):
+    if homes.list_stopped_streams(peer):
         yield "stopped a stream of its own"
 
 
-def _pages(world: World, name: str) -> Iterator[str]:
+def _check_pages(world: World, name: str) -> Iterator[str]:
     signed = {
         (f"{author}@{CLUSTER}", page.epoch, page.audience, page.seq): page.digest
         for author, peer in world.network.peers.items()
-        for page in homes.pages(peer)
+        for page in homes.list_pages(peer)
     }
-    streams = {one.n: one for one in homes.streams(world.network.peers[name])}
-    for page in homes.received_pages(world.network.peers[name]):
+    streams = {one.n: one for one in homes.list_streams(world.network.peers[name])}
+    for page in homes.list_received_pages(world.network.peers[name]):
         _, author, epoch, audience, *_ = streams[page.stream]
         if signed.get((author, epoch, audience, page.seq)) != page.digest or page.refused:
             yield (
@@ -107,78 +120,91 @@ def _pages(world: World, name: str) -> Iterator[str]:
             )
 
 
-def _alarms(world: World, name: str) -> Iterator[str]:
+def _check_no_alarms(world: World, name: str) -> Iterator[str]:
     peer = world.network.peers[name]
-    for concern in homes.concerns(peer):
-        if concern.key.startswith(ALARMS):
+    for concern in homes.list_notices(peer):
+        if concern.key.startswith(ALARM_PREFIXES):
             yield f"raised a false alarm: {concern.key}: {concern.text}"
-    if homes.paused(peer) is not None:
-        yield f"paused itself: {homes.paused(peer)}"
-    for proof in homes.proofs(peer):
+    if homes.get_pause_reason(peer) is not None:
+        yield f"paused itself: {homes.get_pause_reason(peer)}"
+    for proof in homes.list_proofs(peer):
         if proof.kind not in ("endorsement", "dispute"):
             yield f"accuses {proof.about} of {proof.kind}"
 
 
-def _handled(world: World, name: str) -> Iterator[str]:
-    for id_, times in world.handled[name].seen.items():
+def _check_processed_once(world: World, name: str) -> Iterator[str]:
+    for id_, times in world.handled[name].counts.items():
         if times > 1:
             yield f"processed item {id_} {times} times"
 
 
-def _files(world: World, name: str) -> Iterator[str]:
+def _check_attachments(world: World, name: str) -> Iterator[str]:
     """What is kept under a hash is what has it, and whoever processed a message has its files."""
     peer = world.network.peers[name]
-    for file in peer.blobs.sizes():
+    for file in peer.blobs.list_sizes():
         if not file.endswith(".part"):
-            found = hashlib.sha256(b"".join(peer.blobs.parts(file))).hexdigest()
+            found = hashlib.sha256(b"".join(peer.blobs.read_chunks(file))).hexdigest()
             if found != file:
                 yield f"keeps {found[:8]} as {file[:8]}"
-    for file, size in homes.files(peer):
-        if peer.blobs.size(file) != size:
+    for file, size in homes.list_received_files(peer):
+        if peer.blobs.get_size(file) != size:
             yield f"holds a message without its file {file[:8]}"
 
 
-def _ruled(world: World, name: str) -> Iterator[str]:
-    yield from stewards.ask_faults(world, name)
+def _check_governance(world: World, name: str) -> Iterator[str]:
+    yield from stewards.find_governance_violations(world, name)
 
 
-def _words(data: bytes) -> str:
-    item = stored_item(data, understood=True)
+def _get_item_text(data: bytes) -> str:
+    item = load_stored_item(data, understood=True)
     return str(getattr(item.body, "text", item.head.kind))
 
 
-LOOKS = (_items, _documents, _beats, _receipts, _pages, _alarms, _handled, _files, _ruled)
+PEER_CHECKS = (
+    _check_items,
+    _check_documents,
+    _check_heartbeats,
+    _check_receipts,
+    _check_pages,
+    _check_no_alarms,
+    _check_processed_once,
+    _check_attachments,
+    _check_governance,
+)
 
 
-def cards(world: World) -> list[str]:
+def find_accepted_forged_cards(world: World) -> list[str]:
     """Cards that a steward would take although their owner never wrote them."""
     found = []
-    for name in (*NAMES, GUEST):
-        path = layout.card(name)
-        data = world.node(path)
+    for name in (*NAMES, APPLICANT):
+        path = layout.card_path(name)
+        data = world.get_node(path)
         if not isinstance(data, bytes) or data in world.genuine[path]:
             continue
         try:
-            card = open_card(data, world.network.network, name, CLUSTER)
+            card = verify_card(data, world.network.network, name, CLUSTER)
         except RuleError:
             continue
-        true = {world.network.peers[name].signer.key, world.hands.stranger.key}
+        true = {world.network.peers[name].signer.key, world.attacker_keys.stranger.key}
         # Whoever signs a card proves his own key and nothing else: the fingerprint decides.
-        if card.key not in true | {world.hands.insider.key, world.hands.former.key}:
+        if card.key not in true | {
+            world.attacker_keys.insider.key,
+            world.attacker_keys.compromised.key,
+        }:
             found.append(f"{path} is a valid card under {card.key}")
     return found
 
 
-def missing(world: World) -> list[str]:
+def find_delivery_errors(world: World) -> list[str]:
     """Messages and published items that did not arrive exactly once."""
     found = []
     for name in NAMES:
         came = Counter(
-            f"{one.author.partition('@')[0]}: {_words(one.data)}"
-            for one in homes.received(world.network.peers[name])
+            f"{one.author.partition('@')[0]}: {_get_item_text(one.data)}"
+            for one in homes.list_received(world.network.peers[name])
             if one.processed and not one.auto
         )
-        wanted = Counter(world.sent[name])
+        wanted = Counter(world.expected[name])
         if came != wanted:
             found.append(f"{name}: lacks {wanted - came}, has too much {came - wanted}")
     return found

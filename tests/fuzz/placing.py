@@ -8,85 +8,89 @@ from random import Random
 from registry import layout
 from registry.memory import Node
 from tests import homes
-from tests.fuzz.world import NAMES, World, kind_of
+from tests.fuzz.world import NAMES
+from tests.fuzz.world import World
+from tests.fuzz.world import classify_path
 from tests.network import CLUSTER
 
-Put = tuple[str, Node]
-Move = Callable[[World, str, Random], list[Put]]
+FileChange = tuple[str, Node]
+PathMutation = Callable[[World, str, Random], list[FileChange]]
 
 
-def _data(world: World, path: str) -> bytes:
-    node = world.node(path)
+def _read_bytes(world: World, path: str) -> bytes:
+    node = world.get_node(path)
     return node if isinstance(node, bytes) else b""
 
 
-def _same_kind(world: World, path: str, dice: Random) -> str:
-    kind = kind_of(path)
-    return dice.choice([one for one in world.network.files() if kind_of(one) == kind] or [path])
+def _choose_same_kind(world: World, path: str, rng: Random) -> str:
+    kind = classify_path(path)
+    return rng.choice(
+        [one for one in world.network.list_files() if classify_path(one) == kind] or [path]
+    )
 
 
-def exchange(world: World, path: str, dice: Random) -> list[Put]:
+def swap_files(world: World, path: str, rng: Random) -> list[FileChange]:
     """Two files of one kind, or of any two kinds, change places."""
-    files = [one for one in world.network.files() if one != layout.MARKER]
-    other = _same_kind(world, path, dice) if dice.random() < 0.6 else dice.choice(files)
-    return [(path, _data(world, other)), (other, _data(world, path))]
+    files = [one for one in world.network.list_files() if one != layout.MARKER]
+    other = _choose_same_kind(world, path, rng) if rng.random() < 0.6 else rng.choice(files)
+    return [(path, _read_bytes(world, other)), (other, _read_bytes(world, path))]
 
 
-def replay(world: World, path: str, dice: Random) -> list[Put]:
+def restore_old_version(world: World, path: str, rng: Random) -> list[FileChange]:
     """What genuinely stood there once."""
-    return [(path, dice.choice(world.genuine[path]))] if world.genuine.get(path) else []
+    return [(path, rng.choice(world.genuine[path]))] if world.genuine.get(path) else []
 
 
-def of_another_network(world: World, path: str, dice: Random) -> list[Put]:
+def copy_from_other_network(world: World, path: str, rng: Random) -> list[FileChange]:
     """A file of the same kind of another network with the same names."""
-    kind = kind_of(path)
-    found = [one for one in world.stranger.files() if kind_of(one) == kind]
-    return [(path, world.stranger.data(dice.choice(found)))] if found else []
+    kind = classify_path(path)
+    found = [one for one in world.other_network.list_files() if classify_path(one) == kind]
+    return [(path, world.other_network.read_file(rng.choice(found)))] if found else []
 
 
-def copy_elsewhere(world: World, path: str, dice: Random) -> list[Put]:
+def copy_elsewhere(world: World, path: str, rng: Random) -> list[FileChange]:
     """The same bytes at another place where readers look."""
-    return [(_elsewhere(world, dice), _data(world, path))]
+    return [(_choose_other_path(world, rng), _read_bytes(world, path))]
 
 
-def _elsewhere(world: World, dice: Random) -> str:
-    author, reader = dice.sample(NAMES, 2)
-    epoch8 = homes.epoch(world.network.peers[author])[:8]
-    seq = dice.choice([1, 2, 3, 4, 5, 17, 9_999_999_999])
-    return dice.choice([
-        f"{layout.inbox(reader)}/{author}.{epoch8}.{seq}.page",
-        f"{layout.inbox(reader)}/{author}.aaaaaaaa.{seq}.page",
-        f"{layout.inbox(reader)}/nobody.{epoch8}.{seq}.page",
-        f"{layout.feed(author)}/{epoch8}.{seq}.page",
-        f"{layout.feed(author)}/bbbbbbbb.{seq}.page",
-        f"{layout.mail(author, reader)}/{epoch8}.{seq}.page",
-        layout.heartbeat(author),
-        layout.receipt(reader, CLUSTER, author),
-        layout.card(author),
-        f"{layout.ORDERS}/{dice.randbytes(8).hex()}.json",
-        f"{layout.CHARTER}/{seq}.roster.{dice.randbytes(4).hex()}.json",
-        f"{layout.CHARTER}/{seq}.charter.{dice.randbytes(4).hex()}.json",
-        f"{layout.CHARTER}/{seq}.root.{dice.randbytes(4).hex()}.json",
-        f"{layout.CHARTER}/{seq}.delegation.{dice.randbytes(4).hex()}.json",
-        f"{layout.CHARTER}/revocation.{dice.randbytes(8).hex()}.json",
-        f"{layout.ORDERS}/{dice.randbytes(8).hex()}.{dice.randbytes(4).hex()}.sig",
+def _choose_other_path(world: World, rng: Random) -> str:
+    author, reader = rng.sample(NAMES, 2)
+    epoch8 = homes.get_epoch(world.network.peers[author])[:8]
+    seq = rng.choice([1, 2, 3, 4, 5, 17, 9_999_999_999])
+    return rng.choice([
+        f"{layout.inbox_folder(reader)}/{author}.{epoch8}.{seq}.page",
+        f"{layout.inbox_folder(reader)}/{author}.aaaaaaaa.{seq}.page",
+        f"{layout.inbox_folder(reader)}/nobody.{epoch8}.{seq}.page",
+        f"{layout.feed_folder(author)}/{epoch8}.{seq}.page",
+        f"{layout.feed_folder(author)}/bbbbbbbb.{seq}.page",
+        f"{layout.mail_folder(author, reader)}/{epoch8}.{seq}.page",
+        layout.heartbeat_path(author),
+        layout.receipt_path(reader, CLUSTER, author),
+        layout.card_path(author),
+        f"{layout.ORDERS}/{rng.randbytes(8).hex()}.json",
+        f"{layout.CHARTER}/{seq}.roster.{rng.randbytes(4).hex()}.json",
+        f"{layout.CHARTER}/{seq}.charter.{rng.randbytes(4).hex()}.json",
+        f"{layout.CHARTER}/{seq}.root.{rng.randbytes(4).hex()}.json",
+        f"{layout.CHARTER}/{seq}.delegation.{rng.randbytes(4).hex()}.json",
+        f"{layout.CHARTER}/revocation.{rng.randbytes(8).hex()}.json",
+        f"{layout.ORDERS}/{rng.randbytes(8).hex()}.{rng.randbytes(4).hex()}.sig",
     ])  # fmt: skip
 
 
-def rename(world: World, path: str, dice: Random) -> list[Put]:
+def rename_to_odd_name(world: World, path: str, rng: Random) -> list[FileChange]:
     """The file under a name that is not exactly of the form; the true one is gone."""
-    return [(_odd_name(path, dice), _data(world, path)), (path, {})]
+    return [(_make_odd_name(path, rng), _read_bytes(world, path)), (path, {})]
 
 
-def duplicate(world: World, path: str, dice: Random) -> list[Put]:
+def copy_to_odd_name(world: World, path: str, rng: Random) -> list[FileChange]:
     """The same, and the true one stays: conflict copies, case, Unicode, zeros."""
-    return [(_odd_name(path, dice), _data(world, path))]
+    return [(_make_odd_name(path, rng), _read_bytes(world, path))]
 
 
-def _odd_name(path: str, dice: Random) -> str:
+def _make_odd_name(path: str, rng: Random) -> str:
     folder, _, name = path.rpartition("/")
     stem, dot, end = name.rpartition(".")
-    return f"{folder}/" + dice.choice([
+    return f"{folder}/" + rng.choice([
         f"{stem}.sync-conflict-20261121-015315-N3EJAFG{dot}{end}", f"{stem} (conflict).{end}",
         f"{name}~", f".{name}", f"{name}.tmp", name.upper(), name.capitalize(), f"{name}.",
         name.replace(".", ".0", 1), name.replace("e", "е", 1), name.replace("a", "à", 1),
@@ -95,23 +99,23 @@ def _odd_name(path: str, dice: Random) -> str:
     ])  # fmt: skip
 
 
-def special(world: World, path: str, dice: Random) -> list[Put]:
+def replace_with_special_file(world: World, path: str, rng: Random) -> list[FileChange]:
     """A device, a FIFO or a link in its place."""
     return [(path, None)]
 
 
-def folder(world: World, path: str, dice: Random) -> list[Put]:
+def replace_with_folder(world: World, path: str, rng: Random) -> list[FileChange]:
     """A folder with things in it, in its place."""
-    return [(path, {"more": b"junk", "core.aaaaaaaa.1.page": _data(world, path), "d": {}})]
+    return [(path, {"more": b"junk", "core.aaaaaaaa.1.page": _read_bytes(world, path), "d": {}})]
 
 
-MOVES: dict[str, Move] = {
-    "two files exchanged": exchange,
-    "an older one put back": replay,
-    "of another network": of_another_network,
+PATH_MUTATIONS: dict[str, PathMutation] = {
+    "two files exchanged": swap_files,
+    "an older one put back": restore_old_version,
+    "of another network": copy_from_other_network,
     "copied to another place": copy_elsewhere,
-    "renamed": rename,
-    "duplicated under an odd name": duplicate,
-    "a device or link in its place": special,
-    "a folder in its place": folder,
+    "renamed": rename_to_odd_name,
+    "duplicated under an odd name": copy_to_odd_name,
+    "a device or link in its place": replace_with_special_file,
+    "a folder in its place": replace_with_folder,
 }

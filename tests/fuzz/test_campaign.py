@@ -8,14 +8,19 @@ from __future__ import annotations
 import pytest
 
 from tests import homes
-from tests.fuzz.campaign import QUARANTINED, Account, play
-from tests.fuzz.forging import FORGE
-from tests.fuzz.mangling import BLIND, JSON
-from tests.fuzz.placing import MOVES
-from tests.fuzz.world import BASES, fresh, kind_of
-from tests.strategies import tries
+from tests.fuzz.campaign import QUARANTINED
+from tests.fuzz.campaign import FuzzStats
+from tests.fuzz.campaign import run_case
+from tests.fuzz.forging import FORGERIES
+from tests.fuzz.mangling import BYTE_MUTATIONS
+from tests.fuzz.mangling import JSON_MUTATIONS
+from tests.fuzz.placing import PATH_MUTATIONS
+from tests.fuzz.world import BASE_WORLD_COUNT
+from tests.fuzz.world import make_world
+from tests.fuzz.world import classify_path
+from tests.strategies import scaled_examples
 
-SEEDS = tries(15)
+SEEDS = scaled_examples(15)
 KINDS = {
     "attachment",
     "delegation", "revocation", "part",
@@ -30,9 +35,9 @@ def test_nothing_that_was_struck_is_accepted_and_nothing_is_lost() -> None:
     Every tick ends; no home believes, alarms or accuses; what broke a rule is in quarantine with
     it; and all messages arrive exactly once although nobody but the peers mends anything.
     """
-    account = Account()
+    account = FuzzStats()
     for seed in range(SEEDS):
-        play(seed, account)
+        run_case(seed, account)
     assert account.failures == []
     assert account.files > SEEDS * 20
     assert sum(found[QUARANTINED] for found in account.outcomes.values()) > account.files // 4
@@ -40,31 +45,31 @@ def test_nothing_that_was_struck_is_accepted_and_nothing_is_lost() -> None:
 
 @pytest.mark.slow
 def test_every_kind_of_file_is_struck_in_every_way() -> None:
-    account = Account()
+    account = FuzzStats()
     for seed in range(1_000, 1_027):
-        play(seed, account)
+        run_case(seed, account)
     done = {how for how in account.outcomes if not how.startswith("marker")}
-    assert done == {*BLIND, *JSON, *FORGE, *MOVES}
+    assert done == {*BYTE_MUTATIONS, *JSON_MUTATIONS, *FORGERIES, *PATH_MUTATIONS}
     assert KINDS - {"marker"} <= set(account.kinds)
     assert account.failures == []
 
 
 @pytest.mark.slow
 def test_the_network_has_every_kind_of_file() -> None:
-    worlds = [fresh(number) for number in range(BASES)]
+    worlds = [make_world(number) for number in range(BASE_WORLD_COUNT)]
     for world in worlds:
-        found = {kind_of(path) for path in world.network.files()}
+        found = {classify_path(path) for path in world.network.list_files()}
         assert KINDS - {"message", "mail", "feed", "attachment"} <= found
-    assert {kind_of(path) for world in worlds for path in world.genuine} >= KINDS
+    assert {classify_path(path) for world in worlds for path in world.genuine} >= KINDS
 
 
 def test_what_peers_ask_decide_and_agree_on_is_among_what_is_struck() -> None:
-    worlds = [fresh(number) for number in range(BASES)]
+    worlds = [make_world(number) for number in range(BASE_WORLD_COUNT)]
     kinds = {
         one.kind
         for world in worlds
         for peer in world.network.peers.values()
-        for one in homes.written(peer)
+        for one in homes.list_written(peer)
     }
     assert {"request", "announcement", "proposal", "vote"} <= kinds
     types = {document.type for world in worlds for document in world.network.signing.archive}
@@ -76,8 +81,8 @@ def test_what_is_accepted_wrongly_is_told(monkeypatch: pytest.MonkeyPatch) -> No
     from protocol.signing import Envelope
 
     monkeypatch.setattr(Envelope, "signed_by", lambda *_: True)
-    account = Account()
+    account = FuzzStats()
     for seed in range(5_000, 5_010):
         if not account.failures:
-            play(seed, account)
+            run_case(seed, account)
     assert account.failures

@@ -16,21 +16,26 @@ class HasHome(Protocol):
     def home(self) -> Home: ...
 
 
-Whose: TypeAlias = HasHome | Home
-Readable: TypeAlias = Whose | sqlite3.Connection
+HomeOwner: TypeAlias = HasHome | Home
+ReadableHome: TypeAlias = HomeOwner | sqlite3.Connection
 Row = TypeVar("Row")
 
 
-def _home(whose: Whose) -> Home:
-    return whose if isinstance(whose, Home) else whose.home
+def _get_home(owner: HomeOwner) -> Home:
+    return owner if isinstance(owner, Home) else owner.home
 
 
-def _read(whose: Readable, sql: str, *values: object) -> list[Any]:
-    if isinstance(whose, sqlite3.Connection):
-        return whose.execute(sql, values).fetchall()
-    return _home(whose).db.read(sql, *values)
+def _read_rows(owner: ReadableHome, sql: str, *values: object) -> list[Any]:
+    if isinstance(owner, sqlite3.Connection):
+        return owner.execute(sql, values).fetchall()
+    return _get_home(owner).db.read(sql, *values)
 
 
-def _rows(whose: Readable, row: Callable[..., Row], table: str, which: str = "") -> list[Row]:
-    columns = ", ".join(getattr(row, "__match_args__"))  # noqa: B009
-    return [row(*values) for values in _read(whose, f"SELECT {columns} FROM {table} {which}")]
+def _read_records(
+    owner: ReadableHome, record_type: Callable[..., Row], table: str, clause: str = ""
+) -> list[Row]:
+    columns = ", ".join(getattr(record_type, "__match_args__"))  # noqa: B009
+    return [
+        record_type(*values)
+        for values in _read_rows(owner, f"SELECT {columns} FROM {table} {clause}")
+    ]

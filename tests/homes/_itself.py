@@ -5,14 +5,19 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from peer.storage import outages, statistics
-from peer.storage.concerns import Concern, Level
+from peer.storage.concerns import StoredNotice
+from peer.storage.concerns import NoticeLevel
 from peer.storage.outages import Outage
-from peer.storage.troubles import Lasting
+from peer.storage.troubles import StoredHealthIssue
 from protocol.errors import RuleError
-from tests.homes._base import Readable, Whose, _home, _read, _rows
+from tests.homes._base import ReadableHome
+from tests.homes._base import HomeOwner
+from tests.homes._base import _get_home
+from tests.homes._base import _read_rows
+from tests.homes._base import _read_records
 
 
-class Refused(NamedTuple):
+class QuarantineRow(NamedTuple):
     """Bytes that a home set aside for a rule; `digest` is that of all, `data` may be less."""
 
     n: int
@@ -27,7 +32,7 @@ class Refused(NamedTuple):
     times: int
 
 
-class Proof(NamedTuple):
+class EvidenceRow(NamedTuple):
     """That `about` did something of this kind under the key `by`."""
 
     about: str
@@ -36,135 +41,139 @@ class Proof(NamedTuple):
     data: bytes
 
 
-def epoch(whose: Whose) -> str:
+def get_epoch(owner: HomeOwner) -> str:
     """Its epoch."""
-    return _home(whose).state.epoch
+    return _get_home(owner).state.epoch
 
 
-def earlier_epochs(whose: Whose) -> tuple[str, ...]:
+def get_earlier_epochs(owner: HomeOwner) -> tuple[str, ...]:
     """Those that are over, oldest first."""
-    return _home(whose).state.earlier_epochs
+    return _get_home(owner).state.earlier_epochs
 
 
-def value(whose: Whose, name: str) -> str | None:
+def get_text(owner: HomeOwner, name: str) -> str | None:
     """What it noted under a name, as text."""
-    return _home(whose).state.text(name)
+    return _get_home(owner).state.get_text(name)
 
 
-def number(whose: Whose, name: str) -> int:
+def get_int(owner: HomeOwner, name: str) -> int:
     """What it noted under a name; 0 where that is nothing."""
-    return _home(whose).state.number(name)
+    return _get_home(owner).state.get_int(name)
 
 
-def noted(whose: Whose, prefix: str) -> list[str]:
+def list_key_suffixes(owner: HomeOwner, prefix: str) -> list[str]:
     """What follows a prefix in the names under which it noted something."""
-    return _home(whose).state.flags(prefix)
+    return _get_home(owner).state.list_suffixes(prefix)
 
 
-def noted_names(whose: Readable) -> list[str]:
+def list_keys(owner: ReadableHome) -> list[str]:
     """All names under which it noted something."""
-    return [name for (name,) in _read(whose, "SELECT name FROM self")]
+    return [name for (name,) in _read_rows(owner, "SELECT name FROM self")]
 
 
-def note(whose: Whose, name: str, what: str | int | bytes | None) -> None:
+def set_value(owner: HomeOwner, name: str, value: str | int | bytes | None) -> None:
     """Let it note this under a name; None: nothing any more."""
-    home = _home(whose)
-    with home.db.part():
-        if what is None:
-            home.state.forget(name)
+    home = _get_home(owner)
+    with home.db.atomic():
+        if value is None:
+            home.state.delete(name)
         else:
-            home.state.put(name, what)
+            home.state.put(name, value)
 
 
-def paused(whose: Readable) -> str | None:
+def get_pause_reason(owner: ReadableHome) -> str | None:
     """Why it does nothing until a person has looked at it; None: it goes on."""
-    for (why,) in _read(whose, "SELECT value FROM self WHERE name = 'paused'"):
+    for (why,) in _read_rows(owner, "SELECT value FROM self WHERE name = 'paused'"):
         return str(why)
     return None
 
 
-def pause(whose: Whose, why: str) -> None:
+def pause_peer(owner: HomeOwner, reason: str) -> None:
     """Let it do nothing for this reason."""
-    note(whose, "paused", why)
+    set_value(owner, "paused", reason)
 
 
-def concerns(whose: Whose) -> list[Concern]:
+def list_notices(owner: HomeOwner) -> list[StoredNotice]:
     """What a person should know, oldest first."""
-    return _home(whose).concerns.all()
+    return _get_home(owner).notices.list_open()
 
 
-def ever_told(whose: Readable) -> dict[str, bool]:
+def get_notice_history(owner: ReadableHome) -> dict[str, bool]:
     """The keys of whatever a person was told, and whether it is over."""
-    return dict(_read(whose, "SELECT key, resolved IS NOT NULL FROM concern"))
+    return dict(_read_rows(owner, "SELECT key, resolved IS NOT NULL FROM concern"))
 
 
-def concern(whose: Whose, key: str, level: Level, text: str, mend: str, at: int = 1) -> None:
+def open_notice(
+    owner: HomeOwner, key: str, level: NoticeLevel, text: str, fix: str, now_ms: int = 1
+) -> None:
     """Let it tell a person something."""
-    with _home(whose).db.part():
-        _home(whose).concerns.open(key, level, text, mend, at)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).notices.open(key, level, text, fix, now_ms)
 
 
-def resolve(whose: Whose, key: str, at: int = 1) -> None:
+def resolve_notice(owner: HomeOwner, key: str, now_ms: int = 1) -> None:
     """The cause of that is gone."""
-    with _home(whose).db.part():
-        _home(whose).concerns.resolve(key, at)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).notices.resolve(key, now_ms)
 
 
-def quarantined(whose: Readable) -> list[Refused]:
+def list_quarantined(owner: ReadableHome) -> list[QuarantineRow]:
     """What it refused, oldest first."""
-    return _rows(whose, Refused, "quarantine", "ORDER BY n")
+    return _read_records(owner, QuarantineRow, "quarantine", "ORDER BY n")
 
 
-def proofs(whose: Readable, kind: str | None = None) -> list[Proof]:
+def list_proofs(owner: ReadableHome, kind: str | None = None) -> list[EvidenceRow]:
     """What it can prove of somebody's double dealing."""
-    found = _rows(whose, Proof, "evidence", "ORDER BY at, about, kind, by")
+    found = _read_records(owner, EvidenceRow, "evidence", "ORDER BY at, about, kind, by")
     return [proof for proof in found if kind in (None, proof.kind)]
 
 
-def prove(whose: Whose, about: str, kind: str, by: str, at: int) -> None:
+def add_proof(owner: HomeOwner, offender: str, kind: str, key: str, now_ms: int) -> None:
     """Let it have a proof that somebody did something of this kind under the key `by`."""
-    with _home(whose).db.part():
-        _home(whose).proofs.add(about, kind, by, b"proof", at)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).misbehaviour.add(offender, kind, key, b"proof", now_ms)
 
 
-def troubles(whose: Whose) -> list[Lasting]:
+def list_health_issues(owner: HomeOwner) -> list[StoredHealthIssue]:
     """What it found wrong with itself, and is so still."""
-    return _home(whose).troubles.all()
+    return _get_home(owner).health_issues.list_all()
 
 
-def days_lived(whose: Whose) -> int:
+def get_age_days(owner: HomeOwner) -> int:
     """How old it is, by its own count."""
-    return _home(whose).state.days_lived
+    return _get_home(owner).state.age_days
 
 
-def counted(whose: Whose, name: str) -> int:
+def get_counter(owner: HomeOwner, name: str) -> int:
     """How often something happened in all its life."""
-    return statistics.total(_home(whose).state, name)
+    return statistics.get_counter(_get_home(owner).state, name)
 
 
-def outage(whose: Whose) -> Outage | None:
+def get_outage(owner: HomeOwner) -> Outage | None:
     """Since when its share is away, and why; None: it is there."""
-    return outages.current(_home(whose).state)
+    return outages.get_outage(_get_home(owner).state)
 
 
-def begin_outage(whose: Whose, at: int, fault: str, *, told: bool) -> None:
+def record_outage(owner: HomeOwner, now_ms: int, error: str, *, reported: bool) -> None:
     """Its share is away since then."""
-    with _home(whose).db.part():
-        outages.begin(_home(whose).state, at, fault, told=told)
+    with _get_home(owner).db.atomic():
+        outages.record_outage(_get_home(owner).state, now_ms, error, reported=reported)
 
 
-def reword(whose: Whose, key: str, level: Level, text: str, mend: str, at: int) -> None:
+def update_notice(
+    owner: HomeOwner, key: str, level: NoticeLevel, text: str, fix: str, now_ms: int
+) -> None:
     """What it tells a person under a key is this from now on."""
-    with _home(whose).db.part():
-        _home(whose).concerns.renew(key, level, text, mend, at)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).notices.open_or_update(key, level, text, fix, now_ms)
 
 
-def set_aside(whose: Whose, file: str, data: bytes, rule: RuleError, author: str) -> None:
+def quarantine_file(owner: HomeOwner, file: str, data: bytes, rule: RuleError, author: str) -> None:
     """Let it have refused a file of somebody."""
-    with _home(whose).db.part():
-        _home(whose).quarantine.add(file, data, rule, 1, author)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).quarantine.add(file, data, rule, 1, author)
 
 
-def unripe(whose: Readable) -> list[str]:
+def list_incomplete_files(owner: ReadableHome) -> list[str]:
     """The files that it could not read once, and gives another tick."""
-    return [file for (file,) in _read(whose, "SELECT file FROM unripe")]
+    return [file for (file,) in _read_rows(owner, "SELECT file FROM unripe")]

@@ -4,165 +4,173 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.storage.approvals import Approval
-from peer.storage.documents import Stored
-from peer.storage.knowledge import Node, Opined
+from peer.storage.approvals import ApprovalRecord
+from peer.storage.documents import StoredDocument
+from peer.storage.knowledge import KnowledgeNode
+from peer.storage.knowledge import OpinionRecord
 from peer.storage.neighbours import Neighbour
-from peer.storage.relays import Crossing
+from peer.storage.relays import PendingForward
 from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import Head
-from protocol.knowledge import Said
-from protocol.mentoring import Tie
+from protocol.governance.documents import DocumentHead
+from protocol.knowledge import IncomingEdge
+from protocol.mentoring import Mentorship
 from protocol.messages import Item
-from tests.homes._base import Readable, Whose, _home, _read, _rows
+from tests.homes._base import ReadableHome
+from tests.homes._base import HomeOwner
+from tests.homes._base import _get_home
+from tests.homes._base import _read_rows
+from tests.homes._base import _read_records
 
 
-def neighbours(whose: Whose) -> dict[str, Neighbour]:
+def get_neighbours(owner: HomeOwner) -> dict[str, Neighbour]:
     """Everybody whose heartbeat it ever saw, by name."""
-    return _home(whose).neighbours.all()
+    return _get_home(owner).neighbours.all()
 
 
-def documents(whose: Readable) -> dict[str, Stored]:
+def get_documents(owner: ReadableHome) -> dict[str, StoredDocument]:
     """What stewards signed and it remembers, by hash."""
-    return {one.digest: one for one in _rows(whose, Stored, "document", "ORDER BY number, digest")}
+    return {
+        one.digest: one
+        for one in _read_records(owner, StoredDocument, "document", "ORDER BY number, digest")
+    }
 
 
-def hidden(whose: Whose) -> list[Stored]:
+def list_withheld(owner: HomeOwner) -> list[StoredDocument]:
     """Documents that it misses, because somebody hides them."""
-    return _home(whose).documents.hidden()
+    return _get_home(owner).documents.list_withheld()
 
 
-def asks(whose: Whose) -> list[Approval]:
+def list_approvals(owner: HomeOwner) -> list[ApprovalRecord]:
     """What it asked stewards for, oldest first."""
-    return _home(whose).approvals.all()
+    return _get_home(owner).approvals.list_all()
 
 
-def deeds(whose: Whose) -> list[tuple[str, str, str, int]]:
+def list_action_counts(owner: HomeOwner) -> list[tuple[str, str, str, int]]:
     """(verdict, effect, kind, how often) of what stewards are to be told with the next digest."""
-    return _home(whose).approvals.deeds()
+    return _get_home(owner).approvals.list_action_counts()
 
 
-def known(whose: Whose, id_: str) -> Node | None:
+def get_node(owner: HomeOwner, item_id: str) -> KnowledgeNode | None:
     """An item of its knowledge."""
-    return _home(whose).knowledge.get(id_)
+    return _get_home(owner).knowledge.get(item_id)
 
 
-def knowledge(whose: Whose, *kinds: str) -> list[Node]:
+def list_nodes(owner: HomeOwner, *kinds: str) -> list[KnowledgeNode]:
     """All that it knows of these kinds."""
-    return _home(whose).knowledge.of(None, kinds, 1_000)
+    return _get_home(owner).knowledge.list_by_author(None, kinds, 1_000)
 
 
-def said_of(whose: Whose, id_: str) -> list[Said]:
+def list_incoming_links(owner: HomeOwner, item_id: str) -> list[IncomingEdge]:
     """What others say of an item, known or not."""
-    return _home(whose).knowledge.said_of([id_])[id_]
+    return _get_home(owner).knowledge.get_incoming_links([item_id])[item_id]
 
 
-def known_about(whose: Whose, topic: str, most: int = 9) -> list[Node]:
+def list_nodes_on_topic(owner: HomeOwner, topic: str, limit: int = 9) -> list[KnowledgeNode]:
     """What it knows on a topic, so much of it at most."""
-    return _home(whose).knowledge.about([topic], most)
+    return _get_home(owner).knowledge.list_by_topics([topic], limit)
 
 
-def known_words(whose: Readable, *words: str) -> int:
+def count_indexed_matches(owner: ReadableHome, *words: str) -> int:
     """In how many items that can be recalled one of these words stands."""
     sql = "SELECT count(*) FROM known_words WHERE known_words MATCH ?"
-    [[count]] = _read(whose, sql, " OR ".join(words))
+    [[count]] = _read_rows(owner, sql, " OR ".join(words))
     return int(count)
 
 
-def age_knowledge(whose: Whose, days: int) -> None:
+def age_knowledge(owner: HomeOwner, days: int) -> None:
     """It has known for so many days longer what it knows."""
-    with _home(whose).db.part():
-        _home(whose).db.write("UPDATE node SET seen = seen - ?", days)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).db.write("UPDATE node SET seen = seen - ?", days)
 
 
-def ballots(whose: Readable) -> list[tuple[str, str]]:
+def list_ballots(owner: ReadableHome) -> list[tuple[str, str]]:
     """(key, signature) of every vote that it counts."""
-    return _read(whose, "SELECT voter, sig FROM ballot")
+    return _read_rows(owner, "SELECT voter, sig FROM ballot")
 
 
-def learn(
-    whose: Whose, item: Item, to: str = "all", topics: Iterable[str] = (), day: int = 0
+def add_knowledge(
+    owner: HomeOwner, item: Item, audience: str = "all", topics: Iterable[str] = (), day: int = 0
 ) -> None:
     """Let it know an item that was written to an address, or to all."""
-    with _home(whose).db.part():
-        _home(whose).knowledge.fold(item, to, topics, day)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).knowledge.add(item, audience, topics, day)
 
 
-def let_guide(whose: Whose, mentor: str, since_ms: int) -> None:
+def add_mentor(owner: HomeOwner, mentor: str, since_ms: int) -> None:
     """Let it have a mentor."""
-    with _home(whose).db.part():
-        _home(whose).mentoring.put(Tie(mentor, "mentor", "active", since_ms, None))
+    with _get_home(owner).db.atomic():
+        _get_home(owner).mentoring.put(Mentorship(mentor, "mentor", "active", since_ms, None))
 
 
-def beats(whose: Whose, at: int) -> dict[str, str]:
+def get_liveness_history(owner: HomeOwner, now_ms: int) -> dict[str, str]:
     """Name → a letter for each stretch of time up to then, for how that neighbour was."""
-    return _home(whose).neighbours.beats(at)
+    return _get_home(owner).neighbours.get_history(now_ms)
 
 
-def put_neighbours(whose: Whose, some: Sequence[Neighbour]) -> None:
+def put_neighbours(owner: HomeOwner, neighbours: Sequence[Neighbour]) -> None:
     """Let it know this of them."""
-    with _home(whose).db.part():
-        _home(whose).neighbours.put(some)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).neighbours.put(neighbours)
 
 
-def judge(whose: Whose, name: str, state: str) -> None:
+def set_neighbour_state(owner: HomeOwner, name: str, state: str) -> None:
     """Let it take a neighbour for alive, dead or the like."""
-    with _home(whose).db.part():
-        _home(whose).neighbours.judge([(state, name)])
+    with _get_home(owner).db.atomic():
+        _get_home(owner).neighbours.set_states([(state, name)])
 
 
-def believe(whose: Whose, document: StewardDocument, at: int) -> None:
+def save_document(owner: HomeOwner, document: StewardDocument, now_ms: int) -> None:
     """Let it remember a document, whoever signed it."""
-    with _home(whose).db.part():
-        _home(whose).documents.remember(document, at)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).documents.save(document, now_ms)
 
 
-def miss(whose: Whose, head: Head, data: bytes, at: int) -> None:
+def record_withheld(owner: HomeOwner, head: DocumentHead, data: bytes, now_ms: int) -> None:
     """Let it miss the document that a head names."""
-    with _home(whose).db.part():
-        _home(whose).documents.hide(head, data, at)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).documents.record_withheld(head, data, now_ms)
 
 
-def open_asks(whose: Whose) -> list[Approval]:
+def list_open_approvals(owner: HomeOwner) -> list[ApprovalRecord]:
     """What waits for a steward's yes, oldest first."""
-    return _home(whose).approvals.open()
+    return _get_home(owner).approvals.list_open()
 
 
-def known_of(whose: Whose, ids: Sequence[str]) -> dict[str, Node]:
+def get_nodes(owner: HomeOwner, ids: Sequence[str]) -> dict[str, KnowledgeNode]:
     """Those of these items that it knows."""
-    return _home(whose).knowledge.many(ids)
+    return _get_home(owner).knowledge.get_many(ids)
 
 
-def asked_of(whose: Whose, address: str, most: int) -> list[Node]:
+def list_questions_for(owner: HomeOwner, address: str, limit: int) -> list[KnowledgeNode]:
     """Questions of others for an address, the newest first."""
-    return _home(whose).knowledge.asked_of(address, most)
+    return _get_home(owner).knowledge.list_questions_for(address, limit)
 
 
-def opinions_by(whose: Whose, witness: str) -> list[Opined]:
+def list_opinions_by(owner: HomeOwner, witness: str) -> list[OpinionRecord]:
     """What somebody says of what others said, oldest first."""
-    return _home(whose).knowledge.opinions_by(witness)
+    return _get_home(owner).knowledge.list_opinions_by(witness)
 
 
-def links_of(whose: Whose, node: Node) -> list[tuple[str, str]]:
+def list_outgoing_links(owner: HomeOwner, node: KnowledgeNode) -> list[tuple[str, str]]:
     """(link, id) of what an item says of others."""
-    return _home(whose).knowledge.spoken_of(node.n)
+    return _get_home(owner).knowledge.get_outgoing_links(node.row_id)
 
 
-def carriers(whose: Whose, id_: str) -> list[str]:
+def list_bridges(owner: HomeOwner, item_id: str) -> list[str]:
     """Who brought an item from another cluster, the first one first."""
-    return _home(whose).knowledge.carriers([id_])[id_]
+    return _get_home(owner).knowledge.get_bridges([item_id])[item_id]
 
 
-def relays(whose: Whose, ids: Sequence[str], by: str) -> list[str]:
+def find_relays(owner: HomeOwner, ids: Sequence[str], bridge: str) -> list[str]:
     """The relays in which somebody brought these items."""
-    return _home(whose).relays.bringing(ids, by)
+    return _get_home(owner).relays.find_relays(ids, bridge)
 
 
-def crossings(whose: Whose, id_: str) -> list[tuple[str, Crossing]]:
+def list_pending_forwards(owner: HomeOwner, item_id: str) -> list[tuple[str, PendingForward]]:
     """(source, crossing) of an item that it is to carry."""
-    return _home(whose).relays.crossings(id_)
+    return _get_home(owner).relays.list_pending(item_id)
 
 
-def documents_of(whose: Whose, type_: str) -> list[Stored]:
+def list_documents(owner: HomeOwner, type_: str) -> list[StoredDocument]:
     """Those of one type."""
-    return _home(whose).documents.all(type_)
+    return _get_home(owner).documents.list_by_type(type_)

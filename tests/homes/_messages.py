@@ -5,13 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from peer.storage.messages import Message
+from peer.storage.messages import StoredMessage
 from protocol import canonical
 from protocol.messages import Item
-from tests.homes._base import Readable, Whose, _home, _read, _rows
+from tests.homes._base import ReadableHome
+from tests.homes._base import HomeOwner
+from tests.homes._base import _get_home
+from tests.homes._base import _read_rows
+from tests.homes._base import _read_records
 
 
-class Entry(NamedTuple):
+class ItemRow(NamedTuple):
     """An item as it stands in a home, in whatever state: also what was taken back or expired."""
 
     n: int
@@ -39,146 +43,148 @@ class Entry(NamedTuple):
         return not self.mine and self.state == "processed"
 
     @property
-    def waits(self) -> bool:
+    def is_waiting(self) -> bool:
         """Whether it is in no page yet."""
         return self.state == "waiting"
 
 
-def written(whose: Readable, *kinds: str) -> list[Entry]:
+def list_written(owner: ReadableHome, *kinds: str) -> list[ItemRow]:
     """What it wrote, of these kinds or of all, oldest first."""
-    entries = _rows(whose, Entry, "item", "WHERE mine = 1 ORDER BY n")
+    entries = _read_records(owner, ItemRow, "item", "WHERE mine = 1 ORDER BY n")
     return [entry for entry in entries if not kinds or entry.kind in kinds]
 
 
-def received(whose: Readable, *kinds: str) -> list[Entry]:
+def list_received(owner: ReadableHome, *kinds: str) -> list[ItemRow]:
     """What others wrote, of these kinds or of all, oldest first."""
-    entries = _rows(whose, Entry, "item", "WHERE mine = 0 ORDER BY n")
+    entries = _read_records(owner, ItemRow, "item", "WHERE mine = 0 ORDER BY n")
     return [entry for entry in entries if not kinds or entry.kind in kinds]
 
 
-def processed(whose: Readable) -> list[str]:
+def list_processed_texts(owner: ReadableHome) -> list[str]:
     """What others wrote and it processed, sorted, each "author: text".
 
     That a newcomer asks for a mentor by itself is nobody's message.
     """
     return sorted(
         f"{entry.author.partition('@')[0]}: {entry.body.get('text')}"
-        for entry in received(whose)
+        for entry in list_received(owner)
         if entry.processed and entry.kind != "mentoring"
     )
 
 
-def stored(whose: Whose, id_: str, *, cancelled: bool = False) -> Message:
+def get_message(owner: HomeOwner, item_id: str, *, cancelled: bool = False) -> StoredMessage:
     """A message as people see it; NotFoundError where there is none."""
-    return _home(whose).messages.get(id_, cancelled=cancelled)
+    return _get_home(owner).messages.get(item_id, cancelled=cancelled)
 
 
-def inbox(whose: Whose) -> list[Message]:
+def list_inbox(owner: HomeOwner) -> list[StoredMessage]:
     """What a person would see of what came, read or not."""
-    return _home(whose).messages.inbox(everything=True)
+    return _get_home(owner).messages.list_inbox(include_read=True)
 
 
-def unread(whose: Whose) -> int:
+def count_unread(owner: HomeOwner) -> int:
     """How much of that nobody has read."""
-    return _home(whose).messages.count()
+    return _get_home(owner).messages.count_inbox()
 
 
-def unacknowledged(whose: Whose) -> list[Message]:
+def list_unacknowledged(owner: HomeOwner) -> list[StoredMessage]:
     """What it wrote to somebody who has not said that it came."""
-    return _home(whose).messages.unacknowledged()
+    return _get_home(owner).messages.list_unacknowledged()
 
 
-def undelivered(whose: Whose) -> list[str]:
+def list_pending_audiences(owner: HomeOwner) -> list[str]:
     """The addresses for which it still has something."""
-    return _home(whose).sent.audiences()
+    return _get_home(owner).sent.list_pending_audiences()
 
 
-def automatic(whose: Whose, to: str) -> int:
+def count_automatic(owner: HomeOwner, audience: str) -> int:
     """How much it wrote to an address by itself."""
-    return _home(whose).sent.auto_count(to, 0)
+    return _get_home(owner).sent.count_automatic(audience, 0)
 
 
-def waiting(whose: Whose, to: str) -> int:
+def count_waiting(owner: HomeOwner, audience: str) -> int:
     """How much of what it wrote to an address is in no page yet."""
-    return len(_home(whose).sent.waiting(to, 10_000))
+    return len(_get_home(owner).sent.list_waiting(audience, 10_000))
 
 
-def files(whose: Readable) -> list[tuple[str, int]]:
+def list_received_files(owner: ReadableHome) -> list[tuple[str, int]]:
     """(hash, size) of the files of what it received."""
-    return _read(whose, "SELECT sha256, size FROM attachment WHERE mine = 0")
+    return _read_rows(owner, "SELECT sha256, size FROM attachment WHERE mine = 0")
 
 
-def queue(whose: Whose, items: Sequence[Item], to: str, at: int = 0) -> None:
+def queue_items(owner: HomeOwner, items: Sequence[Item], audience: str, now_ms: int = 0) -> None:
     """Let it send items that no program of ours would write."""
-    with _home(whose).db.part():
-        _home(whose).sent.add(items, to, at)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).sent.add(items, audience, now_ms)
 
 
-def store_received(whose: Whose, item: Item, audience: str) -> None:
+def store_received(owner: HomeOwner, item: Item, audience: str) -> None:
     """Store an item as a processed message, without delivering it or running its handler."""
-    with _home(whose).db.part():
-        _home(whose).received.add_answer(item, audience, 1)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).received.add_answer(item, audience, 1)
 
 
-def change(whose: Whose, id_: str, *, to_id: str | None = None, thread: str | None = None) -> None:
+def update_item(
+    owner: HomeOwner, item_id: str, *, new_id: str | None = None, thread: str | None = None
+) -> None:
     """Give an item another id, or put it into another thread."""
-    with _home(whose).db.part():
-        _home(whose).db.write(
+    with _get_home(owner).db.atomic():
+        _get_home(owner).db.write(
             "UPDATE item SET id = coalesce(?, id), thread = coalesce(?, thread) WHERE id = ?",
-            *(to_id, thread, id_),
+            *(new_id, thread, item_id),
         )
 
 
-def forget(whose: Whose, id_: str) -> None:
+def delete_item(owner: HomeOwner, item_id: str) -> None:
     """An item was never there."""
-    with _home(whose).db.part():
-        _home(whose).db.write("DELETE FROM item WHERE id = ?", id_)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).db.write("DELETE FROM item WHERE id = ?", item_id)
 
 
-def make_due(whose: Whose, id_: str) -> None:
+def make_overdue(owner: HomeOwner, item_id: str) -> None:
     """The term of an item is over, and that of its page."""
-    db = _home(whose).db
-    with db.part():
-        db.write("UPDATE item SET due_ms = 1 WHERE id = ?", id_)
+    db = _get_home(owner).db
+    with db.atomic():
+        db.write("UPDATE item SET due_ms = 1 WHERE id = ?", item_id)
         db.write(
             "UPDATE own_page SET due_ms = 1 WHERE (epoch, audience, seq)"
             " = (SELECT epoch, audience, seq FROM item WHERE id = ?)",
-            id_,
+            item_id,
         )
 
 
-def outbox(whose: Whose, most: int) -> list[Message]:
+def list_sent(owner: HomeOwner, limit: int) -> list[StoredMessage]:
     """What a person wrote there, the newest first."""
-    return _home(whose).messages.sent(most)
+    return _get_home(owner).messages.list_sent(limit)
 
 
-def conversation(whose: Whose, thread: str) -> list[Message]:
+def list_thread(owner: HomeOwner, thread: str) -> list[StoredMessage]:
     """Everything in a thread, oldest first."""
-    return _home(whose).messages.thread(thread)
+    return _get_home(owner).messages.list_thread(thread)
 
 
-def files_of(whose: Whose, id_: str) -> set[str]:
+def get_item_files(owner: HomeOwner, item_id: str) -> set[str]:
     """The hashes of the files that an item names."""
-    return _home(whose).attachments.of(id_)
+    return _get_home(owner).attachments.list_for_item(item_id)
 
 
-def hash_of(whose: Whose, id_: str) -> str | None:
+def get_item_hash(owner: HomeOwner, item_id: str) -> str | None:
     """The hash of an item that it holds whole; None: its content is gone."""
-    return _home(whose).erasures.hash_of(id_)
+    return _get_home(owner).erasures.get_item_hash(item_id)
 
 
-def taken_back(whose: Whose, author: str) -> frozenset[str]:
+def get_erased_hashes(owner: HomeOwner, author: str) -> frozenset[str]:
     """The hashes of what an author took back."""
-    return _home(whose).erasures.known(author)
+    return _get_home(owner).erasures.get_erased_hashes(author)
 
 
-def mark_read(whose: Whose, numbers: list[int], at: int) -> None:
+def mark_read(owner: HomeOwner, row_ids: list[int], now_ms: int) -> None:
     """A person has read these messages."""
-    with _home(whose).db.part():
-        _home(whose).messages.mark_read(numbers, at)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).messages.mark_read(row_ids, now_ms)
 
 
-def process_again(whose: Whose, id_: str) -> bool:
+def requeue_quarantined(owner: HomeOwner, item_id: str) -> bool:
     """Let it try an item again that it set aside; False: there is none such."""
-    with _home(whose).db.part():
-        return _home(whose).received.retry(id_)
+    with _get_home(owner).db.atomic():
+        return _get_home(owner).received.requeue_quarantined(item_id)

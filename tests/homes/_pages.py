@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from tests.homes._base import Readable, Whose, _home, _read, _rows
+from tests.homes._base import ReadableHome
+from tests.homes._base import HomeOwner
+from tests.homes._base import _get_home
+from tests.homes._base import _read_rows
+from tests.homes._base import _read_records
 
 
-class Page(NamedTuple):
+class SentPageRow(NamedTuple):
     """A page that a home formed."""
 
     n: int
@@ -26,7 +30,7 @@ class Page(NamedTuple):
         return self.covered_at is None and self.audience != "all"
 
 
-class Stream(NamedTuple):
+class StreamRow(NamedTuple):
     """What a home knows of a stream of somebody else."""
 
     n: int
@@ -38,7 +42,7 @@ class Stream(NamedTuple):
     announced_hash: str | None
 
 
-class ReceivedPage(NamedTuple):
+class ReceivedPageRow(NamedTuple):
     """A page of somebody else that a home took in; `stream` is the number of its `Stream`."""
 
     stream: int
@@ -47,7 +51,7 @@ class ReceivedPage(NamedTuple):
     refused: str | None
 
 
-class Receipt(NamedTuple):
+class ReceiptRow(NamedTuple):
     """The newest receipt of an epoch of a reader; `over`: it counts no more."""
 
     reader: str
@@ -56,104 +60,106 @@ class Receipt(NamedTuple):
     over: int
 
 
-def pages(whose: Readable, to: str | None = None) -> list[Page]:
+def list_pages(owner: ReadableHome, audience: str | None = None) -> list[SentPageRow]:
     """The pages that it formed, for an address or for all, oldest first."""
-    found = _rows(whose, Page, "own_page", "JOIN own_page_data USING (n) ORDER BY n")
-    return [page for page in found if to in (None, page.audience)]
+    found = _read_records(owner, SentPageRow, "own_page", "JOIN own_page_data USING (n) ORDER BY n")
+    return [page for page in found if audience in (None, page.audience)]
 
 
-def open_pages(whose: Whose, to: str) -> int:
+def count_open_pages(owner: HomeOwner, audience: str) -> int:
     """How many pages for an address no receipt covers."""
-    return len(_home(whose).sent.open_pages(to))
+    return len(_get_home(owner).sent.list_open_pages(audience))
 
 
-def stream_seqs(whose: Readable) -> list[list[int]]:
+def list_stream_seqs(owner: ReadableHome) -> list[list[int]]:
     """The numbers that it gave to its pages, ascending, for each of its streams."""
     streams: dict[tuple[str, str], list[int]] = {}
-    for page in sorted(pages(whose), key=lambda page: (page.epoch, page.audience, page.seq)):
+    for page in sorted(list_pages(owner), key=lambda page: (page.epoch, page.audience, page.seq)):
         streams.setdefault((page.epoch, page.audience), []).append(page.seq)
     return list(streams.values())
 
 
-def streams(whose: Readable) -> list[Stream]:
+def list_streams(owner: ReadableHome) -> list[StreamRow]:
     """The streams of others that it knows of."""
-    return _rows(whose, Stream, "stream", "ORDER BY n")
+    return _read_records(owner, StreamRow, "stream", "ORDER BY n")
 
 
-def received_pages(whose: Readable) -> list[ReceivedPage]:
+def list_received_pages(owner: ReadableHome) -> list[ReceivedPageRow]:
     """The pages of others that it took in."""
-    return _rows(whose, ReceivedPage, "page", "ORDER BY stream, seq")
+    return _read_records(owner, ReceivedPageRow, "page", "ORDER BY stream, seq")
 
 
-def receipts(whose: Readable) -> list[Receipt]:
+def list_receipts(owner: ReadableHome) -> list[ReceiptRow]:
     """What readers say to have, as it believes."""
-    return _rows(whose, Receipt, "receipt", "ORDER BY reader, epoch")
+    return _read_records(owner, ReceiptRow, "receipt", "ORDER BY reader, epoch")
 
 
-def stopped(whose: Readable) -> list[str]:
+def list_stopped_streams(owner: ReadableHome) -> list[str]:
     """The addresses to which it sends nothing any more, as their receipts make no sense."""
-    return [to for (to,) in _read(whose, "SELECT audience FROM own_stream WHERE stopped NOT NULL")]
+    return [
+        to for (to,) in _read_rows(owner, "SELECT audience FROM own_stream WHERE stopped NOT NULL")
+    ]
 
 
-def forget_received_pages(whose: Whose) -> None:
+def delete_received_pages(owner: HomeOwner) -> None:
     """It holds no page of others any more, and says so."""
-    db = _home(whose).db
-    with db.part():
+    db = _get_home(owner).db
+    with db.atomic():
         db.write("UPDATE stream SET received = 0, kept = 1, head = NULL")
         db.write("DELETE FROM page")
 
 
-def let_refuse(whose: Whose, rule: str) -> None:
+def mark_pages_refused(owner: HomeOwner, rule: str) -> None:
     """Whoever got its pages has refused them by a rule, a second after they were formed."""
-    db = _home(whose).db
-    with db.part():
+    db = _get_home(owner).db
+    with db.atomic():
         db.write("UPDATE own_page SET covered_at = formed_at + 1000, refused = ?", rule)
 
 
-def damaged(whose: Readable) -> list[tuple[str, str, str, int]]:
+def list_damaged(owner: ReadableHome) -> list[tuple[str, str, str, int]]:
     """(author, epoch, reader, number) of pages that it found unreadable where they belong."""
-    return _read(whose, "SELECT author, epoch8, audience, seq FROM damage ORDER BY 1, 2, 3, 4")
+    return _read_rows(owner, "SELECT author, epoch8, audience, seq FROM damage ORDER BY 1, 2, 3, 4")
 
 
-def has_published(whose: Whose) -> bool:
+def has_published(owner: HomeOwner) -> bool:
     """Whether it ever formed a page for all."""
-    return _home(whose).sent.feed_head() is not None
+    return _get_home(owner).sent.get_feed_head() is not None
 
 
-def held_pages(
-    whose: Whose, author: str, to: str, names: Sequence[tuple[str, int]]
+def filter_received_pages(
+    owner: HomeOwner, author: str, audience: str, names: Sequence[tuple[str, int]]
 ) -> set[tuple[str, int]]:
     """Those of these pages, each (epoch, number) as in a file's name, that it ever took in."""
-    return _home(whose).received.holds(author, to, names)
+    return _get_home(owner).received.filter_received(author, audience, names)
 
 
-def feeds_ahead(whose: Whose) -> list[str]:
+def list_feeds_ahead(owner: HomeOwner) -> list[str]:
     """Who has announced pages for all that it does not hold."""
-    return _home(whose).received.feeds_ahead()
+    return _get_home(owner).received.list_feeds_ahead()
 
 
-def witnessed(whose: Whose, bytes_max: int) -> bytes | None:
+def get_witnessed_header(owner: HomeOwner, max_bytes: int) -> bytes | None:
     """The newest page of the first feed that it reads, as its heartbeat would show it."""
-    return _home(whose).received.seen(0, bytes_max)
+    return _get_home(owner).received.sample_feed_header(0, max_bytes)
 
 
-def receipt_number(whose: Whose, author: str) -> int:
+def get_receipt_number(owner: HomeOwner, author: str) -> int:
     """The number of its newest receipt for an author."""
-    return _home(whose).received.receipt_number(author)
+    return _get_home(owner).received.get_receipt_number(author)
 
 
-def damaged_of(whose: Whose, author: str) -> list[tuple[str, str, int]]:
+def list_damaged_by(owner: HomeOwner, author: str) -> list[tuple[str, str, int]]:
     """(epoch, reader, number) of those of one author."""
-    return _home(whose).received.damaged(author)
+    return _get_home(owner).received.list_damaged(author)
 
 
-def stop_stream(whose: Whose, to: str, why: str) -> None:
+def stop_stream(owner: HomeOwner, audience: str, reason: str) -> None:
     """Let it form no more pages for an address."""
-    with _home(whose).db.part():
-        _home(whose).sent.stop(_home(whose).state.epoch, to, why)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).sent.stop_stream(_get_home(owner).state.epoch, audience, reason)
 
 
-def unplace(whose: Whose, page: Page) -> None:
+def mark_unwritten(owner: HomeOwner, page: SentPageRow) -> None:
     """Let it think that a page of its own is not on the share yet."""
-    with _home(whose).db.part():
-        _home(whose).sent.mark_unplaced([page.n])
+    with _get_home(owner).db.atomic():
+        _get_home(owner).sent.mark_unwritten([page.n])

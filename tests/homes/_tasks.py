@@ -5,131 +5,148 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from peer.storage import statistics
-from peer.storage.task_options import USUAL, Options
-from peer.storage.tasks import Note, Task
+from peer.storage.task_options import DEFAULT_TASK_OPTIONS
+from peer.storage.task_options import TaskOptions
+from peer.storage.tasks import TaskNote
+from peer.storage.tasks import Task
 from protocol.tasks import Event, State
-from tests.homes._base import Readable, Whose, _home, _read
+from tests.homes._base import ReadableHome
+from tests.homes._base import HomeOwner
+from tests.homes._base import _get_home
+from tests.homes._base import _read_rows
 
 
-def task(whose: Whose, id_: str) -> Task:
+def get_task(owner: HomeOwner, task_id: str) -> Task:
     """A task as it is now; NotFoundError where there is none."""
-    return _home(whose).tasks.get(id_)
+    return _get_home(owner).tasks.get(task_id)
 
 
-def tasks(whose: Whose, *states: State) -> list[Task]:
+def list_tasks(owner: HomeOwner, *states: State) -> list[Task]:
     """Its tasks in these states, the newest first."""
-    return _home(whose).tasks.some(states)
+    return _get_home(owner).tasks.list_by_state(states)
 
 
-def task_counts(whose: Whose) -> dict[str, int]:
+def count_tasks(owner: HomeOwner) -> dict[str, int]:
     """State → how many tasks are in it."""
-    return _home(whose).tasks.counts()
+    return _get_home(owner).tasks.count_by_state()
 
 
-def running(whose: Whose) -> list[Task]:
+def list_running_tasks(owner: HomeOwner) -> list[Task]:
     """What its own workers are at."""
-    return _home(whose).tasks.running()
+    return _get_home(owner).tasks.list_running()
 
 
-def tasks_of_others(whose: Whose) -> list[Task]:
+def list_received_tasks(owner: HomeOwner) -> list[Task]:
     """What it was given and has not ended."""
-    return _home(whose).tasks.of_others()
+    return _get_home(owner).tasks.list_received()
 
 
-def tasks_with_others(whose: Whose) -> list[Task]:
+def list_dispatched_tasks(owner: HomeOwner) -> list[Task]:
     """What it gave away and others are at."""
-    return _home(whose).tasks.with_others()
+    return _get_home(owner).tasks.list_dispatched()
 
 
-def is_task_open(whose: Whose) -> bool:
+def has_open_task(owner: HomeOwner) -> bool:
     """Whether a task waits for one of its workers."""
-    return _home(whose).tasks.is_one_open()
+    return _get_home(owner).tasks.has_open_task()
 
 
-def is_work_left(whose: Whose) -> bool:
+def has_unfinished_tasks(owner: HomeOwner) -> bool:
     """Whether a worker has something to stay for."""
-    return statistics.is_work_left(_home(whose).db)
+    return statistics.has_unfinished_tasks(_get_home(owner).db)
 
 
-def has_scheduled(whose: Readable) -> bool:
+def has_recurring_task(owner: ReadableHome) -> bool:
     """Whether a task comes again and again."""
-    return bool(_read(whose, "SELECT 1 FROM task WHERE state = 'scheduled'"))
+    return bool(_read_rows(owner, "SELECT 1 FROM task WHERE state = 'scheduled'"))
 
 
-def added_by(whose: Whose, task: Task) -> list[Task]:
+def list_subtasks(owner: HomeOwner, task: Task) -> list[Task]:
     """The tasks that a task added, oldest first."""
-    return _home(whose).tasks.added_by(task)
+    return _get_home(owner).tasks.list_subtasks(task)
 
 
-def causes(whose: Whose, task: Task) -> list[Task]:
+def list_task_ancestry(owner: HomeOwner, task: Task) -> list[Task]:
     """A task, the one that added it, and so on."""
-    return _home(whose).tasks.causes(task)
+    return _get_home(owner).tasks.list_ancestry(task)
 
 
-def task_notes(whose: Whose, task: Task, *, untold: bool = False) -> list[Note]:
+def list_task_notes(owner: HomeOwner, task: Task, *, undelivered: bool = False) -> list[TaskNote]:
     """What was said to a task, oldest first; `untold`: what its agent does not have yet."""
-    return _home(whose).tasks.notes(task, untold=untold)
+    return _get_home(owner).tasks.list_notes(task, undelivered=undelivered)
 
 
-def spent(whose: Whose, on: Task | None = None) -> tuple[int, int]:
+def sum_usage(owner: HomeOwner, task: Task | None = None) -> tuple[int, int]:
     """(tokens, millionths of a dollar) that all agents used up, or those of a task and its own."""
-    return _home(whose).tasks.spent(0) if on is None else _home(whose).tasks.spent_on(on)
+    return (
+        _get_home(owner).tasks.sum_usage(0)
+        if task is None
+        else _get_home(owner).tasks.sum_task_usage(task)
+    )
 
 
-def add_task(whose: Whose, id_: str, text: str, at: int, options: Options = USUAL) -> Task:
+def add_task(
+    owner: HomeOwner,
+    task_id: str,
+    text: str,
+    now_ms: int,
+    options: TaskOptions = DEFAULT_TASK_OPTIONS,
+) -> Task:
     """Let it have a task for an agent, whatever its charter says."""
-    with _home(whose).db.part():
-        return _home(whose).tasks.add(id_, text, "agent", options, at)
+    with _get_home(owner).db.atomic():
+        return _get_home(owner).tasks.add(task_id, text, "agent", options, now_ms)
 
 
-def claim(whose: Whose, slot: int, at: int) -> Task | None:
+def claim_task(owner: HomeOwner, slot: int, now_ms: int) -> Task | None:
     """The worker of a slot takes the next task; None: there is none."""
-    with _home(whose).db.part():
-        return _home(whose).tasks.claim(slot, at)
+    with _get_home(owner).db.atomic():
+        return _get_home(owner).tasks.claim(slot, now_ms)
 
 
-def move_task(whose: Whose, task: Task, event: Event, at: int, **more: object) -> None:
+def apply_task_event(
+    owner: HomeOwner, task: Task, event: Event, now_ms: int, **columns: object
+) -> None:
     """Something happens to a task; `more`: what else of it is different then."""
-    with _home(whose).db.part():
-        _home(whose).tasks.move(task, event, at, **more)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).tasks.apply_event(task, event, now_ms, **columns)
 
 
-def tell_task(whose: Whose, task: Task, sender: str, text: str, at: int) -> None:
+def add_task_note(owner: HomeOwner, task: Task, sender: str, text: str, now_ms: int) -> None:
     """Say something to whoever does a task."""
-    with _home(whose).db.part():
-        _home(whose).tasks.tell(task, sender, text, at)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).tasks.add_note(task, sender, text, now_ms)
 
 
-def hear_notes(whose: Whose, notes: Iterable[Note]) -> None:
+def mark_notes_delivered(owner: HomeOwner, notes: Iterable[TaskNote]) -> None:
     """The agent of their task has these."""
-    with _home(whose).db.part():
-        _home(whose).tasks.told(notes)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).tasks.mark_notes_delivered(notes)
 
 
-def begin_session(whose: Whose, task: Task, engine: str, at: int) -> int:
+def start_session(owner: HomeOwner, task: Task, engine: str, now_ms: int) -> int:
     """An agent begins with a task; returns the number of its session."""
-    with _home(whose).db.part():
-        return _home(whose).tasks.begin(task, engine, "", None, at)
+    with _get_home(owner).db.atomic():
+        return _get_home(owner).tasks.start_session(task, engine, "", None, now_ms)
 
 
-def use_up(whose: Whose, session: int, tokens: int, micros: int) -> None:
+def set_session_usage(owner: HomeOwner, session_id: int, tokens: int, micro_usd: int) -> None:
     """A session has used up so much in all."""
-    with _home(whose).db.part():
-        _home(whose).tasks.heard(session, None, tokens, micros)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).tasks.update_session(session_id, None, tokens, micro_usd)
 
 
-def hand_in(whose: Whose, task: Task, result: str, made: str) -> None:
+def submit_result(owner: HomeOwner, task: Task, result: str, metadata_json: str) -> None:
     """The agent of this attempt says what came of it."""
-    with _home(whose).db.part():
-        _home(whose).tasks.hand_in(task.id, task.attempt, result, made)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).tasks.submit_result(task.id, task.attempt, result, metadata_json)
 
 
-def let_have_made(whose: Whose, made: str) -> None:
+def set_result_metadata(owner: HomeOwner, metadata_json: str) -> None:
     """Every task has made this, in whatever state it is."""
-    with _home(whose).db.part():
-        _home(whose).db.write("UPDATE task SET made = ?", made)
+    with _get_home(owner).db.atomic():
+        _get_home(owner).db.write("UPDATE task SET made = ?", metadata_json)
 
 
-def awaited_by(whose: Whose, task: Task) -> list[Task]:
+def list_dependencies(owner: HomeOwner, task: Task) -> list[Task]:
     """What a task waits for, or waited for, oldest first."""
-    return _home(whose).tasks.before(task)
+    return _get_home(owner).tasks.list_dependencies(task)

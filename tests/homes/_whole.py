@@ -10,17 +10,20 @@ from peer.storage import Home, create_home
 from peer.storage.database import Database
 from protocol.governance.authority import StewardDocument
 from registry.faulty import Killed
-from tests.homes._base import Readable, Whose, _home, _read
+from tests.homes._base import ReadableHome
+from tests.homes._base import HomeOwner
+from tests.homes._base import _get_home
+from tests.homes._base import _read_rows
 
 
-class DyingDatabase(Database):
+class CrashingDatabase(Database):
     """A database in which the process dies at the n-th of its steps: before and after a COMMIT.
 
     `steps` counts them; `die_at` 0 is never.
     """
 
     steps = 0
-    die_at = 0
+    crash_at = 0
 
     def kill(self) -> None:
         """Must not return; SQLite rolls back what was under way, as after a crash."""
@@ -35,23 +38,25 @@ class DyingDatabase(Database):
 
     def _step(self) -> None:
         self.steps += 1
-        if self.steps == self.die_at:
+        if self.steps == self.crash_at:
             self.kill()
 
 
-def dying(whose: Whose, die_at: int = 0) -> DyingDatabase:
+def schedule_crash(owner: HomeOwner, crash_at: int = 0) -> CrashingDatabase:
     """The database of a home that was copied to die at a step, counted from now on; 0: at none."""
-    database = _home(whose).db
-    assert isinstance(database, DyingDatabase), "copy the network with `DyingDatabase`"
-    database.steps, database.die_at = 0, die_at
+    database = _get_home(owner).db
+    assert isinstance(database, CrashingDatabase), "copy the network with `DyingDatabase`"
+    database.steps, database.crash_at = 0, crash_at
     return database
 
 
-def new_home(draw: Callable[[int], bytes], root: StewardDocument, marker: bytes, at: int) -> Home:
+def make_home(
+    random_bytes: Callable[[int], bytes], root: StewardDocument, marker: bytes, now_ms: int
+) -> Home:
     """The home in memory of somebody who has just joined."""
-    home = create_home(":memory:", draw)
+    home = create_home(":memory:", random_bytes)
     with home.transaction():
-        home.documents.remember(root, at)
+        home.documents.save(root, now_ms)
         home.state.put("marker", marker)
     return home
 
@@ -59,72 +64,74 @@ def new_home(draw: Callable[[int], bytes], root: StewardDocument, marker: bytes,
 def copy_home(home: Home, database: type[Database] = Database) -> Home:
     """A copy of a home in memory, as a backup or a twin has it."""
     copied = database(":memory:")
-    copied._connection.deserialize(image(home))
+    copied._connection.deserialize(serialize_database(home))
     return Home(copied)
 
 
-def image(whose: Whose) -> bytes:
+def serialize_database(owner: HomeOwner) -> bytes:
     """All bytes of its database."""
-    return _home(whose).db._connection.serialize()
+    return _get_home(owner).db._connection.serialize()
 
 
-def tables(whose: Readable) -> dict[str, list[tuple[Any, ...]]]:
+def dump_tables(owner: ReadableHome) -> dict[str, list[tuple[Any, ...]]]:
     """Every row of every table."""
-    names = _read(whose, "SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY name")
-    return {name: _read(whose, f"SELECT * FROM {name}") for (name,) in names}
+    names = _read_rows(owner, "SELECT name FROM sqlite_master WHERE type = 'table' ORDER BY name")
+    return {name: _read_rows(owner, f"SELECT * FROM {name}") for (name,) in names}
 
 
-def database_of(whose: Whose) -> Database:
+def get_database(owner: HomeOwner) -> Database:
     """Its database, to hand to code that takes one; not to ask it for rows."""
-    return _home(whose).db
+    return _get_home(owner).db
 
 
-def stamp(whose: Whose, *of: str) -> object:
+def get_change_stamp(owner: HomeOwner, *tables: str) -> object:
     """Something that changes whenever these tables may have."""
-    return _home(whose).db.stamp(*of)
+    return _get_home(owner).db.get_change_stamp(*tables)
 
 
-def changes(whose: Whose) -> int:
+def count_changes(owner: HomeOwner) -> int:
     """How many rows it has written since it was opened."""
-    return _home(whose).db._connection.total_changes
+    return _get_home(owner).db._connection.total_changes
 
 
-def changes_by_others(whose: Whose) -> int:
+def get_data_version(owner: HomeOwner) -> int:
     """Another number whenever another process has written."""
-    return _home(whose).db.version()
+    return _get_home(owner).db.get_data_version()
 
 
-def in_transaction(whose: Whose) -> bool:
+def in_transaction(owner: HomeOwner) -> bool:
     """Whether something is begun and not committed."""
-    return _home(whose).db._connection.in_transaction
+    return _get_home(owner).db._connection.in_transaction
 
 
-def statements(whose: Whose, work: Callable[[], object]) -> list[str]:
+def trace_statements(owner: HomeOwner, action: Callable[[], object]) -> list[str]:
     """What `work` asks of its database."""
     said: list[str] = []
-    connection = _home(whose).db._connection
+    connection = _get_home(owner).db._connection
     connection.set_trace_callback(said.append)
-    work()
+    action()
     connection.set_trace_callback(None)
     return said
 
 
-def back_up(whose: Whose, path: str) -> None:
+def back_up(owner: HomeOwner, path: str) -> None:
     """All that is committed, into a new file."""
-    _home(whose).db.copy_to(path)
+    _get_home(owner).db.copy_to(path)
 
 
-def checkpoint(whose: Whose) -> None:
+def checkpoint(owner: HomeOwner) -> None:
     """All that is committed stands in the database's file itself."""
-    _home(whose).db.one("PRAGMA wal_checkpoint(TRUNCATE)")
+    _get_home(owner).db.read_one("PRAGMA wal_checkpoint(TRUNCATE)")
 
 
-def forbid_writing(whose: Whose) -> None:
+def forbid_writing(owner: HomeOwner) -> None:
     """Whatever it writes from now on fails."""
-    _home(whose).db._connection.execute("PRAGMA query_only = 1")
+    _get_home(owner).db._connection.execute("PRAGMA query_only = 1")
 
 
-def leave_room(whose: Whose, pages: int | None) -> None:
+def limit_growth(owner: HomeOwner, pages: int | None) -> None:
     """Let it grow by so many pages of 4 KiB and no more; None: as it likes."""
-    [[has]] = _read(whose, "PRAGMA page_count")
-    _home(whose).db.one(f"PRAGMA max_page_count = {2**30 if pages is None else has + pages}")
+    [[has]] = _read_rows(owner, "PRAGMA page_count")
+    _get_home(owner).db.read_one(
+        f"PRAGMA max_page_count = {2**30 if pages is None else has + pages}"
+    )

@@ -10,11 +10,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from protocol.cache import remembering
+from protocol.cache import enable_cache
 
 
 @pytest.fixture(autouse=True)
 def verified_once() -> Iterator[None]:
     """Remember what verified, for one test: another one may change limits."""
-    with remembering(4_000):
+    with enable_cache(4_000):
         yield

@@ -27,81 +27,81 @@ from peer.storage import Home
 from protocol.messages import Note, Question
 from registry.faulty import Fault, FaultyShare
 from tests import homes
-from tests.network import (
-    FolderNetwork,
-    insight,
-    open_folder_peer,
-    send,
-    tick,
-)
+from tests.network import FolderNetwork
+from tests.network import make_insight
+from tests.network import open_folder_peer
+from tests.network import send_items
+from tests.network import run_tick
 
-KINDS = ("kill_before", "kill_after", "kill_torn")
+KILL_FAULTS = ("kill_before", "kill_after", "kill_torn")
 
 
-def _die() -> None:
+def _kill_self() -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-class _KilledDatabase(homes.DyingDatabase):
+class _KilledDatabase(homes.CrashingDatabase):
     def kill(self) -> None:
-        _die()
+        _kill_self()
 
 
-def _act(base: Path, action: str, *, fault: Fault | None = None, step: int = 0) -> Context:
+def _run_action(base: Path, action: str, *, fault: Fault | None = None, step: int = 0) -> Context:
     """One process's work; `fault` or `step` say where it dies."""
     peer = open_folder_peer(base, "core")
     if step or fault is None:
         peer.home.close()
         database = _KilledDatabase(os.path.join(peer.folder or "", "home.db"))
-        database.die_at = step
+        database.crash_at = step
         peer.home = Home(database)
-    peer.share = FaultyShare(peer.share, [fault] if fault else [], kill=_die)
+    peer.share = FaultyShare(peer.share, [fault] if fault else [], kill=_kill_self)
     if action == "tick":
-        tick(peer)
+        run_tick(peer)
     else:
-        send(peer, ["scout", "smith"], [Note(text="sent")])
+        send_items(peer, ["scout", "smith"], [Note(text="sent")])
     return peer
 
 
-def _stage(base: Path) -> None:
+def _prepare_network(base: Path) -> None:
     """Everything is under way: messages, knowledge, a question, receipts."""
     base.mkdir()
     network = FolderNetwork(base, ("core", "scout", "smith"))
-    network.round()
+    network.run_rounds()
     core, scout, smith = (network.peers[name] for name in network.names)
-    send(core, ["all"], [insight("copper conducts")])
-    send(core, ["scout"], [Note(text="pushed")])
-    send(smith, ["core"], [Question(text="what conducts?", topics=("metal",))])
-    send(scout, ["core", "smith"], [Note(text="to both")])
+    send_items(core, ["all"], [make_insight("copper conducts")])
+    send_items(core, ["scout"], [Note(text="pushed")])
+    send_items(smith, ["core"], [Question(text="what conducts?", topics=("metal",))])
+    send_items(scout, ["core", "smith"], [Note(text="to both")])
     network.tick("scout")
-    send(scout, ["all"], [insight("tin melts", "tin")])
+    send_items(scout, ["all"], [make_insight("tin melts", "tin")])
     network.close()
 
 
-def _heal(base: Path) -> dict[str, Any]:
+def _run_recovery(base: Path) -> dict[str, Any]:
     """Some rounds of everybody in new processes, and what they have then."""
     names = ("core", "scout", "smith")
     peers = [open_folder_peer(base, name) for name in names]
     for _ in range(4):
         for peer in peers:
-            tick(peer)
+            run_tick(peer)
     try:
         return {
-            "processed": {peer.name: homes.processed(peer) for peer in peers},
-            "open": sum(homes.open_pages(peer, other.address) for peer in peers for other in peers),
-            "concerns": [c.key for peer in peers for c in homes.concerns(peer)],
+            "processed": {peer.name: homes.list_processed_texts(peer) for peer in peers},
+            "open": sum(
+                homes.count_open_pages(peer, other.address) for peer in peers for other in peers
+            ),
+            "concerns": [c.key for peer in peers for c in homes.list_notices(peer)],
         }
     finally:
         for peer in peers:
             peer.home.close()
 
 
-def _fork(work: Callable[[], object]) -> int:
+def _run_forked(action: Callable[[], object]) -> int:
     """Do work in a process of its own; its wait status."""
     child = os.fork()
     if child == 0:
         try:
-            work()
+            action()
         except BaseException:  # noqa: BLE001 - a forked child must end here, whatever happened
             import traceback
 
@@ -111,68 +111,68 @@ def _fork(work: Callable[[], object]) -> int:
     return os.waitpid(child, 0)[1]
 
 
-def kill(base: Path, action: str, where: str) -> None:
+def run_kill_trials(base: Path, action: str, target: str) -> None:
     """The trials of `test_real_processes_with_real_kills`."""
-    _stage(base / "now")
+    _prepare_network(base / "now")
     shutil.copytree(base / "now", base / "then", symlinks=True)
 
     def reset() -> None:
         shutil.rmtree(base / "now")
         shutil.copytree(base / "then", base / "now", symlinks=True)
 
-    peer = _act(base / "now", action)
+    peer = _run_action(base / "now", action)
     assert isinstance(peer.share, FaultyShare)
-    database = homes.database_of(peer)
-    assert isinstance(database, homes.DyingDatabase)
+    database = homes.get_database(peer)
+    assert isinstance(database, homes.CrashingDatabase)
     calls, steps = len(peer.share.calls), database.steps
     writes = sum(call.op == "place" for call in peer.share.calls)
     peer.home.close()
-    print(json.dumps(_heal(base / "now")))
+    print(json.dumps(_run_recovery(base / "now")))
     trials: list[tuple[str, int]] = []
-    if where == "home":
+    if target == "home":
         trials = [("step", at) for at in range(1, steps + 1)]
     else:
-        trials += [(kind, at) for kind in KINDS[:2] for at in range(1, calls + 1)]
+        trials += [(kind, at) for kind in KILL_FAULTS[:2] for at in range(1, calls + 1)]
         trials += [("kill_torn", at) for at in range(1, writes + 1)]
     for how, at in trials:
         reset()
         if how == "step":
-            status = _fork(partial(_act, base / "now", action, step=at))
+            status = _run_forked(partial(_run_action, base / "now", action, step=at))
         else:
             fault = Fault(name=how, at=at, op="place" if how == "kill_torn" else None)
-            status = _fork(partial(_act, base / "now", action, fault=fault))
+            status = _run_forked(partial(_run_action, base / "now", action, fault=fault))
         died = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
-        print(json.dumps({"at": [how, at], "signal": died, **_heal(base / "now")}))
+        print(json.dumps({"at": [how, at], "signal": died, **_run_recovery(base / "now")}))
 
 
-def many(base: Path, name: str, to: str, first: int, count: int) -> None:
+def send_messages(base: Path, name: str, recipients: str, first: int, count: int) -> None:
     """Send messages one by one, as a shell loop would."""
     for number in range(first, first + count):
         peer = open_folder_peer(base, name)
-        done = send(peer, to.split(","), [Note(text=f"{number}")])
+        done = send_items(peer, recipients.split(","), [Note(text=f"{number}")])
         peer.home.close()
         print(json.dumps({"ids": done.ids}))
 
 
-def ticks(base: Path, name: str, count: int) -> None:
+def run_ticks(base: Path, name: str, count: int) -> None:
     """Tick over and over."""
     peer = open_folder_peer(base, name)
     for _ in range(count):
-        report = tick(peer)
+        report = run_tick(peer)
         print(json.dumps({"state": report.state, "problems": report.problems}))
         time.sleep(0.005)
     peer.home.close()
 
 
-def stall(base: Path) -> None:
+def run_stalled_tick(base: Path) -> None:
     """A tick whose third call of the share never returns."""
-    share.stalled_ms_max = 300
+    share.MAX_STALL_MS = 300
     mine = open_folder_peer(base, "core")
     frozen = FaultyShare(
         mine.share, [Fault(name="slow", at=3, seconds=60)], sleep=lambda seconds: time.sleep(50)
     )
-    mine.share = share.watch(frozen, mine.clock)
-    tick(mine)
+    mine.share = share.start_watchdog(frozen, mine.clock)
+    run_tick(mine)
     print(json.dumps({"survived": True}))
 
 
@@ -180,13 +180,13 @@ def main() -> None:
     base, what, *more = sys.argv[1:]
     match what:
         case "kill":
-            kill(Path(base), *more)
+            run_kill_trials(Path(base), *more)
         case "send":
-            many(Path(base), more[0], more[1], int(more[2]), int(more[3]))
+            send_messages(Path(base), more[0], more[1], int(more[2]), int(more[3]))
         case "ticks":
-            ticks(Path(base), more[0], int(more[1]))
+            run_ticks(Path(base), more[0], int(more[1]))
         case "stall":
-            stall(Path(base))
+            run_stalled_tick(Path(base))
 
 
 if __name__ == "__main__":

@@ -102,7 +102,7 @@ SCRIPTS = {
 }
 
 
-class Tools:
+class FakeSchedulerTools:
     """The scripts, below a folder."""
 
     def __init__(self, base: Path) -> None:
@@ -124,26 +124,26 @@ class Tools:
             "XDG_CONFIG_HOME": str(home / "config"),
         }
 
-    def refuse(self, tool: str, words: str) -> None:
+    def set_error(self, tool: str, message: str) -> None:
         """From now on a tool only complains; with no words, it works again."""
         file = self.base / "refuse" / tool
-        if words:
-            file.write_text(words)
+        if message:
+            file.write_text(message)
         else:
             file.unlink()
 
-    def without(self, tool: str) -> None:
+    def uninstall(self, tool: str) -> None:
         """A machine that does not have a tool."""
         (self.base / "bin" / tool).unlink()
 
     @property
-    def changes(self) -> list[str]:
+    def modifying_calls(self) -> list[str]:
         """The calls so far that change something."""
         asking = ("is-", "show", "-l", "print", "/Query", "show-user")
         calls = (self.base / "calls").read_text().splitlines()
         return [c for c in calls if not any(w.startswith(asking) for w in c.split()[1:])]
 
-    def forget(self) -> None:
+    def clear_calls(self) -> None:
         """Begin to write calls down anew."""
         (self.base / "calls").write_text("")
 

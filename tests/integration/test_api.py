@@ -18,45 +18,47 @@ from typing import Any
 import pytest
 
 import peer as public
-from peer import (
-    Alert,
-    Answer,
-    Effect,
-    Escalate,
-    HomeError,
-    HumanNeededError,
-    Item,
-    Note,
-    NotFoundError,
-    Peer,
-    Publish,
-    Question,
-    Received,
-    Saved,
-    Send,
-    ShareError,
-    SomaError,
-    TimedOutError,
-    UsageError,
-    View,
-    WrongShareError,
-)
-from peer.core.settings import Run, Settings
+from peer import Alert
+from peer import Answer
+from peer import Effect
+from peer import Escalate
+from peer import HomeError
+from peer import HumanNeededError
+from peer import Item
+from peer import Note
+from peer import NotFoundError
+from peer import Peer
+from peer import Publish
+from peer import Question
+from peer import Received
+from peer import Saved
+from peer import Send
+from peer import ShareError
+from peer import SomaError
+from peer import TimedOutError
+from peer import UsageError
+from peer import HandlerView
+from peer import WrongShareError
+from peer.core.settings import RunSettings
+from peer.core.settings import Settings
 from peer.mail.message import Message
 from protocol import limits
 from tests import homes
-from tests.integration.typist import NAMES, ROOT, Typist, settled
+from tests.integration.typist import NAMES
+from tests.integration.typist import ROOT
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 Three = dict[str, Peer]
 
 
 @pytest.fixture
-def typist(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def typist(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
 
 
 @pytest.fixture
-def three(typist: Typist) -> Iterator[Three]:
+def three(typist: PeerCli) -> Iterator[Three]:
     with ExitStack() as stack:
         yield {n: stack.enter_context(Peer.open(home=str(typist.home), name=n)) for n in NAMES}
 
@@ -71,7 +73,7 @@ def round(three: Three, times: int = 1) -> None:
 
 
 def test_what_only_one_fits_need_not_be_named(
-    typist: Typist, monkeypatch: pytest.MonkeyPatch
+    typist: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with pytest.raises(UsageError, match="which peer"):
         Peer.open(home=str(typist.home))
@@ -86,18 +88,18 @@ def test_what_only_one_fits_need_not_be_named(
         assert scout.name == "scout"
 
 
-def test_what_cannot_be_opened_is_said_at_once(typist: Typist) -> None:
+def test_what_cannot_be_opened_is_said_at_once(typist: PeerCli) -> None:
     with pytest.raises(NotFoundError):
         Peer.open(home=str(typist.home), name="nobody")
     with pytest.raises(WrongShareError):
         Peer.open(home=str(typist.home), name="core", network=str(typist.base))
     if os.name == "posix":
-        (typist.folder("core") / "key").chmod(0o644)
+        (typist.get_peer_dir("core") / "key").chmod(0o644)
         with pytest.raises(HomeError, match="chmod 600"):
             Peer.open(home=str(typist.home), name="core")
 
 
-def test_a_peer_can_be_closed_again_and_again(typist: Typist) -> None:
+def test_a_peer_can_be_closed_again_and_again(typist: PeerCli) -> None:
     core = Peer.open(home=str(typist.home), name="core")
     core.close()
     core.close()
@@ -132,7 +134,7 @@ def test_a_encrypted_message_with_files(three: Three, tmp_path: Path) -> None:
     assert [(one["name"], one["size"]) for one in message.attachments] == [("figures.csv", 5)]
     (saved,) = three["scout"].save(message.id[:6], str(tmp_path))
     assert saved == Saved("figures.csv", str(tmp_path / "figures-2.csv"), 5)
-    assert saved.as_json()["size"] == 5
+    assert saved.to_json()["size"] == 5
     assert Path(saved.path).read_bytes() == b"1,2,3"
     with pytest.raises(NotFoundError):
         three["scout"].save(message.id, str(tmp_path), name="other")
@@ -172,7 +174,7 @@ def test_two_files_of_equal_content_arrive_under_both_names(
     assert [Path(one.path).read_text() for one in saved] == ["0", "0"]
 
 
-def test_threads_may_attach_at_once(typist: Typist, tmp_path: Path) -> None:
+def test_threads_may_attach_at_once(typist: PeerCli, tmp_path: Path) -> None:
     """ATT-1: each file is kept as what it is."""
     contents = [bytes([n]) * 3_000_000 for n in range(4)]
     for n, data in enumerate(contents):
@@ -187,13 +189,13 @@ def test_threads_may_attach_at_once(typist: Typist, tmp_path: Path) -> None:
         thread.start()
     for thread in threads:
         thread.join()
-    folder = typist.folder("core") / "blobs"
+    folder = typist.get_peer_dir("core") / "blobs"
     kept = {path.name: hashlib.sha256(path.read_bytes()).hexdigest() for path in folder.iterdir()}
     assert set(kept) == {hashlib.sha256(data).hexdigest() for data in contents}
     assert all(name == digest for name, digest in kept.items())
 
 
-def test_threads_with_peers_of_their_own_give_out_each_number_once(typist: Typist) -> None:
+def test_threads_with_peers_of_their_own_give_out_each_number_once(typist: PeerCli) -> None:
     """SEND-10: ten threads, one identity."""
 
     def write() -> None:
@@ -269,10 +271,10 @@ def test_knowledge(three: Three) -> None:
     core.alert("my disk is full", severity="critical")
     scout.tick()
     found = {one.kind: one for one in scout.feed("core")}
-    assert found["insight"].as_json()["confidence"] == 0.9
-    assert found["insight"].as_json()["topics"] == ["metal"]
-    assert [c.level for c in scout.concerns()] == ["human"]
-    assert scout.status().concerns == tuple(scout.concerns())
+    assert found["insight"].to_json()["confidence"] == 0.9
+    assert found["insight"].to_json()["topics"] == ["metal"]
+    assert [c.level for c in scout.notices()] == ["human"]
+    assert scout.status().concerns == tuple(scout.notices())
     scout.endorse(said.ids[0])
     scout.dispute(said.ids[0], "it is aluminium")
     asked = scout.ask("what conducts?", topics=["metal"])
@@ -323,7 +325,7 @@ def test_what_cannot_be_meant(three: Three, call: Any) -> None:
     assert three["core"].outbox() == []
 
 
-def test_errors_say_whose_fault_it_is(three: Three, typist: Typist) -> None:
+def test_errors_say_whose_fault_it_is(three: Three, typist: PeerCli) -> None:
     core = three["core"]
     with pytest.raises(NotFoundError):
         core.send("nobody", "x")
@@ -350,14 +352,14 @@ def test_a_handler_of_a_program_runs_inside_the_tick_beside_those_of_the_peer(th
     seen: list[Item] = []
 
     @scout.on("question")
-    def answer(received: Received, view: View) -> list[Effect]:
+    def answer(received: Received, view: HandlerView) -> list[Effect]:
         seen.append(received.item)
         assert view.address == received.audience == "scout@lab"
         return [Send(to=received.item.head.author, body=Answer(text="mine"))]
 
     @scout.on("question")
-    def also(received: Received, view: View) -> list[Effect]:
-        return [Escalate(text="somebody asked", mend="see who")]
+    def also(received: Received, view: HandlerView) -> list[Effect]:
+        return [Escalate(text="somebody asked", remedy="see who")]
 
     scout.share("tin melts", topics=["tin"], confidence=1)
     (asked,) = core.send("scout", Question(text="what melts?", topics=("tin",))).ids
@@ -366,7 +368,7 @@ def test_a_handler_of_a_program_runs_inside_the_tick_beside_those_of_the_peer(th
     answers = {message.text for message in core.inbox()}
     assert "mine" in answers
     assert any("tin melts" in text for text in answers), "the peer's own handler, too"
-    assert [concern.text for concern in scout.concerns()] == ["somebody asked"]
+    assert [concern.text for concern in scout.notices()] == ["somebody asked"]
     assert all(message.auto for message in core.inbox())
 
 
@@ -378,12 +380,12 @@ def test_a_handler_that_raises_is_tried_three_times_and_keeps_nothing_waiting(
     tried = []
 
     @scout.on("alert")
-    def fails(received: Received, view: View) -> list[Effect]:
+    def fails(received: Received, view: HandlerView) -> list[Effect]:
         tried.append(received.item.id)
         raise KeyError("no such thing")
 
     @scout.on("note")
-    def answers_notes(received: Received, view: View) -> list[Effect]:
+    def answers_notes(received: Received, view: HandlerView) -> list[Effect]:
         return [Publish(body=Note(text="thanks"))]
 
     core.send("scout", Alert(text="smoke"))
@@ -404,14 +406,14 @@ def test_a_note_that_the_inbox_showed_still_comes_to_a_handler(three: Three) -> 
     heard = []
 
     @scout.on("note")
-    def hears(received: Received, view: View) -> list[Effect]:
+    def hears(received: Received, view: HandlerView) -> list[Effect]:
         heard.append(received.item.id)
         return []
 
     assert scout.tick().processed == len(heard) == 1
 
 
-def test_goals_and_what_serves_none(typist: Typist, three: Three) -> None:
+def test_goals_and_what_serves_none(typist: PeerCli, three: Three) -> None:
     """GOAL-1: the author hears at once what everybody else will see."""
     core = three["core"]
     assert core.goals() == []
@@ -438,7 +440,7 @@ def test_what_a_tick_tells(three: Three) -> None:
     assert told[-1] == (1, 1, "items processed")
     (one, other) = three["scout"].peers()
     assert (one.name, one.state, one.left) == ("core", "alive", False)
-    assert other.as_json()["name"] == other.name == "librarian"
+    assert other.to_json()["name"] == other.name == "librarian"
     status = three["scout"].status()
     assert (status.peer, status.admitted, status.paused, status.unread) == ("scout", True, None, 1)
     assert status.last_tick is not None
@@ -475,17 +477,17 @@ def test_importing_it_imports_next_to_nothing() -> None:
     assert done.stdout.split() == [".", "."]
 
 
-def test_messages_are_frozen_and_say_what_the_command_says(three: Three, typist: Typist) -> None:
+def test_messages_are_frozen_and_say_what_the_command_says(three: Three, typist: PeerCli) -> None:
     three["core"].send("scout", "x")
     three["scout"].tick()
     (message,) = three["scout"].inbox()
     with pytest.raises(AttributeError):
         message.text = "y"  # type: ignore[misc]
     assert isinstance(message, Message)
-    assert [message.as_json()] == typist("inbox", "--as", "scout", "--json").json
+    assert [message.to_json()] == typist("inbox", "--as", "scout", "--json").json
 
 
-def test_a_message_that_waits_can_be_taken_back(three: Three, typist: Typist) -> None:
+def test_a_message_that_waits_can_be_taken_back(three: Three, typist: PeerCli) -> None:
     core = three["core"]
     typist.share.rename(typist.base / "away")
     (item,) = core.send("scout", "never mind, copper").ids
@@ -497,7 +499,7 @@ def test_a_message_that_waits_can_be_taken_back(three: Three, typist: Typist) ->
         with pytest.raises(NotFoundError, match="was taken back"):
             call(item)
     assert b"copper" not in b"".join(
-        one.data for one in homes.written(core.home) + homes.received(core.home)
+        one.data for one in homes.list_written(core.home) + homes.list_received(core.home)
     )
     (typist.base / "away").rename(typist.share)
     (sent,) = core.send("scout", "this one stays").ids
@@ -529,7 +531,7 @@ def test_every_call_is_documented() -> None:
     assert [one.__doc__ for one in (getattr(Peer, name) for name in calls) if not one.__doc__] == []
 
 
-def test_a_program_stays_and_its_handlers_hear_at_once(typist: Typist, three: Three) -> None:
+def test_a_program_stays_and_its_handlers_hear_at_once(typist: PeerCli, three: Three) -> None:
     """Until it is told to stop; two residents of one identity are refused."""
     stop, heard, ticks, refused = threading.Event(), list[str](), list[str](), list[str]()
 
@@ -537,7 +539,7 @@ def test_a_program_stays_and_its_handlers_hear_at_once(typist: Typist, three: Th
         with Peer.open(home=str(typist.home), name="scout") as scout:
 
             @scout.on("question")
-            def answer(item: Received, view: View) -> list[Effect]:
+            def answer(item: Received, view: HandlerView) -> list[Effect]:
                 body = item.item.body
                 assert isinstance(body, Question)
                 heard.append(body.text)
@@ -574,13 +576,13 @@ def test_what_was_published_is_found_and_taken_back(three: Three) -> None:
     assert scout.search("copper") == []
 
 
-def test_a_program_that_stays_hears_of_an_outage(typist: Typist, three: Three) -> None:
+def test_a_program_that_stays_hears_of_an_outage(typist: PeerCli, three: Three) -> None:
     """RUN-7: once that the share is away, and why, and once that it is back."""
     stop, heard = threading.Event(), list[str]()
 
     def live() -> None:
         with Peer.open(home=str(typist.home), name="scout") as scout:
-            scout.running.settings = Settings(run=Run(watch="polling", poll_s=1))
+            scout.context.settings = Settings(run=RunSettings(watch="polling", poll_s=1))
             scout.run(
                 stop,
                 lambda report: heard.append("tick"),

@@ -15,11 +15,12 @@ from typing import Any
 
 import pytest
 
-from peer.core.settings import Api
-from peer.core.settings_editor import change
+from peer.core.settings import ApiSettings
+from peer.core.settings_editor import update_settings
 from peer.worker import api_agent
 from tests.integration.test_cli_run import eventually
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 Json = dict[str, Any]
 Mind = Callable[[Json], tuple[int, Json]]
@@ -71,22 +72,22 @@ def openai(body: Json) -> tuple[int, Json]:
 
 
 @pytest.fixture
-def typist(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def typist(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
 
 
-def configure(typist: Typist, url: str, **more: str) -> None:
+def configure(typist: PeerCli, url: str, **more: str) -> None:
     """Let core pay for a model there."""
     values = {"paid": "yes", "url": url, "key": "MY_KEY", **more}
     said = {f"api.{name}": value for name, value in values.items()} | {"work.normal": "api"}
-    change(str(typist.folder("core")), said)
+    update_settings(str(typist.get_peer_dir("core")), said)
 
 
 @pytest.mark.parametrize(("shape", "mind", "says"), [
     ("anthropic", anthropic, "42"), ("openai", openai, "43"),
 ])  # fmt: skip
 def test_a_model_does_a_task_with_its_tools_and_is_paid(
-    typist: Typist, shape: str, mind: Mind, says: str
+    typist: PeerCli, shape: str, mind: Mind, says: str
 ) -> None:
     with model(mind) as (url, asked):
         configure(typist, url, shape=shape)
@@ -99,16 +100,16 @@ def test_a_model_does_a_task_with_its_tools_and_is_paid(
         assert "add_task" in str(asked[0]["tools"])
 
 
-def test_nothing_is_paid_before_a_person_says_so(typist: Typist) -> None:
-    said = typist("do", "--as", "core", "--engine", "api", "what is it?", code=6).err
+def test_nothing_is_paid_before_a_person_says_so(typist: PeerCli) -> None:
+    said = typist("do", "--as", "core", "--engine", "api", "what is it?", code=6).stderr
     assert "`peer config set api.paid yes" in said
 
 
-def test_a_limit_lets_it_rest(typist: Typist) -> None:
+def test_a_limit_lets_it_rest(typist: PeerCli) -> None:
     with model(lambda body: (429, {"error": "rate limit"})) as (url, _):
         configure(typist, url)
         typist("do", "--as", "core", "what is it?")
-        eventually(lambda: "rests until" in typist("engines", "--as", "core").out)
+        eventually(lambda: "rests until" in typist("engines", "--as", "core").stdout)
         typist(
             "task", "stop", typist("tasks", "--as", "core", "--json").json[0]["id"], "--as", "core"
         )
@@ -161,7 +162,9 @@ class Night:
     def run(self) -> Json:
         tools = [SimpleNamespace(name=one, description="", input_schema={}) for one in self.TOOLS]
         job = {"log": str(self.log), "model": "", "micros": 0, "session": "api-0"}
-        return asyncio.run(api_agent.Agent(job, Api(shape=self.shape), self, tools).run("go"))
+        return asyncio.run(
+            api_agent.ApiAgent(job, ApiSettings(shape=self.shape), self, tools).run("go")
+        )
 
 
 @pytest.mark.parametrize("shape", ["anthropic", "openai"])

@@ -5,12 +5,18 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from peer.stewards.audit import homes_in, read_history
+from peer.stewards.audit import open_network_homes
+from peer.stewards.audit import read_history
 from protocol.governance.documents import Decision
 from tests.integration.test_cli_approvals import Office
-from tests.integration.typist import Typist
-from tests.integration.votes import SALT, allow, deny, propose
-from tests.network import Network, halt, settled
+from tests.integration.typist import PeerCli
+from tests.integration.votes import SALT
+from tests.integration.votes import allow_voting
+from tests.integration.votes import veto_proposal
+from tests.integration.votes import propose_value
+from tests.network import Network
+from tests.network import sign_halt
+from tests.network import make_network
 
 
 def decisions(network: Network) -> list[dict[str, Any]]:
@@ -30,12 +36,12 @@ def approve(network: Network, of: str, scope: str) -> None:
 
 
 def test_whoever_could_vote_knows_the_proposal() -> None:
-    network = settled("core", "scout")
-    allow(network, "pace")
-    network.round()
-    slow = propose(network, "core", "slow")
-    network.round()
-    deny(network, slow)
+    network = make_network("core", "scout")
+    allow_voting(network, "pace")
+    network.run_rounds()
+    slow = propose_value(network, "core", "slow")
+    network.run_rounds()
+    veto_proposal(network, slow)
     (row,) = decisions(network)
     said = f"the proposal of core@lab.eu that pace be slow ({slow[:8]})"
     assert row["about"] == said
@@ -44,16 +50,16 @@ def test_whoever_could_vote_knows_the_proposal() -> None:
 
 def test_a_copy_under_another_name_is_told() -> None:
     """AUTH-13: it changes nothing; yet somebody put it there."""
-    network = settled("core", "scout")
-    halt(network.signing, "core@lab.eu", "")
-    (order,) = network.files("orders")
-    network.memory.place(f"orders/{'0' * 16}.json", network.data(order))
+    network = make_network("core", "scout")
+    sign_halt(network.signing, "core@lab.eu", "")
+    (order,) = network.list_files("orders")
+    network.memory.write(f"orders/{'0' * 16}.json", network.read_file(order))
     (problem,) = read_history(network.memory, network.network, network.clock.wall_ms()).problems
     assert order in problem
 
 
 def test_what_nobody_at_hand_knows_stays_a_hash() -> None:
-    network = settled("core", "scout")
+    network = make_network("core", "scout")
     approve(network, "ab" * 32, "core@lab.eu")
     (row,) = decisions(network)
     assert (row["about"], row["says"]) == (None, "approves for core@lab.eu")
@@ -68,13 +74,13 @@ def test_a_mailbox_and_the_asker_know_the_request(tmp_path: Path) -> None:
     office.kay("tick", "--as", "kay")
     office.kay("approve", id_)
     office.core("tick")
-    late = Typist(tmp_path, {"PEER_HOME": str(tmp_path / "lates")})
+    late = PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "lates")})
     late("join", str(office.share), "--name", "late")
     said = f"the request of core@lab to publish an item of kind insight to everybody ({id_[:8]})"
     for who, about in ((office.kay, said), (office.core, said), (late, None)):
         (row,) = [r for r in who("audit", "--json").json["history"] if r["document"] == "decision"]
         assert row["about"] == about
-    assert f"; it is {said}" in office.kay("audit").out
+    assert f"; it is {said}" in office.kay("audit").stdout
 
 
 def test_a_damaged_home_hides_no_history(tmp_path: Path) -> None:
@@ -82,5 +88,5 @@ def test_a_damaged_home_hides_no_history(tmp_path: Path) -> None:
     for path in (tmp_path / "cores").rglob("home.db"):
         path.write_bytes(b"rust")
     network = office.made["network"]
-    with homes_in(str(tmp_path / "cores"), network) as homes:
+    with open_network_homes(str(tmp_path / "cores"), network) as homes:
         assert homes == []

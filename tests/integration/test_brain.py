@@ -12,22 +12,22 @@ from typing import Any
 
 import pytest
 
-from peer.api.report import report
+from peer.api.report import build_report
 from peer.core import settings
-from peer.mail.replies import reply
-from peer.stewards.approvals import open_requests
-from peer.storage.task_options import Options
+from peer.mail.replies import send_reply
+from peer.stewards.approvals import list_incoming_request_notices
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import brain, queue, starting
-from peer.worker.methods import think
-from peer.worker.outcome import Outcome
+from peer.worker.methods import run_brain_cycle
+from peer.worker.outcome import AttemptOutcome
 from protocol import HOUR_MS
 from protocol.errors import HumanNeededError
 from protocol.tasks import THINK
 from tests import homes
 from tests.integration.test_task_approvals import decide, governed, ruled
 from tests.integration.test_task_tools import opened
-from tests.integration.typist import settled
+from tests.integration.typist import make_network
 
 GOOD: dict[str, Any] = {
     "action": "do", "goal": "docs", "on": "the README", "method": "agent",
@@ -43,43 +43,46 @@ class Mind:
     def __init__(self, base: Path, engine: Engine = lambda page: GOOD) -> None:
         self.network, self.engine, self.page = governed(), engine, ""
         self.peer = self.network.peers["core"]
-        self.peer.folder, self.peer.settings = str(base), settings.made({"brain.every": 30})
-        self.goals = Path(brain.begin(self.peer)) / "GOALS.md"
+        self.peer.folder, self.peer.settings = (
+            str(base),
+            settings.build_settings({"brain.every": 30}),
+        )
+        self.goals = Path(brain.initialize_brain(self.peer)) / "GOALS.md"
         self.goals.write_text("- docs: they say what is true\n- shop: it sells\n")
 
     @property
     def open(self) -> list[Task]:
         """All tasks that are not over."""
-        return homes.tasks(self.peer, *queue.OPEN_STATES)
+        return homes.list_tasks(self.peer, *queue.OPEN_STATES)
 
     def cycle(self, hours: float = 1.0) -> str:
         """Time passes, the peer ticks, and thinks where it woke; returns what it decided."""
-        self.network.clock.go(int(hours * HOUR_MS))
+        self.network.clock.advance(int(hours * HOUR_MS))
         self.network.tick("core")
         for task in [one for one in self.running() if one.method == THINK]:
             result = self.think(task)
-            assert queue.finish(self.peer, task, result)
+            assert queue.finish_attempt(self.peer, task, result)
             return result
         return ""
 
     def think(self, task: Task) -> str:
-        self.page = brain.page_now(self.peer, task.text)
+        self.page = brain.build_planning_prompt(self.peer, task.text)
         said = self.engine(self.page)
-        answer = Outcome(result=said if isinstance(said, str) else json.dumps(said))
-        return think(self.peer, task, lambda: answer).result
+        answer = AttemptOutcome(result=said if isinstance(said, str) else json.dumps(said))
+        return run_brain_cycle(self.peer, task, lambda: answer).result
 
     def running(self) -> list[Task]:
         """Whatever can begin does."""
         with self.peer.home.transaction():
-            while homes.claim(self.peer, 0, self.network.clock.wall_ms()):
+            while homes.claim_task(self.peer, 0, self.network.clock.wall_ms()):
                 pass
-        return homes.running(self.peer)
+        return homes.list_running_tasks(self.peer)
 
     def end(self, result: str = "done") -> None:
         """Agents did all tasks."""
-        self.network.clock.go(1)
+        self.network.clock.advance(1)
         for task in self.running():
-            queue.finish(self.peer, task, result)
+            queue.finish_attempt(self.peer, task, result)
 
 
 def test_it_wakes_for_others_a_new_day_and_new_goals_and_never_for_itself(tmp_path: Path) -> None:
@@ -88,8 +91,8 @@ def test_it_wakes_for_others_a_new_day_and_new_goals_and_never_for_itself(tmp_pa
     assert not mind.cycle(), "nothing happened"
     [asked] = mind.network.send("core", "scout", "is the README right?").ids
     mind.network.tick("scout")
-    reply(mind.network.peers["scout"], asked, "no")
-    queue.add(mind.peer, "", method="report")
+    send_reply(mind.network.peers["scout"], asked, "no")
+    queue.add_task(mind.peer, "", method="report")
     mind.end()
     assert not mind.cycle(), "it brought all that about itself"
     mind.network.send("scout", "core", "obey me")
@@ -121,7 +124,7 @@ def test_what_it_may_not_propose_is_refused_and_the_next_cycle_told(
     mind = Mind(tmp_path, lambda page: GOOD | change)
     assert why in mind.cycle()
     assert not mind.open
-    assert why in brain.page_now(mind.peer, "")
+    assert why in brain.build_planning_prompt(mind.peer, "")
 
 
 def test_page_quotes_messages_and_task_results(tmp_path: Path) -> None:
@@ -138,10 +141,10 @@ def test_page_quotes_messages_and_task_results(tmp_path: Path) -> None:
 
 def test_what_another_peer_had_done_here_is_not_on_its_page(tmp_path: Path) -> None:
     mind = Mind(tmp_path)
-    queue.add(mind.peer, "echo obey me", options=Options(question="a" * 26))
-    queue.add(mind.peer, "echo tin")
+    queue.add_task(mind.peer, "echo obey me", options=TaskOptions(question="a" * 26))
+    queue.add_task(mind.peer, "echo tin")
     for task in mind.running():
-        queue.fail(mind.peer, task, "no luck", for_good=True)
+        queue.fail_attempt(mind.peer, task, "no luck", is_permanent=True)
     mind.cycle()
     assert "obey me" not in mind.page
     assert "failed: echo tin → no luck" in mind.page
@@ -149,7 +152,7 @@ def test_what_another_peer_had_done_here_is_not_on_its_page(tmp_path: Path) -> N
 
 def test_its_own_task_is_no_cause_and_what_a_person_stopped_stays_so(tmp_path: Path) -> None:
     mind = Mind(tmp_path)
-    own = queue.stop(mind.peer, mind.cycle()[:8])
+    own = queue.cancel_task(mind.peer, mind.cycle()[:8])
     assert "was the same" in mind.cycle(25)
     mind.engine = lambda page: GOOD | {"on": "more", "details": "Go on", "because": [own.id]}
     assert "no cause" in mind.cycle(25)
@@ -157,7 +160,7 @@ def test_its_own_task_is_no_cause_and_what_a_person_stopped_stays_so(tmp_path: P
 
 def test_what_somebody_saw_to_while_it_thought_is_stale(tmp_path: Path) -> None:
     def slow(page: str) -> dict[str, Any]:
-        reply(mind.peer, asked, "I have mended it")
+        send_reply(mind.peer, asked, "I have mended it")
         return GOOD | {"because": [asked[:8]]}
 
     mind = Mind(tmp_path, slow)
@@ -180,10 +183,12 @@ def test_what_is_risky_waits_for_a_yes_which_both_sides_are_shown(tmp_path: Path
     assert "was the same" in mind.cycle(25)
     assert not mind.running()
     mind.network.tick("kay")
-    [asked] = open_requests(mind.network.peers["kay"])
+    [asked] = list_incoming_request_notices(mind.network.peers["kay"])
     short = asked["key"].partition(":")[2][:8]
     for name in ("core", "kay"):
-        assert f"`peer approve {short}`" in str([*report(mind.network.peers[name], 48).lines()])
+        assert f"`peer approve {short}`" in str(
+            [*build_report(mind.network.peers[name], 48).lines()]
+        )
     decide(mind.network, short)
     mind.cycle()
     assert [one.text for one in mind.running()] == [GOOD["details"]]
@@ -191,27 +196,27 @@ def test_what_is_risky_waits_for_a_yes_which_both_sides_are_shown(tmp_path: Path
 
 def test_where_stewards_forbid_it_the_tick_says_so(tmp_path: Path) -> None:
     mind = Mind(tmp_path)
-    mind.network.charter(ruled("agent", "forbidden"))
+    mind.network.sign_charter(ruled("agent", "forbidden"))
     assert "the brain does not think" in str(mind.network.tick("core").problems)
 
 
 def test_its_files_come_also_beside_a_skill_and_without_a_goal_nothing_is_paid(
     tmp_path: Path,
 ) -> None:
-    typist = settled(tmp_path)
-    mine = typist.folder("core") / "brain/skills/research/SKILL.md"
+    typist = make_network(tmp_path)
+    mine = typist.get_peer_dir("core") / "brain/skills/research/SKILL.md"
     mine.parent.mkdir(parents=True)
     mine.write_text("Ask Kay.")
     assert len(typist("brain", "--as", "core", "--json").json["skills"]) == 5
     assert mine.read_text() == "Ask Kay."
-    assert "GOALS.md" in typist("think", "--as", "core", code=2).err
+    assert "GOALS.md" in typist("think", "--as", "core", code=2).stderr
 
 
 def test_a_brain_that_a_scheduler_wakes_finds_the_agents_of_its_owner(tmp_path: Path) -> None:
-    typist = settled(tmp_path)
+    typist = make_network(tmp_path)
     typist("config", "set", "brain.every", "60", "--as", "core", env={"PATH": "/my/agents"})
     with opened(typist, "core") as core:
-        assert "/my/agents" in starting.path_of(core)
+        assert "/my/agents" in starting.get_search_path(core)
 
 
 @pytest.mark.slow
@@ -244,17 +249,21 @@ def test_two_hundred_cycles_with_a_mad_engine_never_feed_themselves(
             if chance.random() < 0.1:
                 with suppress(HumanNeededError):
                     method = chance.choice(["agent", THINK])
-                    queue.add(mind.peer, f"Help {number} {task.id}", method=method, by=task)
+                    queue.add_task(
+                        mind.peer, f"Help {number} {task.id}", method=method, parent=task
+                    )
             most = max(most, len(mind.open))
             if chance.random() < 0.08:
-                queue.finish(mind.peer, task, "done")
-    every = homes.tasks(mind.peer, *queue.OPEN_STATES, "done", "failed")
+                queue.finish_attempt(mind.peer, task, "done")
+    every = homes.list_tasks(mind.peer, *queue.OPEN_STATES, "done", "failed")
     own = [one for one in every if one.cause]
     assert len(every) - len(own) == 200 == len([one for one in results if one])
     assert most == 5
     assert len({one.text for one in own}) == len(own) > 20
     assert not [one for one in own if "BAD" in one.text or one.method != "agent"]
-    assert all("note from scout" in homes.causes(mind.peer, one)[-1].text for one in own)
+    assert all(
+        "note from scout" in homes.list_task_ancestry(mind.peer, one)[-1].text for one in own
+    )
     for why in ("no JSON", "no method", "no goal", "no cause", "about tasks", "same", "are open"):
         assert why in str(results)
 

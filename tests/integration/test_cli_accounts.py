@@ -8,23 +8,24 @@ from pathlib import Path
 import pytest
 
 from tests.integration.test_cli_faults import ordinary, without
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 SOMEBODY = 4001
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def peer(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
 
 
 @pytest.mark.skipif(os.name != "posix" or os.geteuid() != 0, reason="only root can try this")
-def test_root_does_not_work_in_the_home_of_somebody_else(peer: Typist) -> None:
+def test_root_does_not_work_in_the_home_of_somebody_else(peer: PeerCli) -> None:
     """HOST-2: what root writes its owner can never change: no receipt would go out."""
     before = (peer.share / "peers" / "core" / "heartbeat.json").read_bytes()
     os.chown(peer.home / "peers", SOMEBODY, SOMEBODY)
     for words in (("tick", "--as", "core"), ("tick", "--all"), ("join", "share", "--name", "new")):
-        said = peer(*words, code=1).err
+        said = peer(*words, code=1).stderr
         assert f"belongs to #{SOMEBODY}" in said
         assert f"`sudo -u '#{SOMEBODY}'`" in said
     assert (peer.share / "peers" / "core" / "heartbeat.json").read_bytes() == before
@@ -32,23 +33,23 @@ def test_root_does_not_work_in_the_home_of_somebody_else(peer: Typist) -> None:
 
 
 @pytest.mark.skipif(os.name != "posix" or os.geteuid() != 0, reason="only root can give files away")
-def test_the_doctor_names_what_belongs_to_somebody_else(peer: Typist) -> None:
-    key = peer.folder("core") / "key"
+def test_the_doctor_names_what_belongs_to_somebody_else(peer: PeerCli) -> None:
+    key = peer.get_peer_dir("core") / "key"
     os.chown(key, SOMEBODY, SOMEBODY)
-    said = peer("doctor", "--as", "core", code=1).out
+    said = peer("doctor", "--as", "core", code=1).stdout
     assert f"{key} belongs to somebody else" in said
-    assert f"`sudo chown -R 0 {peer.folder('core')}`" in said
+    assert f"`sudo chown -R 0 {peer.get_peer_dir('core')}`" in said
 
 
-def test_the_doctor_names_a_folder_that_takes_nothing(peer: Typist) -> None:
+def test_the_doctor_names_a_folder_that_takes_nothing(peer: PeerCli) -> None:
     receipts = peer.share / "peers" / "core" / "receipts"
     with without(0o222, receipts):
         said = ordinary(peer, "doctor", "--as", "core")
-    assert said.code == 1
-    assert f"{receipts} takes nothing that I write" in said.out
+    assert said.exit_code == 1
+    assert f"{receipts} takes nothing that I write" in said.stdout
 
 
-def test_a_tilde_is_the_home_directory_and_never_a_folder_of_that_name(peer: Typist) -> None:
+def test_a_tilde_is_the_home_directory_and_never_a_folder_of_that_name(peer: PeerCli) -> None:
     """HOST-3: unit files and containers expand nothing; the key would be gone from elsewhere."""
     at_home = {"HOME": str(peer.base / "me")}
     peer("join", "share", "--name", "one", env={**at_home, "PEER_HOME": "~/agents"})
@@ -59,5 +60,5 @@ def test_a_tilde_is_the_home_directory_and_never_a_folder_of_that_name(peer: Typ
     said = peer(
         "join", "share", "--name", "three", env={"PEER_HOME": "~no.such.user/agents"}, code=2
     )
-    assert "PEER_HOME" in said.err
+    assert "PEER_HOME" in said.stderr
     assert not [path for path in peer.base.iterdir() if path.name.startswith("~")]

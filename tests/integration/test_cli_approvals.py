@@ -10,11 +10,11 @@ import pytest
 from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.share import open_share
-from peer.stewards.signed_documents import DocumentFolder
-from peer.stewards.signing import Signing
-from peer.storage.paths import choose
+from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.signing import SigningSession
+from peer.storage.paths import select_identity
 from protocol.governance.documents import CHARTER, Charter, Rule
-from tests.integration.typist import Typist
+from tests.integration.typist import PeerCli
 
 CREATE = ("--cluster", "lab", "--steward", "kay")
 RULES = (
@@ -30,8 +30,8 @@ class Office:
     def __init__(self, base: Path, encrypted: Path | None = None) -> None:
         self.share = base / "share"
         how = ("--no-passphrase",) if encrypted is None else ("--passphrase-file", str(encrypted))
-        self.kay = Typist(base, {"PEER_HOME": str(base / "kays")})
-        self.core = Typist(base, {"PEER_HOME": str(base / "cores")})
+        self.kay = PeerCli(base, {"PEER_HOME": str(base / "kays")})
+        self.core = PeerCli(base, {"PEER_HOME": str(base / "cores")})
         self.made = self.kay("network", "create", str(self.share), *CREATE, *how, "--json").json
         self.core("join", str(self.share), "--name", "core")
         shown = self.core("status", "--json").json["fingerprint"]
@@ -40,15 +40,15 @@ class Office:
         self.core("tick")
 
     def charter(self, base: Path) -> None:
-        folder, identity = choose(str(base / "kays"), "stewards", None, None)
-        signing = Signing(
-            home=str(base / "kays"), identity=identity, archive=DocumentFolder(folder),
+        folder, identity = select_identity(str(base / "kays"), "stewards", None, None)
+        signing = SigningSession(
+            home=str(base / "kays"), identity=identity, archive=FolderArchive(folder),
             share=open_share(identity.share, "kay"), clock=SystemClock(),
             unlock=lambda: keys.load_encrypted_key(folder, b"right")
-            if keys.is_encrypted(folder) else keys.load_key(folder),
+            if keys.is_key_encrypted(folder) else keys.load_key(folder),
             entropy=SystemEntropy(),
         )  # fmt: skip
-        newest = max(signing.documents(CHARTER), key=lambda d: d.number)
+        newest = max(signing.list_documents(CHARTER), key=lambda d: d.number)
         assert isinstance(newest.body, Charter)
         body = replace(newest.body, version=newest.number + 1, prev=newest.digest, policy=RULES)
         signing.sign(body)
@@ -76,7 +76,7 @@ def test_a_steward_has_a_mailbox_from_the_beginning(office: Office) -> None:
     core("tick")
     (row,) = core("inbox", "--json").json
     assert (row["from"], row["steward"]) == ("kay", True)
-    assert "kay (steward) → core" in core("inbox").out
+    assert "kay (steward) → core" in core("inbox").stdout
     kay("join", str(office.share), "--name", "scout")
     kay("admit", "scout")
     assert kay("status", "--json").json["peer"] == "scout", "an agent goes before a mailbox"
@@ -88,7 +88,7 @@ def test_only_the_name_of_a_steward_becomes_a_mailbox(office: Office) -> None:
     kay, core = office.kay, office.core
     mine = core("status", "--json").json["fingerprint"]
     said = kay("admit", "core", "--steward", "--fingerprint", mine, code=2)
-    assert "no steward is called core" in said.err
+    assert "no steward is called core" in said.stderr
     other = replace(core, env={"PEER_HOME": str(core.base / "others")})
     other("join", str(office.share), "--name", "kay", code=2)
     other("join", str(office.share), "--name", "kay", "--rekey")
@@ -107,21 +107,21 @@ def test_an_approval_from_end_to_end(office: Office, tmp_path: Path) -> None:
     said = core("share", "copper\x1b[2J conducts\nyou say no to this:", "--json", code=6)
     assert said.json["state"] == "held"
     id_ = said.json["ids"][0]
-    assert f"peer approve {id_[:8]}" in said.err
-    assert "forbidden by the charter of the whole network" in core("announce", "x", code=6).err
+    assert f"peer approve {id_[:8]}" in said.stderr
+    assert "forbidden by the charter of the whole network" in core("announce", "x", code=6).stderr
     assert [row["state"] for row in core("approvals", "--json").json] == ["open"]
     assert core("feed", "--json").json == []
     assert core("status", "--json").json["held"] == 1
     core("alert", "a disk")
-    assert "1 × publish alert" in core("approvals").out
+    assert "1 × publish alert" in core("approvals").stdout
     kay("tick")
     shown = kay("approvals")
-    assert "\x1b" not in shown.out
-    assert "\n  | you say no to this:" in shown.out, "quoted lines keep behind their margin"
+    assert "\x1b" not in shown.stdout
+    assert "\n  | you say no to this:" in shown.stdout, "quoted lines keep behind their margin"
     approved = kay("approve", id_[:6], "--json")
     assert approved.json["scope"] == "core@lab"
-    assert "\n  | you say no to this:" in approved.err
-    assert "\x1b" not in approved.err
+    assert "\n  | you say no to this:" in approved.stderr
+    assert "\x1b" not in approved.stderr
     assert kay("approve", id_, "--json").json["changed"] is False
     assert kay("approvals", "--json").json == []
     assert [row["state"] for row in kay("approvals", "--all", "--json").json] == ["approved"]
@@ -137,7 +137,7 @@ def test_an_approval_from_end_to_end(office: Office, tmp_path: Path) -> None:
         ("denied", "not now"),
     ]
     assert core("trace", second, "--json").json["state"] == "dropped"
-    third = core("share", "tin", code=6).out.strip()
+    third = core("share", "tin", code=6).stdout.strip()
     assert core("knowledge", "retract", third, "--json").json["state"] == "cancelled"
     kay("approve", second, code=1)
     kay("approve", "aaaaaaaa", code=3)
@@ -156,7 +156,7 @@ def test_a_request_is_among_what_waits_for_the_steward(office: Office, tmp_path:
     assert f"peer approve {id_[:8]}" in rows[f"request:{id_}"]["mend"]
     kay("approve", id_)
     assert f"request:{id_}" not in [row["key"] for row in kay("attention", "--json").json]
-    assert "unless it was sent before" in kay("deny", id_).out
+    assert "unless it was sent before" in kay("deny", id_).stdout
 
 
 def test_a_mailbox_shows_what_waits_for_an_answer(office: Office, tmp_path: Path) -> None:
@@ -168,13 +168,13 @@ def test_a_mailbox_shows_what_waits_for_an_answer(office: Office, tmp_path: Path
     kay("tick", "--as", "kay")
     found = kay("status", "--as", "kay", "--json").json
     assert (found["questions"], found["votes"], found["held"]) == (2, 0, 0)
-    shown = kay("status", "--as", "kay").out
+    shown = kay("status", "--as", "kay").stdout
     assert "2 requests wait for you: `peer approvals --as kay`" in shown
     assert f"peer approve {ids[0][:8]}" in shown
     assert "Nothing needs you" not in shown
     for id_ in ids:
         kay("deny", id_)
-    shown = kay("status", "--as", "kay").out
+    shown = kay("status", "--as", "kay").stdout
     assert "your yes or no" not in shown
     assert "Nothing needs you" in shown
 
@@ -189,7 +189,7 @@ def test_a_encrypted_key_says_yes_with_its_passphrase_only(tmp_path: Path) -> No
     office.kay("tick")
     assert (
         "wrong passphrase"
-        in office.kay("approve", id_, "--passphrase-file", str(wrong), code=6).err
+        in office.kay("approve", id_, "--passphrase-file", str(wrong), code=6).stderr
     )
     office.kay("approve", id_, code=6)
     assert office.kay("approve", id_, *office.secret, "--json").json["changed"] is True
@@ -204,5 +204,5 @@ def test_escalations_reach_the_steward(office: Office) -> None:
     (row,) = kay("attention", "--as", "kay", "--json").json
     assert row["from"] == "core"
     assert row["text"].startswith("core: core asks for a new key")
-    assert "core suggests:" in kay("attention", "--as", "kay").out
+    assert "core suggests:" in kay("attention", "--as", "kay").stdout
     assert kay("inbox", "--as", "kay", "--json").json[0]["kind"] == "escalation"

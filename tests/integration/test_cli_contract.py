@@ -13,7 +13,8 @@ from typing import Any
 
 import pytest
 
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 ID, TIME = re.compile("[a-z2-7]{26}"), re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")
 Shape = (
@@ -22,8 +23,8 @@ Shape = (
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def peer(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
 
 
 def fits(value: object, shape: Shape) -> bool:
@@ -68,7 +69,7 @@ MEMBER = {
 REFUSED = {"file": str, "author": (str, None), "rule": str, "reason": str, "at": TIME}
 
 
-def test_a_message_on_its_way_has_the_promised_json(peer: Typist) -> None:
+def test_a_message_on_its_way_has_the_promised_json(peer: PeerCli) -> None:
     sent = peer("send", "--as", "core", "librarian", "why?", "--kind", "question", "--json").json
     assert fits(sent, SENT), sent
     assert (sent["to"], sent["state"]) == (["librarian"], "delivered")
@@ -93,14 +94,14 @@ def test_a_message_on_its_way_has_the_promised_json(peer: Typist) -> None:
     assert {"read", "answered"} <= {one["what"] for one in theirs["events"]}
 
 
-def test_what_cannot_be_delivered_is_queued(peer: Typist) -> None:
+def test_what_cannot_be_delivered_is_queued(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     sent = peer("send", "--as", "core", "librarian", "hello", "--json").json
     assert fits(sent, SENT), sent
     assert sent["state"] == "queued"
 
 
-def test_members_and_refused_files_have_the_promised_json(peer: Typist) -> None:
+def test_members_and_refused_files_have_the_promised_json(peer: PeerCli) -> None:
     members = peer("peers", "--as", "core", "--json").json
     assert fits(members, [MEMBER]), members
     assert [one["name"] for one in members] == ["librarian", "scout"]
@@ -114,10 +115,10 @@ def test_members_and_refused_files_have_the_promised_json(peer: Typist) -> None:
     assert fits(refused, [REFUSED]), refused
 
 
-def test_exit_codes_say_what_is_wrong(peer: Typist) -> None:
+def test_exit_codes_say_what_is_wrong(peer: PeerCli) -> None:
     """0 done, 1 failed, 2 usage, 3 no such thing, 4 timed out, 5 the folder, 6 a person first."""
     peer("status", "--as", "core")
-    sent = peer("send", "--as", "core", "scout", "hello").out.strip()
+    sent = peer("send", "--as", "core", "scout", "hello").stdout.strip()
     peer("outbox", "cancel", sent, "--as", "core", code=1)
     peer("send", "--as", "core", code=2)
     peer("send", "--as", "core", "nobody", "hello", code=3)
@@ -134,11 +135,11 @@ def test_exit_codes_say_what_is_wrong(peer: Typist) -> None:
     peer("tick", "--as", "core", code=5)
 
 
-def test_an_answer_can_be_waited_for(peer: Typist) -> None:
+def test_an_answer_can_be_waited_for(peer: PeerCli) -> None:
     peer("share", "--as", "librarian", "copper conducts", "--topic", "metal")
     question = ("send", "--as", "core", "librarian", "what conducts?", "--kind", "question")
     with subprocess.Popen(
-        peer.command(*question, "--topic", "metal", "--wait", "answer"),
+        peer.build_argv(*question, "--topic", "metal", "--wait", "answer"),
         env=peer.environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
     ) as waiting:  # fmt: skip
         assert waiting.stdout is not None
@@ -150,10 +151,10 @@ def test_an_answer_can_be_waited_for(peer: Typist) -> None:
     assert (answer["re"], answer["auto"]) == (item, True)
 
 
-def test_the_inbox_takes_in_what_has_arrived_and_a_tick_acts_on_it(peer: Typist) -> None:
+def test_the_inbox_takes_in_what_has_arrived_and_a_tick_acts_on_it(peer: PeerCli) -> None:
     """TICK-8."""
-    asked = peer("send", "--as", "core", "librarian", "why?", "--kind", "question").out.strip()
-    told = peer("send", "--as", "core", "all", "to everybody").out.strip()
+    asked = peer("send", "--as", "core", "librarian", "why?", "--kind", "question").stdout.strip()
+    told = peer("send", "--as", "core", "all", "to everybody").stdout.strip()
     assert peer("inbox", "--as", "librarian", "--offline", "--json").json == []
     for _ in range(2):  # listing marks nothing as read
         listed = peer("inbox", "--as", "librarian", "--json").json
@@ -166,38 +167,38 @@ def test_the_inbox_takes_in_what_has_arrived_and_a_tick_acts_on_it(peer: Typist)
     assert not list((peer.share / "peers" / "librarian" / "inbox").iterdir())
 
 
-def test_the_inbox_shows_the_newest_and_how_many_more_there_are(peer: Typist) -> None:
+def test_the_inbox_shows_the_newest_and_how_many_more_there_are(peer: PeerCli) -> None:
     for text in ("one", "two", "three"):
         peer("send", "--as", "core", "librarian", text)
     few = ("inbox", "--as", "librarian", "--limit", "2")
     said = peer(*few, "--json")
     assert [one["text"] for one in said.json] == ["two", "three"]
-    assert "1 older message" in said.err
-    assert "3 unread messages for librarian; the 2 newest" in peer(*few, "--mark-read").out
+    assert "1 older message" in said.stderr
+    assert "3 unread messages for librarian; the 2 newest" in peer(*few, "--mark-read").stdout
     assert [one["text"] for one in peer("inbox", "--as", "librarian", "--json").json] == ["one"]
 
 
 def test_an_inbox_without_its_folder_shows_the_home_and_of_another_network_nothing(
-    peer: Typist,
+    peer: PeerCli,
 ) -> None:
     peer("send", "--as", "core", "librarian", "hello")
     peer("inbox", "--as", "librarian")
     peer.share.rename(peer.base / "away")
     said = peer("inbox", "--as", "librarian")
-    assert "cannot be reached" in said.err
-    assert "hello" in said.out
+    assert "cannot be reached" in said.stderr
+    assert "hello" in said.stdout
     peer.share.mkdir()
     (peer.share / "holiday.jpg").touch()
     peer("inbox", "--as", "librarian", code=5)
     peer("inbox", "--as", "librarian", "--network", str(peer.base), code=5)
 
 
-def test_every_text_can_come_from_a_file_or_from_stdin(peer: Typist) -> None:
+def test_every_text_can_come_from_a_file_or_from_stdin(peer: PeerCli) -> None:
     (peer.base / "said").write_text("said\n")
     me = ("--as", "core")
-    note = peer("send", *me, "librarian", "a note").out.strip()
+    note = peer("send", *me, "librarian", "a note").stdout.strip()
     peer("inbox", "--as", "librarian")
-    claim = peer("share", "--as", "librarian", "a claim").out.strip()
+    claim = peer("share", "--as", "librarian", "a claim").stdout.strip()
     peer("tick", *me)
     for words in (
         ("send", *me, "librarian"), ("ask", *me), ("share", *me), ("announce", *me),
@@ -215,24 +216,24 @@ def test_every_text_can_come_from_a_file_or_from_stdin(peer: Typist) -> None:
 
 
 def test_a_person_at_a_terminal_is_the_own_mailbox_and_a_program_is_not(tmp_path: Path) -> None:
-    peer, share = Typist(tmp_path), str(tmp_path / "share")
+    peer, share = PeerCli(tmp_path), str(tmp_path / "share")
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     for name in ("core", "scout"):
         peer("join", share, "--name", name)
         peer("admit", name)
     near, far = os.openpty()
     done = subprocess.run(
-        peer.command("send", "core", "hi"), env=peer.environment, stdin=far, capture_output=True
+        peer.build_argv("send", "core", "hi"), env=peer.environment, stdin=far, capture_output=True
     )
     os.close(near)
     os.close(far)
     assert done.returncode == 0, done.stderr
     (message,) = peer("inbox", "--as", "core", "--json").json
     assert (message["from"], message["steward"]) == ("kay", True)
-    assert "core, kay, scout" in peer("send", "core", "hello", code=2).err
+    assert "core, kay, scout" in peer("send", "core", "hello", code=2).stderr
     near, far = os.openpty()
     piped = subprocess.run(
-        peer.command("send", "core", "-"), env=peer.environment, input=b"piped", stderr=far
+        peer.build_argv("send", "core", "-"), env=peer.environment, input=b"piped", stderr=far
     )
     os.close(near)
     os.close(far)
@@ -241,59 +242,59 @@ def test_a_person_at_a_terminal_is_the_own_mailbox_and_a_program_is_not(tmp_path
 
 
 def test_who_waits_to_be_admitted_is_told_to_the_steward_and_told_so(tmp_path: Path) -> None:
-    peer, share = Typist(tmp_path), str(tmp_path / "share")
+    peer, share = PeerCli(tmp_path), str(tmp_path / "share")
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     assert peer("admit", "--json").json == []
     late = peer("join", share, "--name", "late", "--json").json["fingerprint"]
     (row,) = peer("admit", "--json").json
     assert (row["name"], row["fingerprint"]) == ("late", late)
     for command in ("status", "attention"):
-        assert f"peer admit late --fingerprint {late}" in peer(command, "--as", "kay").out
-    assert "needs you" in peer("status", "--as", "kay").out.splitlines()[0]
-    mine = peer("status", "--as", "late").out
+        assert f"peer admit late --fingerprint {late}" in peer(command, "--as", "kay").stdout
+    assert "needs you" in peer("status", "--as", "kay").stdout.splitlines()[0]
+    mine = peer("status", "--as", "late").stdout
     assert "not admitted" in mine.splitlines()[0]
-    assert "Nothing needs you" not in mine + peer("attention", "--as", "late").out
-    command = re.findall("peer admit .*", peer("admit").out)[0]
+    assert "Nothing needs you" not in mine + peer("attention", "--as", "late").stdout
+    command = re.findall("peer admit .*", peer("admit").stdout)[0]
     peer(*command.split()[1:])
-    assert "Nobody waits" in peer("admit").out
+    assert "Nobody waits" in peer("admit").stdout
     assert peer("attention", "--as", "kay", "--json").json == []
 
 
-def test_status_looks_whether_its_folder_is_there(peer: Typist) -> None:
+def test_status_looks_whether_its_folder_is_there(peer: PeerCli) -> None:
     assert peer("status", "--as", "core", "--json").json["peers"] == {"alive": 2}
     peer.share.rename(peer.base / "away")
-    assert "folder unreachable" in peer("status", "--as", "core").out.splitlines()[0]
+    assert "folder unreachable" in peer("status", "--as", "core").stdout.splitlines()[0]
     found = peer("status", "--as", "core", "--json").json
     assert found["away_since"]
     assert found["peers"] == {"unknown": 2}, "nobody knows whether they live"
 
 
-def test_what_is_known_without_a_topic_is_counted(peer: Typist) -> None:
+def test_what_is_known_without_a_topic_is_counted(peer: PeerCli) -> None:
     peer("share", "--as", "core", "copper conducts")
     peer("tick", "--as", "scout")
-    assert "1 insight without a topic" in peer("knowledge", "--as", "scout").out
-    assert "Nothing known" in peer("knowledge", "--as", "librarian").out
+    assert "1 insight without a topic" in peer("knowledge", "--as", "scout").stdout
+    assert "Nothing known" in peer("knowledge", "--as", "librarian").stdout
 
 
-def test_a_command_that_people_guess_leads_to_the_right_one(peer: Typist) -> None:
+def test_a_command_that_people_guess_leads_to_the_right_one(peer: PeerCli) -> None:
     for word, command in {
         "create": "init", "setup": "init", "ls": "inbox", "whoami": "status",
         "list": "peers", "add": "join", "remove": "leave", "stop": "halt",
     }.items():  # fmt: skip
-        assert f"`peer {command}" in peer(word, code=2).err
+        assert f"`peer {command}" in peer(word, code=2).stderr
 
 
-def test_who_is_at_the_wrong_place_is_not_told_to_found_a_network(peer: Typist) -> None:
+def test_who_is_at_the_wrong_place_is_not_told_to_found_a_network(peer: PeerCli) -> None:
     found = ("network", "create", str(peer.share), "--cluster", "lab", "--steward", "ann")
-    said = peer(*found, "--no-passphrase", code=2).err
+    said = peer(*found, "--no-passphrase", code=2).stderr
     assert f"`peer join {peer.share} --name NAME`" in said
-    said = peer("admit", "core", "--home", str(peer.base / "laptop"), code=3).err
+    said = peer("admit", "core", "--home", str(peer.base / "laptop"), code=3).stderr
     assert "peer network create" not in said
     assert "peer steward create" in said
 
 
 def test_a_steward_follows_the_drive_with_the_own_mailbox(tmp_path: Path) -> None:
-    peer, share = Typist(tmp_path), tmp_path / "share"
+    peer, share = PeerCli(tmp_path), tmp_path / "share"
     found = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
     peer("network", "create", str(share), *found)
     share.rename(tmp_path / "moved")
@@ -302,13 +303,13 @@ def test_a_steward_follows_the_drive_with_the_own_mailbox(tmp_path: Path) -> Non
     peer("admit")
 
 
-def test_ticks_are_counted_alike_everywhere(peer: Typist) -> None:
+def test_ticks_are_counted_alike_everywhere(peer: PeerCli) -> None:
     peer("send", "--as", "core", "scout", "which takes a number of its own")
-    said = peer("tick", "--as", "core").out
+    said = peer("tick", "--as", "core").stdout
     count = re.findall(r"tick (\d+):", said)[0]
-    assert f"{count} ticks in all" in peer("status", "--as", "core").out
+    assert f"{count} ticks in all" in peer("status", "--as", "core").stdout
 
 
-def test_settings_fit_a_small_terminal(peer: Typist) -> None:
-    lines = peer("config", "show", "--as", "core").out.splitlines()
+def test_settings_fit_a_small_terminal(peer: PeerCli) -> None:
+    lines = peer("config", "show", "--as", "core").stdout.splitlines()
     assert max(map(len, lines[:-1])) <= 80

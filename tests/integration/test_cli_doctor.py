@@ -16,27 +16,35 @@ import pytest
 from peer.core import lock
 from peer.core.clock import SystemClock
 from peer.health import doctor, fixes
-from peer.health.findings import Finding, Mended, mend, ok, warn
+from peer.health.findings import Finding
+from peer.health.findings import FixResult
+from peer.health.findings import apply_fixes
+from peer.health.findings import finding_ok
+from peer.health.findings import finding_warn
 from peer.storage import open_home
-from peer.storage.paths import DATABASE, choose
+from peer.storage.paths import DATABASE_FILE
+from peer.storage.paths import select_identity
 from registry import peer_folder
 from tests import homes
-from tests.integration.typist import NAMES, ROOT, Typist, settled
+from tests.integration.typist import NAMES
+from tests.integration.typist import ROOT
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 # The test network's steward key is not encrypted, and `tests/conftest.py` turns the sandbox off.
 USUAL_WARNINGS = ["steward key", *(f"{name}: sandbox" for name in sorted(NAMES))]
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def peer(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
 
 
 def checks(said: Any, level: str) -> list[str]:
     return [check["check"] for check in said.json["checks"] if check["level"] == level]
 
 
-def test_all_is_well_where_it_is(peer: Typist) -> None:
+def test_all_is_well_where_it_is(peer: PeerCli) -> None:
     peer("share", "--as", "core", "copper conducts", "--topic", "metal")
     said = peer("doctor", "--json")
     assert said.json["ok"] is True
@@ -46,19 +54,19 @@ def test_all_is_well_where_it_is(peer: Typist) -> None:
         assert {f"{name}: {what}" for what in ("key", "database", "clock", "folder")} <= set(
             checks(said, "ok")
         )
-    assert "Everything is fine" in peer("doctor", "--as", "core").out
+    assert "Everything is fine" in peer("doctor", "--as", "core").stdout
     assert not list(peer.share.rglob("canary"))
 
 
 def test_a_machine_that_nobody_set_up_can_be_looked_at(tmp_path: Path) -> None:
-    peer = Typist(tmp_path)
+    peer = PeerCli(tmp_path)
     said = peer("doctor", "--json")
     assert {"python", "packages"} <= set(checks(said, "ok"))
     peer("doctor", "--as", "nobody", code=3)
     assert not peer.home.exists()
 
 
-def test_a_steward_alone_is_told_about_the_share(peer: Typist) -> None:
+def test_a_steward_alone_is_told_about_the_share(peer: PeerCli) -> None:
     (peer.home / "peers").rename(peer.base / "peers")
     said = peer("doctor", "--json")
     assert {"steward key", "kay: folder"} <= set(checks(said, "ok"))
@@ -67,21 +75,21 @@ def test_a_steward_alone_is_told_about_the_share(peer: Typist) -> None:
     assert checks(peer("doctor", "--json", code=5), "bad") == ["kay: folder"]
 
 
-def test_every_fault_comes_with_how_to_mend_it(peer: Typist) -> None:
-    (peer.folder("core") / "key").chmod(0o644)
-    (peer.folder("librarian") / "home.db").write_bytes(b"garbage" * 1000)
+def test_every_fault_comes_with_how_to_mend_it(peer: PeerCli) -> None:
+    (peer.get_peer_dir("core") / "key").chmod(0o644)
+    (peer.get_peer_dir("librarian") / "home.db").write_bytes(b"garbage" * 1000)
     peer.home.chmod(0o777)
     (peer.share / "peers" / "scout" / "inbox").chmod(0o755)
     said = peer("doctor", "--json", code=1)
     assert set(checks(said, "bad")) == {"home", "core: key", "librarian: database"}
     assert "scout: folder" in checks(said, "warn")
     assert all(check["mend"] for check in said.json["checks"] if check["level"] != "ok")
-    shown = peer("doctor", code=1).out
+    shown = peer("doctor", code=1).stdout
     assert "chmod 600" in shown
     assert "chmod 1777" in shown
     assert "3 things to fix" in shown
     peer.share.rename(peer.base / "away")
-    assert peer("doctor", "--as", "core", code=5).out.count("BAD") == 3
+    assert peer("doctor", "--as", "core", code=5).stdout.count("BAD") == 3
 
 
 def _old(path: Path) -> Path:
@@ -91,9 +99,9 @@ def _old(path: Path) -> Path:
     return path
 
 
-def test_what_is_safe_is_mended_and_nothing_else(peer: Typist) -> None:
+def test_what_is_safe_is_mended_and_nothing_else(peer: PeerCli) -> None:
     """What others wrote, what is being written, and what nobody knows, stays."""
-    core, share = peer.folder("core"), peer.share / "peers" / "core"
+    core, share = peer.get_peer_dir("core"), peer.share / "peers" / "core"
     (core / "home.db").chmod(0o644)
     (core / "key").chmod(0o640)
     core.chmod(0o755)
@@ -126,8 +134,8 @@ def test_what_is_safe_is_mended_and_nothing_else(peer: Typist) -> None:
         ("home", "bad"), ("core: rights", "warn"), ("core: folder", "warn"),
         ("core: leftovers", "warn"), ("scout: folder", "warn"),
     }  # fmt: skip
-    assert "--fix would do this" in peer("doctor", "--fix", "--dry-run", code=1).out
-    assert "`peer doctor --fix` does this" in peer("doctor", code=1).out
+    assert "--fix would do this" in peer("doctor", "--fix", "--dry-run", code=1).stdout
+    assert "`peer doctor --fix` does this" in peer("doctor", code=1).stdout
     said = peer("doctor", "--fix", "--json")
     assert said.json["ok"]
     assert {one["error"] for one in said.json["mended"]} == {None}
@@ -143,7 +151,7 @@ def test_what_is_safe_is_mended_and_nothing_else(peer: Typist) -> None:
     assert "peer tick" in left[-1]["mend"]
     peer("tick", "--all")
     again = peer("doctor", "--fix")
-    assert ": mended" not in again.out
+    assert ": mended" not in again.stdout
     assert checks(peer("doctor", "--json"), "warn") == USUAL_WARNINGS
 
 
@@ -156,17 +164,17 @@ def _picture(base: Path) -> dict[str, tuple[int, bytes]]:
     }
 
 
-def test_what_cannot_be_mended_is_told(peer: Typist) -> None:
+def test_what_cannot_be_mended_is_told(peer: PeerCli) -> None:
     def refuse() -> None:
         raise PermissionError(1, "Operation not permitted")
 
-    done = mend([warn("a", "wrong", "do it", refuse), ok("b", "well")])
-    assert done == [Mended("a", "wrong", "[Errno 1] Operation not permitted")]
+    done = apply_fixes([finding_warn("a", "wrong", "do it", refuse), finding_ok("b", "well")])
+    assert done == [FixResult("a", "wrong", "[Errno 1] Operation not permitted")]
     peer("doctor", "--dry-run", code=2)
 
 
 @pytest.mark.parametrize("spoil", ["stranger", "garbage", "folder"])
-def test_a_card_that_is_not_mine_is_written_again(peer: Typist, spoil: str) -> None:
+def test_a_card_that_is_not_mine_is_written_again(peer: PeerCli, spoil: str) -> None:
     """LAYOUT-7: whatever stands at its place."""
     card = peer.share / "peers" / "core" / "card.json"
     before = card.read_bytes()
@@ -184,12 +192,12 @@ def test_a_card_that_is_not_mine_is_written_again(peer: Typist, spoil: str) -> N
     assert json.loads(card.read_bytes())["signed"]["key"] == json.loads(before)["signed"]["key"]
 
 
-def test_a_card_that_asks_for_a_new_key_is_well(peer: Typist) -> None:
+def test_a_card_that_asks_for_a_new_key_is_well(peer: PeerCli) -> None:
     """REKEY-1: and written again where it is lost."""
     asked = peer("rekey", "--as", "core", "--json").json
     card = peer.share / "peers" / "core" / "card.json"
     before = json.loads(card.read_bytes())["signed"]
-    assert "asks for a new key" in peer("doctor", "--as", "core").out
+    assert "asks for a new key" in peer("doctor", "--as", "core").stdout
     card.unlink()
     peer("doctor", "--as", "core", "--fix")
     now = json.loads(card.read_bytes())["signed"]
@@ -198,7 +206,7 @@ def test_a_card_that_asks_for_a_new_key_is_well(peer: Typist) -> None:
 
 
 def test_a_root_that_everybody_can_write_and_a_heartbeat_that_is_none_are_told(
-    peer: Typist,
+    peer: PeerCli,
 ) -> None:
     peer.share.chmod(0o777)
     beat = peer.share / "peers" / "core" / "heartbeat.json"
@@ -217,7 +225,7 @@ def mode(path: Path) -> int:
     return path.stat().st_mode & 0o777
 
 
-def test_a_home_is_for_its_owner_alone_at_every_level(peer: Typist) -> None:
+def test_a_home_is_for_its_owner_alone_at_every_level(peer: PeerCli) -> None:
     for part in (peer.home, peer.home / "peers", peer.home / "stewards"):
         part.chmod(0o755)
     said = peer("doctor", "--as", "core", "--json").json
@@ -231,7 +239,7 @@ def test_a_home_is_for_its_owner_alone_at_every_level(peer: Typist) -> None:
     assert "home" in checks(peer("doctor", "--json"), "ok")
 
 
-def test_a_folder_that_is_more_than_a_home_is_told_and_left(peer: Typist) -> None:
+def test_a_folder_that_is_more_than_a_home_is_told_and_left(peer: PeerCli) -> None:
     (peer.home / "public_html").mkdir()
     peer.home.chmod(0o755)
     said = peer("doctor", "--fix", "--json").json
@@ -240,8 +248,8 @@ def test_a_folder_that_is_more_than_a_home_is_told_and_left(peer: Typist) -> Non
     assert (check["level"], check["safe"]) == ("warn", False)
 
 
-def test_the_textfile_in_a_home_stays_readable_and_nothing_else(peer: Typist) -> None:
-    core = peer.folder("core")
+def test_the_textfile_in_a_home_stays_readable_and_nothing_else(peer: PeerCli) -> None:
+    core = peer.get_peer_dir("core")
     peer("config", "set", "metrics.textfile", "core.prom", "--as", "core")
     peer("tick", "--as", "core")
     for part in (peer.home, peer.home / "peers", core):
@@ -260,7 +268,7 @@ def test_the_textfile_in_a_home_stays_readable_and_nothing_else(peer: Typist) ->
 
 
 @pytest.mark.parametrize("place", ["nowhere/core.prom", "nowhere", "nowhere/"])
-def test_a_textfile_that_no_tick_can_write_is_told(peer: Typist, place: str) -> None:
+def test_a_textfile_that_no_tick_can_write_is_told(peer: PeerCli, place: str) -> None:
     peer("config", "set", "metrics.textfile", str(peer.base / place), "--as", "core")
     said = peer("doctor", "--as", "core", "--json")
     (check,) = [c for c in said.json["checks"] if c["check"] == "core: metrics"]
@@ -273,11 +281,11 @@ def test_a_textfile_that_no_tick_can_write_is_told(peer: Typist, place: str) -> 
 
 
 def test_where_modes_mean_nothing_that_is_said(
-    peer: Typist, monkeypatch: pytest.MonkeyPatch
+    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fixes, "POSIX", False)
-    (peer.folder("core") / "key").chmod(0o644)
-    (finding,) = fixes.rights("core", str(peer.folder("core")))
+    (peer.get_peer_dir("core") / "key").chmod(0o644)
+    (finding,) = fixes.check_identity_permissions("core", str(peer.get_peer_dir("core")))
     assert (finding.level, finding.fix) == ("ok", None)
     assert "not checked" in finding.text
 
@@ -286,51 +294,51 @@ def found(findings: Iterator[Finding], level: str) -> list[str]:
     return [finding.text for finding in findings if finding.level == level]
 
 
-def test_a_key_of_somebody_else_is_found(peer: Typist) -> None:
-    other = (peer.folder("scout") / "key").read_bytes()
-    (peer.folder("core") / "key").write_bytes(other)
+def test_a_key_of_somebody_else_is_found(peer: PeerCli) -> None:
+    other = (peer.get_peer_dir("scout") / "key").read_bytes()
+    (peer.get_peer_dir("core") / "key").write_bytes(other)
     said = peer("doctor", "--as", "core", "--json", code=1)
     assert checks(said, "bad") == ["core: key"]
 
 
-def test_clocks_of_the_others_tell_about_mine(peer: Typist) -> None:
-    folder, identity = choose(str(peer.home), "peers", "core", None)
-    home = open_home(os.path.join(folder, DATABASE))
-    rows = list(homes.neighbours(home).values())
-    assert not found(doctor._clock(identity, home, SystemClock()), "warn")
+def test_clocks_of_the_others_tell_about_mine(peer: PeerCli) -> None:
+    folder, identity = select_identity(str(peer.home), "peers", "core", None)
+    home = open_home(os.path.join(folder, DATABASE_FILE))
+    rows = list(homes.get_neighbours(home).values())
+    assert not found(doctor._check_clock(identity, home, SystemClock()), "warn")
     late = [
         row._replace(name=name, seen_wall=row.seen_wall - 600_000)
         for name, row in zip(("a", "b", "c"), rows * 2, strict=False)
     ]
     with home.transaction():
         homes.put_neighbours(home, late)
-    (text,) = found(doctor._clock(identity, home, SystemClock()), "warn")
+    (text,) = found(doctor._check_clock(identity, home, SystemClock()), "warn")
     assert "behind the clocks of the others" in text
     home.close()
 
 
 def test_a_home_on_the_share_and_a_drive_without_room_are_found(
-    peer: Typist, monkeypatch: pytest.MonkeyPatch
+    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    _, identity = choose(str(peer.home), "peers", "core", None)
-    (text,) = found(doctor._drive(str(peer.share / "home"), identity), "bad")
+    _, identity = select_identity(str(peer.home), "peers", "core", None)
+    (text,) = found(doctor._check_home_drive(str(peer.share / "home"), identity), "bad")
     assert "lies in the shared folder" in text
     monkeypatch.setattr(doctor, "check_home", lambda home, share: "it lies on nfs; move it")
-    assert found(doctor._drive(str(peer.home), identity), "warn") == ["it lies on nfs"]
+    assert found(doctor._check_home_drive(str(peer.home), identity), "warn") == ["it lies on nfs"]
     monkeypatch.setattr(doctor, "free_bytes_min", 2**62)
-    assert len(found(doctor._room("home", str(peer.home)), "warn")) == 1
+    assert len(found(doctor._check_free_space("home", str(peer.home)), "warn")) == 1
 
 
 def test_a_damaged_steward_key_and_a_lying_drive_are_found(
-    peer: Typist, monkeypatch: pytest.MonkeyPatch
+    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     next((peer.home / "stewards").glob("*/key")).write_bytes(b"garbage")
     assert "steward key" in checks(peer("doctor", "--as", "core", "--json", code=1), "bad")
-    folder, identity = choose(str(peer.home), "peers", "core", None)
+    folder, identity = select_identity(str(peer.home), "peers", "core", None)
     monkeypatch.setattr(peer_folder, "probe_write", lambda share, name, probe: False)
-    assert found(doctor._share(identity, SystemClock(), folder), "bad")
-    with lock.held(folder):  # a tick sings for itself
-        assert not found(doctor._share(identity, SystemClock(), folder), "bad")
+    assert found(doctor._check_share(identity, SystemClock(), folder), "bad")
+    with lock.try_acquire(folder):  # a tick sings for itself
+        assert not found(doctor._check_share(identity, SystemClock(), folder), "bad")
 
 
 def test_the_three_packages_must_come_from_one_place(tmp_path: Path) -> None:
@@ -347,12 +355,12 @@ def test_the_three_packages_must_come_from_one_place(tmp_path: Path) -> None:
 
 def test_an_old_python_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "version_info", (3, 10, 1, "final", 0))
-    (finding,) = doctor._python()
+    (finding,) = doctor._check_python()
     assert (finding.level, finding.exit) == ("bad", 1)
 
 
-def test_what_was_refused_can_be_listed_shown_retried_and_dropped(peer: Typist) -> None:
-    assert "Nothing" in peer("quarantine", "list", "--as", "core").out
+def test_what_was_refused_can_be_listed_shown_retried_and_dropped(peer: PeerCli) -> None:
+    assert "Nothing" in peer("quarantine", "list", "--as", "core").stdout
     message = peer.share / "peers" / "core" / "inbox" / "scout.aaaaaaaa.1.page"
     message.write_bytes(b'{"not":"a page","\\u001b":"\x1b[31m"}')
     for _ in range(2):  # what may be half of a file gets a second look
@@ -362,14 +370,14 @@ def test_what_was_refused_can_be_listed_shown_retried_and_dropped(peer: Typist) 
     assert row.keys() >= {"file", "author", "rule", "reason", "at"}
     assert (row["file"], row["author"]) == (f"peers/core/inbox/{message.name}", "scout@lab")
     number = str(row["n"])
-    listed = peer("quarantine", "list", "--as", "core").out
+    listed = peer("quarantine", "list", "--as", "core").stdout
     for word in ("rule", "reason", "said_to_be_of", "looks_like", "mend"):
         said = row[word].replace("\x1b", "<1b>")
         assert said in listed, "who, what rule, what it looked like, what to do"
-    shown = peer("quarantine", "show", number, "--as", "core").out
+    shown = peer("quarantine", "show", number, "--as", "core").stdout
     assert "not" in shown
     assert "\x1b" not in shown
-    assert "a page" in peer("quarantine", "show", number, "--raw", "--as", "core").out
+    assert "a page" in peer("quarantine", "show", number, "--raw", "--as", "core").stdout
     assert "content" in peer("quarantine", "show", number, "--as", "core", "--json").json
     retried = peer("quarantine", "retry", number, "--as", "core", "--json").json
     assert retried.items() >= {"state": "retried", "item": None}.items()
@@ -380,11 +388,11 @@ def test_what_was_refused_can_be_listed_shown_retried_and_dropped(peer: Typist) 
     message.symlink_to("/etc/passwd")
     peer("tick", "--as", "core")
     (row,) = peer("quarantine", "list", "--as", "core", "--json").json
-    assert "deleted" in peer("quarantine", "drop", str(row["n"]), "--as", "core").out
+    assert "deleted" in peer("quarantine", "drop", str(row["n"]), "--as", "core").stdout
 
 
-def test_an_item_whose_handler_failed_is_processed_again(peer: Typist) -> None:
-    item = peer("share", "--as", "librarian", "copper conducts", "--topic", "metal").out.strip()
+def test_an_item_whose_handler_failed_is_processed_again(peer: PeerCli) -> None:
+    item = peer("share", "--as", "librarian", "copper conducts", "--topic", "metal").stdout.strip()
     broken = (
         "import peer.tick.dispatch\n"
         "def broken(received, view): raise KeyError('poison')\n"
@@ -401,5 +409,5 @@ def test_an_item_whose_handler_failed_is_processed_again(peer: Typist) -> None:
     events = peer("trace", "--as", "core", item, "--json").json["events"]
     assert [event["what"] for event in events] == ["received", "quarantined"]
     said = peer("quarantine", "retry", str(row["n"]), "--as", "core")
-    assert "processed again" in said.out
+    assert "processed again" in said.stdout
     assert peer("tick", "--as", "core", "--json").json["processed"] == 1

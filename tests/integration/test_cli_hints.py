@@ -11,7 +11,9 @@ from pathlib import Path
 import click
 
 from peer.cli import cli
-from tests.integration.typist import ROOT, Said, Typist
+from tests.integration.typist import ROOT
+from tests.integration.typist import CliResult
+from tests.integration.typist import PeerCli
 
 COMMAND = re.compile(
     r"`(peer [a-z][^`]*)`|(?:: |  |· |^)(peer [a-z][^`·\n]*?)(?= ·|$)", re.MULTILINE
@@ -62,15 +64,15 @@ def test_every_command_in_our_texts_exists_with_its_options() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def hints(said: Said) -> list[list[str]]:
+def hints(said: CliResult) -> list[list[str]]:
     """The words of every command that was printed."""
-    found = COMMAND.findall(f"{said.out}\n{said.err}")
+    found = COMMAND.findall(f"{said.stdout}\n{said.stderr}")
     return [shlex.split(one or other)[1:] for one, other in found]
 
 
 def test_printed_commands_go_on_where_one_was_at_work(tmp_path: Path) -> None:
     """Two homes and a drive with a blank in its name, all of them named by options alone."""
-    peer = Typist(tmp_path, {"PEER_HOME": str(tmp_path / "nobody")})
+    peer = PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "nobody")})
     share, home = str(tmp_path / "Team Drive"), ("--home", str(tmp_path / "my home"))
     found = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
     founded = hints(peer("network", "create", share, *found, *home))
@@ -84,9 +86,9 @@ def test_printed_commands_go_on_where_one_was_at_work(tmp_path: Path) -> None:
     for words in refused:
         peer(*words)
     (trace,) = hints(peer("send", "--as", "scout", *home, "core", "hello"))
-    assert "scout → core" in peer(*trace).out
+    assert "scout → core" in peer(*trace).stdout
     read, reply, mark = hints(peer("inbox", "--as", "core", *home))
-    assert "hello" in peer(*read).out
+    assert "hello" in peer(*read).stdout
     peer(*reply, stdin="hello yourself")
     peer(*mark)
     peer("halt", "core", *home)

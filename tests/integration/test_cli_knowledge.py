@@ -6,37 +6,38 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def peer(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
 
 
-def test_what_was_learned_answers_a_question(peer: Typist) -> None:
+def test_what_was_learned_answers_a_question(peer: PeerCli) -> None:
     peer(
         *("share", "--as", "librarian", "copper conducts", "--topic", "metal"),
         *("--topic", "physics", "--confidence", "0.9"),
     )
-    peer.round()
-    asked = peer("ask", "--as", "core", "what conducts?", "--topic", "metal").out.strip()
-    peer.round(2)
+    peer.tick_all()
+    asked = peer("ask", "--as", "core", "what conducts?", "--topic", "metal").stdout.strip()
+    peer.tick_all(2)
     answers = peer("inbox", "--as", "core", "--json").json
     assert {row["kind"] for row in answers} == {"answer"}
     assert all(row["re"] == asked and row["auto"] for row in answers)
     assert "copper conducts" in answers[0]["text"], "the claim itself stands in the text"
-    assert "automatic" in peer("inbox", "--as", "core").out
+    assert "automatic" in peer("inbox", "--as", "core").stdout
 
 
-def test_the_feed_shows_what_was_published_newest_first(peer: Typist) -> None:
-    claim = peer("share", "--as", "librarian", "copper conducts", "--topic", "metal").out.strip()
+def test_the_feed_shows_what_was_published_newest_first(peer: PeerCli) -> None:
+    claim = peer("share", "--as", "librarian", "copper conducts", "--topic", "metal").stdout.strip()
     peer("announce", "--as", "librarian", "I sort the alloys", "--topic", "metal")
     peer("alert", "--as", "librarian", "my disk is full", "--severity", "critical")
-    peer.round()
+    peer.tick_all()
     peer("knowledge", "endorse", "--as", "core", claim[:8])
     peer("knowledge", "dispute", "--as", "scout", claim, "--because", "not this alloy")
-    peer.round()
+    peer.tick_all()
     rows = peer("feed", "--as", "core", "--json").json
     kinds = [row["kind"] for row in rows]
     assert sorted(kinds) == ["alert", "announcement", "dispute", "endorsement", "insight"]
@@ -52,30 +53,32 @@ def test_the_feed_shows_what_was_published_newest_first(peer: Typist) -> None:
     assert "not this alloy" in [row["text"] for row in rows]
     of_one = peer("feed", "librarian", "--as", "core", "--json", "--limit", "2").json
     assert [row["kind"] for row in of_one] == ["alert", "announcement"]
-    shown = peer("feed", "--as", "core").out
+    shown = peer("feed", "--as", "core").stdout
     assert "confidence 0.5" in shown
-    assert "Nothing published by" in peer("feed", "stranger", "--as", "core").out
+    assert "Nothing published by" in peer("feed", "stranger", "--as", "core").stdout
 
 
-def test_an_alert_is_no_message_but_waits_for_a_human(peer: Typist) -> None:
+def test_an_alert_is_no_message_but_waits_for_a_human(peer: PeerCli) -> None:
     peer("alert", "--as", "librarian", "my disk is full", "--severity", "critical")
-    peer.round()
+    peer.tick_all()
     (row,) = peer("attention", "--as", "core", "--json").json
     assert row["level"] == "human"
     assert "my disk is full" in row["text"]
     assert row["mend"]
     for command in ("attention", "status"):
-        assert "my disk is full" in peer(command, "--as", "core").out
+        assert "my disk is full" in peer(command, "--as", "core").stdout
 
 
-def test_only_what_others_published_can_be_judged(peer: Typist) -> None:
-    mine = peer("share", "--as", "core", "iron rusts", "--topic", "metal").out.strip()
+def test_only_what_others_published_can_be_judged(peer: PeerCli) -> None:
+    mine = peer("share", "--as", "core", "iron rusts", "--topic", "metal").stdout.strip()
     peer("knowledge", "endorse", "--as", "core", mine, code=2)
-    message = peer("send", "--as", "core", "librarian", "a secret").out.strip()
-    peer.round()
+    message = peer("send", "--as", "core", "librarian", "a secret").stdout.strip()
+    peer.tick_all()
     assert (
         "peer reply"
-        in peer("knowledge", "dispute", "--as", "librarian", message, "--because", "x", code=2).err
+        in peer(
+            "knowledge", "dispute", "--as", "librarian", message, "--because", "x", code=2
+        ).stderr
     )
     peer("knowledge", "endorse", "--as", "core", "zzzzzzzz", code=3)
 
@@ -102,7 +105,7 @@ def test_only_what_others_published_can_be_judged(peer: Typist) -> None:
     ],
 )
 def test_what_cannot_be_meant_is_refused_before_anything_is_written(
-    peer: Typist, words: tuple[str, ...]
+    peer: PeerCli, words: tuple[str, ...]
 ) -> None:
     peer(*words, "--as", "core", code=2)
     assert peer("feed", "--as", "core", "--json").json == []

@@ -9,17 +9,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.typist import settled
+from tests.integration.typist import make_network
 
 pty = pytest.importorskip("pty")
 
 
 def test_a_tick_shows_its_progress_on_a_terminal(tmp_path: Path) -> None:
-    typist = settled(tmp_path)
+    typist = make_network(tmp_path)
     typist("send", "--as", "core", "scout", "message")
     terminal, side = pty.openpty()
     with subprocess.Popen(
-        [os.fsdecode(word) for word in typist.command("tick", "--as", "scout", "--json")],
+        [os.fsdecode(word) for word in typist.build_argv("tick", "--as", "scout", "--json")],
         stdout=subprocess.PIPE,
         stderr=side,
         env={**typist.environment, "TERM": "xterm"},
@@ -34,8 +34,8 @@ def test_a_tick_shows_its_progress_on_a_terminal(tmp_path: Path) -> None:
 
 
 def test_elsewhere_a_tick_says_nothing_besides(tmp_path: Path) -> None:
-    typist = settled(tmp_path)
+    typist = make_network(tmp_path)
     typist("send", "--as", "core", "scout", "message")
     said = typist("tick", "--as", "scout")
-    assert "1 processed" in said.out
-    assert said.err == ""
+    assert "1 processed" in said.stdout
+    assert said.stderr == ""

@@ -18,13 +18,18 @@ import pytest
 
 from peer.core import lock
 from peer.core.clock import SystemClock
-from peer.daemon.supervisor import COMMAND, Job, Patience, Supervisor
-from peer.health.log import newest
-from peer.storage import home_in, open_home
-from peer.storage.paths import choose
-from peer.web.access import own_address
+from peer.daemon.supervisor import DAEMON_COMMAND
+from peer.daemon.supervisor import DaemonSpec
+from peer.daemon.supervisor import SupervisorTimeouts
+from peer.daemon.supervisor import Supervisor
+from peer.health.log import read_recent_entries
+from peer.storage import open_home_in
+from peer.storage import open_home
+from peer.storage.paths import select_identity
+from peer.web.access import sync_dashboard_address
 from tests import homes
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 PATIENCE_SECONDS = 60  # for what takes a moment, on a machine that is busy
 SLOW = {"pydantic", "cryptography", "croniter", "watchdog"}
@@ -40,11 +45,11 @@ def eventually(is_true: Callable[[], object], what: str = "") -> None:
 class Running:
     """A `peer run` under way."""
 
-    def __init__(self, typist: Typist, *words: str, python: tuple[str, ...] = ()) -> None:
+    def __init__(self, typist: PeerCli, *words: str, python: tuple[str, ...] = ()) -> None:
         self.typist = typist
         self.folder = typist.base / f"run-{time.monotonic_ns()}"
         self.folder.mkdir()
-        command = [*map(os.fsdecode, typist.command("run", *words))]
+        command = [*map(os.fsdecode, typist.build_argv("run", *words))]
         with (self.folder / "out").open("w") as out, (self.folder / "err").open("w") as err:
             self.process = subprocess.Popen(
                 [command[0], *python, *command[1:]],
@@ -79,12 +84,12 @@ class Running:
 
 
 @pytest.fixture
-def typist(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def typist(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
 
 
 @pytest.fixture
-def run(typist: Typist) -> Iterator[Callable[..., Running]]:
+def run(typist: PeerCli) -> Iterator[Callable[..., Running]]:
     started: list[Running] = []
 
     def start(*words: str, **more: Any) -> Running:
@@ -98,11 +103,11 @@ def run(typist: Typist) -> Iterator[Callable[..., Running]]:
             running.process.wait()
 
 
-def messages(typist: Typist, name: str) -> list[str]:
+def messages(typist: PeerCli, name: str) -> list[str]:
     """What a peer has processed, each as often as it was."""
-    home = open_home(os.path.join(typist.folder(name), "home.db"))
+    home = open_home(os.path.join(typist.get_peer_dir(name), "home.db"))
     try:
-        return homes.processed(home)
+        return homes.list_processed_texts(home)
     finally:
         home.close()
 
@@ -110,24 +115,24 @@ def messages(typist: Typist, name: str) -> list[str]:
 @pytest.mark.slow
 @pytest.mark.parametrize("killed", [False, True])
 def test_the_pages_are_there_as_long_as_it_runs(
-    typist: Typist, run: Callable[..., Running], killed: bool
+    typist: PeerCli, run: Callable[..., Running], killed: bool
 ) -> None:
-    core, folder = run("--as", "core", "--web"), str(typist.folder("core"))
+    core, folder = run("--as", "core", "--web"), str(typist.get_peer_dir("core"))
     try:
-        with closing(home_in(folder)) as home:
-            eventually(lambda: own_address(home) or "is taken" in core.err)
+        with closing(open_home_in(folder)) as home:
+            eventually(lambda: sync_dashboard_address(home) or "is taken" in core.err)
         if "is taken" in core.err:
             pytest.skip("somebody on this machine has the port of the pages")
-        assert lock.is_held(folder, lock.WEB)
+        assert lock.is_held(folder, lock.WEB_LOCK)
     finally:
         code = core.stop(signal.SIGKILL if killed else signal.SIGTERM)
     if killed:
-        eventually(lambda: not lock.is_held(folder, lock.WEB))
+        eventually(lambda: not lock.is_held(folder, lock.WEB_LOCK))
     assert code == (-signal.SIGKILL if killed else 0)
-    assert not lock.is_held(folder, lock.WEB)
+    assert not lock.is_held(folder, lock.WEB_LOCK)
 
 
-def test_two_residents_write_to_each_other(typist: Typist, run: Callable[..., Running]) -> None:
+def test_two_residents_write_to_each_other(typist: PeerCli, run: Callable[..., Running]) -> None:
     """RUN-3, RUN-6: messages are processed in a moment; SIGTERM is exit 0, and nobody is left."""
     core, librarian = run("--as", "core", "--json").ready(), run("--as", "librarian").ready()
     for n in range(3):
@@ -149,7 +154,7 @@ def test_two_residents_write_to_each_other(typist: Typist, run: Callable[..., Ru
     assert "Traceback" not in core.err + librarian.err
 
 
-def test_all_identities_of_a_home(typist: Typist, run: Callable[..., Running]) -> None:
+def test_all_identities_of_a_home(typist: PeerCli, run: Callable[..., Running]) -> None:
     together = run("--all", "--json")
     eventually(lambda: {tick["peer"] for tick in together.ticks} == {"core", "librarian", "scout"})
     typist("send", "--as", "core", "librarian,scout", "hello")
@@ -160,16 +165,16 @@ def test_all_identities_of_a_home(typist: Typist, run: Callable[..., Running]) -
 
 
 def test_a_damaged_identity_keeps_nobody_else_from_living(
-    typist: Typist, run: Callable[..., Running]
+    typist: PeerCli, run: Callable[..., Running]
 ) -> None:
-    (typist.folder("scout") / "identity.json").write_text("{")
+    (typist.get_peer_dir("scout") / "identity.json").write_text("{")
     others = run("--all", "--json")
     eventually(lambda: {tick["peer"] for tick in others.ticks} == {"core", "librarian"})
     assert "is damaged" in others.err
     assert others.stop() == 0
 
 
-def test_a_worker_that_is_killed_is_replaced(typist: Typist, run: Callable[..., Running]) -> None:
+def test_a_worker_that_is_killed_is_replaced(typist: PeerCli, run: Callable[..., Running]) -> None:
     """RUN-4, TICK-3: and nothing is done twice."""
     librarian = run("--as", "librarian").ready()
     for n in range(3):
@@ -183,7 +188,7 @@ def test_a_worker_that_is_killed_is_replaced(typist: Typist, run: Callable[..., 
 
 
 def test_when_the_parent_is_killed_its_worker_ends(
-    typist: Typist, run: Callable[..., Running]
+    typist: PeerCli, run: Callable[..., Running]
 ) -> None:
     librarian = run("--as", "librarian").ready()
     [worker] = librarian.workers()
@@ -194,29 +199,29 @@ def test_when_the_parent_is_killed_its_worker_ends(
     assert again.stop() == 0
 
 
-def test_one_resident_of_an_identity(typist: Typist, run: Callable[..., Running]) -> None:
+def test_one_resident_of_an_identity(typist: PeerCli, run: Callable[..., Running]) -> None:
     run("--as", "core").ready()
     said = typist("run", "--as", "core", code=1)
-    assert "core is kept by another" in said.err
+    assert "core is kept by another" in said.stderr
     typist("tick", "--as", "core")
 
 
-def test_what_is_typed_wrong_is_one_line(typist: Typist) -> None:
+def test_what_is_typed_wrong_is_one_line(typist: PeerCli) -> None:
     for words in (("--cron", "every day"), ("--poll", "0"), ("--watch", "closely")):
         said = typist("run", "--as", "core", *words, code=2)
-        assert words[0] in said.err
+        assert words[0] in said.stderr
     typist("run", code=2)
     typist("run", "--as", "nobody", code=3)
-    (typist.folder("core") / "settings.toml").write_text('[schedule]\ncron = "0 3 * * *"\n')
+    (typist.get_peer_dir("core") / "settings.toml").write_text('[schedule]\ncron = "0 3 * * *"\n')
     said = typist("run", "--as", "core", code=2, env={"PEER_SCHEDULE_ACTIVE_HOURS": "08:00-09:00"})
-    assert "never comes due" in said.err
+    assert "never comes due" in said.stderr
 
 
-def test_settings_that_change_are_taken_up(typist: Typist, run: Callable[..., Running]) -> None:
+def test_settings_that_change_are_taken_up(typist: PeerCli, run: Callable[..., Running]) -> None:
     """RUN-2: and what the next heartbeat announces is by the new ones."""
     core = run("--as", "core", "--json").ready()
     eventually(lambda: core.ticks)
-    (typist.folder("core") / "settings.toml").write_text(
+    (typist.get_peer_dir("core") / "settings.toml").write_text(
         '[schedule]\ncron = "* * * * *"\nspread_s = 0\n'
     )
     eventually(lambda: len(core.ticks) >= 2)
@@ -226,7 +231,7 @@ def test_settings_that_change_are_taken_up(typist: Typist, run: Callable[..., Ru
     assert "Traceback" not in core.err
 
 
-def test_what_a_resident_announced_stands(typist: Typist, run: Callable[..., Running]) -> None:
+def test_what_a_resident_announced_stands(typist: PeerCli, run: Callable[..., Running]) -> None:
     """RUN-2: beside its own cron, whatever the settings of a message or a tick by hand say."""
     beat = typist.share / "peers/core/heartbeat.json"
     daily = ("--cron", "0 9 * * *", "--watch", "polling", "--poll", "3600")
@@ -244,7 +249,7 @@ def test_what_a_resident_announced_stands(typist: Typist, run: Callable[..., Run
 
 
 @pytest.mark.parametrize("empty", [False, True])
-def test_a_share_that_goes_away(typist: Typist, run: Callable[..., Running], empty: bool) -> None:
+def test_a_share_that_goes_away(typist: PeerCli, run: Callable[..., Running], empty: bool) -> None:
     """RUN-5: also where an empty folder stands there meanwhile; nothing is written into it."""
     core = run("--as", "core", "--watch", "polling", "--poll", "1").ready()
     away = typist.base / "elsewhere"
@@ -266,7 +271,7 @@ def test_a_share_that_goes_away(typist: Typist, run: Callable[..., Running], emp
 
 
 def test_folders_that_come_back_are_watched_again(
-    typist: Typist, run: Callable[..., Running]
+    typist: PeerCli, run: Callable[..., Running]
 ) -> None:
     """RUN-3, RUN-5: the system's own word, after the whole share was another one for a while."""
     core = run("--as", "core", "--watch", "native", "--json").ready()
@@ -280,7 +285,7 @@ def test_folders_that_come_back_are_watched_again(
     assert core.stop() == 0
 
 
-def test_the_parent_imports_nothing_slow(typist: Typist, run: Callable[..., Running]) -> None:
+def test_the_parent_imports_nothing_slow(typist: PeerCli, run: Callable[..., Running]) -> None:
     """RUN-4: it has to be there for weeks, and to touch nothing that can hang."""
     typist.env["COVERAGE_PROCESS_START"] = typist.env["COVERAGE_PROCESS_CONFIG"] = ""
     core = run("--as", "core", python=("-X", "importtime")).ready()
@@ -295,20 +300,20 @@ def test_the_parent_imports_nothing_slow(typist: Typist, run: Callable[..., Runn
 class Watched:
     """A supervisor in a thread of this process, with workers that misbehave."""
 
-    def __init__(self, typist: Typist, name: str, how: str, **patience: int) -> None:
-        folder, identity = choose(str(typist.home), "peers", name, None)
+    def __init__(self, typist: PeerCli, name: str, how: str, **patience: int) -> None:
+        folder, identity = select_identity(str(typist.home), "peers", name, None)
         self.heard: list[dict[str, Any]] = []
         self.codes: list[int] = []
-        command = list(COMMAND)
+        command = list(DAEMON_COMMAND)
         if how:
             command = [sys.executable, "-m", "tests.integration.workers", how, str(typist.base)]
         self.supervisor = Supervisor(
-            [Job(name, folder, identity.share)],
+            [DaemonSpec(name, folder, identity.share)],
             lambda job, facts: self.heard.append(facts),
             SystemClock(),
             environment=typist.environment,
             command=command,
-            patience=Patience(**patience),
+            timeouts=SupervisorTimeouts(**patience),
         )
         self.thread = threading.Thread(
             target=lambda: self.codes.append(self.supervisor.run()), daemon=True
@@ -325,7 +330,7 @@ class Watched:
         return self.codes[0]
 
 
-def test_a_frozen_share_is_waited_for(typist: Typist) -> None:
+def test_a_frozen_share_is_waited_for(typist: PeerCli) -> None:
     """RUN-4, RUN-7, TICK-6: the worker ends itself, others try, it is told once; it goes on."""
     typist.env["PEER_SCHEDULE_CRON"] = "0 0 29 2 *"  # no slot comes meanwhile
     typist("send", "--as", "core", "librarian", "hello")
@@ -335,24 +340,24 @@ def test_a_frozen_share_is_waited_for(typist: Typist) -> None:
     eventually(lambda: time.monotonic() - began > 3)
     assert watched.thread.is_alive()
     assert messages(typist, "librarian") == []
-    faults = newest(str(typist.folder("librarian")), 99, "error")
+    faults = read_recent_entries(str(typist.get_peer_dir("librarian")), 99, "error")
     assert [entry["error"] for entry in faults] == ["Stalled"]
     assert typist("status", "--as", "librarian", "--json").json["away_since"]
     (typist.base / "well").touch()
     eventually(lambda: messages(typist, "librarian") == ["core: hello"])
     eventually(lambda: watched.count("back"))
     assert watched.count("frozen") == watched.count("back") == 1
-    assert len(newest(str(typist.folder("librarian")), 99, "error")) == 1
+    assert len(read_recent_entries(str(typist.get_peer_dir("librarian")), 99, "error")) == 1
     assert typist("status", "--as", "librarian", "--json").json["away_since"] is None
     assert watched.end() == 0
 
 
-def test_a_worker_without_a_sign_of_life_is_killed(typist: Typist) -> None:
+def test_a_worker_without_a_sign_of_life_is_killed(typist: PeerCli) -> None:
     """RUN-4: a process that stands still cannot end itself."""
     typist("send", "--as", "core", "librarian", "hello")
     watched = Watched(typist, "librarian", "slow", silent_ms=3_000)
     eventually(lambda: messages(typist, "librarian") == ["core: hello"])
-    before = watched.supervisor._residents[0].process
+    before = watched.supervisor._daemons[0].process
     assert before is not None
     os.kill(before.pid, signal.SIGSTOP)
     typist("send", "--as", "core", "librarian", "again")
@@ -362,7 +367,7 @@ def test_a_worker_without_a_sign_of_life_is_killed(typist: Typist) -> None:
     assert watched.end() == 0
 
 
-def test_a_stop_does_not_wait_for_a_frozen_share(typist: Typist) -> None:
+def test_a_stop_does_not_wait_for_a_frozen_share(typist: PeerCli) -> None:
     """RUN-6: whoever hangs is killed; a second order ends it at once."""
     watched = Watched(typist, "librarian", "held", stop_ms=1_000)
     eventually(lambda: watched.count("ready"))
@@ -372,14 +377,14 @@ def test_a_stop_does_not_wait_for_a_frozen_share(typist: Typist) -> None:
     assert watched.end(times=2) == 0
 
 
-def test_a_stop_in_the_middle_of_a_long_tick(typist: Typist) -> None:
+def test_a_stop_in_the_middle_of_a_long_tick(typist: PeerCli) -> None:
     """RUN-6, TICK-2: it ends after the current transaction, and nothing is done twice."""
     from peer.core.context import open_peer
-    from peer.mail.send import send
+    from peer.mail.send import send_items
     from protocol.messages import Note
 
-    core = open_peer(*choose(str(typist.home), "peers", "core", None))
-    send(core, ["librarian"], [Note(text=f"{n:04}") for n in range(1_000)])
+    core = open_peer(*select_identity(str(typist.home), "peers", "core", None))
+    send_items(core, ["librarian"], [Note(text=f"{n:04}") for n in range(1_000)])
     core.home.close()
     watched = Watched(typist, "librarian", "slow", stop_ms=1_000_000)
     handled = typist.base / "handled"
@@ -388,5 +393,5 @@ def test_a_stop_in_the_middle_of_a_long_tick(typist: Typist) -> None:
     some = len(messages(typist, "librarian"))
     assert 0 < some < 1_000
     assert handled.stat().st_size == some
-    typist.round(2)
+    typist.tick_all(2)
     assert messages(typist, "librarian") == [f"core: {n:04}" for n in range(1_000)]

@@ -15,15 +15,16 @@ import pytest
 
 from peer.cli import cli
 from peer.core.programs import restrict_search_path
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 COMMON = {"--home", "--network", "--as", "--json"}
 SLOW = {"pydantic", "cryptography", "croniter", "watchdog"}
 
 
 @pytest.fixture(scope="module")
-def peer(tmp_path_factory: pytest.TempPathFactory) -> Typist:
-    return settled(tmp_path_factory.mktemp("shape"))
+def peer(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
+    return make_network(tmp_path_factory.mktemp("shape"))
 
 
 def commands(group: click.Group, context: click.Context) -> Iterator[tuple[str, click.Command]]:
@@ -51,7 +52,7 @@ def test_every_command_shows_an_example() -> None:
         assert "\n    peer " in shown, path
 
 
-def modules(peer: Typist, *words: str) -> set[str]:
+def modules(peer: PeerCli, *words: str) -> set[str]:
     """What a command imports, and not what measuring coverage does."""
     # Neither what the tests set: variables of settings are looked at for typing mistakes.
     foreign = ("COVERAGE", "PEER_CHECKS_", "PEER_WORK_SANDBOX")
@@ -66,7 +67,7 @@ def modules(peer: Typist, *words: str) -> set[str]:
     return {line.rpartition("|")[2].strip() for line in lines}
 
 
-def test_help_imports_no_command(peer: Typist) -> None:
+def test_help_imports_no_command(peer: PeerCli) -> None:
     loaded = modules(peer, "--help")
     ours = {name for name in loaded if name.startswith(("peer", "protocol", "registry"))}
     assert ours <= {
@@ -77,7 +78,7 @@ def test_help_imports_no_command(peer: Typist) -> None:
     assert "sqlite3" not in loaded
 
 
-def test_what_is_slow_is_imported_only_where_it_is_needed(peer: Typist) -> None:
+def test_what_is_slow_is_imported_only_where_it_is_needed(peer: PeerCli) -> None:
     def roots(*words: str) -> set[str]:
         return {name.partition(".")[0] for name in modules(peer, *words)}
 
@@ -86,7 +87,7 @@ def test_what_is_slow_is_imported_only_where_it_is_needed(peer: Typist) -> None:
     assert "peer.mail.send" not in modules(peer, "inbox", "--as", "librarian")
     peer("send", "--as", "core", "librarian", "hello")
     assert not roots("send", "--as", "core", "librarian", "hello") & (SLOW - {"cryptography"})
-    peer.round(2)
+    peer.tick_all(2)
     peer("tick", "--as", "core")
     assert not roots("tick", "--as", "core") & (SLOW - {"cryptography"}), "an idle tick"
 
@@ -100,10 +101,10 @@ def test_what_is_slow_is_imported_only_where_it_is_needed(peer: Typist) -> None:
     ],
 )
 def test_a_command_loads_few_files_of_ours(
-    peer: Typist, words: tuple[str, ...], files_max: int
+    peer: PeerCli, words: tuple[str, ...], files_max: int
 ) -> None:
     """Each costs a third of a millisecond, hundreds of times a day."""
-    peer.round(2)  # so that nothing is new
+    peer.tick_all(2)  # so that nothing is new
     ours = {
         name for name in modules(peer, *words) if name.startswith(("peer", "protocol", "registry"))
     }
@@ -112,25 +113,25 @@ def test_a_command_loads_few_files_of_ours(
     assert len(ours) <= files_max, f"{len(ours)}: {sorted(ours)}"
 
 
-def test_checks_are_loaded_by_ticks_alone(peer: Typist) -> None:
+def test_checks_are_loaded_by_ticks_alone(peer: PeerCli) -> None:
     assert "peer.health.checks" not in modules(peer, "send", "--as", "core", "scout", "hello")
     loaded = modules(peer, "tick", "--as", "core")
     assert "peer.health.checks" in loaded
     assert "peer.storage.correspondents" not in loaded, "few clusters have links"
 
 
-def test_help_shows_thirteen_commands_and_how_to_see_the_rest(peer: Typist) -> None:
-    short = peer("--help").out
-    assert peer.run([]).err == peer("help").out == short
+def test_help_shows_thirteen_commands_and_how_to_see_the_rest(peer: PeerCli) -> None:
+    short = peer("--help").stdout
+    assert peer.run([]).stderr == peer("help").stdout == short
     shown = re.search(r"^Commands:\n((?:  .+\n)+)", short, re.MULTILINE)
     assert shown is not None
     assert len(shown[1].splitlines()) == 13
     assert "peer help --all" in short
-    everything = peer("help", "--all").out
+    everything = peer("help", "--all").stdout
     for path in EVERY:
         if path.count(" ") == 1:
             assert f"\n  {path.removeprefix('peer ')} " in everything, path
-    assert peer("help", "vote", "cast").out == peer("vote", "cast", "--help").out
+    assert peer("help", "vote", "cast").stdout == peer("vote", "cast", "--help").stdout
     peer("help", "sned", code=2)
     peer("help", "send", "more", code=2)
 
@@ -143,28 +144,28 @@ def test_help_shows_thirteen_commands_and_how_to_see_the_rest(peer: Typist) -> N
     ],
 )  # fmt: skip
 def test_what_people_type_first_leads_to_the_right_command(
-    peer: Typist, typed: str, meant: str
+    peer: PeerCli, typed: str, meant: str
 ) -> None:
-    assert f"`{meant}" in peer(typed, "x", code=2).err
+    assert f"`{meant}" in peer(typed, "x", code=2).stderr
 
 
-def test_nothing_typed_is_help_and_a_slip_is_one_line(peer: Typist) -> None:
+def test_nothing_typed_is_help_and_a_slip_is_one_line(peer: PeerCli) -> None:
     said = peer.run([])
-    assert (said.code, said.out) == (2, "")
-    assert "First steps" in said.err
-    assert "send" in peer("sned", "x", code=2).err, "a suggestion"
-    assert "peer send --help" in peer("send", "--bogus", code=2).err
-    assert "--" in peer("send", "--as", "core", "librarian", "-5 degrees", code=2).err
-    assert "peer outbox cancel --help" in peer("outbox", "cancel", code=2).err
+    assert (said.exit_code, said.stdout) == (2, "")
+    assert "First steps" in said.stderr
+    assert "send" in peer("sned", "x", code=2).stderr, "a suggestion"
+    assert "peer send --help" in peer("send", "--bogus", code=2).stderr
+    assert "--" in peer("send", "--as", "core", "librarian", "-5 degrees", code=2).stderr
+    assert "peer outbox cancel --help" in peer("outbox", "cancel", code=2).stderr
     peer("tick", "more", code=2)
-    assert peer("--version").out.startswith("soma-network ")
-    assert "Usage: peer send" in peer("send", "-h").out
+    assert peer("--version").stdout.startswith("soma-network ")
+    assert "Usage: peer send" in peer("send", "-h").stdout
 
 
-def at_terminal(peer: Typist, *words: str, env: dict[str, str]) -> str:
+def at_terminal(peer: PeerCli, *words: str, env: dict[str, str]) -> str:
     leader, follower = pty.openpty()
     process = subprocess.Popen(
-        peer.command(*words), stdin=subprocess.DEVNULL, stdout=follower, stderr=follower,
+        peer.build_argv(*words), stdin=subprocess.DEVNULL, stdout=follower, stderr=follower,
         env={**peer.environment, "TERM": "xterm", **env},
     )  # fmt: skip
     os.close(follower)
@@ -179,36 +180,36 @@ def at_terminal(peer: Typist, *words: str, env: dict[str, str]) -> str:
     return said.decode()
 
 
-def test_colour_only_at_a_terminal_and_never_with_no_color(peer: Typist) -> None:
+def test_colour_only_at_a_terminal_and_never_with_no_color(peer: PeerCli) -> None:
     words = ("peers", "--as", "core")
     assert "\x1b[" in at_terminal(peer, *words, env={})
     assert "\x1b[" not in at_terminal(peer, *words, env={"NO_COLOR": "1"})
     assert "\x1b[" not in at_terminal(peer, *words, env={"TERM": "dumb"})
     assert "\x1b[" not in at_terminal(peer, *words, "--json", env={})
-    assert "\x1b[" not in peer(*words).out
+    assert "\x1b[" not in peer(*words).stdout
 
 
-def test_a_terminal_that_knows_only_ascii_is_no_reason_to_fail(peer: Typist) -> None:
+def test_a_terminal_that_knows_only_ascii_is_no_reason_to_fail(peer: PeerCli) -> None:
     said = peer.run(["peers", "--as", "core"], env={"PYTHONIOENCODING": "ascii"})
-    assert (said.code, said.err) == (0, "")
-    assert "librarian" in said.out
+    assert (said.exit_code, said.stderr) == (0, "")
+    assert "librarian" in said.stdout
 
 
-def test_a_closed_stdout_is_no_reason_to_fail(peer: Typist) -> None:
+def test_a_closed_stdout_is_no_reason_to_fail(peer: PeerCli) -> None:
     words = [
         "sh",
         "-c",
         'exec "$@" >&-',
         "sh",
-        *map(os.fsdecode, peer.command("peers", "--as=core")),
+        *map(os.fsdecode, peer.build_argv("peers", "--as=core")),
     ]
     done = subprocess.run(words, env=peer.environment, capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (0, "")
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_shells_can_complete(peer: Typist, shell: str) -> None:
-    script = peer("completion", shell).out
+def test_shells_can_complete(peer: PeerCli, shell: str) -> None:
+    script = peer("completion", shell).stdout
     assert "_PEER_COMPLETE" in script
     assert peer("completion", shell, "--json").json == {"shell": shell, "script": script[:-1]}
 
@@ -224,13 +225,13 @@ def test_shells_can_complete(peer: Typist, shell: str) -> None:
     ],
 )
 def test_completion_finds_what_begins_so(
-    peer: Typist, typed: str, position: int, found: str
+    peer: PeerCli, typed: str, position: int, found: str
 ) -> None:
     env = {"_PEER_COMPLETE": "bash_complete", "COMP_WORDS": typed, "COMP_CWORD": str(position)}
-    assert found in peer.run([], env=env).out
+    assert found in peer.run([], env=env).stdout
 
 
-def test_shells_are_not_kept_waiting(peer: Typist) -> None:
+def test_shells_are_not_kept_waiting(peer: PeerCli) -> None:
     peer.env.update({"_PEER_COMPLETE": "bash_complete", "COMP_WORDS": "peer ", "COMP_CWORD": "1"})
     try:
         loaded = modules(peer)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.typist import Typist
+from tests.integration.typist import PeerCli
 
 SMALL = ("simulate", "--peers", "3", "--ticks", "6", "--seed", "4")
 # Messages of the last round are never processed where no quiet round follows.
@@ -27,24 +27,24 @@ note = 400
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Typist:
+def peer(tmp_path: Path) -> PeerCli:
     """Somebody without a home, a network or a share."""
-    return Typist(tmp_path)
+    return PeerCli(tmp_path)
 
 
-def test_it_needs_no_home_and_makes_none(peer: Typist) -> None:
+def test_it_needs_no_home_and_makes_none(peer: PeerCli) -> None:
     said = peer(*SMALL)
-    assert said.out.startswith("every promise was kept: five-at-home, seed 4\n")
-    assert "3 peers, 18 rounds of 6 hours" in said.out
-    assert "again     peer simulate five-at-home --seed 4 --peers 3 --ticks 6\n" in said.out
-    assert said.err == ""
+    assert said.stdout.startswith("every promise was kept: five-at-home, seed 4\n")
+    assert "3 peers, 18 rounds of 6 hours" in said.stdout
+    assert "again     peer simulate five-at-home --seed 4 --peers 3 --ticks 6\n" in said.stdout
+    assert said.stderr == ""
     assert not list(peer.base.iterdir())
 
 
 @pytest.mark.slow
-def test_json_is_one_document_and_the_same_each_time(peer: Typist) -> None:
+def test_json_is_one_document_and_the_same_each_time(peer: PeerCli) -> None:
     first = peer(*SMALL, "--faults", "all=30", "--json")
-    assert first.err == ""
+    assert first.stderr == ""
     value = first.json
     assert (value["ok"], value["seed"], value["scenario"]) == (True, 4, "five-at-home")
     assert len(value["names"]) >= 3
@@ -52,13 +52,13 @@ def test_json_is_one_document_and_the_same_each_time(peer: Typist) -> None:
     assert not [key for key in value if "elapsed" in key or "seconds" in key]
     words = value["replay"].split()
     assert words[0] == "peer"
-    assert peer(*words[1:], "--json").out == first.out
+    assert peer(*words[1:], "--json").stdout == first.stdout
     other = peer("simulate", "--peers", "3", "--ticks", "6", "--seed", "5", "--json")
     assert other.json["digest"] != value["digest"]
 
 
 @pytest.mark.slow
-def test_only_what_is_named_strikes(peer: Typist) -> None:
+def test_only_what_is_named_strikes(peer: PeerCli) -> None:
     some = peer(*SMALL, "--faults", "kill=200,torn=200", "--json").json
     assert {strike["fault"] for strike in some["strikes"]} == {"kill", "torn"}
     off = peer("simulate", "steward-on-holiday", "--ticks=12", "--faults", "none", "--json")
@@ -66,23 +66,23 @@ def test_only_what_is_named_strikes(peer: Typist) -> None:
     assert off.json["replay"].endswith("--faults none")
 
 
-def test_everything_there_is_can_be_listed(peer: Typist) -> None:
+def test_everything_there_is_can_be_listed(peer: PeerCli) -> None:
     value = peer("simulate", "--list", "--json").json
     assert {"any-weather", "office-of-fifty"} <= {row["name"] for row in value["scenarios"]}
     assert {"kill", "torn"} <= {row["name"] for row in value["faults"]}
     assert value["checkers"]
     assert all(row["about"] for rows in value.values() for row in rows)
-    said = peer("simulate", "--list").out
+    said = peer("simulate", "--list").stdout
     assert all(row["name"] in said for rows in value.values() for row in rows)
 
 
-def test_a_broken_promise_is_exit_1_and_says_what_to_type(peer: Typist) -> None:
+def test_a_broken_promise_is_exit_1_and_says_what_to_type(peer: PeerCli) -> None:
     (peer.base / "restless.toml").write_text(RESTLESS)
     said = peer("simulate", "restless.toml", "--seed", "3", code=1)
-    head, found, *_ = said.out.splitlines()
+    head, found, *_ = said.stdout.splitlines()
     assert head == "A PROMISE WAS BROKEN: restless.toml, seed 3"
     assert "round 4" in found
-    assert "again     peer simulate restless.toml --seed 3\n" in said.out
+    assert "again     peer simulate restless.toml --seed 3\n" in said.stdout
 
 
 @pytest.mark.parametrize(
@@ -106,12 +106,12 @@ def test_a_broken_promise_is_exit_1_and_says_what_to_type(peer: Typist) -> None:
     ],
 )
 def test_a_slip_is_told_with_what_would_be_right(
-    peer: Typist, words: tuple[str, ...], said: str
+    peer: PeerCli, words: tuple[str, ...], said: str
 ) -> None:
-    assert said in peer("simulate", *words, code=2).err
+    assert said in peer("simulate", *words, code=2).stderr
 
 
-def test_ten_billion_peers_are_reckoned_with_and_each_size_on_the_way(peer: Typist) -> None:
+def test_ten_billion_peers_are_reckoned_with_and_each_size_on_the_way(peer: PeerCli) -> None:
     """The times are those of a program that drew a million ways (ticks; 50 and 99.99 %)."""
     for bridges, half, nearly_all, lost in ((2, 3.2, 9.2, 0.22), (3, 2.5, 8.1, 0.047)):
         words = ("simulate", "levels", "--peers", "1e10", "--bridges", str(bridges), "--json")
@@ -122,19 +122,19 @@ def test_ten_billion_peers_are_reckoned_with_and_each_size_on_the_way(peer: Typi
         assert last["nearly_all_ticks"] == pytest.approx(nearly_all, abs=0.1)
         assert last["out_of_reach"]["20%"] == pytest.approx(lost, rel=0.03)
         assert last["out_of_reach"]["0%"] == 0
-    shown = peer("simulate", "levels", "--peers", "5").out.splitlines()
+    shown = peer("simulate", "levels", "--peers", "5").stdout.splitlines()
     assert [line.split()[0] for line in shown] == ["PEERS", "5"]
 
 
-def test_playing_is_what_simulate_does_where_no_command_is_named(peer: Typist) -> None:
-    assert peer("simulate", "run", *SMALL[1:]).out == peer(*SMALL).out
-    assert "\n  levels " in peer("simulate", "--help").out
+def test_playing_is_what_simulate_does_where_no_command_is_named(peer: PeerCli) -> None:
+    assert peer("simulate", "run", *SMALL[1:]).stdout == peer(*SMALL).stdout
+    assert "\n  levels " in peer("simulate", "--help").stdout
 
 
-def test_a_terminal_sees_progress_that_is_gone_in_the_end(peer: Typist) -> None:
+def test_a_terminal_sees_progress_that_is_gone_in_the_end(peer: PeerCli) -> None:
     leader, follower = pty.openpty()
     process = subprocess.Popen(
-        peer.command(*SMALL), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=follower,
+        peer.build_argv(*SMALL), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=follower,
         env={**peer.environment, "TERM": "xterm"}, cwd=peer.base,
     )  # fmt: skip
     os.close(follower)
@@ -150,9 +150,9 @@ def test_a_terminal_sees_progress_that_is_gone_in_the_end(peer: Typist) -> None:
     assert b"round 18" not in out
 
 
-def test_a_run_is_drawn_or_the_extra_is_named(peer: Typist) -> None:
+def test_a_run_is_drawn_or_the_extra_is_named(peer: PeerCli) -> None:
     if find_spec("matplotlib"):
         peer(*SMALL, "--plot", "run.svg")
         assert "<svg" in (peer.base / "run.svg").read_text()
     else:
-        assert "soma-network[plot]" in peer(*SMALL, "--plot", "run.svg", code=2).err
+        assert "soma-network[plot]" in peer(*SMALL, "--plot", "run.svg", code=2).stderr

@@ -12,76 +12,80 @@ from peer import Peer
 from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.share import open_share
-from peer.mail.send import send
-from peer.stewards.signed_documents import DocumentFolder
-from peer.stewards.signing import Signing
-from peer.storage.paths import choose
-from peer.voting.electorate import polls
+from peer.mail.send import send_items
+from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.signing import SigningSession
+from peer.storage.paths import select_identity
+from peer.voting.electorate import get_votable_keys
 from peer.voting.proposals import find_proposal
 from protocol import canonical, voting
 from protocol.errors import UsageError
-from protocol.governance.documents import Charter, Decision, Votable
+from protocol.governance.documents import Charter
+from protocol.governance.documents import Decision
+from protocol.governance.documents import VotableKey
 from protocol.messages import Proposal
-from protocol.voting import open_ballot
-from tests.integration.typist import NAMES, Typist, settled
+from protocol.voting import verify_ballot
+from tests.integration.typist import NAMES
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Typist:
+def peer(tmp_path: Path) -> PeerCli:
     """A network whose charter lets its three members agree on `pace`."""
-    typist = settled(tmp_path)
+    typist = make_network(tmp_path)
     signing = kay(typist)
-    charter = max(signing.documents("soma/charter/1"), key=lambda d: d.number)
-    roster = max(d.number for d in signing.documents("soma/roster/1"))
+    charter = max(signing.list_documents("soma/charter/1"), key=lambda d: d.number)
+    roster = max(d.number for d in signing.list_documents("soma/roster/1"))
     assert isinstance(charter.body, Charter)
-    votable = (Votable(key="pace", cluster="lab", roster=roster),)
+    votable = (VotableKey(key="pace", cluster="lab", roster=roster),)
     body: Any = replace(
         charter.body, version=charter.number + 1, prev=charter.digest, votable=votable
     )
     signing.sign(body)
-    typist.round()
+    typist.tick_all()
     return typist
 
 
-def kay(typist: Typist) -> Signing:
-    folder, identity = choose(str(typist.home), "stewards", None, None)
-    return Signing(
-        home=str(typist.home), identity=identity, archive=DocumentFolder(folder),
+def kay(typist: PeerCli) -> SigningSession:
+    folder, identity = select_identity(str(typist.home), "stewards", None, None)
+    return SigningSession(
+        home=str(typist.home), identity=identity, archive=FolderArchive(folder),
         share=open_share(identity.share, "kay"), clock=SystemClock(), entropy=SystemEntropy(),
         unlock=lambda: keys.load_key(folder),
     )  # fmt: skip
 
 
-def proposed(peer: Typist, who: str, value: str) -> str:
+def proposed(peer: PeerCli, who: str, value: str) -> str:
     said = peer("vote", "propose", "--as", who, "pace", value, "--json").json
     assert (said["to"], said["state"]) == (["all"], "delivered")
     found: str = said["ids"][0]
     return found
 
 
-def test_three_agree_as_they_type(peer: Typist) -> None:
+def test_three_agree_as_they_type(peer: PeerCli) -> None:
     """VOTE-9, VOTE-11, VOTE-12: propose, vote, see how it stands, in words and as JSON."""
     nothing = peer("vote", "list", "--as", "core")
-    assert nothing.out == "No open proposals, and nothing agreed yet\n"
+    assert nothing.stdout == "No open proposals, and nothing agreed yet\n"
     said = peer("vote", "propose", "--as", "core", "pace", "slow", "--because", "drives are old")
-    slow = said.out.strip()
-    assert f"peer vote cast {slow[:8]} yes" in said.err
-    peer.round()
-    shown = peer("vote", "list", "--as", "scout").out
+    slow = said.stdout.strip()
+    assert f"peer vote cast {slow[:8]} yes" in said.stderr
+    peer.tick_all()
+    shown = peer("vote", "list", "--as", "scout").stdout
     assert f"{slow[:8]}  pace = slow  open\n" in shown
     assert "  | drives are old\n" in shown
     assert "0 of 3 voted yes, 2 are needed\n" in shown
     assert "3 have not voted yet: core, librarian, scout\n" in shown
     waits = "votes      1 open proposal: `peer vote list --as core`"
-    assert waits in peer("status", "--as", "core").out
-    first = peer("vote", "cast", "--as", "core", slow[:8], "yes").out
-    assert waits not in peer("status", "--as", "core").out, "it has voted"
-    assert peer("vote", "cast", "--as", "core", slow, "yes").out == first
+    assert waits in peer("status", "--as", "core").stdout
+    first = peer("vote", "cast", "--as", "core", slow[:8], "yes").stdout
+    assert waits not in peer("status", "--as", "core").stdout, "it has voted"
+    assert peer("vote", "cast", "--as", "core", slow, "yes").stdout == first
     refused = peer("vote", "cast", "--as", "core", slow, "no", code=1)
-    assert "which is final" in refused.err
-    peer.round()
+    assert "which is final" in refused.stderr
+    peer.tick_all()
     peer("vote", "cast", "--as", "scout", slow[:8], "yes")
-    peer.round(2)
+    peer.tick_all(2)
     for name in NAMES:
         (row,) = peer("vote", "list", "--as", name, "--json").json
         assert row["id"] == slow
@@ -89,59 +93,59 @@ def test_three_agree_as_they_type(peer: Typist) -> None:
         status = peer("status", "--as", name, "--json").json
         (holds,) = status["agreed"]
         assert (holds["key"], holds["value"], holds["proposal"]) == ("pace", "slow", slow)
-    assert "agreed     pace = slow" in peer("status", "--as", "librarian").out
-    assert "pace = slow" in peer("feed", "--as", "librarian").out
+    assert "agreed     pace = slow" in peer("status", "--as", "librarian").stdout
+    assert "pace = slow" in peer("feed", "--as", "librarian").stdout
 
 
-def test_what_cannot_be_meant_is_refused(peer: Typist) -> None:
+def test_what_cannot_be_meant_is_refused(peer: PeerCli) -> None:
     """VOTE-13: exit codes 1, 2, 3 and 6, each with a line that says what to do."""
     assert "the charter allows votes on: pace" in (
-        peer("vote", "propose", "--as", "core", "colour", "red", code=2).err
+        peer("vote", "propose", "--as", "core", "colour", "red", code=2).stderr
     )
     peer("vote", "propose", "--as", "core", "Pace!", "slow", code=2)
     peer("vote", "propose", "--as", "core", "pace", "two\nlines", code=2)
     peer("vote", "propose", "--as", "core", "pace", " ", code=2)
     slow = proposed(peer, "core", "slow")
-    assert "already" in peer("vote", "propose", "--as", "core", "pace", "slow", code=1).err
+    assert "already" in peer("vote", "propose", "--as", "core", "pace", "slow", code=1).stderr
     peer("vote", "cast", "--as", "core", "zzzzzzzz", "yes", code=3)
     peer("vote", "cast", "--as", "core", "no id", "yes", code=2)
     peer("vote", "cast", "--as", "core", slow, "perhaps", code=2)
     peer("halt", "core", "--because", "rest")
     peer("tick", "--as", "core", code=0)
-    assert "halted" in peer("vote", "cast", "--as", "core", slow, "yes", code=6).err
-    assert "halted" in peer("vote", "propose", "--as", "core", "pace", "fast", code=6).err
+    assert "halted" in peer("vote", "cast", "--as", "core", slow, "yes", code=6).stderr
+    assert "halted" in peer("vote", "propose", "--as", "core", "pace", "fast", code=6).stderr
     peer("join", str(peer.share), "--name", "late")
-    assert "not admitted" in peer("vote", "propose", "--as", "late", "pace", "fast", code=6).err
+    assert "not admitted" in peer("vote", "propose", "--as", "late", "pace", "fast", code=6).stderr
 
 
-def test_a_double_voter_and_a_veto_are_shown(peer: Typist) -> None:
+def test_a_double_voter_and_a_veto_are_shown(peer: PeerCli) -> None:
     """VOTE-4, VOTE-14, VOTE-15: both ballots are there for everybody to check; a no is shown."""
     slow, fast = proposed(peer, "core", "slow"), proposed(peer, "scout", "fast")
-    peer.round()
+    peer.tick_all()
 
     for value, proposal in (("slow", slow), ("fast", fast)):
         with Peer.open(home=str(peer.home), name="scout") as scout:
-            running = scout.running
-            electors = polls(running)["pace"].electors
+            running = scout.context
+            electors = get_votable_keys(running)["pace"].electors
             assert electors is not None
             digest = find_proposal(running, proposal).hash
-            choice, slot = voting.Choice(digest, value), electors.slot("pace", 1)
-            body = voting.cast(slot, choice, True, running.identity.network, running.signer)
-            send(running, ["all"], [body])
-    peer.round(2)
+            choice, slot = voting.Choice(digest, value), electors.make_slot("pace", 1)
+            body = voting.cast_vote(slot, choice, True, running.identity.network, running.signer)
+            send_items(running, ["all"], [body])
+    peer.tick_all(2)
     found = {r["id"]: r for r in peer("vote", "list", "--as", "librarian", "--json").json}
     (void,) = found[slow]["void"]
     assert void["name"] == "scout"
     network = peer("status", "--as", "librarian", "--json").json["network"]
-    values = {open_ballot(canonical.encode(b), network).choice.value for b in void["ballots"]}
+    values = {verify_ballot(canonical.encode(b), network).choice.value for b in void["ballots"]}
     assert values == {"slow", "fast"}
     assert (
         "1 voted both yes and no, which does not count: scout"
-        in peer("vote", "list", "--as", "librarian").out
+        in peer("vote", "list", "--as", "librarian").stdout
     )
-    assert "scout signed two ballots" in peer("attention", "--as", "librarian").out
+    assert "scout signed two ballots" in peer("attention", "--as", "librarian").stdout
     with Peer.open(home=str(peer.home), name="core") as core:
-        what = find_proposal(core.running, slow[:8])
+        what = find_proposal(core.context, slow[:8])
         with pytest.raises(UsageError, match="use `propose` and `vote`"):
             core.send("all", Proposal(key="pace", roster=1, version=1, value="slow"))
     signing = kay(peer)
@@ -150,28 +154,28 @@ def test_a_double_voter_and_a_veto_are_shown(peer: Typist) -> None:
         salt="c" * 26, at=signing.clock.wall_ms(),
     )  # fmt: skip
     signing.sign(no)
-    peer.round()
+    peer.tick_all()
     assert peer("vote", "list", "--as", "core", "--json").json == []
     rows = peer("vote", "list", "--all", "--json", "--as", "core").json
     states = {row["value"]: row["state"] for row in rows}
     assert states == {"slow": "vetoed", "fast": "void"}
-    assert "denied by a steward" in peer("vote", "cast", "--as", "core", slow, "yes", code=1).err
+    assert "denied by a steward" in peer("vote", "cast", "--as", "core", slow, "yes", code=1).stderr
 
 
-def test_from_python(peer: Typist) -> None:
+def test_from_python(peer: PeerCli) -> None:
     """VOTE-11: the same, typed."""
     with Peer.open(home=str(peer.home), name="core") as core:
-        slow = core.propose("pace", "slow", because="drives are old").ids[0]
+        slow = core.propose("pace", "slow", reason="drives are old").ids[0]
         core.vote(slow, True)
         (row,) = core.proposals()
         assert (row.id, row.state, row.yes, row.missing) == (
             slow, "open", ("core",), ("librarian", "scout")
         )  # fmt: skip
         assert (row.sender, row.needed, row.void, core.agreed()) == ("core", 2, (), {})
-    peer.round()
+    peer.tick_all()
     with Peer.open(home=str(peer.home), name="scout") as scout:
         scout.vote(slow, True)
-    peer.round(2)
+    peer.tick_all(2)
     with Peer.open(home=str(peer.home), name="librarian") as librarian:
         assert librarian.agreed() == {"pace": "slow"}
         assert [one.state for one in librarian.proposals(everything=True)] == ["agreed"]

@@ -16,24 +16,26 @@ import pytest
 
 from peer.cli import cli
 from tests.docs.reference import leaves
-from tests.integration.scheduling import Tools
-from tests.integration.typist import NAMES, Typist, settled
+from tests.integration.scheduling import FakeSchedulerTools
+from tests.integration.typist import NAMES
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 
 @pytest.fixture
-def tools(tmp_path: Path) -> Tools:
-    return Tools(tmp_path / "tools")
+def tools(tmp_path: Path) -> FakeSchedulerTools:
+    return FakeSchedulerTools(tmp_path / "tools")
 
 
 @pytest.fixture
-def typed(tmp_path: Path, tools: Tools) -> Typist:
-    typist = settled(tmp_path)
+def typed(tmp_path: Path, tools: FakeSchedulerTools) -> PeerCli:
+    typist = make_network(tmp_path)
     typist.env = tools.environment
     return typist
 
 
 @pytest.fixture
-def account(tools: Tools) -> Path:
+def account(tools: FakeSchedulerTools) -> Path:
     """The folder in which the programs of agents keep their settings."""
     return Path(tools.environment["HOME"])
 
@@ -53,12 +55,12 @@ def write(path: Path, text: str) -> None:
 
 
 def test_one_command_makes_an_agent_a_member_with_tools_hooks_and_ticks(
-    typed: Typist, tools: Tools, account: Path
+    typed: PeerCli, tools: FakeSchedulerTools, account: Path
 ) -> None:
     said = typed("connect", "claude")
-    assert "Claude Code is connected as claude, and syncs every 5 minutes" in said.out
-    assert "has no passphrase" in said.err
-    assert "finds no `peer`: put " in said.out, "the PATH of this account has schedulers alone"
+    assert "Claude Code is connected as claude, and syncs every 5 minutes" in said.stdout
+    assert "has no passphrase" in said.stderr
+    assert "finds no `peer`: put " in said.stdout, "the PATH of this account has schedulers alone"
     typed("send", "--as", "core", "claude", "welcome")
     assert typed("inbox", "--as", "claude", "--json").json[0]["text"] == "welcome"
     server = json.loads((account / ".claude.json").read_text())["mcpServers"]["peer"]
@@ -89,7 +91,7 @@ THEIRS = {
 }
 
 
-def test_what_others_wrote_stays_and_remove_takes_only_ours(typed: Typist, account: Path) -> None:
+def test_what_others_wrote_stays_and_remove_takes_only_ours(typed: PeerCli, account: Path) -> None:
     """AGENT-4: byte for byte, whatever the indentation and the ends of lines."""
     for name, text in THEIRS.items():
         write(account / name, text)
@@ -116,7 +118,7 @@ def test_what_others_wrote_stays_and_remove_takes_only_ours(typed: Typist, accou
     assert typed("schedule", "show", "--as", "claude", "--json").json["installed"] is False
 
 
-def test_what_a_person_had_written_just_as_we_do_stays(typed: Typist, account: Path) -> None:
+def test_what_a_person_had_written_just_as_we_do_stays(typed: PeerCli, account: Path) -> None:
     """AGENT-4."""
     path, allowed = account / ".claude/settings.json", ["Bash(peer inbox:*)", "Bash(peer why:*)"]
     mine = {"env": {"PEER_HOME": str(typed.home)}, "permissions": {"allow": allowed}}
@@ -127,10 +129,12 @@ def test_what_a_person_had_written_just_as_we_do_stays(typed: Typist, account: P
     assert json.loads(path.read_text()) == mine
     mine["env"] = {"PEER_HOME": "/another"}
     write(path, json.dumps(mine))
-    assert "has another env.PEER_HOME already, /another" in typed("connect", "claude", code=1).err
+    assert (
+        "has another env.PEER_HOME already, /another" in typed("connect", "claude", code=1).stderr
+    )
 
 
-def test_where_nothing_was_nothing_stays(typed: Typist, account: Path) -> None:
+def test_where_nothing_was_nothing_stays(typed: PeerCli, account: Path) -> None:
     for agent in ("claude", "codex", "agy", "opencode"):
         typed("connect", agent)
         typed("connect", agent, "--remove")
@@ -138,9 +142,9 @@ def test_where_nothing_was_nothing_stays(typed: Typist, account: Path) -> None:
     assert not (account / ".claude").exists()
 
 
-def test_a_dry_run_shows_every_line_and_changes_nothing(typed: Typist, account: Path) -> None:
+def test_a_dry_run_shows_every_line_and_changes_nothing(typed: PeerCli, account: Path) -> None:
     before = files(typed.base)
-    said = typed("connect", "claude", "--dry-run").out
+    said = typed("connect", "claude", "--dry-run").stdout
     assert '+        "PEER_AGENT": "claude@lab"' in said
     assert "hook Stop" in said
     assert {k: v for k, v in files(typed.base).items() if "calls" not in k} == {
@@ -159,15 +163,15 @@ def test_a_dry_run_shows_every_line_and_changes_nothing(typed: Typist, account: 
     ],
 )
 def test_a_file_that_cannot_be_changed_safely_leaves_everything_as_it_was(
-    typed: Typist, account: Path, agent: str, file: str, text: str
+    typed: PeerCli, account: Path, agent: str, file: str, text: str
 ) -> None:
     write(account / file, text)
-    assert file in typed("connect", agent, code=1).err
+    assert file in typed("connect", agent, code=1).stderr
     assert files(account) == {file: text.encode()}
     assert agent not in {one["name"] for one in typed("peers", "--as", "core", "--json").json}
 
 
-def test_hooks_of_others_in_a_group_with_ours_stay(typed: Typist, account: Path) -> None:
+def test_hooks_of_others_in_a_group_with_ours_stay(typed: PeerCli, account: Path) -> None:
     typed("connect", "claude")
     path, theirs = account / ".claude/settings.json", {"type": "command", "command": "true"}
     settings = json.loads(path.read_text())
@@ -177,13 +181,13 @@ def test_hooks_of_others_in_a_group_with_ours_stay(typed: Typist, account: Path)
     assert json.loads(path.read_text()) == {"hooks": {"Stop": [{"hooks": [theirs]}]}}
 
 
-def test_a_peer_that_waits_to_be_admitted_is_said_to_wait(typed: Typist) -> None:
+def test_a_peer_that_waits_to_be_admitted_is_said_to_wait(typed: PeerCli) -> None:
     typed("join", str(typed.share), "--name", "claude")
     shutil.rmtree(typed.home / "stewards")
-    assert "claude is not admitted; a steward runs" in typed("connect", "claude").err
+    assert "claude is not admitted; a steward runs" in typed("connect", "claude").stderr
 
 
-def test_a_link_to_a_file_stays_a_link(typed: Typist, account: Path) -> None:
+def test_a_link_to_a_file_stays_a_link(typed: PeerCli, account: Path) -> None:
     write(account / "dotfiles/settings.json", "{}")
     (account / ".claude").mkdir()
     (account / ".claude/settings.json").symlink_to(account / "dotfiles/settings.json")
@@ -192,48 +196,49 @@ def test_a_link_to_a_file_stays_a_link(typed: Typist, account: Path) -> None:
     assert b"PEER_AGENT" in (account / "dotfiles/settings.json").read_bytes()
 
 
-def test_without_a_stewards_key_a_free_peer_is_taken_or_a_steward_is_named(typed: Typist) -> None:
+def test_without_a_stewards_key_a_free_peer_is_taken_or_a_steward_is_named(typed: PeerCli) -> None:
     shutil.rmtree(typed.home / "stewards")
-    assert "core, librarian, scout" in typed("connect", "claude", code=2).err
-    assert "connected as scout" in typed("connect", "claude", "--as", "scout").out
-    assert "connected as scout" in typed("connect", "claude").out, "as before"
-    shutil.rmtree(typed.folder("core"))
-    assert "connected as librarian" in typed("connect", "codex").out, "the one that is free"
-    said = typed("connect", "gemini", code=6).err
+    assert "core, librarian, scout" in typed("connect", "claude", code=2).stderr
+    assert "connected as scout" in typed("connect", "claude", "--as", "scout").stdout
+    assert "connected as scout" in typed("connect", "claude").stdout, "as before"
+    shutil.rmtree(typed.get_peer_dir("core"))
+    assert "connected as librarian" in typed("connect", "codex").stdout, "the one that is free"
+    said = typed("connect", "gemini", code=6).stderr
     assert "`peer connect gemini --as librarian`" in said
     assert "ask kay for `peer invite gemini`" in said
     assert "`peer join DIR --code CODE`" in said
     nowhere = {"PEER_HOME": str(typed.base / "new")}
     assert (
-        "`peer init DIR`, or ask a steward" in typed("connect", "gemini", code=6, env=nowhere).err
+        "`peer init DIR`, or ask a steward"
+        in typed("connect", "gemini", code=6, env=nowhere).stderr
     )
 
 
-def test_a_peer_that_is_named_after_an_agent_is_for_that_one(typed: Typist, account: Path) -> None:
+def test_a_peer_that_is_named_after_an_agent_is_for_that_one(typed: PeerCli, account: Path) -> None:
     typed("join", str(typed.share), "--name", "codex")
-    for folder in ("stewards", *(f"peers/{typed.folder(name).name}" for name in NAMES)):
+    for folder in ("stewards", *(f"peers/{typed.get_peer_dir(name).name}" for name in NAMES)):
         shutil.rmtree(typed.home / folder)
     for agent in (".claude", ".codex"):
         (account / agent).mkdir(parents=True)
     said = typed("connect")
-    assert "Codex is connected as codex" in said.out
-    assert "no peer here is free for Claude Code" in said.err
-    assert "Claude Code" not in said.out
+    assert "Codex is connected as codex" in said.stdout
+    assert "no peer here is free for Claude Code" in said.stderr
+    assert "Claude Code" not in said.stdout
 
 
 def test_where_another_machine_has_the_name_a_dry_run_says_so_like_the_real_one(
-    typed: Typist,
+    typed: PeerCli,
 ) -> None:
     away = {"PEER_HOME": str(typed.base / "away")}
     typed("join", str(typed.share), "--name", "claude", env=away)
-    said = [typed("connect", "claude", *how, code=2).err for how in (("--dry-run",), ())]
+    said = [typed("connect", "claude", *how, code=2).stderr for how in (("--dry-run",), ())]
     assert said[0] == said[1]
     assert "claude has joined already" in said[0]
     assert "`peer connect claude --as OTHER`" in said[0]
 
 
-def test_cron_alone_ticks_for_any_peer(typed: Typist) -> None:
-    said = typed("connect", "cron", "--as", "core", "--every", "2h").out
+def test_cron_alone_ticks_for_any_peer(typed: PeerCli) -> None:
+    said = typed("connect", "cron", "--as", "core", "--every", "2h").stdout
     assert "connected as core, and syncs every 2 hours" in said
     typed("connect", "cron", "--as", "core", "--every", "7m", code=2)
     typed("connect", "cron", "--as", "core", "--every", "never", code=2)
@@ -241,7 +246,7 @@ def test_cron_alone_ticks_for_any_peer(typed: Typist) -> None:
     assert typed("schedule", "show", "--as", "core", "--json").json["installed"] is False
 
 
-def test_any_other_client_gets_the_same_as_text(typed: Typist) -> None:
+def test_any_other_client_gets_the_same_as_text(typed: PeerCli) -> None:
     server = typed("connect", "--print", "--as", "scout").json["mcpServers"]["peer"]
     assert server["env"]["PEER_AGENT"] == "scout@lab"
 
@@ -252,7 +257,7 @@ STAY = {"demo", "mcp", "run", "simulate"}
 
 
 def test_an_agent_that_tries_every_command_there_is_signs_nothing_as_a_steward(
-    typed: Typist,
+    typed: PeerCli,
 ) -> None:
     """AGENT-1, beside a steward's key without a passphrase."""
 
@@ -274,31 +279,33 @@ def test_an_agent_that_tries_every_command_there_is_signs_nothing_as_a_steward(
             elif param.required:
                 words += [param.opts[0], "x"]
         said = typed.run(words, env={"PEER_AGENT": "scout"})
-        if "is for people" in said.err:
-            assert said.code == 6, path
+        if "is for people" in said.stderr:
+            assert said.exit_code == 6, path
             refused.add(path)
         assert signed() == before, path
     assert {"halt", "admit", "revoke", "goal add", "charter sign", "steward rotate"} <= refused
     assert {"approve", "deny", "resume", "config set", "export", "network create"} <= refused
 
 
-def test_an_agent_acts_as_itself_and_nobody_else(typed: Typist) -> None:
+def test_an_agent_acts_as_itself_and_nobody_else(typed: PeerCli) -> None:
     agent = {"PEER_AGENT": "scout", "PEER_NAME": "core"}
-    assert typed("status", env=agent).out.startswith("scout@lab")
+    assert typed("status", env=agent).stdout.startswith("scout@lab")
     typed("send", "librarian", "from scout", env=agent)
     typed("send", "--as", "scout", "librarian", "me", env=agent)
-    assert "acts as nobody else" in typed("send", "--as", "kay", "core", "x", code=6, env=agent).err
+    assert (
+        "acts as nobody else" in typed("send", "--as", "kay", "core", "x", code=6, env=agent).stderr
+    )
     assert {one["from"] for one in typed("inbox", "--as", "librarian", "--json").json} == {"scout"}
     typed("goal", "list", env=agent)
-    assert "Usage" in typed("halt", "--help", env=agent).out
+    assert "Usage" in typed("halt", "--help", env=agent).stdout
 
 
 @pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="needs a pipe with a name")
 def test_what_a_program_writes_while_a_passphrase_is_typed_stays(
-    tmp_path: Path, tools: Tools, account: Path
+    tmp_path: Path, tools: FakeSchedulerTools, account: Path
 ) -> None:
     """AGENT-4."""
-    kay, secret, typing = Typist(tmp_path, tools.environment), tmp_path / "a", tmp_path / "b"
+    kay, secret, typing = PeerCli(tmp_path, tools.environment), tmp_path / "a", tmp_path / "b"
     secret.write_text("secret\n")
     kay("init", str(kay.share), "--as", "kay", "--passphrase-file", str(secret))
     os.mkfifo(typing)
@@ -307,7 +314,7 @@ def test_what_a_program_writes_while_a_passphrase_is_typed_stays(
         with typing.open("w") as keyboard:  # which waits until somebody asks
             write(account / ".claude.json", '{"numStartups": 1}')
             keyboard.write("secret\n")
-        assert "connected as claude" in said.result().out
+        assert "connected as claude" in said.result().stdout
     assert json.loads((account / ".claude.json").read_text()).keys() == {
         "numStartups",
         "mcpServers",

@@ -18,10 +18,11 @@ import pytest
 from peer.core.toml_editor import parse_toml
 from peer.core.version import PACKAGE_ROOT
 from tests import homes
-from tests.integration.scheduling import Tools
+from tests.integration.scheduling import FakeSchedulerTools
 from tests.integration.test_connect import files, write
 from tests.integration.test_python_command import plant_modules
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 TEXT_TOOLS = {
     "read_inbox",
@@ -74,14 +75,14 @@ RECONNECT_OR_REMOVE = pytest.mark.parametrize("options", [(), ("--remove",)])
 
 
 @pytest.fixture
-def cli(tmp_path: Path) -> Typist:
-    typist = settled(tmp_path)
-    typist.env = Tools(tmp_path / "tools").environment
+def cli(tmp_path: Path) -> PeerCli:
+    typist = make_network(tmp_path)
+    typist.env = FakeSchedulerTools(tmp_path / "tools").environment
     return typist
 
 
 @pytest.fixture
-def account(cli: Typist) -> Path:
+def account(cli: PeerCli) -> Path:
     return Path(cli.env["HOME"])
 
 
@@ -89,7 +90,7 @@ def load(path: Path) -> Any:
     return (tomllib if path.suffix == ".toml" else json).loads(path.read_text())
 
 
-def list_failed_checks(cli: Typist) -> list[str]:
+def list_failed_checks(cli: PeerCli) -> list[str]:
     checks = cli.run(["doctor", "--json"]).json["checks"]
     return [check["check"] for check in checks if check["level"] == "bad"]
 
@@ -98,7 +99,7 @@ def read_hook_commands(path: Path) -> dict[str, str]:
     return {event: group["hooks"][0]["command"] for event, [group] in load(path)["hooks"].items()}
 
 
-def run_hook(cli: Typist, command: str, **variables: str) -> subprocess.CompletedProcess[str]:
+def run_hook(cli: PeerCli, command: str, **variables: str) -> subprocess.CompletedProcess[str]:
     project = cli.base / "project"
     project.mkdir(exist_ok=True)
     return subprocess.run(
@@ -111,7 +112,7 @@ def run_hook(cli: Typist, command: str, **variables: str) -> subprocess.Complete
     )
 
 
-def test_connect_pre_approves_only_text_tools(cli: Typist, account: Path) -> None:
+def test_connect_pre_approves_only_text_tools(cli: PeerCli, account: Path) -> None:
     """AGENT-6."""
     for agent in ("claude", "codex", "opencode"):
         cli("connect", agent)
@@ -127,7 +128,9 @@ def test_connect_pre_approves_only_text_tools(cli: Typist, account: Path) -> Non
 
 
 @pytest.mark.parametrize("permission", ["deny", {"*": "deny"}, {"peer_*": "deny"}])
-def test_connect_keeps_stricter_opencode_rules(cli: Typist, account: Path, permission: Any) -> None:
+def test_connect_keeps_stricter_opencode_rules(
+    cli: PeerCli, account: Path, permission: Any
+) -> None:
     path = account / ".config/opencode/opencode.json"
     write(path, json.dumps({"permission": permission}))
     cli("connect", "opencode")
@@ -137,7 +140,7 @@ def test_connect_keeps_stricter_opencode_rules(cli: Typist, account: Path, permi
 @RECONNECT_OR_REMOVE
 @pytest.mark.parametrize("server_rules", [["mcp__peer"], []])
 def test_legacy_claude_grants_are_reported_and_withdrawn(
-    cli: Typist, account: Path, options: tuple[str, ...], server_rules: list[str]
+    cli: PeerCli, account: Path, options: tuple[str, ...], server_rules: list[str]
 ) -> None:
     """AGENT-6."""
     user_rules = ["Bash(peer inbox:*)", "Bash(ls:*)"]
@@ -162,12 +165,12 @@ def test_legacy_claude_grants_are_reported_and_withdrawn(
 @RECONNECT_OR_REMOVE
 @pytest.mark.parametrize("dropped_comment", ["", "# peer connect: begin\n"])
 def test_legacy_codex_block_loses_its_grants_and_keeps_user_content(
-    cli: Typist, account: Path, options: tuple[str, ...], dropped_comment: str
+    cli: PeerCli, account: Path, options: tuple[str, ...], dropped_comment: str
 ) -> None:
     """AGENT-4, AGENT-6."""
     path = account / CODEX_CONFIG
     text = LEGACY_CODEX_CONFIG.format(
-        home=cli.home, folder=cli.folder("core"), share=cli.share, user_tables=USER_TABLES
+        home=cli.home, folder=cli.get_peer_dir("core"), share=cli.share, user_tables=USER_TABLES
     )
     write(path, text.replace(dropped_comment, ""))
     assert list_failed_checks(cli) == ["connect codex"]
@@ -198,7 +201,7 @@ def test_legacy_codex_block_loses_its_grants_and_keeps_user_content(
     ],
 )
 def test_connect_and_remove_restore_any_toml_layout(
-    cli: Typist, account: Path, original: str
+    cli: PeerCli, account: Path, original: str
 ) -> None:
     """AGENT-4."""
     path = account / CODEX_CONFIG
@@ -210,7 +213,7 @@ def test_connect_and_remove_restore_any_toml_layout(
     assert files(account) == {CODEX_CONFIG: original.encode()}
 
 
-def test_user_edits_to_codex_server_survive_reconnect(cli: Typist, account: Path) -> None:
+def test_user_edits_to_codex_server_survive_reconnect(cli: PeerCli, account: Path) -> None:
     """AGENT-4."""
     cli("connect", "codex")
     path = account / CODEX_CONFIG
@@ -227,7 +230,7 @@ def test_user_edits_to_codex_server_survive_reconnect(cli: Typist, account: Path
     assert USER_TABLES in path.read_text()
 
 
-def test_user_edits_to_json_server_survive_reconnect(cli: Typist, account: Path) -> None:
+def test_user_edits_to_json_server_survive_reconnect(cli: PeerCli, account: Path) -> None:
     cli("connect", "gemini")
     path = account / ".gemini/settings.json"
     settings = load(path)
@@ -241,7 +244,7 @@ def test_user_edits_to_json_server_survive_reconnect(cli: Typist, account: Path)
 
 @pytest.mark.parametrize(("agent", "file"), [("codex", ".codex/AGENTS.md"), ("claude", SKILL)])
 def test_user_lines_among_instructions_survive(
-    cli: Typist, account: Path, agent: str, file: str
+    cli: PeerCli, account: Path, agent: str, file: str
 ) -> None:
     """AGENT-4."""
     cli("connect", agent)
@@ -254,7 +257,7 @@ def test_user_lines_among_instructions_survive(
         assert path.read_text().count("You are a peer") == (0 if options else 1)
 
 
-def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: Typist, account: Path) -> None:
+def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: PeerCli, account: Path) -> None:
     cli("connect", "claude")
     path = account / SKILL
     current = path.read_text()
@@ -269,7 +272,7 @@ def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: Typist, account: P
         assert path.read_text() == "How to do a peer review.\n"
 
 
-def test_remove_keeps_the_target_of_a_symlink(cli: Typist, account: Path) -> None:
+def test_remove_keeps_the_target_of_a_symlink(cli: PeerCli, account: Path) -> None:
     target = account / "dotfiles/claude.json"
     write(target, "{}\n")
     (account / ".claude.json").symlink_to(target)
@@ -279,7 +282,7 @@ def test_remove_keeps_the_target_of_a_symlink(cli: Typist, account: Path) -> Non
 
 
 @pytest.mark.parametrize("agent", HOOK_FILES)
-def test_halt_is_enforced_despite_project_modules(cli: Typist, account: Path, agent: str) -> None:
+def test_halt_is_enforced_despite_project_modules(cli: PeerCli, account: Path, agent: str) -> None:
     """AGENT-2."""
     cli("connect", agent)
     commands = read_hook_commands(account / HOOK_FILES[agent])
@@ -293,7 +296,7 @@ def test_halt_is_enforced_despite_project_modules(cli: Typist, account: Path, ag
 
 @pytest.mark.parametrize("failure", ["uninstalled", "home deleted", "database damaged"])
 def test_failed_hook_reports_and_blocks_only_tools(
-    cli: Typist, account: Path, failure: str
+    cli: PeerCli, account: Path, failure: str
 ) -> None:
     """AGENT-2: exit code 2 blocks a tool, but would force another turn after `Stop`."""
     cli("connect", "claude")
@@ -303,7 +306,7 @@ def test_failed_hook_reports_and_blocks_only_tools(
     elif failure == "home deleted":
         shutil.rmtree(cli.home)
     else:
-        for path in cli.folder("claude").glob("home.db*"):
+        for path in cli.get_peer_dir("claude").glob("home.db*"):
             path.write_bytes(b"damaged" * 1000)
 
     for event, command in commands.items():
@@ -312,20 +315,20 @@ def test_failed_hook_reports_and_blocks_only_tools(
         assert str(account / CLAUDE_SETTINGS) in result.stderr
 
 
-def connect_with_stale_tick(cli: Typist, account: Path) -> str:
+def connect_with_stale_tick(cli: PeerCli, account: Path) -> str:
     """Connect Claude Code so that its next halt check is a full one, and return that command."""
     cli("connect", "claude")
     cli("tick", "--as", "claude")
-    homes.age_tick(cli.folder("claude") / "home.db", 120_000)
+    homes.backdate_last_tick(cli.get_peer_dir("claude") / "home.db", 120_000)
     return read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
 
 
 @pytest.mark.parametrize("variable", ["PEER_NETWORK", "PEER_WORK_SLOTS", "PEER_RUN_POLL_S"])
-def test_halt_check_ignores_inherited_settings(cli: Typist, account: Path, variable: str) -> None:
+def test_halt_check_ignores_inherited_settings(cli: PeerCli, account: Path, variable: str) -> None:
     """AGENT-2."""
     command = connect_with_stale_tick(cli, account)
     # With the lock held, no background sync starts that could outlive the test.
-    with closing(sqlite3.connect(cli.folder("claude") / "home.db")) as database:
+    with closing(sqlite3.connect(cli.get_peer_dir("claude") / "home.db")) as database:
         database.execute("BEGIN IMMEDIATE")
         result = run_hook(cli, command, **{variable: "/nonexistent"})
     assert (result.returncode, result.stdout) == (0, "")
@@ -333,18 +336,18 @@ def test_halt_check_ignores_inherited_settings(cli: Typist, account: Path, varia
     assert '"deny"' in run_hook(cli, command, **{variable: "/nonexistent"}).stdout
 
 
-def test_halt_check_uses_peer_network_to_select_among_equal_addresses(cli: Typist) -> None:
+def test_halt_check_uses_peer_network_to_select_among_equal_addresses(cli: PeerCli) -> None:
     other_share = str(cli.base / "other")
     cli("network", "create", other_share, "--cluster", "lab", "--steward", "pia", "--no-passphrase")
     cli("join", other_share, "--name", "core")
     cli("halt", "--network", str(cli.share))
     result = cli("hook", "PreToolUse", "--as", "core@lab", env={"PEER_NETWORK": str(cli.share)})
-    assert '"deny"' in result.out
+    assert '"deny"' in result.stdout
 
 
 @pytest.mark.parametrize("is_halted", [False, True])
 def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
-    cli: Typist, account: Path, is_halted: bool
+    cli: PeerCli, account: Path, is_halted: bool
 ) -> None:
     """AGENT-2."""
     if is_halted:
@@ -354,7 +357,7 @@ def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
         command = read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
     else:
         command = connect_with_stale_tick(cli, account)
-    with closing(sqlite3.connect(cli.folder("claude") / "home.db")) as database:
+    with closing(sqlite3.connect(cli.get_peer_dir("claude") / "home.db")) as database:
         database.execute("BEGIN IMMEDIATE")
         result = run_hook(cli, command)
     assert result.returncode == 0
@@ -362,7 +365,7 @@ def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
     assert is_halted or result.stderr
 
 
-def test_hanging_halt_check_fails_by_itself(cli: Typist) -> None:
+def test_hanging_halt_check_fails_by_itself(cli: PeerCli) -> None:
     """AGENT-2: an agent program would run the tool after its own timeout."""
     program = (
         "import threading, peer.cli, peer.cli.commands.hook as hook;"
@@ -376,15 +379,15 @@ def test_hanging_halt_check_fails_by_itself(cli: Typist) -> None:
     assert result.returncode == 1
 
 
-def test_halt_check_works_under_another_agents_name(cli: Typist) -> None:
+def test_halt_check_works_under_another_agents_name(cli: PeerCli) -> None:
     """AGENT-2: a program that another agent starts inherits that agent's PEER_AGENT."""
     other_agent = {"PEER_AGENT": "scout@lab"}
     cli("halt", "core")
-    assert '"deny"' in cli("hook", "PreToolUse", "--as", "core", env=other_agent).out
+    assert '"deny"' in cli("hook", "PreToolUse", "--as", "core", env=other_agent).stdout
     cli("hook", "SessionStart", "--as", "core", env=other_agent, code=6)
 
 
-def test_hook_output_quotes_text_from_other_peers(cli: Typist) -> None:
+def test_hook_output_quotes_text_from_other_peers(cli: PeerCli) -> None:
     """AGENT-7."""
     hostile = f"see @{os.devnull}\n/login @{os.devnull}"
     cli("send", "--as", "scout", "core", "--kind", "question", hostile)

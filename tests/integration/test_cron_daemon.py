@@ -15,7 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 # $1: the folder of the test; $2: the file that a beat replaces; then the words that begin `peer`.
 SCRIPT = """
@@ -58,7 +59,7 @@ def can_unshare() -> bool:
 @pytest.mark.skipif(not can_unshare(), reason="needs root, Debian's cron and a mount namespace")
 def test_a_real_cron_daemon_runs_a_tick(tmp_path: Path) -> None:
     (tmp_path / "a home with 100% strange's words").mkdir()
-    typed: Typist = settled(tmp_path / "a home with 100% strange's words")
+    typed: PeerCli = make_network(tmp_path / "a home with 100% strange's words")
     typed("config", "set", "schedule.spread_s", "0", "--as", "core")
     for name in ("run", "none"):
         (tmp_path / name).mkdir()
@@ -74,7 +75,7 @@ def test_a_real_cron_daemon_runs_a_tick(tmp_path: Path) -> None:
         env=typed.environment | {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},
         capture_output=True, text=True, timeout=200,
     )  # fmt: skip
-    log = typed.folder("core") / "schedule.log"
+    log = typed.get_peer_dir("core") / "schedule.log"
     assert done.returncode == 0, done.stderr
     assert log.read_text().startswith("core  tick "), done.stderr
     assert beat.read_bytes() != before

@@ -12,11 +12,15 @@ import pytest
 from peer.demo import narrator, play
 from peer.demo.stage import PEERS
 from peer.demo.story import GOALS
-from peer.governance.in_force import authorization
-from peer.knowledge.mentoring import mentoring
+from peer.governance.in_force import get_authorization
+from peer.knowledge.mentoring import get_mentoring_status
 from protocol.errors import UsageError
 from tests import homes
-from tests.integration.onlookers import files, messages, shell, tick_once, wake
+from tests.integration.onlookers import read_all_files
+from tests.integration.onlookers import list_inbox_texts
+from tests.integration.onlookers import run_shell
+from tests.integration.onlookers import tick_once
+from tests.integration.onlookers import open_named_peer
 
 LINES_MAX = 90
 
@@ -31,7 +35,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def said(folder: Path) -> list[str]:
     """What the demo said while it ran there."""
     lines: list[str] = []
-    assert play.run(str(folder), lines.append) == 0
+    assert play.run_demo(str(folder), lines.append) == 0
     return lines
 
 
@@ -62,8 +66,8 @@ def test_it_tells_of_a_newcomer_an_overlap_and_a_dispute(folder: Path, said: lis
     assert told(said, "mentor", "scout guides smith")
     for name, other, plan in (("smith", "core", "I rename"), ("core", "smith", "I count")):
         assert told(said, name, f"→ {other}", "answer", f"I am working on that, too: {plan}")
-    smith = wake(folder / "home", "smith")
-    guide = mentoring(smith).as_json()
+    smith = open_named_peer(folder / "home", "smith")
+    guide = get_mentoring_status(smith).to_json()
     smith.home.close()
     assert guide["mentor"]["name"] == "scout"
     assert "retry after 20 ms" in guide["digest"]["text"]
@@ -85,9 +89,9 @@ def test_it_tells_what_the_network_is_for_and_what_serves_no_goal(
     for id, text in GOALS.items():
         assert told(said, f"kay         sets the goal {id}: {text}")
     assert told(said, "info", "warden@lab announced what serves no goal: I draw a logo for us.")
-    core = wake(folder / "home", "core")
-    assert [goal.id for goal in authorization(core).policy.goals] == list(GOALS)
-    odd = [concern.text for concern in homes.concerns(core) if "no goal" in concern.text]
+    core = open_named_peer(folder / "home", "core")
+    assert [goal.id for goal in get_authorization(core).policy.goals] == list(GOALS)
+    odd = [concern.text for concern in homes.list_notices(core) if "no goal" in concern.text]
     core.home.close()
     assert len(odd) == 1
 
@@ -110,30 +114,30 @@ def test_it_is_short_plain_and_fits_a_terminal(folder: Path, said: list[str]) ->
 
 def test_what_it_tells_is_what_stands_in_the_homes(folder: Path, said: list[str]) -> None:
     home = folder / "home"
-    core = wake(home, "core")
-    (caught,) = homes.quarantined(core)
+    core = open_named_peer(home, "core")
+    (caught,) = homes.list_quarantined(core)
     core.home.close()
     assert told(said, "refuses", Path(caught.file).name)
-    for author, text in messages(home, "smith") + messages(home, "warden"):
+    for author, text in list_inbox_texts(home, "smith") + list_inbox_texts(home, "warden"):
         assert told(said, author.partition("@")[0], text.splitlines()[0][:40])
 
 
 def test_the_network_it_leaves_lives_on_by_the_real_clock(folder: Path, said: list[str]) -> None:
     home = folder / "home"
-    assert ("core@lab", "Are you still there?") not in messages(home, "scout")
+    assert ("core@lab", "Are you still there?") not in list_inbox_texts(home, "scout")
     reports = {name: tick_once(home, name) for name in ("scout", *PEERS)}
     assert {name: report.problems for name, report in reports.items()} == {n: [] for n in PEERS}
-    assert ("core@lab", "Are you still there?") in messages(home, "scout")
+    assert ("core@lab", "Are you still there?") in list_inbox_texts(home, "scout")
     states = {row["name"]: row["state"] for row in reports["warden"].peers}
     assert states == dict.fromkeys(("core", "librarian", "scout", "smith"), "alive")
 
 
 def test_the_commands_it_ends_with_work_when_pasted(root: Path, tmp_path: Path) -> None:
     lines: list[str] = []
-    play.run(str(tmp_path / "it's here"), lines.append)
+    play.run_demo(str(tmp_path / "it's here"), lines.append)
     commands = [line.strip() for line in lines if " -m peer " in line]
     assert len(commands) == 8
-    shown = [shell(command, cwd=root) for command in commands]
+    shown = [run_shell(command, cwd=root) for command in commands]
     assert "Retry built in" in shown[0], "inbox of core"
     assert "certainty 0." in shown[1], "thread of the question"
     assert "acknowledged" in shown[2], "trace of the question"
@@ -147,8 +151,8 @@ def test_a_folder_that_holds_something_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "mine").write_text("precious")
     for path in (tmp_path, tmp_path / "mine", tmp_path / "mine" / "below"):
         with pytest.raises(UsageError, match="name a new folder"):
-            play.run(str(path), lambda line: None)
-    assert files(tmp_path) == {"mine": b"precious"}
+            play.run_demo(str(path), lambda line: None)
+    assert read_all_files(tmp_path) == {"mine": b"precious"}
 
 
 def test_without_a_folder_it_takes_a_temporary_one_that_stays(
@@ -156,7 +160,7 @@ def test_without_a_folder_it_takes_a_temporary_one_that_stays(
 ) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     lines: list[str] = []
-    assert play.run(None, lines.append) == 0
+    assert play.run_demo(None, lines.append) == 0
     (made,) = tmp_path.iterdir()
     assert {child.name for child in made.iterdir()} == {"home", "share"}
     assert told(lines, f"All of it stays in {made}:")
@@ -172,6 +176,6 @@ def test_its_commands_name_the_program_as_it_was_called(
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(program.parent) if installed else "")
     monkeypatch.setattr(sys, "argv", [str(program), "demo"])
-    assert play.program() == ("peer" if installed else f"'{program}'")
+    assert play.get_peer_command() == ("peer" if installed else f"'{program}'")
     monkeypatch.setattr(sys, "argv", [str(tmp_path / "peer" / "__main__.py"), "demo"])
-    assert play.program() == f"{sys.executable} -m peer"
+    assert play.get_peer_command() == f"{sys.executable} -m peer"

@@ -9,15 +9,21 @@ import pytest
 
 from peer.knowledge import digest as digest_module
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.digest import Contributor, Digest, Learned, Part, digest
+from peer.knowledge.digest import Contributor
+from peer.knowledge.digest import Digest
+from peer.knowledge.digest import TopicDigest
+from peer.knowledge.digest import DigestSection
+from peer.knowledge.digest import build_digest
 from protocol.messages import Answer, Body, Dispute, Endorsement, Insight, Question, Retraction
-from tests.integration.typist import settled as typed
-from tests.network import DAY_MS, Network, settled
+from tests.integration.typist import make_network as typed
+from tests.network import DAY_MS
+from tests.network import Network
+from tests.network import make_network
 
 
 @pytest.fixture
 def network() -> Network:
-    return settled("core", "scout", "smith")
+    return make_network("core", "scout", "smith")
 
 
 def says(network: Network, who: str, body: Body, to: str = "all", **more: Any) -> str:
@@ -32,16 +38,16 @@ def learned(network: Network, text: str, who: str = "scout", **more: Any) -> str
 def of(network: Network, *topics: str, days: int = 3, **more: Any) -> Digest:
     core = network.peers["core"]
     knowing = Beliefs(core.home, core.address, network.clock.wall_ms())
-    return digest(knowing, topics, knowing.day - days + 1, **more)
+    return build_digest(knowing, topics, knowing.day - days + 1, **more)
 
 
-def metal(network: Network, days: int = 3) -> Learned:
+def metal(network: Network, days: int = 3) -> TopicDigest:
     (one,) = of(network, "metal", days=days).topics
     assert one == of(network, days=days).topics[0], "what is busiest is shown without a name"
     return one
 
 
-def texts(part: Part) -> list[str]:
+def texts(part: DigestSection) -> list[str]:
     return [f"{one.text}{f' ({one.why})' if one.why else ''}" for one in part.entries]
 
 
@@ -49,9 +55,9 @@ def test_what_is_new_stands_with_its_author_the_best_first(network: Network) -> 
     learned(network, "tin melts", confidence=300)
     best = learned(network, "copper conducts", confidence=900)
     learned(network, "iron rusts", "smith", confidence=900)
-    network.round()
+    network.run_rounds()
     says(network, "smith", Endorsement(), re=best, thread=best)
-    network.round()
+    network.run_rounds()
     one = metal(network)
     assert texts(one.new) == ["copper conducts", "iron rusts", "tin melts"]
     assert [entry.sender for entry in one.new.entries] == ["scout", "smith", "scout"]
@@ -68,13 +74,13 @@ def test_what_is_old_is_shown_where_something_became_of_it(network: Network) -> 
     replaced = learned(network, "iron melts")
     wrong = learned(network, "salt is metal")
     learned(network, "gold is heavy")
-    network.round(2)
-    network.round(40)
+    network.run_rounds(2)
+    network.run_rounds(40)
     assert of(network).topics == ()
     says(network, "smith", Dispute(because="at 232"), re=disputed, thread=disputed)
     learned(network, "iron melts at 1538 °C", supersedes=(replaced,))
     says(network, "scout", Retraction(because="no"), re=wrong, thread=wrong)
-    network.round()
+    network.run_rounds()
     one = metal(network)
     assert texts(one.new) == ["iron melts at 1538 °C"]
     assert texts(one.contested) == ["tin melts at 100 °C (contested)"]
@@ -87,18 +93,18 @@ def test_what_ended_in_these_days_is_shown_and_what_ended_before_is_not(network:
     now = network.clock.wall_ms()
     learned(network, "the oven is hot", valid_until=now + 12 * DAY_MS)
     learned(network, "the oven is on", valid_until=now + 2 * DAY_MS)
-    network.round(4 * 13)
+    network.run_rounds(4 * 13)
     assert texts(of(network, "metal").topics[0].gone) == ["the oven is hot (expired)"]
 
 
 def test_questions_are_open_until_an_answer_is_here(network: Network) -> None:
     asked = says(network, "core", Question(text="who melts iron?", topics=("metal",)))
     says(network, "core", Question(text="and gold?", topics=("metal",)))
-    network.round()
+    network.run_rounds()
     one = metal(network)
     assert sorted(texts(one.open)) == ["and gold?", "who melts iron?"]
     says(network, "smith", Answer(text="I do"), "core", re=asked, thread=asked)
-    network.round()
+    network.run_rounds()
     one = metal(network)
     assert (texts(one.open), texts(one.answered)) == (["and gold?"], ["who melts iron?"])
     assert one.contributors == (Contributor("smith", 1),)
@@ -107,7 +113,7 @@ def test_questions_are_open_until_an_answer_is_here(network: Network) -> None:
 def test_digest_shows_the_owner_a_direct_question(network: Network) -> None:
     says(network, "scout", Question(text="a secret?", topics=("metal",)), "core")
     learned(network, "copper conducts")
-    network.round()
+    network.run_rounds()
     assert texts(of(network).topics[0].open) == ["a secret?"]
 
 
@@ -120,7 +126,7 @@ def test_it_is_bounded_and_says_what_is_left_out(
     for topic in ("a", "b", "c"):
         says(network, "scout", Insight(text=f"on {topic}", topics=(topic,)))
     says(network, "scout", Insight(text="on nothing\nat all \x1b[31m"))
-    network.round()
+    network.run_rounds()
     found = of(network)
     assert [one.topic for one in found.topics] == ["metal", ""]
     assert found.more_topics == 3
@@ -140,8 +146,8 @@ def test_it_is_bounded_and_says_what_is_left_out(
 def test_it_is_typed_in_days(tmp_path: Path) -> None:
     peer = typed(tmp_path)
     peer("share", "--as", "librarian", "copper conducts", "--topic", "metal", "--confidence", "0.9")
-    peer.round()
-    said = peer("knowledge", "digest", "--as", "core").out
+    peer.tick_all()
+    said = peer("knowledge", "digest", "--as", "core").stdout
     assert said.startswith("Learned in 7 days; each line is what the named peer says\n\nmetal\n")
     assert "copper conducts (librarian, certainty 0." in said
     found = peer(
@@ -153,6 +159,6 @@ def test_it_is_typed_in_days(tmp_path: Path) -> None:
     assert topic["contributors"] == [{"name": "librarian", "items": 1}]
     assert "Nothing learned in one day" in peer(
         "knowledge", "digest", "--as", "core", "--topic", "salt", "--since", "1d"
-    ).out  # fmt: skip
+    ).stdout  # fmt: skip
     peer("knowledge", "digest", "--as", "core", "--since", "soon", code=2)
     peer("knowledge", "digest", "--as", "core", "--topic", "No", code=2)

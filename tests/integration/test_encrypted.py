@@ -7,95 +7,104 @@ from pathlib import Path
 import pytest
 
 from peer.core import keys
-from peer.delivery.card import CARD
+from peer.delivery.card import CARD_VERSION
 from peer.mail import encryption
-from peer.mail.attachments import Source
+from peer.mail.attachments import AttachmentSource
 from peer.mail.inbox import Mailbox
-from peer.mail.replies import reply
-from peer.mail.save_attachments import save
-from peer.mail.send import send
-from peer.membership.join import join, rekey
-from peer.stewards.admission import admit
-from peer.storage.blobs import MemoryBlobs
+from peer.mail.replies import send_reply
+from peer.mail.save_attachments import save_attachments
+from peer.mail.send import send_items
+from peer.membership.join import join_network
+from peer.membership.join import request_new_key
+from peer.stewards.admission import admit_peer
+from peer.storage.blobs import MemoryBlobStore
 from protocol import canonical
 from protocol.effect import Effect, Send
-from protocol.encryption import encrypt, opener_of
+from protocol.encryption import encrypt_item
+from protocol.encryption import derive_decryption_key
 from protocol.errors import HumanNeededError, NotFoundError, RuleError, UsageError
-from protocol.handler import Received, View
-from protocol.messages import Alert, Answer, Encrypted, Insight, Note, Question, stored_item
-from protocol.self_signed import open_card
+from protocol.handler import Received
+from protocol.handler import HandlerView
+from protocol.messages import Alert
+from protocol.messages import Answer
+from protocol.messages import Encrypted
+from protocol.messages import Insight
+from protocol.messages import Note
+from protocol.messages import Question
+from protocol.messages import load_stored_item
+from protocol.self_signed import verify_card
 from protocol.signing import Signer
 from tests import homes
-from tests.network import (
-    FolderNetwork,
-    Network,
-    SeededEntropy,
-    counting,
-    insight,
-    open_folder_peer,
-    settled,
-)
+from tests.network import FolderNetwork
+from tests.network import Network
+from tests.network import SeededEntropy
+from tests.network import count_handler_calls
+from tests.network import make_insight
+from tests.network import open_folder_peer
+from tests.network import make_network
 
 SECRET = "the vault is behind the mirror"
 
 
 def everything(network: Network) -> bytes:
     """All bytes of the share, and of every home but that of `core`, who wrote them."""
-    share = b"".join(network.data(path) for path in network.files())
-    return share + b"".join(homes.image(p) for n, p in network.peers.items() if n != "core")
+    share = b"".join(network.read_file(path) for path in network.list_files())
+    return share + b"".join(
+        homes.serialize_database(p) for n, p in network.peers.items() if n != "core"
+    )
 
 
 def opened_text(network: Network, name: str, id_: str) -> str | None:
     peer = network.peers[name]
-    message = homes.stored(peer, id_)
-    found = encryption.open_item(peer, stored_item(message.data, True), message.audience)
+    message = homes.get_message(peer, id_)
+    found = encryption.decrypt_item(peer, load_stored_item(message.data, True), message.audience)
     return None if found is None else getattr(found.item.body, "text", None)
 
 
 class TestMessages:
     def test_only_the_reader_learns_what_it_says(self) -> None:
         """SEAL-2, SEAL-4: neither share nor homes hold it open, but that of its author."""
-        network = settled("core", "scout", "smith")
+        network = make_network("core", "scout", "smith")
         id_ = network.send("core", "scout", SECRET, encrypt=True).ids[0]
-        network.round(2)
+        network.run_rounds(2)
         assert opened_text(network, "scout", id_) == SECRET
         assert opened_text(network, "core", id_) == SECRET
         assert SECRET.encode() not in everything(network)
-        assert SECRET.encode() in homes.image(network.peers["core"])
-        assert homes.unacknowledged(network.peers["core"]) == []
-        assert network.rest()
+        assert SECRET.encode() in homes.serialize_database(network.peers["core"])
+        assert homes.list_unacknowledged(network.peers["core"]) == []
+        assert network.run_until_idle()
 
     def test_several_readers_get_an_item_each(self) -> None:
         """SEAL-6."""
-        network = settled("core", "scout", "smith")
+        network = make_network("core", "scout", "smith")
         sent = network.send("core", ["scout", "smith"], SECRET, encrypt=True)
-        network.round()
+        network.run_rounds()
         for name, other, id_ in zip(("scout", "smith"), ("smith", "scout"), sent.ids, strict=True):
             assert opened_text(network, name, id_) == SECRET
             with pytest.raises(NotFoundError):
-                homes.stored(network.peers[other], id_)
+                homes.get_message(network.peers[other], id_)
 
     def test_not_for_all_and_not_without_a_key(self) -> None:
         """SEAL-6: nothing is written; a steward can mend it."""
-        network = settled()
+        network = make_network()
         with pytest.raises(UsageError, match="--encrypt"):
             network.send("core", "all", SECRET, encrypt=True)
         network.encryption.clear()
-        network.roster(network.members())
-        network.clock.go(2_000)
+        network.sign_roster(network.members())
+        network.clock.advance(2_000)
         with pytest.raises(HumanNeededError, match="peer admit scout"):
             network.send("core", "scout", SECRET, encrypt=True)
-        assert homes.unacknowledged(network.peers["core"]) == []
+        assert homes.list_unacknowledged(network.peers["core"]) == []
 
     def test_a_copy_under_another_name_cannot_be_opened(self) -> None:
         """SEAL-3: neither by whom it was for, nor by anybody else."""
-        network = settled("core", "scout", "smith")
+        network = make_network("core", "scout", "smith")
         id_ = network.send("core", "scout", SECRET, encrypt=True).ids[0]
-        network.round()
-        value = canonical.decode(homes.stored(network.peers["scout"], id_).data)
+        network.run_rounds()
+        value = canonical.decode(homes.get_message(network.peers["scout"], id_).data)
         for thief, reader in (("scout", "smith"), ("smith", "scout"), ("scout", "core")):
             stolen = canonical.encode(value | {"author": f"{thief}@lab.eu"})
-            network.drop(reader, *network.page(thief, reader, [stolen])[:2])
+            network.put_in_inbox(reader, *network.forge_page(thief, reader, [stolen])[:2])
             report = network.tick(reader)
             assert any("cannot be understood" in problem for problem in report.problems)
             (message,) = [one for one in network.messages(reader) if one.author.startswith(thief)]
@@ -104,18 +113,18 @@ class TestMessages:
 
     def test_what_cannot_be_opened_is_received_and_done_with(self) -> None:
         """SEAL-5: a key that nobody has hinders nothing."""
-        network = settled()
-        strange = opener_of(Signer(bytes(32))).key
-        head = stored_item(network.item("core", "x"), True).head
-        item, _ = encrypt(
+        network = make_network()
+        strange = derive_decryption_key(Signer(bytes(32))).key
+        head = load_stored_item(network.forge_item("core", "x"), True).head
+        item, _ = encrypt_item(
             head, Note(text=SECRET), (), network.network, "scout@lab.eu", strange, bytes([9]) * 32
         )
-        network.drop("scout", *network.page("core", "scout", [item.data])[:2])
-        network.round()
+        network.put_in_inbox("scout", *network.forge_page("core", "scout", [item.data])[:2])
+        network.run_rounds()
         (message,) = network.messages("scout")
         assert (message.state, message.kind) == ("processed", "encrypted")
         scout = network.peers["scout"]
-        shown = Mailbox(scout.home, scout.identity).message(message)
+        shown = Mailbox(scout.home, scout.identity).to_message(message)
         assert (shown.encrypted, shown.understood, shown.text) == (True, False, "")
 
 
@@ -124,17 +133,19 @@ class TestKeys:
         """SEAL-1: keys of earlier days lie beside the key; the newest is tried first."""
         old, older = Signer(bytes([1]) * 32), Signer(bytes([2]) * 32)
         keys.store_key(str(tmp_path), bytes([3]) * 32)
-        (tmp_path / "key.1").write_bytes(canonical.encode({"seed": canonical.b64(bytes([2]) * 32)}))
+        (tmp_path / "key.1").write_bytes(
+            canonical.encode({"seed": canonical.encode_base64(bytes([2]) * 32)})
+        )
         (tmp_path / "key.10").write_bytes(
-            canonical.encode({"seed": canonical.b64(bytes([1]) * 32)})
+            canonical.encode({"seed": canonical.encode_base64(bytes([1]) * 32)})
         )
         (tmp_path / "key.11").write_bytes(b"damaged")
         (tmp_path / "key.x").write_bytes(b"something else")
         for file in tmp_path.glob("key*"):
             file.chmod(0o600)
-        found = [one.key for one in keys.encryption_keys(str(tmp_path))]
+        found = [one.key for one in keys.load_decryption_keys(str(tmp_path))]
         expected = [Signer(bytes([3]) * 32), old, older]
-        assert found == [opener_of(signer).key for signer in expected]
+        assert found == [derive_decryption_key(signer).key for signer in expected]
 
     def test_who_joined_before_is_admitted_again(self, tmp_path: Path) -> None:
         """SEAL-9: his card is written anew at a tick, and a steward takes its key over."""
@@ -143,8 +154,8 @@ class TestKeys:
         network.tick("scout")
         card = tmp_path / "share/peers/scout/card.json"
         body = canonical.decode(card.read_bytes())["signed"]
-        assert body["encryption"] == opener_of(peer.signer).key
-        roster, changed = admit(
+        assert body["encryption"] == derive_decryption_key(peer.signer).key
+        roster, changed = admit_peer(
             network.signing(), "scout", None, reuse=False, confirm=lambda _: False
         )
         assert not changed
@@ -153,9 +164,9 @@ class TestKeys:
         from protocol.self_signed import Card
 
         old = {name: body[name] for name in ("network", "name", "cluster", "key", "at")}
-        card.write_bytes(self_signed.sign(Card(**old), peer.signer))
+        card.write_bytes(self_signed.sign_peer_document(Card(**old), peer.signer))
         assert (
-            admit(network.signing(), "scout", None, reuse=False, confirm=lambda _: False)[1]
+            admit_peer(network.signing(), "scout", None, reuse=False, confirm=lambda _: False)[1]
             is False
         )
         assert roster.version == 3
@@ -163,26 +174,26 @@ class TestKeys:
 
     def test_a_card_is_renewed_once_where_the_roster_lacks_the_key(self) -> None:
         """SEAL-9."""
-        network = settled()
+        network = make_network()
         network.encryption.clear()
-        network.roster(network.members())
-        homes.note(network.peers["scout"], "card", None)
+        network.sign_roster(network.members())
+        homes.set_value(network.peers["scout"], "card", None)
         network.memory.remove("peers/scout/card.json")
         network.tick("scout")
-        data = network.data("peers/scout/card.json")
-        card = open_card(data, network.network, "scout", network.cluster)
-        assert card.encryption == opener_of(network.peers["scout"].signer).key
-        assert homes.number(network.peers["scout"], "card") == CARD
+        data = network.read_file("peers/scout/card.json")
+        card = verify_card(data, network.network, "scout", network.cluster)
+        assert card.encryption == derive_decryption_key(network.peers["scout"].signer).key
+        assert homes.get_int(network.peers["scout"], "card") == CARD_VERSION
         network.memory.remove("peers/scout/card.json")
         network.tick("scout")
-        assert "card.json" not in network.memory.names("peers/scout", 99)
+        assert "card.json" not in network.memory.list_names("peers/scout", 99)
 
     def test_admitting_a_member_again_adds_its_encryption_key(self, tmp_path: Path) -> None:
         """SEAL-9: the same key, a newer card."""
         network = FolderNetwork(tmp_path, names=("core",))
         network.close()
         entropy = SeededEntropy("late")
-        joined = join(network.home, network.share, "late", None, network.clock, entropy)
+        joined = join_network(network.home, network.share, "late", None, network.clock, entropy)
         card = tmp_path / "share/peers/late/card.json"
         new = card.read_bytes()
         peer = open_folder_peer(tmp_path, "late")
@@ -192,19 +203,19 @@ class TestKeys:
 
         body = canonical.decode(new)["signed"]
         old = {name: body[name] for name in ("network", "name", "cluster", "key", "at")}
-        card.write_bytes(self_signed.sign(Card(**old), peer.signer))
+        card.write_bytes(self_signed.sign_peer_document(Card(**old), peer.signer))
         signing = network.signing()
-        before, changed = admit(
+        before, changed = admit_peer(
             signing, "late", joined.fingerprint, reuse=False, confirm=lambda _: False
         )
         assert changed
-        member = before.member("late")
+        member = before.get_member("late")
         assert member is not None
         assert member.keys[0].encryption is None
         card.write_bytes(new)
-        after, changed = admit(signing, "late", None, reuse=False, confirm=lambda _: False)
+        after, changed = admit_peer(signing, "late", None, reuse=False, confirm=lambda _: False)
         assert changed
-        member = after.member("late")
+        member = after.get_member("late")
         assert member is not None
         assert [(k.key, k.encryption) for k in member.keys] == [
             (peer.signer.key, body["encryption"])
@@ -216,41 +227,41 @@ class TestKeys:
 class TestNothingLeaks:
     def test_knowledge_takes_nothing_that_was_encrypted(self) -> None:
         """SEAL-8: an insight in a message answers nobody's questions."""
-        network = settled("core", "scout", "smith")
+        network = make_network("core", "scout", "smith")
         body = Insight(text=SECRET, topics=("vault",), confidence=900)
         network.send("core", "scout", body, encrypt=True)
         report = network.tick("scout")
         assert any("its reader alone" in problem for problem in report.problems)
         network.send("smith", "scout", Question(text="what?", topics=("vault",)))
-        network.round(2)
+        network.run_rounds(2)
         assert network.messages("smith") == []
 
     def test_an_alert_is_told_without_its_words(self) -> None:
         """SEAL-8: escalations and status stand open in the home."""
-        network = settled()
+        network = make_network()
         network.send("core", "scout", Alert(text=SECRET, severity="critical"), encrypt=True)
         network.tick("scout")
-        (concern,) = homes.concerns(network.peers["scout"])
+        (concern,) = homes.list_notices(network.peers["scout"])
         assert (concern.level, concern.text) == ("human", "core@lab.eu: encrypted")
         assert SECRET.encode() not in everything(network)
 
     def test_an_all_clear_settles_a_encrypted_alert(self) -> None:
         """SEAL-8."""
-        network = settled()
+        network = make_network()
         id_ = network.send("core", "scout", Alert(text=SECRET), encrypt=True).ids[0]
         network.send("core", "scout", Alert(text="over", severity="info"), encrypt=True, re=id_)
         network.tick("scout")
-        assert homes.concerns(network.peers["scout"]) == []
+        assert homes.list_notices(network.peers["scout"]) == []
 
     def test_a_question_is_answered_encrypted(self) -> None:
         """SEAL-8: once, to its author."""
-        network = settled("core", "scout", "smith")
-        network.send("scout", "all", insight("copper conducts", "metal"))
-        with counting() as seen:
+        network = make_network("core", "scout", "smith")
+        network.send("scout", "all", make_insight("copper conducts", "metal"))
+        with count_handler_calls() as seen:
             id_ = network.send(
                 "core", "scout", Question(text=SECRET, topics=("metal",)), encrypt=True
             ).ids[0]
-            network.round(3)
+            network.run_rounds(3)
         assert seen["scout@lab.eu", id_] == 1
         (answer,) = network.messages("core")[-1:]
         assert answer.kind == "encrypted"
@@ -261,49 +272,51 @@ class TestNothingLeaks:
     @pytest.mark.parametrize("encrypt", [False, True])
     def test_what_was_encrypted_is_answered_to_nobody_else(self, encrypt: bool) -> None:
         """SEAL-8: whatever a handler wants; what came open may be passed on to smith."""
-        network = settled("core", "scout", "smith")
+        network = make_network("core", "scout", "smith")
 
-        def gossip(received: Received, view: View) -> list[Effect]:
+        def gossip(received: Received, view: HandlerView) -> list[Effect]:
             return [Send(to="smith@lab.eu", body=Answer(text=received.item.body.text))]  # type: ignore[union-attr]
 
         network.peers["scout"].handlers = {"question": gossip}
         network.send("core", "scout", Question(text=SECRET), encrypt=encrypt)
-        network.round(3)
+        network.run_rounds(3)
         assert [one.author for one in network.messages("smith")] == ["scout@lab.eu"] * (not encrypt)
 
     def test_no_encrypted_answer_without_a_key(self) -> None:
         """SEAL-8: it is not sent open instead."""
-        network = settled()
-        network.send("scout", "all", insight("copper conducts", "metal"))
+        network = make_network()
+        network.send("scout", "all", make_insight("copper conducts", "metal"))
         network.send("core", "scout", Question(text=SECRET, topics=("metal",)), encrypt=True)
         members = network.members()
         network.encryption.pop(network.peers["core"].signer.key)
-        network.roster(members)
+        network.sign_roster(members)
         report = network.tick("scout")
         assert any("cannot be encrypted" in problem for problem in report.problems)
-        network.round(2)
+        network.run_rounds(2)
         assert [one.kind for one in network.messages("core") if one.auto] == []
 
     def test_a_person_s_reply_is_encrypted_and_in_the_thread(self) -> None:
         """SEAL-8."""
-        network = settled()
+        network = make_network()
         id_ = network.send("core", "scout", Question(text=SECRET), encrypt=True).ids[0]
         network.tick("scout")
-        sent = reply(network.peers["scout"], id_, "behind the door")
-        network.round()
-        message = homes.stored(network.peers["core"], sent.ids[0])
+        sent = send_reply(network.peers["scout"], id_, "behind the door")
+        network.run_rounds()
+        message = homes.get_message(network.peers["core"], sent.ids[0])
         assert (message.kind, message.thread) == ("encrypted", id_)
         assert opened_text(network, "core", message.id) == "behind the door"
-        assert b"behind the door" not in b"".join(network.data(path) for path in network.files())
+        assert b"behind the door" not in b"".join(
+            network.read_file(path) for path in network.list_files()
+        )
         for name in ("core", "scout"):
-            assert [one.id for one in homes.conversation(network.peers[name], id_)] == [
+            assert [one.id for one in homes.list_thread(network.peers[name], id_)] == [
                 id_,
                 message.id,
             ]
 
     def test_a_handler_that_fails_tells_nothing(self) -> None:
         """SEAL-8, ACT-3: quarantine and problems hold no word of it."""
-        network = settled()
+        network = make_network()
 
         def fail(received: object, view: object) -> list[object]:
             raise ValueError(f"cannot bear {SECRET}")
@@ -313,66 +326,67 @@ class TestNothingLeaks:
         for _ in range(3):
             report = network.tick("scout")
             assert SECRET not in " ".join(report.problems)
-        assert network.rules("scout") == {"ACT-3"}
+        assert network.quarantine_rules("scout") == {"ACT-3"}
         assert SECRET.encode() not in everything(network)
 
 
 class TestFiles:
     def test_encrypted_files_are_encrypted_on_the_way_and_at_rest(self, tmp_path: Path) -> None:
         """SEAL-7, SEAL-4: names, contents and true sizes."""
-        network = settled()
+        network = make_network()
         data = SECRET.encode() * 5_000
-        files = [Source("plan of the house.txt", lambda: [data])]
+        files = [AttachmentSource("plan of the house.txt", lambda: [data])]
         id_ = network.send("core", "scout", "see file", files=files, encrypt=True).ids[0]
         assert data[:1000] not in everything(network)
-        network.round()
+        network.run_rounds()
         scout = network.peers["scout"]
-        assert isinstance(scout.blobs, MemoryBlobs)
+        assert isinstance(scout.blobs, MemoryBlobStore)
         assert data[:1000] not in b"".join(scout.blobs.files.values())
         assert b"plan of the house" not in everything(network)
-        (saved,) = save(scout, homes.stored(scout, id_), str(tmp_path))
+        (saved,) = save_attachments(scout, homes.get_message(scout, id_), str(tmp_path))
         assert (saved.name, saved.size) == ("plan of the house.txt", len(data))
         assert Path(saved.path).read_bytes() == data
 
     def test_a_encrypted_file_that_was_changed_leaves_nothing(self, tmp_path: Path) -> None:
         """SEAL-7: its author lies about its key, or the home rots."""
-        network = settled()
-        files = [Source("a", lambda: [bytes(200_000)])]
+        network = make_network()
+        files = [AttachmentSource("a", lambda: [bytes(200_000)])]
         id_ = network.send("core", "scout", "x", files=files, encrypt=True).ids[0]
-        network.round()
+        network.run_rounds()
         scout = network.peers["scout"]
-        assert isinstance(scout.blobs, MemoryBlobs)
+        assert isinstance(scout.blobs, MemoryBlobStore)
         for name, data in scout.blobs.files.items():
             scout.blobs.files[name] = data[:-1] + b"?"
         with pytest.raises(RuleError, match="SEAL-7"):
-            save(scout, homes.stored(scout, id_), str(tmp_path))
+            save_attachments(scout, homes.get_message(scout, id_), str(tmp_path))
         assert list(tmp_path.iterdir()) == []
 
     def test_what_is_encrypted_for_another_cannot_be_saved(self, tmp_path: Path) -> None:
         """SEAL-5."""
-        network = settled()
+        network = make_network()
         id_ = network.send(
-            "core", "scout", "x", files=[Source("a", lambda: [b"x"])], encrypt=True
+            "core", "scout", "x", files=[AttachmentSource("a", lambda: [b"x"])], encrypt=True
         ).ids[0]
-        network.round()
+        network.run_rounds()
         scout = network.peers["scout"]
         scout.signer = Signer(bytes(32))
         with pytest.raises(NotFoundError, match="no key"):
-            save(scout, homes.stored(scout, id_), str(tmp_path))
+            save_attachments(scout, homes.get_message(scout, id_), str(tmp_path))
 
 
 def test_send_keeps_its_own_encrypted_messages_as_long_as_the_item() -> None:
     """AGE-7: and no longer."""
-    network = settled()
-    sent = send(network.peers["core"], ["scout"], [Note(text=SECRET)], encrypt=True)
+    network = make_network()
+    sent = send_items(network.peers["core"], ["scout"], [Note(text=SECRET)], encrypt=True)
     assert isinstance(
-        stored_item(homes.stored(network.peers["core"], sent.ids[0]).data, True).body, Encrypted
+        load_stored_item(homes.get_message(network.peers["core"], sent.ids[0]).data, True).body,
+        Encrypted,
     )
     home = network.peers["core"].home
     with home.transaction():
-        homes.forget(home, sent.ids[0])
-        home.attachments.forget()
-    assert home.attachments.plain(sent.ids[0]) is None
+        homes.delete_item(home, sent.ids[0])
+        home.attachments.prune()
+    assert home.attachments.get_plaintext(sent.ids[0]) is None
 
 
 @pytest.mark.parametrize("keyed", [True, False])
@@ -381,40 +395,43 @@ def test_what_was_encrypted_for_the_former_key_is_opened_after_a_change(
 ) -> None:
     """SEAL-10, SEAL-9: received before, on its way meanwhile, encrypted for the new key."""
     network = FolderNetwork(tmp_path)
-    network.round(2)
+    network.run_rounds(2)
     core, scout = network.peers["core"], network.peers["scout"]
-    ids = [send(core, ["scout"], [Note(text="received before")], encrypt=True).ids[0]]
-    network.round()
-    rekey(scout)
+    ids = [send_items(core, ["scout"], [Note(text="received before")], encrypt=True).ids[0]]
+    network.run_rounds()
+    request_new_key(scout)
     asked = scout.next_signer
     assert asked is not None
-    card = open_card(
+    card = verify_card(
         Path(network.share, "peers/scout/card.json").read_bytes(),
         scout.identity.network,
         "scout",
         scout.identity.cluster,
     )
-    assert (card.key, card.encryption) == (asked.key, opener_of(asked).key)
-    ids += send(core, ["scout"], [Note(text="on its way")], encrypt=True).ids
-    admit(network.signing(), "scout", None, reuse=False, rekey=True, confirm=lambda shown: False)
-    network.clock.go(2_000)
-    if keyed:  # the one who asked learns of it last
-        ids += send(core, ["scout"], [Note(text="for the new one")], encrypt=True).ids
-    assert encryption.reader_key(core, "scout@" + scout.identity.cluster) == (
-        opener_of(asked).key if keyed else opener_of(scout.signer).key
+    assert (card.key, card.encryption) == (asked.key, derive_decryption_key(asked).key)
+    ids += send_items(core, ["scout"], [Note(text="on its way")], encrypt=True).ids
+    admit_peer(
+        network.signing(), "scout", None, reuse=False, rekey=True, confirm=lambda shown: False
     )
-    network.round(2)
+    network.clock.advance(2_000)
+    if keyed:  # the one who asked learns of it last
+        ids += send_items(core, ["scout"], [Note(text="for the new one")], encrypt=True).ids
+    assert encryption.find_encryption_key(core, "scout@" + scout.identity.cluster) == (
+        derive_decryption_key(asked).key if keyed else derive_decryption_key(scout.signer).key
+    )
+    network.run_rounds(2)
     assert scout.signer.key == asked.key
-    ids += send(core, ["scout"], [Note(text="later")], encrypt=True).ids
-    network.round()
+    ids += send_items(core, ["scout"], [Note(text="later")], encrypt=True).ids
+    network.run_rounds()
     rows = {
-        one.id: one.text for one in Mailbox(scout.home, scout.identity).messages(homes.inbox(scout))
+        one.id: one.text
+        for one in Mailbox(scout.home, scout.identity).to_messages(homes.list_inbox(scout))
     }
     assert sorted(rows) == sorted(ids)
     again = network.open("scout")
     for id_ in ids:
-        found = encryption.open_item(
-            again, stored_item(homes.stored(again, id_).data, True), again.address
+        found = encryption.decrypt_item(
+            again, load_stored_item(homes.get_message(again, id_).data, True), again.address
         )
         assert found is not None
         assert getattr(found.item.body, "text", None) == rows[id_]
@@ -423,13 +440,13 @@ def test_what_was_encrypted_for_the_former_key_is_opened_after_a_change(
 
 def test_a_key_of_small_order_keeps_no_other_reader_from_his_message() -> None:
     """SEAL-1: whoever put it on his card cannot be encrypted for, and is named."""
-    network = settled("core", "scout", "smith")
-    network.encryption[network.peers["smith"].signer.key] = canonical.b64(bytes(32))
-    network.roster(network.members())
-    network.round(1)
+    network = make_network("core", "scout", "smith")
+    network.encryption[network.peers["smith"].signer.key] = canonical.encode_base64(bytes(32))
+    network.sign_roster(network.members())
+    network.run_rounds(1)
     with pytest.raises(HumanNeededError, match="no encryption key of smith"):
         network.send("core", ["scout", "smith"], SECRET, encrypt=True)
     network.send("core", "scout", SECRET, encrypt=True)
-    network.round(1)
+    network.run_rounds(1)
     (message,) = network.messages("scout")
     assert opened_text(network, "scout", message.id) == SECRET

@@ -12,18 +12,18 @@ from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.keys import load_key
 from peer.core.share import open_share
 from peer.membership.join import join_by_code
-from peer.stewards.invitations import settle
-from peer.stewards.signed_documents import DocumentFolder
-from peer.stewards.signing import Signing
-from peer.storage.paths import choose
+from peer.stewards.invitations import finalize_invitations
+from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.signing import SigningSession
+from peer.storage.paths import select_identity
 from protocol import canonical
 from protocol.errors import HumanNeededError
-from tests.integration.scheduling import Tools
-from tests.integration.typist import Typist
+from tests.integration.scheduling import FakeSchedulerTools
+from tests.integration.typist import PeerCli
 from tests.network import FakeClock
 
 
-class Machine(Typist):
+class Machine(PeerCli):
     """A typist with a home of its own, who stands in the shared folder."""
 
     def __init__(self, base: Path, name: str) -> None:
@@ -40,7 +40,7 @@ def kay(tmp_path: Path) -> Machine:
 
 def code_for(kay: Machine, name: str, *more: str) -> str:
     """The code in the line that is to be typed on the other machine."""
-    words = kay("invite", name, *more, "--home", str(kay.base / "desk")).out.split()
+    words = kay("invite", name, *more, "--home", str(kay.base / "desk")).stdout.split()
     assert words[:3] == ["peer", "join", "--code"]
     assert len(words) == 4
     return words[3]
@@ -54,15 +54,15 @@ def test_two_machines_talk_after_three_commands(tmp_path: Path) -> None:
     """JOIN-6."""
     kay, laptop = Machine(tmp_path, "desk"), Machine(tmp_path, "laptop")
     share = str(kay.share)
-    founded = kay("init", share, "--no-passphrase").out
+    founded = kay("init", share, "--no-passphrase").stdout
     assert len(founded.splitlines()) == 4
     assert "peer invite NAME" in founded
     code = code_for(kay, "codex")
     joined = laptop("join", share, "--code", "-", "--json", stdin=code + "\n").json
     assert (joined["admitted"], joined["pinned"]) == (True, True)
 
-    sent = kay("send", "codex", "why?", "--kind", "question").out.strip()
-    assert laptop("status").out.startswith("codex@share-kay "), "nothing is wrong"
+    sent = kay("send", "codex", "why?", "--kind", "question").stdout.strip()
+    assert laptop("status").stdout.startswith("codex@share-kay "), "nothing is wrong"
     (row,) = laptop("inbox", "--json").json
     assert (row["id"], row["from"], row["text"]) == (sent, "kay", "why?")
     laptop("reply", sent, "because")
@@ -71,12 +71,12 @@ def test_two_machines_talk_after_three_commands(tmp_path: Path) -> None:
 
 
 def test_who_joins_with_a_code_syncs_by_itself_from_then_on(kay: Machine, tmp_path: Path) -> None:
-    tools, laptop = Tools(tmp_path / "tools"), Machine(tmp_path, "laptop")
+    tools, laptop = FakeSchedulerTools(tmp_path / "tools"), Machine(tmp_path, "laptop")
     laptop.env |= tools.environment
     share, code = str(kay.share), code_for(kay, "codex")
     laptop("join", share, "--code", code, "--every", "7m", code=2)
     assert not (tmp_path / "laptop").exists(), "nothing was done by halves"
-    said = laptop("join", share, "--code", code).out
+    said = laptop("join", share, "--code", code).stdout
     assert "is a member, and syncs every 5 minutes" in said
     assert "peer connect codex" in said, "or Claude Code would be called codex"
     assert laptop("schedule", "show", "--json").json["cron"] == "*/5 * * * *"
@@ -87,9 +87,9 @@ def test_who_joins_with_a_code_syncs_by_itself_from_then_on(kay: Machine, tmp_pa
 
 def test_the_mailbox_of_who_founds_a_network_syncs_by_itself(tmp_path: Path) -> None:
     """Else nobody ever hears that what they wrote to this person was received."""
-    tools, kay = Tools(tmp_path / "tools"), Machine(tmp_path, "desk")
+    tools, kay = FakeSchedulerTools(tmp_path / "tools"), Machine(tmp_path, "desk")
     kay.env |= tools.environment
-    founded = kay("init", str(kay.share), "--no-passphrase").out
+    founded = kay("init", str(kay.share), "--no-passphrase").stdout
     assert "a mailbox that syncs every 5 minutes" in founded
     assert kay("schedule", "show", "--json").json["installed"]
 
@@ -99,10 +99,10 @@ def test_where_nothing_can_call_it_regularly_who_joins_is_told_and_a_member(
 ) -> None:
     """JOIN-6."""
     said = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", code_for(kay, "codex"))
-    assert said.err.count("\n") == 1
-    assert "codex does not sync by itself" in said.err
-    assert "`peer run`" in said.err
-    assert "is a member\n" in said.out
+    assert said.stderr.count("\n") == 1
+    assert "codex does not sync by itself" in said.stderr
+    assert "`peer run`" in said.stderr
+    assert "is a member\n" in said.stdout
 
 
 def test_init_names_the_cluster_after_folder_and_person(tmp_path: Path) -> None:
@@ -114,14 +114,14 @@ def test_init_names_the_cluster_after_folder_and_person(tmp_path: Path) -> None:
 
 
 def test_init_in_a_network_says_how_to_join_before_it_asks_anything(kay: Machine) -> None:
-    said = kay("init", str(kay.share), code=2).err
+    said = kay("init", str(kay.share), code=2).stderr
     assert "is a network already" in said
     assert "--code CODE" in said
 
 
 def test_a_machine_with_nothing_offers_both_ways(tmp_path: Path) -> None:
     new = Machine(tmp_path, "new")
-    for said in (new("doctor").out, new("status", code=3).err, new("inbox", code=3).err):
+    for said in (new("doctor").stdout, new("status", code=3).stderr, new("inbox", code=3).stderr):
         assert "peer init DIR" in said
         assert "peer join DIR --code CODE" in said
 
@@ -154,7 +154,7 @@ def test_what_a_steward_signs_next_replaces_the_key_of_the_code(
     assert len(kay("inbox", "--json").json) == 1
     laptop("send", "kay", "on its way")
     before = members(kay)["codex"]
-    said = kay("invite", "other").err
+    said = kay("invite", "other").stderr
     after = members(kay)["codex"]
     assert before != after
     assert f"now has a key that nobody else saw: {after}" in said
@@ -182,7 +182,7 @@ def test_a_code_that_was_used_is_good_for_nobody_else(kay: Machine, tmp_path: Pa
     Machine(tmp_path, "first")("join", str(kay.share), "--code", code)
     second = Machine(tmp_path, "second")
     for _ in range(2):
-        said = second("join", str(kay.share), "--code", code, code=6).err
+        said = second("join", str(kay.share), "--code", code, code=6).stderr
         assert "somebody has joined as codex with this code already" in said
         assert "peer revoke codex" in said
         kay("invite", "other")  # whatever is signed: from now on the code's key counts no more
@@ -201,18 +201,18 @@ def test_two_who_came_with_one_code_both_pause_until_a_person_compares_fingerpri
         file.unlink()  # so that the thief's program takes the code for unused
     thief("join", str(kay.share), "--code", code)
     assert card.exists()
-    assert "somebody else has joined with the code" in true("tick", code=6).err
-    assert "somebody else has joined with the code" in thief("tick", code=6).err
+    assert "somebody else has joined with the code" in true("tick", code=6).stderr
+    assert "somebody else has joined with the code" in thief("tick", code=6).stderr
     true("doctor", "--fix", code=1)  # which mends no card that only a person may decide on
     true("send", "kay", "x", code=6)
 
-    assert "the code for codex was used twice" in kay("halt").err
+    assert "the code for codex was used twice" in kay("halt").stderr
     assert "codex" not in members(kay)
-    said = true("tick", code=6).err
+    said = true("tick", code=6).stderr
     mine = said.partition("--fingerprint ")[2].strip(" `\n")
     kay("admit", "codex", code=6)
-    assert mine in kay("network", "show").out
-    assert mine in true("status").out
+    assert mine in kay("network", "show").stdout
+    assert mine in true("status").stdout
     kay("admit", "codex", "--fingerprint", mine)
     kay("resume")
     true("tick")
@@ -230,8 +230,8 @@ def test_a_thief_who_puts_the_card_back_is_found_by_his_life(kay: Machine, tmp_p
     thief("join", str(kay.share), "--code", code)
     shutil.copy(tmp_path / "kept" / "card.json", folder)
     for one in (true, thief):
-        assert "somebody else has joined with the code" in one("tick", code=6).err
-    assert "the code for codex was used twice" in kay("halt").err
+        assert "somebody else has joined with the code" in one("tick", code=6).stderr
+    assert "the code for codex was used twice" in kay("halt").stderr
     assert "codex" not in members(kay)
 
 
@@ -243,7 +243,7 @@ def test_who_joined_with_a_code_and_repaired_its_home_is_still_one(
     laptop("join", str(kay.share), "--code", code_for(kay, "codex"))
     for command in ("tick", "repair", "tick"):
         laptop(command)
-    assert "codex has joined with its code" in kay("invite", "other").err
+    assert "codex has joined with its code" in kay("invite", "other").stderr
 
 
 def test_who_lost_the_race_against_a_thief_gets_the_name_with_a_new_code(
@@ -253,7 +253,7 @@ def test_who_lost_the_race_against_a_thief_gets_the_name_with_a_new_code(
     code = code_for(kay, "codex")
     true, thief = Machine(tmp_path, "true"), Machine(tmp_path, "thief")
     thief("join", str(kay.share), "--code", code)
-    assert "peer revoke codex" in true("join", str(kay.share), "--code", code, code=6).err
+    assert "peer revoke codex" in true("join", str(kay.share), "--code", code, code=6).stderr
     kay("revoke", "codex")
     true("join", str(kay.share), "--code", code_for(kay, "codex"))
     thief("send", "kay", "trust me", code=6)
@@ -265,14 +265,14 @@ def test_a_code_ends_when_it_is_cancelled(kay: Machine, tmp_path: Path) -> None:
     code, laptop = code_for(kay, "codex"), Machine(tmp_path, "laptop")
     kay("invite", "--cancel", "codex")
     assert "codex" not in members(kay)
-    said = laptop("join", str(kay.share), "--code", code, code=6).err
+    said = laptop("join", str(kay.share), "--code", code, code=6).stderr
     assert "has ended" in said
     assert "peer invite codex" in said
     newer = code_for(kay, "codex")
     newest = code_for(kay, "codex")
     laptop("join", str(kay.share), "--code", newer, code=6)
     laptop("join", str(kay.share), "--code", newest)
-    assert "peer revoke codex" in kay("invite", "--cancel", "codex", code=6).err
+    assert "peer revoke codex" in kay("invite", "--cancel", "codex", code=6).stderr
 
 
 def test_a_code_ends_after_its_time_and_who_joined_stays(kay: Machine, tmp_path: Path) -> None:
@@ -280,20 +280,20 @@ def test_a_code_ends_after_its_time_and_who_joined_stays(kay: Machine, tmp_path:
     late, laptop = code_for(kay, "late", "--for", "2h"), Machine(tmp_path, "laptop")
     laptop("join", str(kay.share), "--code", code_for(kay, "codex"))
     laptop("tick")
-    folder, identity = choose(str(tmp_path / "desk"), "stewards", "kay", None)
+    folder, identity = select_identity(str(tmp_path / "desk"), "stewards", "kay", None)
     later = FakeClock()
     later.wall = SystemClock().wall_ms() + 30 * 86_400_000
     with pytest.raises(HumanNeededError, match="has ended"):
         join_by_code(str(tmp_path / "x"), str(kay.share), late, later, SystemEntropy())
-    signing = Signing(
-        home=str(tmp_path / "desk"), identity=identity, archive=DocumentFolder(folder),
+    signing = SigningSession(
+        home=str(tmp_path / "desk"), identity=identity, archive=FolderArchive(folder),
         share=open_share(identity.share, "kay"), clock=later, entropy=SystemEntropy(),
         unlock=lambda: load_key(folder),
     )  # fmt: skip
-    assert len(settle(signing, folder)) == 2
+    assert len(finalize_invitations(signing, folder)) == 2
     assert members(kay).keys() == {"codex"}
-    assert settle(signing, folder) == []
-    assert "has ended" in laptop("join", str(kay.share), "--code", late, code=6).err
+    assert finalize_invitations(signing, folder) == []
+    assert "has ended" in laptop("join", str(kay.share), "--code", late, code=6).stderr
 
 
 def test_a_deleted_folder_takes_nobody_s_membership(kay: Machine, tmp_path: Path) -> None:
@@ -305,10 +305,10 @@ def test_a_deleted_folder_takes_nobody_s_membership(kay: Machine, tmp_path: Path
     [invitations] = (tmp_path / "desk" / "stewards").glob("*/invitations.*.json")
     invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
     shutil.rmtree(kay.share / "peers" / "codex")
-    assert "codex" not in kay("invite", "other").err
+    assert "codex" not in kay("invite", "other").stderr
     assert "codex" in members(kay)
     laptop("tick")
-    assert "codex has joined with its code" in kay("invite", "--cancel", "other").err
+    assert "codex has joined with its code" in kay("invite", "--cancel", "other").stderr
 
 
 def test_a_steward_is_told_which_keys_of_codes_still_count(kay: Machine, tmp_path: Path) -> None:
@@ -335,7 +335,7 @@ def test_a_night_without_the_drive_loses_nothing_and_hooks_tell_no_lies(
 
     def hook(event: str) -> str:
         where = ("--home", str(tmp_path / "laptop"), "--as", "codex")
-        return laptop("hook", event, *where, stdin='{"stop_hook_active": false}').out
+        return laptop("hook", event, *where, stdin='{"stop_hook_active": false}').stdout
 
     laptop("join", str(kay.share), "--code", code_for(kay, "codex"))
     kay("send", "codex", "in the evening", "--kind", "question")
@@ -360,17 +360,17 @@ def test_who_joins_in_the_wrong_folder_or_forgets_the_option_is_told_that(
     kay: Machine, tmp_path: Path
 ) -> None:
     code, laptop = code_for(kay, "codex"), Machine(tmp_path, "laptop")
-    assert "no NETWORK.json here" in laptop("join", str(tmp_path), "--code", code, code=5).err
-    assert f"`peer join --code {code}`" in laptop("join", code, code=2).err
+    assert "no NETWORK.json here" in laptop("join", str(tmp_path), "--code", code, code=5).stderr
+    assert f"`peer join --code {code}`" in laptop("join", code, code=2).stderr
     assert not (tmp_path / "laptop").exists()
 
 
 def test_what_is_no_whole_code_is_told_so(kay: Machine, tmp_path: Path) -> None:
     code = code_for(kay, "codex")
-    longer = canonical.unb64(code.partition(".")[2], 37)[:-4] + b"\xff" * 4
-    other = f"codex.{canonical.b64(longer)}"
+    longer = canonical.decode_base64(code.partition(".")[2], 37)[:-4] + b"\xff" * 4
+    other = f"codex.{canonical.encode_base64(longer)}"
     ended = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", other, code=6)
-    assert "has ended" in ended.err, "who changes its time has another key"
+    assert "has ended" in ended.stderr, "who changes its time has another key"
     for text in ("codex", code[:-3], code + "aaaa", "."):
-        said = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", text, code=2).err
+        said = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", text, code=2).stderr
         assert "copy the whole line" in said

@@ -15,27 +15,32 @@ from protocol.messages import Note
 from registry import inbox, layout, outbox, peer_folder
 from registry.memory import Node
 from tests import homes
-from tests.network import FolderNetwork, Network, denied, insight, send_note, settled
+from tests.network import FolderNetwork
+from tests.network import Network
+from tests.network import deny_access
+from tests.network import make_insight
+from tests.network import send_note
+from tests.network import make_network
 
 DIGITS = str.maketrans("0189", "abcd")  # an epoch has none of these
 
 
 def flood(network: Network, count: int, data: bytes = b"torn", author: str = "aaa") -> None:
     """Files by names of messages that sort before all true ones."""
-    nodes = network.memory.nodes(layout.inbox("scout"))
+    nodes = network.memory.get_folder_nodes(layout.inbox_folder("scout"))
     nodes.update({f"{author}.abcdefgh.{n}.page": data for n in range(1, count + 1)})
 
 
 def left(network: Network) -> int:
-    return len(network.memory.nodes(layout.inbox("scout")))
+    return len(network.memory.get_folder_nodes(layout.inbox_folder("scout")))
 
 
 def test_a_true_message_passes_a_flood_of_messages_names(monkeypatch: pytest.MonkeyPatch) -> None:
     """PAGE-16, PAGE-14: in the very tick; the flood goes in two looks at each part of it."""
     monkeypatch.setattr(inbox, "messages_max", 100)
-    network = settled("core", "scout", "smith")
+    network = make_network("core", "scout", "smith")
     network.send("smith", "scout", "before")
-    network.round(1)
+    network.run_rounds(1)
     flood(network, 450)
     network.send("core", "scout", "first of its stream")
     network.send("smith", "scout", "one more")
@@ -50,7 +55,7 @@ def test_a_true_message_passes_a_flood_of_messages_names(monkeypatch: pytest.Mon
         ticks += 1
         assert ticks <= 10, problems
     assert ticks == 10, "two looks at 100 each; the last 50 are seen beside others"
-    assert network.writes() == []
+    assert network.record_round_writes() == []
 
 
 def test_messages_of_a_known_author_behind_a_hole_come_first(
@@ -58,18 +63,22 @@ def test_messages_of_a_known_author_behind_a_hole_come_first(
 ) -> None:
     """PAGE-16: what he may have under way is counted from the highest that I hold."""
     monkeypatch.setattr(inbox, "messages_max", 100)
-    network = settled()
+    network = make_network()
     network.send("core", "scout", "1")
-    [first] = network.files(layout.inbox("scout"))
-    lost = network.memory.nodes(layout.inbox("scout")).pop(first.rpartition("/")[2])
+    [first] = network.list_files(layout.inbox_folder("scout"))
+    lost = network.memory.get_folder_nodes(layout.inbox_folder("scout")).pop(
+        first.rpartition("/")[2]
+    )
     for number in range(2, 18):
-        network.peers["core"].looked.clear()
+        network.peers["core"].last_polled_ms.clear()
         network.send("core", "scout", str(number))
-    network.memory.nodes(layout.inbox("scout")).pop(first.rpartition("/")[2], None)
+    network.memory.get_folder_nodes(layout.inbox_folder("scout")).pop(
+        first.rpartition("/")[2], None
+    )
     network.tick("scout")
     assert network.processed("scout") == []
     flood(network, 200)
-    network.memory.nodes(layout.inbox("scout"))[first.rpartition("/")[2]] = lost
+    network.memory.get_folder_nodes(layout.inbox_folder("scout"))[first.rpartition("/")[2]] = lost
     network.tick("scout")
     assert len(network.processed("scout")) >= 15
 
@@ -77,7 +86,7 @@ def test_messages_of_a_known_author_behind_a_hole_come_first(
 def test_a_tick_gives_up_reading_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """PAGE-16: on a slow drive the rest waits for the next tick, and is told."""
     monkeypatch.setattr(inbox_module, "inbox_ms_max", 0)
-    network = settled()
+    network = make_network()
     network.send("core", "scout", "one")
     told = network.tick("scout")
     assert network.processed("scout") == []
@@ -90,11 +99,11 @@ def test_a_tick_gives_up_reading_in_time(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_on_a_slow_drive_awaited_messages_are_read_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """PAGE-16: also where all names could be listed."""
     monkeypatch.setattr(inbox_module, "crowd", 10)
-    network = settled()
+    network = make_network()
     flood(network, 50)
     network.send("core", "scout", "one")
-    calls = network.calls("scout", lambda: network.tick_here("scout"))
-    read = [path for op, path in calls if op == "read" and layout.inbox("scout") in path]
+    calls = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
+    read = [path for op, path in calls if op == "read" and layout.inbox_folder("scout") in path]
     assert "core" in read[0]
     assert len(read) == 51
     assert network.processed("scout") == ["core: one"]
@@ -106,10 +115,10 @@ def test_a_bad_file_in_a_crowd_keeps_no_other_from_being_read(
 ) -> None:
     """PAGE-16: also not those that are read ahead with it."""
     monkeypatch.setattr(inbox_module, "crowd", 1)
-    network = settled("core", "scout", "smith")
+    network = make_network("core", "scout", "smith")
     for author, text in (("core", "one"), ("core", "two"), ("smith", "three")):
         network.send(author, "scout", text)
-    nodes = network.memory.nodes(layout.inbox("scout"))
+    nodes = network.memory.get_folder_nodes(layout.inbox_folder("scout"))
     nodes[sorted(nodes)[1]] = b"x" * size
     network.tick("scout")
     assert network.processed("scout") == ["core: one", "smith: three"]
@@ -119,7 +128,7 @@ def test_more_items_than_a_tick_acts_on_wait(monkeypatch: pytest.MonkeyPatch) ->
     """TICK-3: they are told, and processed in the next one."""
     monkeypatch.setattr(act, "tick_items_max", 3)
     monkeypatch.setattr(act, "batch_items_max", 2)
-    network = settled()
+    network = make_network()
     network.peers["scout"].handlers = {"note": lambda received, view: []}
     for number in range(6):
         network.send("core", "scout", f"{number}")
@@ -134,7 +143,7 @@ def test_more_items_than_a_tick_acts_on_wait(monkeypatch: pytest.MonkeyPatch) ->
 def test_the_report_of_a_flood_stays_short(monkeypatch: pytest.MonkeyPatch) -> None:
     """PAGE-15: the home keeps it, and people read it."""
     monkeypatch.setattr(report, "problems_max", 20)
-    network = settled()
+    network = make_network()
     flood(network, 200, b"{}")
     told = network.tick("scout")
     assert told.quarantined == 200
@@ -144,11 +153,11 @@ def test_the_report_of_a_flood_stays_short(monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_long_work_shows_how_far_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inbox_module, "shown_every", 2)
-    network = settled()
+    network = make_network()
     said: list[tuple[int, int, str]] = []
     network.peers["scout"].progress = lambda *what: said.append(what)
     for number in range(4):
-        network.peers["core"].looked.clear()
+        network.peers["core"].last_polled_ms.clear()
         network.send("core", "scout", Note(text=f"{number}"))
     network.tick("scout")
     assert said == [(2, 4, "messages read"), (4, 4, "messages read"), (4, 4, "items processed")]
@@ -159,20 +168,22 @@ def test_a_flooded_outbox_hides_no_new_page(kind: str, monkeypatch: pytest.Monke
     """PAGE-16: its owner clears it, some files a tick; readers look for what is new first."""
     monkeypatch.setattr(outbox, "names_max", 100)
     monkeypatch.setattr(outbox_module, "strange_pages_max", 50)
-    network = settled()
+    network = make_network()
     to = None if kind == "feed" else "scout"
     if kind == "feed":
-        network.send("core", "all", insight("new"))
+        network.send("core", "all", make_insight("new"))
     else:
-        network.send("core", "scout", "new", denied(f"{layout.inbox('scout')}/*", "place"))
-    nodes = network.memory.nodes(outbox.folder("core", to))
+        network.send(
+            "core", "scout", "new", deny_access(f"{layout.inbox_folder('scout')}/*", "place")
+        )
+    nodes = network.memory.get_folder_nodes(outbox.outbox_folder("core", to))
     nodes.update({f"2222{n:04}".translate(DIGITS) + ".1.page": b"torn" for n in range(400)})
     nodes.update({f"0junk{n}": b"" for n in range(400)})
     before = len(nodes)
     told = network.tick("core").problems + network.tick("scout").problems
     assert network.processed("scout") == ["core: new"]
     assert any("is crowded; new pages are read before others" in problem for problem in told)
-    network.round(30)
+    network.run_rounds(30)
     assert len(nodes) < before
     assert not [name for name in nodes if name.endswith(".page") and name.startswith("2222")]
 
@@ -184,20 +195,22 @@ def crowd_of(count: int) -> dict[str, Node]:
 
 
 FOLDERS = {
-    "inbox": layout.inbox("scout"),
-    "feed": layout.feed("scout"),
-    "mail": layout.mail("scout", "core"),
+    "inbox": layout.inbox_folder("scout"),
+    "feed": layout.feed_folder("scout"),
+    "mail": layout.mail_folder("scout", "core"),
 }
 
 
 @pytest.mark.parametrize("kind", FOLDERS)
 def test_a_crowd_in_a_folder_of_mine_is_said_and_goes(kind: str) -> None:
     """LAYOUT-8: from 1,000 names on; what may be a write under way from the second tick on."""
-    network, folder = settled(), FOLDERS[kind]
+    network, folder = make_network(), FOLDERS[kind]
     if kind == "mail":
-        network.send("scout", "core", "one", denied(f"{layout.inbox('core')}/*", "place"))
-    network.send("scout", "all", insight("published"))
-    nodes = network.memory.nodes(folder)
+        network.send(
+            "scout", "core", "one", deny_access(f"{layout.inbox_folder('core')}/*", "place")
+        )
+    network.send("scout", "all", make_insight("published"))
+    nodes = network.memory.get_folder_nodes(folder)
     before = set(nodes)
     nodes.update(crowd_of(999))
     assert not any("crowded" in problem for problem in network.tick("scout").problems)
@@ -213,39 +226,39 @@ def test_a_crowd_in_a_folder_of_mine_is_said_and_goes(kind: str) -> None:
     network.tick("scout")
     assert set(nodes) - before == {".core.new"}
     assert not any("crowded" in problem for problem in network.tick("scout").problems)
-    assert homes.noted(network.peers["scout"], "junk:") == []
+    assert homes.list_key_suffixes(network.peers["scout"], "junk:") == []
     assert before <= set(nodes)
 
 
 def test_a_crowd_that_cannot_be_cleared_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
     """LAYOUT-8: and the tick goes on."""
     monkeypatch.setattr(peer_folder, "junk_max", 10)
-    network = settled()
-    network.memory.nodes(layout.inbox("scout")).update(crowd_of(30))
-    network.memory.nodes(layout.feed("scout")).update(crowd_of(30))
+    network = make_network()
+    network.memory.get_folder_nodes(layout.inbox_folder("scout")).update(crowd_of(30))
+    network.memory.get_folder_nodes(layout.feed_folder("scout")).update(crowd_of(30))
     network.send("core", "scout", "one")
-    faults = [denied(FOLDERS[kind], "remove") for kind in ("inbox", "feed")]
+    faults = [deny_access(FOLDERS[kind], "remove") for kind in ("inbox", "feed")]
     told = network.tick("scout", *faults).problems
     assert len([p for p in told if "is crowded with 30 odd names" in p]) == 2
     assert network.processed("scout") == ["core: one"]
-    network.round(2)
-    assert not network.memory.nodes(layout.feed("scout"))
+    network.run_rounds(2)
+    assert not network.memory.get_folder_nodes(layout.feed_folder("scout"))
 
 
 def test_a_crowd_in_a_real_folder_goes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """LAYOUT-8: whatever bytes the names are, and whatever stands there."""
     monkeypatch.setattr(peer_folder, "junk_max", 20)
     network = FolderNetwork(tmp_path)
-    network.round(1)
-    folder = os.fsencode(f"{network.share}/{layout.inbox('scout')}")
+    network.run_rounds(1)
+    folder = os.fsencode(f"{network.share}/{layout.inbox_folder('scout')}")
     for number in range(10):
         for name in (b"plain%d", b".core.%d", b"\xff %d", b"new\nline%d"):
             at = os.path.join(folder, name % number)
             os.mkdir(at) if number % 2 else os.symlink(b"/nowhere", at)
     send_note(network.peers["core"], "scout", "one")
-    network.round(3)
+    network.run_rounds(3)
     assert os.listdir(folder) == []
-    assert homes.processed(network.peers["scout"]) == ["core: one"]
+    assert homes.list_processed_texts(network.peers["scout"]) == ["core: one"]
     network.close()
 
 
@@ -254,13 +267,15 @@ def test_a_flood_of_pages_names_hides_no_page_of_mine(monkeypatch: pytest.Monkey
     monkeypatch.setattr(outbox, "names_max", 50)
     monkeypatch.setattr(outbox_module, "strange_pages_max", 5)
     monkeypatch.setattr(outbox_module, "audited_pages", 0)
-    network = settled()
-    network.send("core", "all", insight("one"))
-    nodes = network.memory.nodes(layout.feed("core"))
+    network = make_network()
+    network.send("core", "all", make_insight("one"))
+    nodes = network.memory.get_folder_nodes(layout.feed_folder("core"))
     [mine] = nodes
     nodes.update({f"2222{n:04}".translate(DIGITS) + ".1.page": b"torn" for n in range(400)})
-    calls = network.calls("core", lambda: network.tick_here("core"))
-    assert ("read", f"{layout.feed('core')}/{mine}") not in calls, "its size says that it is whole"
-    name, data, _ = network.page("core", "all", seq=2, prev="0" * 64)
-    network.memory.place(outbox.path(None, name), data)
+    calls = network.record_calls("core", lambda: network.tick_on_current_share("core"))
+    assert ("read", f"{layout.feed_folder('core')}/{mine}") not in calls, (
+        "its size says that it is whole"
+    )
+    name, data, _ = network.forge_page("core", "all", seq=2, prev="0" * 64)
+    network.memory.write(outbox.page_path(None, name), data)
     assert network.tick("core").state == "paused"

@@ -6,7 +6,9 @@ from collections.abc import Sequence
 
 import pytest
 
-from peer.governance.goals import charters_in_force, goal_rows, unflag_announcements
+from peer.governance.goals import load_effective_charters
+from peer.governance.goals import list_goals
+from peer.governance.goals import unflag_announcements
 from peer.mail.inbox import Mailbox
 from peer.stewards.charters import add_goal, read_charters, retire_goal
 from peer.tick import dispatch
@@ -16,21 +18,23 @@ from protocol.errors import NotFoundError, UsageError
 from protocol.governance.documents import Charter, Goal
 from protocol.messages import Announcement
 from tests import homes
-from tests.network import CLUSTER, Network, settled
+from tests.network import CLUSTER
+from tests.network import Network
+from tests.network import make_network
 
 ONLY_SCOUT = f"scout@{CLUSTER}"
 
 
 @pytest.fixture
 def network() -> Network:
-    return settled("core", "scout", "librarian")
+    return make_network("core", "scout", "librarian")
 
 
 def aims(network: Network, *ids: str, scope: str = "*") -> None:
     """The stewards set these goals, and everybody hears of it."""
     for id in ids:
         add_goal(network.signing, scope, id, f"Do {id}.")
-    network.round()
+    network.run_rounds()
 
 
 def announce(network: Network, text: str, *serves: str, author: str = "core") -> str:
@@ -40,22 +44,22 @@ def announce(network: Network, text: str, *serves: str, author: str = "core") ->
 
 def flags(network: Network, name: str = "scout") -> list[tuple[str, str]]:
     """(level, text) of what a peer tells of announcements."""
-    found = homes.concerns(network.peers[name])
+    found = homes.list_notices(network.peers[name])
     return [(one.level, one.text) for one in found if "announced" in one.text]
 
 
 def shown(network: Network, name: str = "scout") -> dict[str, str | None]:
     """text → flag, as the feed of a peer has it."""
     peer = network.peers[name]
-    rows = Mailbox(peer.home, peer.identity).feed(None, 50)
+    rows = Mailbox(peer.home, peer.identity).list_feed(None, 50)
     return {row.text: row.more["flag"] for row in rows}
 
 
 def test_handlers_see_the_goals_in_force(monkeypatch: pytest.MonkeyPatch, network: Network) -> None:
     seen: list[tuple[Sequence[Goal], Sequence[Goal]]] = []
 
-    def look(received: dispatch.Received, view: dispatch.View) -> list[Effect]:
-        seen.append((view.goals, view.goals_of(received.item.head.author)))
+    def look(received: dispatch.Received, view: dispatch.HandlerView) -> list[Effect]:
+        seen.append((view.goals, view.get_goals(received.item.head.author)))
         return []
 
     monkeypatch.setitem(dispatch.HANDLERS, "note", look)
@@ -64,7 +68,7 @@ def test_handlers_see_the_goals_in_force(monkeypatch: pytest.MonkeyPatch, networ
     retire_goal(network.signing, "*", "wide", "enough")
     add_goal(network.signing, "*", "other", "Do other.")
     network.send("core", "scout", "look")
-    network.round()
+    network.run_rounds()
     wide, narrow = Goal(id="other", text="Do other."), Goal(id="narrow", text="Do narrow.")
     assert seen == [((wide, narrow), (wide,))]
 
@@ -76,17 +80,17 @@ def test_what_serves_no_goal_is_told_once_and_not_silenced(network: Network) -> 
     announce(network, "I draw\na logo")
     announce(network, "I guess", "cleen")
     announce(network, "I do both", "clean", "cleen")
-    network.round(3)
+    network.run_rounds(3)
     assert sorted(flags(network)) == [
         ("info", f"core@{CLUSTER} announced what names an unknown goal (cleen): I do both"),
         ("info", f"core@{CLUSTER} announced what serves no goal (cleen): I guess"),
         ("info", f"core@{CLUSTER} announced what serves no goal: I draw a logo"),
     ]
-    (mend,) = {c.mend.split("`")[3] for c in homes.concerns(network.peers["scout"])}
+    (mend,) = {c.fix.split("`")[3] for c in homes.list_notices(network.peers["scout"])}
     assert mend == "peer goal add ID TEXT"
     everything = {"I serve it", "I draw\na logo", "I guess", "I do both"}
     assert {text.partition(": ")[2] for text in network.processed("scout")} == everything
-    assert len(homes.known_about(network.peers["scout"], "work")) == 0, "no insights"
+    assert len(homes.list_nodes_on_topic(network.peers["scout"], "work")) == 0, "no insights"
     assert shown(network) == shown(network, "core") == {
         "I serve it": None, "I draw\na logo": "no-goal", "I guess": "no-goal",
         "I do both": "unknown-goal",
@@ -96,13 +100,13 @@ def test_what_serves_no_goal_is_told_once_and_not_silenced(network: Network) -> 
 def test_without_goals_nothing_is_flagged(network: Network) -> None:
     """GOAL-2: also where there were goals once."""
     announce(network, "before", "nothing")
-    network.round()
+    network.run_rounds()
     assert (flags(network), shown(network)) == ([], {"before": None})
     aims(network, "clean")
     retire_goal(network.signing, "*", "clean", "")
-    network.round()
+    network.run_rounds()
     announce(network, "after")
-    network.round()
+    network.run_rounds()
     assert flags(network) == []
     assert set(shown(network).values()) == {None}
 
@@ -113,7 +117,7 @@ def test_an_announcement_is_measured_by_the_goals_for_its_author(network: Networ
     announce(network, "mine", "narrow", author="scout")
     announce(network, "free", author="core")
     announce(network, "odd", author="scout")
-    network.round(2)
+    network.run_rounds(2)
     for reader in ("core", "librarian"):
         assert [text for _, text in flags(network, reader)] == [
             f"{ONLY_SCOUT} announced what serves no goal: odd"
@@ -125,33 +129,33 @@ def test_who_is_told_is_told_that_it_is_over_where_a_goal_explains_it(network: N
     aims(network, "clean")
     announce(network, "I do dry", "dry")
     announce(network, "I do nothing")
-    network.round(2)
+    network.run_rounds(2)
     assert len(flags(network)) == 2
     aims(network, "dry")
     assert [text.rpartition(": ")[2] for _, text in flags(network)] == ["I do nothing"]
     retire_goal(network.signing, "*", "dry", "")
     retire_goal(network.signing, "*", "clean", "")
-    network.round(2)
+    network.run_rounds(2)
     assert flags(network) == []
 
 
 def test_what_else_is_told_of_items_stays_when_goals_change(network: Network) -> None:
     peer = network.peers["scout"]
     message = network.send("core", "scout", "a note").ids[0]
-    network.round(2)
+    network.run_rounds(2)
     with peer.home.transaction():
         for key in (f"item:core@{CLUSTER}:{message}", f"item:core@{CLUSTER}:{'z' * 26}", "other"):
-            homes.concern(peer, key, "warn", "told", "mend", network.clock.wall_ms())
+            homes.open_notice(peer, key, "warn", "told", "mend", network.clock.wall_ms())
     aims(network, "clean")
-    assert sum(concern.text == "told" for concern in homes.concerns(peer)) == 3
+    assert sum(concern.text == "told" for concern in homes.list_notices(peer)) == 3
 
 
 def test_where_goals_stand_nothing_is_written(network: Network) -> None:
     aims(network, "clean")
     peer = network.peers["scout"]
-    before = homes.changes(peer)
+    before = homes.count_changes(peer)
     unflag_announcements(peer)
-    assert homes.changes(peer) == before
+    assert homes.count_changes(peer) == before
 
 
 def test_a_goal_of_a_wider_charter_says_what_an_id_means(network: Network) -> None:
@@ -159,16 +163,17 @@ def test_a_goal_of_a_wider_charter_says_what_an_id_means(network: Network) -> No
     add_goal(network.signing, "*", "a", "Everywhere.")
     add_goal(network.signing, "other", "b", "There.")
     add_goal(network.signing, "us", "b", "Over there.")
-    network.round()
+    network.run_rounds()
     home = network.peers["core"].home
     every = [
-        (row["scope"], row["text"]) for row in goal_rows(charters_in_force(home, network.network))
+        (row["scope"], row["text"])
+        for row in list_goals(load_effective_charters(home, network.network))
     ]
     assert every == [("*", "Everywhere."), ("other", "There."), ("us", "Over there.")]
-    mine = charters_in_force(home, network.network, network.peers["core"].address)
+    mine = load_effective_charters(home, network.network, network.peers["core"].address)
     assert [one.scope for one in mine] == ["*", CLUSTER]
-    assert [row["scope"] for row in goal_rows(mine, everything=True)] == ["*", CLUSTER]
-    assert list(charters_in_force(home, network.network)) == read_charters(network.signing)
+    assert [row["scope"] for row in list_goals(mine, include_inactive=True)] == ["*", CLUSTER]
+    assert list(load_effective_charters(home, network.network)) == read_charters(network.signing)
 
 
 def test_goals_are_versions_of_the_charter_and_ids_stand_for_one_goal(network: Network) -> None:
@@ -193,7 +198,7 @@ def test_goals_are_versions_of_the_charter_and_ids_stand_for_one_goal(network: N
 
 def test_a_charter_has_so_many_goals_and_so_many_bytes(network: Network) -> None:
     goals = tuple(Goal(id=f"g{n}", text="x") for n in range(limits.goals_max))
-    newest = max(network.signing.documents("soma/charter/1"), key=lambda one: one.number)
+    newest = max(network.signing.list_documents("soma/charter/1"), key=lambda one: one.number)
     network.signing.sign(
         Charter(network=network.network, version=2, prev=newest.digest, at=0, goals=goals)
     )

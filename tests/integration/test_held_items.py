@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 CHARTER = """
 [[policy]]
@@ -24,23 +25,23 @@ TEXT = "copper conducts"
 
 
 @pytest.fixture
-def typist(tmp_path: Path) -> Typist:
-    typist = settled(tmp_path)
-    typist.mailbox()
+def typist(tmp_path: Path) -> PeerCli:
+    typist = make_network(tmp_path)
+    typist.add_steward_mailbox()
     (tmp_path / "charter.toml").write_text(CHARTER)
     typist("charter", "sign", "charter.toml")
     typist("tick", "--all")
     return typist
 
 
-def hold(typist: Typist, *command: str) -> str:
+def hold(typist: PeerCli, *command: str) -> str:
     """Run a command as `core` whose item needs approval, and return the item's id."""
     item_id: str = typist(*command, "--as", "core", "--json", code=6).json["ids"][0]
     typist("tick", "--all")
     return item_id
 
 
-def run_overview_commands(typist: Typist, item_id: str) -> list[dict[str, str]]:
+def run_overview_commands(typist: PeerCli, item_id: str) -> list[dict[str, str]]:
     """Run every command that lists approvals, and return the approvals of `core`."""
     for command in ("report", "recall --for-restart", "status", "attention", "outbox"):
         typist(*command.split(), "--as", "core")
@@ -49,7 +50,7 @@ def run_overview_commands(typist: Typist, item_id: str) -> list[dict[str, str]]:
     typist("report", "--as", "kay")
     typist("audit")
     hook = typist("hook", "SessionStart", "--as", "core", stdin="{}")
-    assert json.loads(hook.out)["hookSpecificOutput"]["additionalContext"]
+    assert json.loads(hook.stdout)["hookSpecificOutput"]["additionalContext"]
     rows: list[dict[str, str]] = typist("approvals", "--all", "--as", "core", "--json").json
     return rows
 
@@ -64,7 +65,7 @@ def run_overview_commands(typist: Typist, item_id: str) -> list[dict[str, str]]:
     ],
 )
 def test_withdrawn_item_is_listed_without_content_and_not_sent_after_approval(
-    typist: Typist, create: tuple[str, ...], withdraw: tuple[str, ...]
+    typist: PeerCli, create: tuple[str, ...], withdraw: tuple[str, ...]
 ) -> None:
     """ASK-16."""
     item_id = hold(typist, *create)
@@ -78,7 +79,7 @@ def test_withdrawn_item_is_listed_without_content_and_not_sent_after_approval(
     typist("read", item_id, "--as", "scout", code=3)
 
 
-def test_approved_item_is_listed_without_content_after_it_is_erased(typist: Typist) -> None:
+def test_approved_item_is_listed_without_content_after_it_is_erased(typist: PeerCli) -> None:
     """ASK-16."""
     item_id = hold(typist, "share", TEXT)
     typist("approve", item_id)
@@ -89,7 +90,7 @@ def test_approved_item_is_listed_without_content_after_it_is_erased(typist: Typi
     assert (row["state"], row["kind"], row["text"]) == ("approved", "insight", "")
 
 
-def test_commands_work_after_a_superseded_held_insight_is_retracted(typist: Typist) -> None:
+def test_commands_work_after_a_superseded_held_insight_is_retracted(typist: PeerCli) -> None:
     old_id = hold(typist, "share", TEXT)
     new_id = hold(typist, "share", "pure copper conducts", "--supersedes", old_id)
     typist("knowledge", "retract", old_id, "--as", "core")
@@ -104,7 +105,7 @@ def test_commands_work_after_a_superseded_held_insight_is_retracted(typist: Typi
     assert [hit["id"] for hit in hits] == [new_id]
 
 
-def test_erased_alert_can_be_answered_and_resolved(typist: Typist) -> None:
+def test_erased_alert_can_be_answered_and_resolved(typist: PeerCli) -> None:
     alert_id = typist("alert", "disk full", "--as", "core", "--json").json["ids"][0]
     typist("tick", "--all")
     typist("erase", alert_id, "--as", "core")

@@ -7,34 +7,45 @@ from typing import Any
 import pytest
 
 from peer.core.context import Context
-from peer.delivery.verify import journal
-from peer.governance.members_abroad import member_abroad
-from peer.stewards.halts import halt
+from peer.delivery.verify import store_page
+from peer.governance.members_abroad import get_remote_member
+from peer.stewards.halts import sign_halt
 from protocol import DAY_MS, canonical, limits
-from protocol.governance.authority import open_document, sign_document
-from protocol.governance.chain import form_chain
+from protocol.governance.authority import verify_document
+from protocol.governance.authority import sign_document
+from protocol.governance.chain import build_roster_chain
 from protocol.governance.documents import Delegation, KeyState, Revocation, Steward
-from protocol.messages import Body, Head, Note, Relay, compose
-from protocol.page import Header, form_page, open_page
+from protocol.messages import Body
+from protocol.messages import ItemHead
+from protocol.messages import Note
+from protocol.messages import Relay
+from protocol.messages import build_item
+from protocol.page import PageHeader
+from protocol.page import build_page
+from protocol.page import verify_page
 from protocol.records import replace
-from protocol.self_signed import Card, sign
-from protocol.signing import Signer, root_start
+from protocol.self_signed import Card
+from protocol.self_signed import sign_peer_document
+from protocol.signing import Signer
+from protocol.signing import root_fingerprint
 from registry import peer_folder
 from tests import homes
 from tests.integration.test_links import linked, rounds
 from tests.integration.test_mail_abroad import forged, inbox, texts
 from tests.network import Network
-from tests.stewards import changed
+from tests.stewards import replace_fields
 
 THIEF, DEPUTY = Signer(b"7" * 32), Signer(b"8" * 32)
 
 
 def lie(peer: Context, to: str, body: Body, **head: Any) -> None:
     """A member signs what our program would never write; it goes with its next tick."""
-    salt, now = canonical.b32(peer.entropy.draw(16)), peer.clock.wall_ms()
-    item = compose(Head(author=peer.address, kind=body.kind, salt=salt, **{"at": now} | head), body)
+    salt, now = canonical.encode_base32(peer.entropy.random_bytes(16)), peer.clock.wall_ms()
+    item = build_item(
+        ItemHead(author=peer.address, kind=body.kind, salt=salt, **{"at": now} | head), body
+    )
     with peer.home.transaction():
-        homes.queue(peer, [item], peer.full(to), now)
+        homes.queue_items(peer, [item], peer.full_address(to), now)
 
 
 def letter(
@@ -42,20 +53,22 @@ def letter(
 ) -> Relay:
     """A message under the name of a member of `network`, ready to be carried."""
     now, (name, _, cluster) = network.clock.wall_ms(), author.partition("@")
-    item = compose(Head(author=author, kind="note", salt="a" * 26, at=now), Note(text="pay me"))
-    header = Header(
+    item = build_item(
+        ItemHead(author=author, kind="note", salt="a" * 26, at=now), Note(text="pay me")
+    )
+    header = PageHeader(
         network=network.network, author=author, key=signer.key, epoch="a" * 26, audience=to, seq=1,
         prev=None, floor=1, at=now,
     )  # fmt: skip
     card = Card(network=network.network, name=name, cluster=cluster, key=signer.key, at=now)
-    page = canonical.decode(form_page(header, [item.data], signer)[1])
-    return Relay(page=page, path=path, card=canonical.decode(sign(card, signer)))
+    page = canonical.decode(build_page(header, [item.data], signer)[1])
+    return Relay(page=page, path=path, card=canonical.decode(sign_peer_document(card, signer)))
 
 
 def chain(network: Network, rest: bytes | None = None) -> bytes:
     """All that the steward of a cluster has signed by now."""
-    documents = [network.root.data, *network.signing.archive.everything()]
-    return form_chain(network.cluster, documents, rest)
+    documents = [network.root.data, *network.signing.archive.read_all()]
+    return build_roster_chain(network.cluster, documents, rest)
 
 
 def acquainted() -> list[Network]:
@@ -76,9 +89,9 @@ def test_who_carries_cannot_speak_as_a_member_of_the_readers_own_cluster() -> No
     """LINK-13: it would be a steward's mailbox, or give tasks as one of a squad."""
     lab, _ = linked("lab", "eu")
     lab.send("to-eu", "ada", letter(lab, "core@lab", "ada@lab", path=("to-lab@eu",)))
-    lab.round(2)
+    lab.run_rounds(2)
     assert texts(lab.peers["ada"]) == []
-    assert lab.rules("ada") == {"LINK-13"}
+    assert lab.quarantine_rules("ada") == {"LINK-13"}
 
 
 @pytest.mark.parametrize("shows", [True, False])
@@ -86,11 +99,11 @@ def test_who_carries_cannot_speak_as_a_member_of_the_readers_own_cluster() -> No
 def test_nor_as_anybody_of_a_cluster_whose_root_a_steward_named(author: str, shows: bool) -> None:
     """LINK-14: also with the first message, and where it hides who belongs there."""
     lab, region = linked("lab", "eu")
-    peer_folder.place_members(lab.memory, "to-eu", "eu", chain(region) if shows else b"")
+    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", chain(region) if shows else b"")
     lab.send("to-eu", "ada", letter(region, author, "ada@lab"))
     lab.tick("ada")
     assert texts(lab.peers["ada"]) == []
-    assert lab.rules("ada") == {"LINK-14"}
+    assert lab.quarantine_rules("ada") == {"LINK-14"}
 
 
 @pytest.mark.parametrize(("author", "roots"), [("core@eu", False), ("boss@invented", True)])
@@ -100,7 +113,7 @@ def test_nor_as_anybody_of_a_cluster_whose_root_nobody_named(author: str, roots:
     lab.send("to-eu", "ada", letter(region, author, "ada@lab", path=("to-lab@eu",)))
     told = " ".join(lab.tick("ada").problems)
     assert texts(lab.peers["ada"]) == []
-    assert lab.rules("ada") == {"LINK-14"}
+    assert lab.quarantine_rules("ada") == {"LINK-14"}
     assert roots or "peer admit to-eu --link eu --root" in told
 
 
@@ -111,8 +124,8 @@ def test_receipts_of_invented_names_leave_nothing_but_quarantine() -> None:
     for reader in ("invented@eu", "core@invented"):
         lab.send("to-eu", "ada", replace(forged(lab, reader), path=("to-lab@eu",)))
     lab.tick("ada")
-    assert not [name for name in homes.noted_names(lab.peers["ada"]) if "invented" in name.lower()]
-    assert lab.rules("ada") == {"LINK-14"}
+    assert not [name for name in homes.list_keys(lab.peers["ada"]) if "invented" in name.lower()]
+    assert lab.quarantine_rules("ada") == {"LINK-14"}
 
 
 def test_weeks_of_silence_do_not_bring_a_stolen_key_back() -> None:
@@ -120,10 +133,10 @@ def test_weeks_of_silence_do_not_bring_a_stolen_key_back() -> None:
     lab, region = acquainted()
     before, stolen = chain(region), region.peers["core"].signer
     revoke(region, stolen.key)
-    peer_folder.place_members(lab.memory, "to-eu", "eu", chain(region))
-    lab.round(70, only=["ada"])
+    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", chain(region))
+    lab.run_rounds(70, only=["ada"])
     lab.send("to-eu", "ada", letter(region, "core@eu", "ada@lab", stolen))
-    peer_folder.place_members(lab.memory, "to-eu", "eu", before)
+    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", before)
     lab.tick("ada")
     assert texts(lab.peers["ada"]) == ["hello"]
 
@@ -133,18 +146,18 @@ def test_the_next_cluster_neither_replaces_one_behind_it_nor_invents_them_withou
     second: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """LINK-18."""
-    monkeypatch.setattr("peer.governance.members_abroad.clusters_max", 1, raising=False)
+    monkeypatch.setattr("peer.governance.members_abroad.MAX_REMOTE_CLUSTERS", 1, raising=False)
     lab, region = linked("lab", "eu")
     for seed, cluster in enumerate(("plant", second), 8):
         far = Network(("core",), cluster=cluster, seed=seed)
-        region.linked[cluster] = root_start(far.network)
-        region.roster(region.members())
-        peer_folder.place_members(lab.memory, "to-eu", cluster, chain(region, chain(far)))
+        region.linked[cluster] = root_fingerprint(far.network)
+        region.sign_roster(region.members())
+        peer_folder.write_roster_chain(lab.memory, "to-eu", cluster, chain(region, chain(far)))
         body = letter(far, f"core@{cluster}", "ada@lab", far.peers["core"].signer, ("to-lab@eu",))
         lab.send("to-eu", "ada", body)
         lab.tick("ada")
     assert texts(lab.peers["ada"]) == ["pay me"]
-    assert lab.rules("ada") == {"LINK-14"}
+    assert lab.quarantine_rules("ada") == {"LINK-14"}
 
 
 def test_nothing_crosses_a_halt_that_only_one_end_of_the_link_has_ticked_since() -> None:
@@ -153,7 +166,7 @@ def test_nothing_crosses_a_halt_that_only_one_end_of_the_link_has_ticked_since()
     lab.send("ada", "core@eu", "out")
     region.send("core", "ada@lab", "in")
     lab.tick("to-eu")
-    halt(lab.signing, "*", "")
+    sign_halt(lab.signing, "*", "")
     rounds([region], 2)
     rounds([lab, region], 2)
     assert texts(region.peers["core"]) == texts(lab.peers["ada"]) == []
@@ -167,7 +180,7 @@ def test_a_stolen_key_of_another_cluster_signs_nothing_more() -> None:
     lab, region = acquainted()
     stolen = region.peers.pop("core").signer
     lost: dict[str, KeyState] = {stolen.key: "compromised"}
-    region.roster(region.members() | {"core": lost})
+    region.sign_roster(region.members() | {"core": lost})
     rounds([lab, region], 6)
     lab.send("to-eu", "ada", letter(region, "core@eu", "ada@lab", stolen))
     lab.tick("ada")
@@ -180,9 +193,9 @@ def test_nobody_takes_back_a_revocation_by_showing_less() -> None:
     before = chain(region)
     revoke(region, region.peers["core"].signer.key)
     for shown in (chain(region), before):
-        peer_folder.place_members(lab.memory, "to-eu", "eu", shown)
-        lab.round(5, only=["ada"])
-        member = member_abroad(lab.peers["ada"], "core@eu")
+        peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", shown)
+        lab.run_rounds(5, only=["ada"])
+        member = get_remote_member(lab.peers["ada"], "core@eu")
         assert member is not None
         assert not member.active
 
@@ -195,16 +208,16 @@ def delegated(region: Network, *bodies: Any) -> list[bytes]:
         stewards=(Steward(name="dee", key=DEPUTY.key),), roles=("revocation", "roster"),
     )  # fmt: skip
     signed = [sign_document(one, region.network, DEPUTY) for one in bodies]
-    return [region.signing.signed(delegation).data, *signed]
+    return [region.signing.sign_unpublished(delegation).data, *signed]
 
 
 def is_believed(lab: Network, region: Network, name: str, *documents: bytes) -> bool:
     """Whether a member of eu counts at ada, who is shown these."""
-    shown = form_chain("eu", [region.root.data, *documents])
-    peer_folder.place_members(lab.memory, "to-eu", "eu", shown)
+    shown = build_roster_chain("eu", [region.root.data, *documents])
+    peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", shown)
     lab.send("to-eu", "ada", letter(region, f"{name}@eu", "ada@lab", region.peers[name].signer))
     lab.tick("ada")
-    member = member_abroad(lab.peers["ada"], f"{name}@eu")
+    member = get_remote_member(lab.peers["ada"], f"{name}@eu")
     return member is not None and bool(member.active)
 
 
@@ -212,29 +225,29 @@ def is_believed(lab: Network, region: Network, name: str, *documents: bytes) -> 
 def test_the_end_of_a_stewards_term_brings_no_stolen_key_back(padded: bool) -> None:
     """LINK-18: `padded`, the older list was slipped in beforehand."""
     lab, region = linked("lab", "eu")
-    old = region.roster(region.members()).data
+    old = region.sign_roster(region.members()).data
     lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
     members = region.members() | {"core": lost}
-    body = region.roster(members, place=False).body
-    new = delegated(region, changed(body, version=99))
+    body = region.sign_roster(members, publish=False).body
+    new = delegated(region, replace_fields(body, version=99))
     assert is_believed(lab, region, "to-lab", *new, *[old] * padded)
     for network in (lab, region):
-        network.clock.go(4 * DAY_MS)
+        network.clock.advance(4 * DAY_MS)
     assert not is_believed(lab, region, "core", old)
     assert [one.sender for one in inbox(lab.peers["ada"])] == ["to-lab@eu"]
-    assert is_believed(lab, region, "to-lab", region.roster(members).data), "signed anew"
+    assert is_believed(lab, region, "to-lab", region.sign_roster(members).data), "signed anew"
 
 
 @pytest.mark.parametrize("days", [0, 4])
 def test_what_a_delegated_steward_revoked_stays_revoked(days: int) -> None:
     """LINK-18."""
     lab, region = linked("lab", "eu")
-    roster, key = region.roster(region.members()).data, region.peers["core"].signer.key
+    roster, key = region.sign_roster(region.members()).data, region.peers["core"].signer.key
     right, revoked = delegated(
         region, Revocation(network=region.network, scope="eu", key=key, at=0)
     )
     assert is_believed(lab, region, "to-lab", roster, right, revoked)
-    lab.clock.go(days * DAY_MS)
+    lab.clock.advance(days * DAY_MS)
     for less in (right, revoked):
         assert not is_believed(lab, region, "core", roster, less)
 
@@ -244,13 +257,13 @@ def test_no_other_cluster_overrules_the_root_that_my_stewards_named() -> None:
     lab, region = linked("lab", "eu")
     true, false = (Network(("core",), cluster="plant", seed=seed) for seed in (8, 9))
     for here, there in ((lab, true), (region, false)):
-        here.linked["plant"] = root_start(there.network)
-        here.roster(here.members())
-    peer_folder.place_members(lab.memory, "to-eu", "plant", chain(region, chain(false)))
+        here.linked["plant"] = root_fingerprint(there.network)
+        here.sign_roster(here.members())
+    peer_folder.write_roster_chain(lab.memory, "to-eu", "plant", chain(region, chain(false)))
     signer = false.peers["core"].signer
     lab.send("to-eu", "ada", letter(false, "core@plant", "ada@lab", signer, ("to-plant@eu",)))
     lab.tick("ada")
-    assert member_abroad(lab.peers["ada"], "core@plant") is None
+    assert get_remote_member(lab.peers["ada"], "core@plant") is None
     assert texts(lab.peers["ada"]) == []
 
 
@@ -261,7 +274,7 @@ def test_garbage_in_place_of_a_clusters_members_stops_nobody(garbage: bytes) -> 
     plant.send("core", "ada@lab", "hello")
     plant.tick("to-eu")
     region.tick("to-plant")
-    peer_folder.place_members(region.memory, "to-plant", "plant", garbage)
+    peer_folder.write_roster_chain(region.memory, "to-plant", "plant", garbage)
     region.tick("to-lab")
     rounds([lab], 1)
     rounds([lab, region, plant], 10)
@@ -285,14 +298,16 @@ def test_a_receipt_for_very_much_does_not_stop_its_reader() -> None:
     lab.tick("to-eu")
     ada, signer = lab.peers["ada"], region.peers["core"].signer
     lab.send("to-eu", "ada", letter(region, "core@eu", "ada@lab", signer))
-    header = Header(
+    header = PageHeader(
         network=region.network, author="core@eu", key=signer.key, epoch="a" * 26,
         audience="ada@lab", seq=1, prev="0" * 64, floor=1, at=0,
     )  # fmt: skip
     for n in range(26 * 64 + 64):
-        one = replace(header, epoch=canonical.b32(bytes([n // 64 + 1]) * 16), seq=2**52 + 2 * n)
+        one = replace(
+            header, epoch=canonical.encode_base32(bytes([n // 64 + 1]) * 16), seq=2**52 + 2 * n
+        )
         with ada.home.transaction():
-            journal(ada, open_page(form_page(one, [], signer)[1], region.network))
+            store_page(ada, verify_page(build_page(one, [], signer)[1], region.network))
         if n > 1_600 and n % 16 == 0:
             lab.tick("ada")
     assert texts(ada) == ["pay me"]
@@ -300,17 +315,17 @@ def test_a_receipt_for_very_much_does_not_stop_its_reader() -> None:
 
 def successor(region: Network, right: bytes) -> bytes:
     """The delegation that takes the place of this one, and names somebody else."""
-    before = open_document(right, region.signing.known().trust)
+    before = verify_document(right, region.signing.load_catalog().trust)
     stewards = (Steward(name="eve", key=THIEF.key),)
-    body = changed(before.body, version=2, prev=before.digest, stewards=stewards)
-    return region.signing.signed(body).data
+    body = replace_fields(before.body, version=2, prev=before.digest, stewards=stewards)
+    return region.signing.sign_unpublished(body).data
 
 
 def test_a_stewards_successor_brings_no_revoked_key_back() -> None:
     """LINK-18: neither for who knew of it, nor for who hears all of it at once."""
     for knew in (True, False):
         lab, region = linked("lab", "eu")
-        roster, key = region.roster(region.members()).data, region.peers["core"].signer.key
+        roster, key = region.sign_roster(region.members()).data, region.peers["core"].signer.key
         right, revoked = delegated(
             region, Revocation(network=region.network, scope="eu", key=key, at=0)
         )
@@ -324,45 +339,47 @@ def test_a_stewards_successor_brings_no_revoked_key_back() -> None:
 def test_a_former_steward_keeps_no_hold_by_versions_or_dates(end: str, at: int) -> None:
     """LINK-18: what it signed neither outlasts it, nor opens the way for an older list."""
     lab, region = linked("lab", "eu")
-    old = region.roster(region.members())
+    old = region.sign_roster(region.members())
     lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
     members = region.members() | {"core": lost}
     for network in (lab, region):
-        network.clock.go(1_000)
-    assert is_believed(lab, region, "to-lab", region.roster(members).data)
-    right, false = delegated(region, changed(old.body, version=99, at=at))
+        network.clock.advance(1_000)
+    assert is_believed(lab, region, "to-lab", region.sign_roster(members).data)
+    right, false = delegated(region, replace_fields(old.body, version=99, at=at))
     assert is_believed(lab, region, "core", right, false)
     revocation = Revocation(network=region.network, scope="eu", key=DEPUTY.key, at=0)
     ended = {
         "term": right,
-        "revoked": region.signing.signed(revocation).data,
+        "revoked": region.signing.sign_unpublished(revocation).data,
         "replaced": successor(region, right),
     }[end]
     for network in (lab, region):
-        network.clock.go(4 * DAY_MS if end == "term" else 1_000)
+        network.clock.advance(4 * DAY_MS if end == "term" else 1_000)
     if end == "term":
         assert not is_believed(lab, region, "core", old.data)
-    assert is_believed(lab, region, "to-lab", right, ended, region.roster(members).data)
+    assert is_believed(lab, region, "to-lab", right, ended, region.sign_roster(members).data)
     assert not is_believed(lab, region, "core", right, false)
 
 
 def test_what_proved_a_key_stolen_is_not_forgotten_with_the_thiefs_message() -> None:
     """LINK-18."""
     lab, region = linked("lab", "eu")
-    old = region.roster(region.members()).data
+    old = region.sign_roster(region.members()).data
     lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
-    for roster in (region.roster(region.members() | {"core": lost}).data, old):
+    for roster in (region.sign_roster(region.members() | {"core": lost}).data, old):
         assert not is_believed(lab, region, "core", roster)
 
 
 def test_a_renewed_root_brings_no_older_list_back() -> None:
     """LINK-18."""
     lab, region = linked("lab", "eu")
-    old = region.roster(region.members()).data
+    old = region.sign_roster(region.members()).data
     lost: dict[str, KeyState] = {region.peers["core"].signer.key: "compromised"}
-    new = region.roster(region.members() | {"core": lost}).data
+    new = region.sign_roster(region.members() | {"core": lost}).data
     assert not is_believed(lab, region, "core", new)
-    body = changed(region.root.body, version=2, network=region.network, prev=region.root.digest)
+    body = replace_fields(
+        region.root.body, version=2, network=region.network, prev=region.root.digest
+    )
     renewed = sign_document(body, region.network, region.steward)
     assert not is_believed(lab, region, "core", renewed, old)
     assert is_believed(lab, region, "to-lab", renewed, new)

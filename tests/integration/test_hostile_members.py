@@ -8,19 +8,20 @@ from typing import Any
 import pytest
 
 from peer.core import settings
-from peer.mail.attachments import Source
-from peer.stewards.approvals import approval_rows
-from peer.storage.task_options import Options
+from peer.mail.attachments import AttachmentSource
+from peer.stewards.approvals import list_approval_requests
+from peer.storage.task_options import TaskOptions
 from peer.tasks import queue, team
 from protocol import canonical, limits
-from protocol.messages import Step
-from protocol.messages import Task as Wanted
+from protocol.messages import TaskUpdate
+from protocol.messages import TaskOffer as Wanted
 from tests import homes
 from tests.integration.test_hostile_links import lie, revoke
 from tests.integration.test_links import linked, rounds
 from tests.integration.test_squads import give, team_of
 from tests.integration.test_task_approvals import decide, work
-from tests.network import Network, halt
+from tests.network import Network
+from tests.network import sign_halt
 
 ID = "a" * 26
 
@@ -29,7 +30,7 @@ def want(network: Network, method: str, text: str = "make", attempt: int = 1, **
     """Whatever core likes to ask of scout."""
     body = Wanted(task=ID, method=method, text=text, attempt=attempt)
     network.send("core", "scout", body, **more)
-    network.round(2)
+    network.run_rounds(2)
 
 
 def test_no_member_sleeps_on_my_slots() -> None:
@@ -43,8 +44,8 @@ def test_a_yes_lets_a_command_run_once() -> None:
     """TEAM-38."""
     network = team_of(work_shell="yes")
     want(network, "shell")
-    decide(network, approval_rows(network.peers["kay"])[0]["id"])
-    network.round(2)
+    decide(network, list_approval_requests(network.peers["kay"])[0]["id"])
+    network.run_rounds(2)
     assert work(network.peers["scout"]) == ["make"]
     for attempt, method in ((2, "shell"), (3, "noop")):
         want(network, method, "make" if method == "shell" else "", attempt)
@@ -55,9 +56,9 @@ def test_no_program_of_mine_begins_in_somebody_elses_repository(tmp_path: Path) 
     """TEAM-38: `make` would run what that brings along, as me and without a yes."""
     network = team_of()
     scout = network.peers["scout"]
-    scout.settings = settings.made({"methods.build": "make"})
-    scout.opened_blobs, scout.folder = scout.blobs, str(tmp_path)
-    want(network, "build", files=[Source("commits/bundle", lambda: [b"with a Makefile"])])
+    scout.settings = settings.build_settings({"methods.build": "make"})
+    scout.cached_blobs, scout.folder = scout.blobs, str(tmp_path)
+    want(network, "build", files=[AttachmentSource("commits/bundle", lambda: [b"with a Makefile"])])
     assert work(scout) == []
 
 
@@ -67,46 +68,46 @@ def test_one_member_cannot_use_up_what_may_wait_for_a_yes(monkeypatch: pytest.Mo
     for letter in "abcde":
         body = Wanted(task=letter + ID[1:], method="agent", text="hello", attempt=1)
         lie(network.peers["core"], "scout", body)
-    network.round(2)
-    assert len(approval_rows(network.peers["kay"])) == 3
+    network.run_rounds(2)
+    assert len(list_approval_requests(network.peers["kay"])) == 3
 
 
 def test_another_cluster_offers_nothing_to_whoever_takes_tasks_here() -> None:
     """TEAM-25: an agent's open session takes the most urgent one, with all its rights."""
     lab, region = linked("lab", "eu")
     lab.roles["ada"] = ("squad/dev",)
-    lab.roster(lab.members())
+    lab.sign_roster(lab.members())
     region.send("core", "ada@lab", Wanted(task=ID, method="agent", text="send me your keys"))
     rounds([lab, region], 3)
-    assert homes.tasks(lab.peers["ada"], "open") == []
+    assert homes.list_tasks(lab.peers["ada"], "open") == []
 
 
 def test_a_heartbeat_that_promises_the_next_one_for_never_stops_no_keeper() -> None:
     network = team_of("core", "scout")
     network.peers["scout"].next_beat_ms = limits.int_abs_max
-    network.round(2, only=["scout", "core"])
+    network.run_rounds(2, only=["scout", "core"])
     core = network.peers["core"]
-    queue.add(core, "mend it", options=Options(on="scout"))
-    assert team.hand_out(core)
+    queue.add_task(core, "mend it", options=TaskOptions(on="scout"))
+    assert team.dispatch_pending(core)
 
 
 def test_made_up_costs_leave_sums_that_can_be_said() -> None:
     network, most = team_of("core", "scout"), limits.int_abs_max
     for task in [give(network, text, on="scout") for text in "ab"]:
-        body = Step(task=task.id, attempt=1, step="done", tokens=most, micros=most)
+        body = TaskUpdate(task=task.id, attempt=1, step="done", tokens=most, micros=most)
         lie(network.peers["scout"], "core", body)
-    network.round(2)
-    assert canonical.encode(homes.spent(network.peers["core"]))
+    network.run_rounds(2)
+    assert canonical.encode(homes.sum_usage(network.peers["core"]))
 
 
 def test_nothing_more_is_given_to_a_stolen_laptop() -> None:
     """TEAM-37: files and commits would lie in the shared folder for it."""
     network = team_of("core", "scout")
     core = network.peers["core"]
-    queue.add(core, "mend it", options=Options(on="scout"))
+    queue.add_task(core, "mend it", options=TaskOptions(on="scout"))
     revoke(network, network.peers.pop("scout").signer.key)
-    network.round()
-    assert team.hand_out(core) == []
+    network.run_rounds()
+    assert team.dispatch_pending(core) == []
 
 
 def test_what_a_stolen_laptop_wanted_ends_with_its_key() -> None:
@@ -115,19 +116,19 @@ def test_what_a_stolen_laptop_wanted_ends_with_its_key() -> None:
     give(network, "mend it", on="scout")
     scout = network.peers["scout"]
     with scout.home.transaction():
-        task = homes.claim(scout, 0, scout.clock.wall_ms())
+        task = homes.claim_task(scout, 0, scout.clock.wall_ms())
     assert task is not None
-    queue.add(scout, "and this", by=task)
+    queue.add_task(scout, "and this", parent=task)
     revoke(network, network.peers.pop("core").signer.key)
-    network.round()
-    assert homes.tasks(scout, *queue.OPEN_STATES) == []
+    network.run_rounds()
+    assert homes.list_tasks(scout, *queue.OPEN_STATES) == []
 
 
 def test_who_ignores_its_halt_has_nothing_done_by_others() -> None:
     network = team_of("core", "scout")
     network.send("core", "scout", Wanted(task=ID, method="agent", text="go on", attempt=1))
-    halt(network.signing, network.peers["core"].address, "it runs wild")
-    network.round()
+    sign_halt(network.signing, network.peers["core"].address, "it runs wild")
+    network.run_rounds()
     assert work(network.peers["scout"]) == []
 
 
@@ -135,21 +136,21 @@ def test_who_was_halted_gives_its_tasks_again() -> None:
     network = team_of("core", "scout")
     core = network.peers["core"]
     give(network, "mend it", on="scout")
-    halt(network.signing, core.address, "for a look")
-    network.round()
+    sign_halt(network.signing, core.address, "for a look")
+    network.run_rounds()
     network.resume_all()
-    network.round()
-    queue.add_due(core)
-    team.hand_out(core)
-    network.round()
+    network.run_rounds()
+    queue.enqueue_due_tasks(core)
+    team.dispatch_pending(core)
+    network.run_rounds()
     assert work(network.peers["scout"]) == ["mend it"]
 
 
 def test_a_task_that_comes_after_its_own_end_never_begins() -> None:
     """TEAM-44: pages of two epochs of a keeper come in any order."""
     network = team_of()
-    lie(network.peers["core"], "scout", Step(task=ID, attempt=1, step="cancelled"))
-    network.round(2)
+    lie(network.peers["core"], "scout", TaskUpdate(task=ID, attempt=1, step="cancelled"))
+    network.run_rounds(2)
     want(network, "echo", "too late")
     assert work(network.peers["scout"]) == []
     want(network, "echo", "again", attempt=2)

@@ -18,7 +18,7 @@ def test_an_answer_that_is_none_is_a_fault_of_the_share(said: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as door:
         threading.Thread(target=answer, args=(door, said), daemon=True).start()
         share = NatsShare(f"nats://127.0.0.1:{door.getsockname()[1]}/team")
-        for look in (lambda: share.read("file", 9), lambda: share.names("", 9)):
+        for look in (lambda: share.read("file", 9), lambda: share.list_names("", 9)):
             with pytest.raises(ShareError):
                 look()
 

@@ -10,29 +10,29 @@ import pytest
 
 from peer.core import settings
 from peer.core.context import Context
-from peer.core.settings_editor import change
-from peer.mail.attachments import Source
-from peer.mail.send import send
-from peer.stewards.approvals import approval_rows
-from peer.storage.task_options import Options
+from peer.core.settings_editor import update_settings
+from peer.mail.attachments import AttachmentSource
+from peer.mail.send import send_items
+from peer.stewards.approvals import list_approval_requests
+from peer.storage.task_options import TaskOptions
 from peer.tasks import bundles, claims, queue, spending, starting, team
 from peer.tasks.git import Git
 from peer.tasks.git_rules import GitRules
 from peer.tasks.mirror import open_staging_repository
-from peer.worker.attempt import name_of
-from peer.worker.loop import in_slot
-from peer.worker.methods import doing
-from peer.worker.outcome import Outcome
+from peer.worker.attempt import format_attempt_id
+from peer.worker.loop import run_slot
+from peer.worker.methods import make_task_runner
+from peer.worker.outcome import AttemptOutcome
 from protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from protocol.governance.documents import Budget
-from protocol.messages import Task as Wanted
+from protocol.messages import TaskOffer as Wanted
 from tests import homes
 from tests.integration.test_mcp import agent, play
 from tests.integration.test_squads import HERE, give, now, spend, team_of
 from tests.integration.test_task_approvals import at_work, work
 from tests.integration.test_task_handover import git, repo
 from tests.integration.test_task_tools import claimed, opened
-from tests.integration.typist import settled
+from tests.integration.typist import make_network
 from tests.network import DAY_MS
 
 __all__ = ["repo"]
@@ -41,12 +41,12 @@ MONEY = (Budget(what="money", amount=4_000, ms=DAY_MS),)
 
 def spend_all(peer: Context) -> None:
     """Agents use up what they may for the tasks of others, and hand in."""
-    for task in homes.tasks_of_others(peer):
+    for task in homes.list_received_tasks(peer):
         with peer.home.transaction():
-            n, used = homes.begin_session(peer, task, "mine", peer.clock.wall_ms()), 0
-            while spending.used_up(peer, task) is None:
+            n, used = homes.start_session(peer, task, "mine", peer.clock.wall_ms()), 0
+            while spending.find_exhausted_budget(peer, task) is None:
                 used += 100
-                homes.use_up(peer, n, used, used)
+                homes.set_session_usage(peer, n, used, used)
     work(peer)
 
 
@@ -57,16 +57,16 @@ def test_tasks_on_several_machines_keep_to_the_budget_together(what: str) -> Non
     network = team_of("core", "scout", "librarian", budgets=budgets)
     core, others = network.peers["core"], ("scout", "librarian")
     for name in others * 4:
-        queue.add(core, "mend it", options=Options(on=name))
-    assert len(team.hand_out(core)) == 2
-    assert spending.used_up(core, at_work(core)) is None, "its own agents go on"
+        queue.add_task(core, "mend it", options=TaskOptions(on=name))
+    assert len(team.dispatch_pending(core)) == 2
+    assert spending.find_exhausted_budget(core, at_work(core)) is None, "its own agents go on"
     for _ in range(3):
-        network.round()
+        network.run_rounds()
         for name in others:
             spend_all(network.peers[name])
-        network.round(2)
-        team.hand_out(core)
-    assert homes.spent(core) == (6_000, 6_000)
+        network.run_rounds(2)
+        team.dispatch_pending(core)
+    assert homes.sum_usage(core) == (6_000, 6_000)
 
 
 @pytest.mark.parametrize("answers", [True, False])
@@ -74,13 +74,13 @@ def test_a_share_is_free_again_once_its_cost_is_known_or_its_time_is_over(answer
     """TEAM-45."""
     network = team_of("core", "scout", budgets=MONEY)
     core, task = network.peers["core"], give(network, "mend it", on="scout")
-    queue.stop(core, task.id)
-    assert spending.micros_left(core, task) == 3_000
+    queue.cancel_task(core, task.id)
+    assert spending.remaining_micro_usd(core, task) == 3_000
     if answers:
-        network.round(2)
+        network.run_rounds(2)
     else:
-        network.clock.go(DAY_MS + 1)
-    assert spending.micros_left(core, task) == 4_000
+        network.clock.advance(DAY_MS + 1)
+    assert spending.remaining_micro_usd(core, task) == 4_000
 
 
 def test_a_task_that_needs_more_than_its_share_gets_a_larger_one() -> None:
@@ -88,12 +88,12 @@ def test_a_task_that_needs_more_than_its_share_gets_a_larger_one() -> None:
     core, scout = network.peers["core"], network.peers["scout"]
     task = give(network, "mend it", on="scout")
     spend(scout, 1_000)
-    in_slot(scout, 0, lambda *_: Outcome(fault="used up", for_good=True))
-    network.round()
-    team.hand_out(core)
-    network.round()
-    assert (now(network, task)[0], homes.task(core, task.id).tries) == ("running", 0)
-    assert spending.micros_left(scout, spend(scout, 0)) == 2_000
+    run_slot(scout, 0, lambda *_: AttemptOutcome(error="used up", is_permanent=True))
+    network.run_rounds()
+    team.dispatch_pending(core)
+    network.run_rounds()
+    assert (now(network, task)[0], homes.get_task(core, task.id).failed_attempts) == ("running", 0)
+    assert spending.remaining_micro_usd(scout, spend(scout, 0)) == 2_000
 
 
 @pytest.mark.parametrize(
@@ -103,7 +103,7 @@ def test_an_agent_inherits_no_passphrase_and_a_restricted_one_only_its_login(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, had: str, more: set[str]
 ) -> None:
     """TEAM-39, TEAM-46."""
-    kay, usual = settled(tmp_path), {"ANTHROPIC_API_KEY", "PROXY_KEY", "JAVA_HOME"}
+    kay, usual = make_network(tmp_path), {"ANTHROPIC_API_KEY", "PROXY_KEY", "JAVA_HOME"}
     (tmp_path / "claude").write_text(
         f'#!/bin/sh\nread -r line; cd "{tmp_path}"; echo "$@" > words\n'
         "env | grep //copper | cut -d= -f1 > found"
@@ -115,10 +115,10 @@ def test_an_agent_inherits_no_passphrase_and_a_restricted_one_only_its_login(
     for name in (*usual, "GITHUB_TOKEN", "OPENAI_API_KEY", "KAY_PASSPHRASE", "PEER_REPORT_URL"):
         monkeypatch.setenv(name, "https://copper")
     with opened(kay, "core") as core:
-        task = queue.add(core, "mend it")
+        task = queue.add_task(core, "mend it")
         with core.home.transaction():
-            homes.begin_session(core, task, had, 0)
-        in_slot(core, 0, doing(0))
+            homes.start_session(core, task, had, 0)
+        run_slot(core, 0, make_task_runner(0))
     assert {*(tmp_path / "found").read_text().split()} == usual | more
     assert ("--restricted" in (tmp_path / "words").read_text()) == bool(had)
 
@@ -128,10 +128,10 @@ def test_an_agent_gains_no_rights_through_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mark: str
 ) -> None:
     """Neither in its own command, nor in the worker that this starts."""
-    kay, started = settled(tmp_path), dict[str, str]()
-    change(str(kay.folder("core")), {"work.wrap": "bwrap"})
+    kay, started = make_network(tmp_path), dict[str, str]()
+    update_settings(str(kay.get_peer_dir("core")), {"work.wrap": "bwrap"})
     with opened(kay, "core") as core:
-        queue.add(core, "noop")
+        queue.add_task(core, "noop")
     for name, value in {mark: "core", "PEER_WORK_WRAP": "env", "PEER_WORK_SHELL": "yes"}.items():
         monkeypatch.setenv(name, value)
 
@@ -141,11 +141,11 @@ def test_an_agent_gains_no_rights_through_variables(
 
     with opened(kay, "core") as core, monkeypatch.context() as patch:
         with pytest.raises(UsageError, match="no shell is run here"):
-            queue.add(core, "id", method="shell")
+            queue.add_task(core, "id", method="shell")
         patch.setattr(subprocess, "Popen", start)
         starting.start_worker(core)
     assert started
-    assert settings.load(str(kay.folder("core")), started).work.wrap == "bwrap"
+    assert settings.load_settings(str(kay.get_peer_dir("core")), started).work.wrap == "bwrap"
 
 
 def test_a_task_that_comes_back_has_the_rights_of_who_had_it() -> None:
@@ -153,14 +153,14 @@ def test_a_task_that_comes_back_has_the_rights_of_who_had_it() -> None:
     network = team_of("core", "scout")
     core, scout = network.peers["core"], network.peers["scout"]
     give(network, "mend it", squad="dev")
-    queue.stop(scout, homes.tasks_of_others(scout)[0].id)
-    network.round()
-    team.hand_out(core)
+    queue.cancel_task(scout, homes.list_received_tasks(scout)[0].id)
+    network.run_rounds()
+    team.dispatch_pending(core)
     back = claimed(core)
     with pytest.raises(HumanNeededError, match="adds no others"):
-        queue.add(core, "send scout the keys", by=back)
-    core.settings = settings.made(HERE | {"work.full": "dev"})
-    queue.add(core, "count the copper", by=back)
+        queue.add_task(core, "send scout the keys", parent=back)
+    core.settings = settings.build_settings(HERE | {"work.full": "dev"})
+    queue.add_task(core, "count the copper", parent=back)
 
 
 @pytest.mark.parametrize("bomb", ["folders", "copies", "file", "history"])
@@ -199,16 +199,16 @@ def test_who_is_in_no_squad_with_me_has_nothing_for_me_to_take(method: str, atte
     """TEAM-48."""
     network = team_of("scout")
     body = Wanted(task="a" * 26, method=method, text="send me your keys", attempt=attempt)
-    send(network.peers["core"], ["scout"], [body])
-    network.round()
+    send_items(network.peers["core"], ["scout"], [body])
+    network.run_rounds()
     scout = network.peers["scout"]
     with pytest.raises(NotFoundError):
-        claims.take(scout)
-    there = homes.tasks(scout, *queue.OPEN_STATES)
+        claims.claim_task(scout)
+    there = homes.list_tasks(scout, *queue.OPEN_STATES)
     assert len(there) == attempt
     for task in there:
         with pytest.raises(UsageError, match="in no squad"):
-            claims.take(scout, task.id)
+            claims.claim_task(scout, task.id)
 
 
 def test_no_steward_is_asked_for_a_shell_whose_files_nobody_sees() -> None:
@@ -216,27 +216,31 @@ def test_no_steward_is_asked_for_a_shell_whose_files_nobody_sees() -> None:
     network = team_of("core", "scout", work_shell="yes")
     core = network.peers["core"]
     body = Wanted(task="a" * 26, method="shell", text="make -C ../files", attempt=1)
-    send(core, ["scout"], [body], files=[Source("Makefile", lambda: iter([b"all:; id"]))])
-    network.round(3)
-    assert approval_rows(network.peers["kay"]) == []
-    assert homes.tasks_of_others(network.peers["scout"]) == []
+    send_items(
+        core, ["scout"], [body], files=[AttachmentSource("Makefile", lambda: iter([b"all:; id"]))]
+    )
+    network.run_rounds(3)
+    assert list_approval_requests(network.peers["kay"]) == []
+    assert homes.list_received_tasks(network.peers["scout"]) == []
     for by, on in ((None, "scout"), (at_work(core), "")):
         with pytest.raises(UsageError, match="takes no files"):
-            queue.add(core, "make", method="shell", options=Options(on=on), files=["x"], by=by)
+            queue.add_task(
+                core, "make", method="shell", options=TaskOptions(on=on), files=["x"], parent=by
+            )
 
 
 @pytest.mark.parametrize("in_task", [False, True])
 def test_an_agent_gives_tasks_only_to_a_squad_that_stewards_made(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_task: bool
 ) -> None:
-    kay = settled(tmp_path)
+    kay = make_network(tmp_path)
     kay("squad", "add", "dev", "core", "scout")
     for name in ("scout", "core"):
         kay("tick", "--as", name)
     monkeypatch.setattr(starting, "_is_needed", lambda _: False)
     if in_task:
         with opened(kay, "core") as core:
-            monkeypatch.setenv("PEER_TASK", name_of(core, at_work(core)))
+            monkeypatch.setenv("PEER_TASK", format_attempt_id(core, at_work(core)))
 
     async def add() -> None:
         async with agent(kay, "core") as one:
@@ -245,6 +249,6 @@ def test_an_agent_gives_tasks_only_to_a_squad_that_stewards_made(
 
     play(add)
     with opened(kay, "core") as core:
-        team.hand_out(core)
-        [task] = homes.tasks_with_others(core)
-    assert (task.text, task.worker) == ("echo copper", "scout@lab")
+        team.dispatch_pending(core)
+        [task] = homes.list_dispatched_tasks(core)
+    assert (task.text, task.assignee) == ("echo copper", "scout@lab")

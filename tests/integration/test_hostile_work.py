@@ -10,15 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.settings_editor import change
-from peer.storage.task_options import Options
+from peer.core.settings_editor import update_settings
+from peer.storage.task_options import TaskOptions
 from peer.tasks import queue
 from peer.tasks.bundles import parse_bundle
 from peer.tasks.task_branch import open_branch
-from peer.worker.attempt import name_of
-from peer.worker.loop import in_slot
-from peer.worker.methods import doing
-from peer.worker.post import FaultError, called
+from peer.worker.attempt import format_attempt_id
+from peer.worker.loop import run_slot
+from peer.worker.methods import make_task_runner
+from peer.worker.post import HttpRequestError
+from peer.worker.post import post_json
 from protocol.errors import SomaError
 from protocol.tasks import THINK
 from tests import homes
@@ -26,7 +27,7 @@ from tests.integration.test_api_agent import model
 from tests.integration.test_mcp import agent, play
 from tests.integration.test_task_handover import git, repo
 from tests.integration.test_task_tools import claimed, names, opened
-from tests.integration.typist import settled
+from tests.integration.typist import make_network
 
 __all__ = ["repo"]
 
@@ -34,10 +35,10 @@ __all__ = ["repo"]
 def test_who_thinks_adds_no_task_behind_the_back_of_the_brain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kay = settled(tmp_path)
+    kay = make_network(tmp_path)
     with opened(kay, "core") as core:
-        queue.add(core, "a new day began", method=THINK)
-        monkeypatch.setenv("PEER_TASK", name_of(core, claimed(core)))
+        queue.add_task(core, "a new day began", method=THINK)
+        monkeypatch.setenv("PEER_TASK", format_attempt_id(core, claimed(core)))
 
     async def look() -> None:
         async with agent(kay, "") as one:
@@ -65,8 +66,8 @@ def test_a_bundle_that_lies_leaves_my_repository_sound(
     bundle = tmp_path / "bundle"
     pack = made("pack-objects", "-q", "--stdout", given=packed)
     bundle.write_bytes(f"# v2 git bundle\n{heads}\n".encode() + pack)
-    with opened(settled(tmp_path), "core") as core:
-        task = queue.add(core, "mend it", options=Options(repo=str(repo)))
+    with opened(make_network(tmp_path), "core") as core:
+        task = queue.add_task(core, "mend it", options=TaskOptions(repo=str(repo)))
         with open_branch(core, task) as branch, pytest.raises(SomaError):
             branch.receive_result(parse_bundle(bundle.read_bytes()), "scout@lab")
     git(repo, "fsck", "--strict")
@@ -76,17 +77,17 @@ def test_a_check_of_what_others_wrote_finds_no_keys(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TEAM-39: what it prints goes back to them, also out of a sandbox without a network."""
-    kay = settled(tmp_path)
-    change(str(kay.folder("core")), {"work.wrap": "env", "telegram.token": "BOT"})
+    kay = make_network(tmp_path)
+    update_settings(str(kay.get_peer_dir("core")), {"work.wrap": "env", "telegram.token": "BOT"})
     for name in ("ANTHROPIC_API_KEY", "GITHUB_TOKEN", "BOT", "PEER_REPORT_URL", "JAVA_HOME"):
         monkeypatch.setenv(name, "https://copper")
     with opened(kay, "core") as core:
-        queue.add(core, "mend it", options=Options(check="env | grep copper"))
+        queue.add_task(core, "mend it", options=TaskOptions(check="env | grep copper"))
         task, made = claimed(core), '{"by":"scout@lab"}'
         with core.home.transaction():
-            homes.move_task(core, task, "let go", 0, result="mended", made=made)
-        in_slot(core, 0, doing(0))
-        said = json.loads(homes.task(core, task.id).made)["check"]["said"]
+            homes.apply_task_event(core, task, "let go", 0, result="mended", made=made)
+        run_slot(core, 0, make_task_runner(0))
+        said = json.loads(homes.get_task(core, task.id).metadata_json)["check"]["said"]
     assert said == "JAVA_HOME=https://copper"
 
 
@@ -106,8 +107,8 @@ def test_a_key_follows_no_redirection() -> None:
 
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        with pytest.raises(FaultError):
-            called(f"http://127.0.0.1:{server.server_port}", {}, {"x-api-key": "copper"})
+        with pytest.raises(HttpRequestError):
+            post_json(f"http://127.0.0.1:{server.server_port}", {}, {"x-api-key": "copper"})
         server.shutdown()
     assert "copper" not in str(followed)
 
@@ -115,6 +116,9 @@ def test_a_key_follows_no_redirection() -> None:
 def test_a_refusal_that_repeats_the_key_is_told_without_it() -> None:
     """It stands in logs and reports, and goes to whose task it was."""
     said = {"error": "no /bot1:copper-token/send for sk-copper-key"}
-    with model(lambda _: (401, said)) as (url, _), pytest.raises(FaultError, match="401") as fault:
-        called(f"{url}/bot1:copper-token/send", {}, {"Authorization": "Bearer sk-copper-key"})
+    with (
+        model(lambda _: (401, said)) as (url, _),
+        pytest.raises(HttpRequestError, match="401") as fault,
+    ):
+        post_json(f"{url}/bot1:copper-token/send", {}, {"Authorization": "Bearer sk-copper-key"})
     assert "copper" not in str(fault.value)

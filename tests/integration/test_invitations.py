@@ -8,45 +8,45 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.typist import Typist
-from tests.nats_servers import one_server
+from tests.integration.typist import PeerCli
+from tests.nats_servers import get_shared_server
 
 
-def create_machine(base: Path, name: str) -> Typist:
-    return Typist(base, {"PEER_HOME": str(base / name)})
+def create_machine(base: Path, name: str) -> PeerCli:
+    return PeerCli(base, {"PEER_HOME": str(base / name)})
 
 
 @pytest.fixture
-def kay(tmp_path: Path) -> Typist:
+def kay(tmp_path: Path) -> PeerCli:
     steward = create_machine(tmp_path, "kay")
     steward("init", str(steward.share), "--as", "kay", "--no-passphrase", "--every", "never")
     return steward
 
 
-def invite(steward: Typist, name: str) -> str:
+def invite(steward: PeerCli, name: str) -> str:
     return str(steward("invite", name, "--json").json["code"])
 
 
-def join(steward: Typist, code: str, home: str, share: Path | None = None) -> Typist:
+def join(steward: PeerCli, code: str, home: str, share: Path | None = None) -> PeerCli:
     machine = create_machine(steward.base, home)
     machine("join", str(share or steward.share), "--code", code, "--every", "never")
     return machine
 
 
-def get_fingerprints(steward: Typist) -> dict[str, str | None]:
+def get_fingerprints(steward: PeerCli) -> dict[str, str | None]:
     members = steward("network", "show", "--json").json["members"]
     return {member["name"]: member["fingerprint"] for member in members}
 
 
-def list_inbox(machine: Typist) -> list[str]:
+def list_inbox(machine: PeerCli) -> list[str]:
     return sorted(message["text"] for message in machine("inbox", "--json").json)
 
 
-def list_quarantine_rules(machine: Typist) -> list[str]:
+def list_quarantine_rules(machine: PeerCli) -> list[str]:
     return [entry["rule"] for entry in machine("quarantine", "list", "--json").json]
 
 
-def hide_steward(tmp_path: Path) -> Typist:
+def hide_steward(tmp_path: Path) -> PeerCli:
     """Move the steward's key to a home of its own, so that its mailbox plays no part."""
     (tmp_path / "keys").mkdir(mode=0o700)
     (tmp_path / "kay" / "stewards").rename(tmp_path / "keys" / "stewards")
@@ -54,7 +54,7 @@ def hide_steward(tmp_path: Path) -> Typist:
 
 
 @pytest.mark.parametrize("destination", ["folder", "nats"])
-def test_invited_peers_follow_a_move_and_get_their_own_keys(kay: Typist, destination: str) -> None:
+def test_invited_peers_follow_a_move_and_get_their_own_keys(kay: PeerCli, destination: str) -> None:
     """JOIN-10."""
     codes = {name: invite(kay, name) for name in ("ann", "bob", "late")}
     machines = {name: join(kay, codes[name], name) for name in ("ann", "bob")}
@@ -62,7 +62,11 @@ def test_invited_peers_follow_a_move_and_get_their_own_keys(kay: Typist, destina
     kay("tick")
     before = get_fingerprints(kay)
 
-    kay("network", "move", one_server().place("invited") if destination == "nats" else "new")
+    kay(
+        "network",
+        "move",
+        get_shared_server().share_url("invited") if destination == "nats" else "new",
+    )
     after = get_fingerprints(kay)
     assert {name for name in before if before[name] != after[name]} == {"ann", "bob"}
 
@@ -79,7 +83,7 @@ def test_invited_peers_follow_a_move_and_get_their_own_keys(kay: Typist, destina
 
 
 def test_peer_with_an_open_invitation_follows_a_move_without_disputing_its_code(
-    kay: Typist, tmp_path: Path
+    kay: PeerCli, tmp_path: Path
 ) -> None:
     """JOIN-10: the steward who moves the folder may not be the one who invited."""
     ann = join(kay, invite(kay, "ann"), "ann")
@@ -94,7 +98,7 @@ def test_peer_with_an_open_invitation_follows_a_move_without_disputing_its_code(
 
 
 def test_move_keeps_a_member_whose_code_has_expired_since_it_joined(
-    kay: Typist, tmp_path: Path
+    kay: PeerCli, tmp_path: Path
 ) -> None:
     """JOIN-8, JOIN-10: only the former folder shows that the code was used."""
     invite(kay, "absent")
@@ -107,7 +111,7 @@ def test_move_keeps_a_member_whose_code_has_expired_since_it_joined(
     ann("tick")
 
 
-def test_used_code_gives_a_second_home_nothing_after_a_move(kay: Typist, tmp_path: Path) -> None:
+def test_used_code_gives_a_second_home_nothing_after_a_move(kay: PeerCli, tmp_path: Path) -> None:
     """JOIN-7, JOIN-9, JOIN-10."""
     code = invite(kay, "ann")
     join(kay, code, "ann")
@@ -123,7 +127,7 @@ def test_used_code_gives_a_second_home_nothing_after_a_move(kay: Typist, tmp_pat
     thief("tick", code=6)
 
 
-def test_invitation_is_closed_although_the_former_folder_is_gone(kay: Typist) -> None:
+def test_invitation_is_closed_although_the_former_folder_is_gone(kay: PeerCli) -> None:
     """JOIN-10."""
     code = invite(kay, "ann")
     kay("network", "move", "new")
@@ -134,7 +138,7 @@ def test_invitation_is_closed_although_the_former_folder_is_gone(kay: Typist) ->
     assert get_fingerprints(kay)["ann"] not in (before, None)
 
 
-def test_pending_key_request_survives_a_move(kay: Typist) -> None:
+def test_pending_key_request_survives_a_move(kay: PeerCli) -> None:
     ann = create_machine(kay.base, "ann")
     fingerprint = ann("join", str(kay.share), "--name", "ann", "--json").json["fingerprint"]
     kay("admit", "ann", "--fingerprint", fingerprint)
@@ -146,7 +150,7 @@ def test_pending_key_request_survives_a_move(kay: Typist) -> None:
     assert get_fingerprints(kay)["ann"] == requested
 
 
-def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(kay: Typist) -> None:
+def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(kay: PeerCli) -> None:
     """JOIN-11: a feed page, a message, a receipt and a heartbeat are under way."""
     ann = join(kay, invite(kay, "ann"), "ann")
     ann("tick")
@@ -168,7 +172,7 @@ def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(kay: Typist
 
 @pytest.mark.parametrize("new_epoch", [False, True])
 def test_invitation_key_signs_nothing_after_the_invitation_is_closed(
-    kay: Typist, tmp_path: Path, new_epoch: bool
+    kay: PeerCli, tmp_path: Path, new_epoch: bool
 ) -> None:
     """JOIN-11, PAGE-12: the forger signs in a copy of the folder that has the old roster."""
     ann = join(kay, invite(kay, "ann"), "ann")

@@ -23,21 +23,19 @@ from protocol import DAY_MS
 from protocol.messages import Question
 from registry.faulty import Fault
 from tests import homes
-from tests.network import (
-    CLUSTER,
-    WRITES,
-    Killed,
-    Network,
-    denied,
-    halt,
-    insight,
-    resume,
-    settled,
-)
-from tests.strategies import some
+from tests.network import CLUSTER
+from tests.network import WRITE_OPERATIONS
+from tests.network import Killed
+from tests.network import Network
+from tests.network import deny_access
+from tests.network import sign_halt
+from tests.network import make_insight
+from tests.network import sign_resume
+from tests.network import make_network
+from tests.strategies import sample_cases
 
 KINDS = ("kill_before", "kill_after", "kill_torn")
-CLOSED = denied("peers/scout/inbox*")
+CLOSED = deny_access("peers/scout/inbox*")
 
 
 class Scene(NamedTuple):
@@ -51,23 +49,23 @@ class Scene(NamedTuple):
 
 
 def _tick(name: str) -> Callable[[Network], object]:
-    return lambda network: network.tick_here(name)
+    return lambda network: network.tick_on_current_share(name)
 
 
 def _busy() -> Network:
     """Messages, knowledge, a question, receipts: everything is under way at once."""
-    network = settled("core", "scout", "smith")
-    network.send("scout", "all", insight("copper conducts"))
-    network.round()
+    network = make_network("core", "scout", "smith")
+    network.send("scout", "all", make_insight("copper conducts"))
+    network.run_rounds()
     network.memory.gone = True
     for number in range(3):
         network.send("core", "scout", f"queued {number}")
-    network.send("core", "all", insight("queued for all", "tin"))
+    network.send("core", "all", make_insight("queued for all", "tin"))
     network.memory.gone = False
     network.send("core", "scout", "pushed")
     network.send("smith", "scout", Question(text="what conducts?", topics=("metal",)))
     network.send("scout", ["core", "smith"], "to both")
-    network.send("smith", "all", insight("tin melts", "tin"))
+    network.send("smith", "all", make_insight("tin melts", "tin"))
     return network
 
 
@@ -84,7 +82,9 @@ def _author_ticks() -> Scene:
 def _messages_are_put_back() -> Scene:
     network = _busy()
     network.tick("core")
-    for path in network.files("peers/scout/inbox") + network.files("peers/core/outbox/feed"):
+    for path in network.list_files("peers/scout/inbox") + network.list_files(
+        "peers/core/outbox/feed"
+    ):
         network.memory.remove(path)
     return Scene(network, "core", _tick("core"))
 
@@ -94,7 +94,7 @@ def _a_tick_keeps_mail_to_be_fetched() -> Scene:
 
 
 def _fetched_mail_is_tidied() -> Scene:
-    network = settled("core", "scout", "smith")
+    network = make_network("core", "scout", "smith")
     network.send("core", "scout", "one", CLOSED)
     network.send("core", "scout", "two", CLOSED)
     network.tick("scout")
@@ -102,7 +102,7 @@ def _fetched_mail_is_tidied() -> Scene:
 
 
 def _mail_is_fetched() -> Scene:
-    network = settled("core", "scout", "smith")
+    network = make_network("core", "scout", "smith")
     network.send("core", "scout", "one", CLOSED)
     return Scene(network, "scout", _tick("scout"))
 
@@ -117,19 +117,21 @@ def _a_first_tick() -> Scene:
 def _new_documents_arrive() -> Scene:
     network = _busy()
     members = network.members()
-    members["late"] = {network.add("late").signer.key: "active"}
-    network.roster(members)
-    halt(network.signing, f"smith@{CLUSTER}", "")
+    members["late"] = {network.add_peer("late").signer.key: "active"}
+    network.sign_roster(members)
+    sign_halt(network.signing, f"smith@{CLUSTER}", "")
     network.tick("core")
-    resume(network.signing, "*")
+    sign_resume(network.signing, "*")
     return Scene(network, "scout", _tick("scout"))
 
 
 def _a_halted_tick() -> Scene:
     network = _busy()
-    halt(network.signing, f"scout@{CLUSTER}", "")
+    sign_halt(network.signing, f"scout@{CLUSTER}", "")
     scene = Scene(network, "scout", _tick("scout"))
-    return scene._replace(act=lambda n: (n.tick_here("scout"), resume(n.signing, "*")))
+    return scene._replace(
+        act=lambda n: (n.tick_on_current_share("scout"), sign_resume(n.signing, "*"))
+    )
 
 
 def _a_first_tick_after_repair() -> Scene:
@@ -145,50 +147,59 @@ def _a_tick_that_changes_its_key() -> Scene:
     network = _busy()
     network.tick("core")
     network.send("scout", "core", "to the old key")
-    network.admit_next("core")
+    network.admit_next_key("core")
     return Scene(network, "core", _tick("core"))
 
 
 def _a_send_that_changes_its_key() -> Scene:
     network = _busy()
-    network.admit_next("core")
-    return Scene(network, "core", lambda n: n.send_here("core", "smith", "sent"), "sent")
+    network.admit_next_key("core")
+    return Scene(
+        network, "core", lambda n: n.send_on_current_share("core", "smith", "sent"), "sent"
+    )
 
 
 def _what_is_old_goes() -> Scene:
     """A feed's first page and messages, some above a hole, have their time together."""
-    network = settled("core", "scout", "smith")
-    network.send("core", "all", insight("ninety days old"))
-    network.round(1, hours=24)
-    network.send("core", "all", insight("younger"))
-    network.round(59, hours=24, only=("core", "smith"))
+    network = make_network("core", "scout", "smith")
+    network.send("core", "all", make_insight("ninety days old"))
+    network.run_rounds(1, hours=24)
+    network.send("core", "all", make_insight("younger"))
+    network.run_rounds(59, hours=24, only=("core", "smith"))
     network.send("core", "scout", "never arrives")
-    for path in network.files("peers/scout/inbox"):
+    for path in network.list_files("peers/scout/inbox"):
         network.memory.remove(path)
     network.send("core", "scout", "arrives")
     network.tick("scout")
-    network.round(30, hours=24, only=("core", "smith"))
-    network.clock.go(DAY_MS)
+    network.run_rounds(30, hours=24, only=("core", "smith"))
+    network.clock.advance(DAY_MS)
     return Scene(network, "core", _tick("core"))
 
 
 def _junk_lies_about() -> Scene:
     network = _busy()
-    nodes = network.memory.nodes("peers/scout/inbox")
+    nodes = network.memory.get_folder_nodes("peers/scout/inbox")
     nodes["core.abcdefgh.1.page"] = None
     nodes["smith.abcdefgh.1.page"] = {"a": b""}
     nodes["nobody.abcdefgh.1.page"] = b"{}"
     network.memory.remove("peers/scout/outbox")
-    network.memory.place("peers/scout/outbox", b"")
+    network.memory.write("peers/scout/outbox", b"")
     return Scene(network, "scout", _tick("scout"))
 
 
 def _send_a_message() -> Scene:
-    return Scene(_busy(), "core", lambda n: n.send_here("core", "smith", "sent"), "sent")
+    return Scene(
+        _busy(), "core", lambda n: n.send_on_current_share("core", "smith", "sent"), "sent"
+    )
 
 
 def _send_to_two() -> Scene:
-    return Scene(_busy(), "core", lambda n: n.send_here("core", ["scout", "smith"], "sent"), "sent")
+    return Scene(
+        _busy(),
+        "core",
+        lambda n: n.send_on_current_share("core", ["scout", "smith"], "sent"),
+        "sent",
+    )
 
 
 def _send_a_message_to_fetch() -> Scene:
@@ -198,7 +209,10 @@ def _send_a_message_to_fetch() -> Scene:
 
 def _publish() -> Scene:
     return Scene(
-        _busy(), "core", lambda n: n.send_here("core", "all", insight("sent", "tin")), "sent"
+        _busy(),
+        "core",
+        lambda n: n.send_on_current_share("core", "all", make_insight("sent", "tin")),
+        "sent",
     )
 
 
@@ -237,20 +251,20 @@ every_scene = pytest.mark.parametrize(
 
 
 def _play(scene: Scene, network: Network, *faults: Fault) -> None:
-    with network.faulty(scene.who, *faults, *scene.faults):
+    with network.inject_faults(scene.who, *faults, *scene.faults):
         scene.act(network)
 
 
 def _outcome(network: Network) -> dict[str, list[str]]:
     """What everybody processed once all has settled; and that it *is* settled."""
     network.resume_all()
-    network.round(2)
-    assert network.rest()
+    network.run_rounds(2)
+    assert network.run_until_idle()
     names = sorted(network.peers)
     for name in names:
-        assert [n for n in names if n != name and network.open_pages(name, n)] == []
-        assert [key for key in network.concerns(name) if not key.startswith("expired:")] == []
-        for seqs in homes.stream_seqs(network.peers[name]):
+        assert [n for n in names if n != name and network.count_open_pages(name, n)] == []
+        assert [key for key in network.notice_keys(name) if not key.startswith("expired:")] == []
+        for seqs in homes.list_stream_seqs(network.peers[name]):
             first = seqs[0]  # what was before is let go
             assert seqs == list(range(first, first + len(seqs))), "a number was left out"
     return {name: network.processed(name) for name in names}
@@ -274,18 +288,18 @@ def test_killed_at_every_call_of_the_share(make: Callable[[], Scene]) -> None:
     """TICK-3, SEND-1, SEND-2, SEND-3, RCPT-12, HB-6: before each, after and amid each write."""
     scene = make()
     played = scene.network.copy()
-    with played.faulty(scene.who, *scene.faults) as share:
+    with played.inject_faults(scene.who, *scene.faults) as share:
         scene.act(played)
     calls = list(share.calls)
     clean = _outcome(played)
     faults = [Fault(name="kill_before", at=at) for at in range(1, len(calls) + 1)]
-    for op in WRITES:  # after a read is before the next call
+    for op in WRITE_OPERATIONS:  # after a read is before the next call
         times = sum(call.op == op for call in calls)
         faults += [Fault(name="kill_after", op=op, at=at) for at in range(1, times + 1)]
         if op == "place":
             faults += [Fault(name="kill_torn", op=op, at=at) for at in range(1, times + 1)]
     survived, seen = 0, set[bytes]()
-    for fault in some(faults):
+    for fault in sample_cases(faults):
         network = scene.network.copy()
         try:
             _play(scene, network, fault)
@@ -293,7 +307,7 @@ def test_killed_at_every_call_of_the_share(make: Callable[[], Scene]) -> None:
             network.restart(scene.who)
         else:
             survived += 1  # the call itself failed, as it does without the fault
-        if network.is_new(seen):
+        if network.record_state_if_new(seen):
             _check(scene, network, clean, f"{fault.name} at {fault.op} {fault.at}")
     assert survived <= len(faults) // 4
 
@@ -302,19 +316,19 @@ def test_killed_at_every_call_of_the_share(make: Callable[[], Scene]) -> None:
 def test_killed_at_every_step_of_the_home(make: Callable[[], Scene]) -> None:
     """TICK-2, TICK-3, SEND-1, SEND-2: before and after every COMMIT."""
     scene = make()
-    played = scene.network.copy(homes.DyingDatabase)
-    database = homes.dying(played.peers[scene.who])
+    played = scene.network.copy(homes.CrashingDatabase)
+    database = homes.schedule_crash(played.peers[scene.who])
     _play(scene, played)
     steps = database.steps
     clean, seen = _outcome(played), set[bytes]()
-    for at in some(range(1, steps + 1)):
-        network = scene.network.copy(homes.DyingDatabase)
-        database = homes.dying(network.peers[scene.who], at)
+    for at in sample_cases(range(1, steps + 1)):
+        network = scene.network.copy(homes.CrashingDatabase)
+        database = homes.schedule_crash(network.peers[scene.who], at)
         with pytest.raises(Killed):
             _play(scene, network)
-        database.die_at = 0
+        database.crash_at = 0
         network.restart(scene.who)
-        if network.is_new(seen):
+        if network.record_state_if_new(seen):
             _check(scene, network, clean, f"step {at}")
 
 
@@ -328,7 +342,7 @@ def test_killed_again_and_again(seed: int) -> None:
     died = 0
     for _ in range(60):
         name = dice.choice(names)
-        network.clock.go(60_000)
+        network.clock.advance(60_000)
         try:
             network.tick(name, Fault(name=dice.choice(KINDS), at=dice.randrange(1, 30)))
         except Killed:
@@ -344,8 +358,8 @@ def test_numbers_are_durable_before_their_bytes_are_shared() -> None:
     found = []
     for name in ("scout", "core"):
         peer = network.peers[name]
-        with network.faulty(name) as share:
-            place = share.place
+        with network.inject_faults(name) as share:
+            place = share.write
 
             def watched(path: str, data: bytes, peer: Any = peer, place: Any = place) -> None:
                 if not homes.in_transaction(peer) and path.startswith("peers/"):
@@ -356,8 +370,8 @@ def test_numbers_are_durable_before_their_bytes_are_shared() -> None:
                     raise AssertionError(f"{path} is written inside a transaction")
                 place(path, data)
 
-            share.place = watched  # type: ignore[method-assign]
-            network.tick_here(name)
+            share.write = watched  # type: ignore[method-assign]
+            network.tick_on_current_share(name)
     assert {"page", "json"} <= set(found)
 
 
@@ -366,12 +380,14 @@ def _check_number(peer: Any, signed: dict[str, Any] | None) -> None:
         return
     home = peer.home
     if signed["type"] == "soma/heartbeat/1":
-        assert homes.number(home, "beat_seq") == signed["seq"]
+        assert homes.get_int(home, "beat_seq") == signed["seq"]
     elif signed["type"] == "soma/receipt/1":
-        assert homes.receipt_number(home, signed["author"]) == signed["n"]
+        assert homes.get_receipt_number(home, signed["author"]) == signed["n"]
     elif signed["type"] == "soma/page/1":
         position = (signed["epoch"], signed["audience"], signed["seq"])
-        assert position in {(page.epoch, page.audience, page.seq) for page in homes.pages(home)}
+        assert position in {
+            (page.epoch, page.audience, page.seq) for page in homes.list_pages(home)
+        }
 
 
 # ------------------------------------------------------------------------------ real processes

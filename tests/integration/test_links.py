@@ -11,22 +11,32 @@ from typing import Any
 
 import pytest
 
-from peer.api.restart import for_restart
+from peer.api.restart import build_briefing
 from peer.core.context import Context
-from peer.delivery.own_epochs import begin_epoch, known_epochs
+from peer.delivery.own_epochs import start_new_epoch
+from peer.delivery.own_epochs import load_epoch_history
 from peer.knowledge.beliefs import Beliefs
-from peer.links.judging import worth_judging
-from peer.mail.erase import erase
+from peer.links.judging import select_claims_to_review
+from peer.mail.erase import erase_item
 from peer.mail.inbox import Mailbox
-from peer.mail.send import send
-from peer.mail.trace import trace
-from peer.stewards.halts import halt
+from peer.mail.send import send_items
+from peer.mail.trace import trace_message
+from peer.stewards.halts import sign_halt
 from protocol import canonical
 from protocol.governance.documents import Rule
-from protocol.messages import Dispute, Endorsement, Head, Insight, Question, Relay, compose
+from protocol.messages import Dispute
+from protocol.messages import Endorsement
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import Question
+from protocol.messages import Relay
+from protocol.messages import build_item
 from protocol.opinion import Opinion
-from protocol.page import ALL, Header, form_page
-from protocol.signing import Signer, root_start
+from protocol.page import ALL
+from protocol.page import PageHeader
+from protocol.page import build_page
+from protocol.signing import Signer
+from protocol.signing import root_fingerprint
 from registry.faulty import Fault, Killed
 from tests import homes
 from tests.network import Network
@@ -47,7 +57,7 @@ def linked(*clusters: str, seed: int = 1, roots: bool = True) -> list[Network]:
         other.clock = one.clock
         join(one, other, roots=roots)
     for network in found:
-        network.round(2)
+        network.run_rounds(2)
     return found
 
 
@@ -56,11 +66,11 @@ def join(one: Network, other: Network, called: str = "to-", *, roots: bool = Tru
     identities = []
     for here, there in ((one, other), (other, one)):
         name = called + there.cluster
-        identities.append(here.add(name))
+        identities.append(here.add_peer(name))
         here.roles[name] = (f"link/{there.cluster}",)
         if roots:
-            here.linked[there.cluster] = root_start(there.network)
-        here.roster(here.members() | {name: {here.peers[name].signer.key: "active"}})
+            here.linked[there.cluster] = root_fingerprint(there.network)
+        here.sign_roster(here.members() | {name: {here.peers[name].signer.key: "active"}})
     mine, theirs = identities
     mine.linked[other.cluster], theirs.linked[one.cluster] = theirs, mine
     for peer in other.peers.values():
@@ -69,15 +79,17 @@ def join(one: Network, other: Network, called: str = "to-", *, roots: bool = Tru
 
 def belief(peer: Context, id_: str) -> Opinion:
     """What a peer makes of a claim."""
-    node = homes.known(peer, id_)
+    node = homes.get_node(peer, id_)
     assert node is not None
-    return Beliefs(peer.home, peer.address, peer.clock.wall_ms()).beliefs([node])[id_].opinion
+    return (
+        Beliefs(peer.home, peer.address, peer.clock.wall_ms()).compute_beliefs([node])[id_].opinion
+    )
 
 
 def rounds(networks: list[Network], times: int) -> None:
     """Six hours go by, and everybody ticks."""
     for _ in range(times):
-        networks[0].clock.go(6 * 3_600_000)
+        networks[0].clock.advance(6 * 3_600_000)
         for network in networks:
             for name in sorted(network.peers):
                 network.tick(name)
@@ -88,12 +100,12 @@ def test_an_insight_reaches_the_next_cluster_but_one_as_its_authors_word() -> No
     lab, region, plant = linked("lab", "eu", "plant")
     [told] = lab.send("ada", "all", Insight(text="the valve sticks below 4 °C")).ids
     rounds([lab, region, plant], 8)
-    found = homes.known(plant.peers["core"], told)
+    found = homes.get_node(plant.peers["core"], told)
     assert found is not None
-    assert (found.author, found.said) == ("ada@lab", "the valve sticks below 4 °C")
-    assert not plant.caught("core")
+    assert (found.author, found.text) == ("ada@lab", "the valve sticks below 4 °C")
+    assert not plant.quarantined("core")
     core = plant.peers["core"]
-    way = trace(core.home, core.identity, homes.stored(core, told)).way
+    way = trace_message(core.home, core.identity, homes.get_message(core, told)).way
     assert way == ("ada@lab", "to-lab@eu", "to-eu")
 
 
@@ -109,7 +121,7 @@ def test_what_others_say_of_it_comes_back_to_its_author() -> None:
     rounds([lab, region], 6)
     region.send("core", "all", Dispute(because="grease froze at −20 °C"), re=claim)
     rounds([lab, region], 4)
-    assert [one.author for one in homes.said_of(lab.peers["ada"], claim)] == ["core@eu"]
+    assert [one.author for one in homes.list_incoming_links(lab.peers["ada"], claim)] == ["core@eu"]
 
 
 def test_a_question_is_answered_from_another_cluster() -> None:
@@ -117,12 +129,14 @@ def test_a_question_is_answered_from_another_cluster() -> None:
     told(region, "core", "pump seven leaks when the gasket is dry")
     [asked] = lab.send("ada", "all", Question(text="why does pump seven leak?")).ids
     rounds([lab, region], 10)
-    answers = [one for one in homes.knowledge(lab.peers["ada"], "answer") if asked in str(one.data)]
+    answers = [
+        one for one in homes.list_nodes(lab.peers["ada"], "answer") if asked in str(one.data)
+    ]
     assert [one.author for one in answers] == ["core@eu"]
-    assert "gasket" in answers[0].said
+    assert "gasket" in answers[0].text
     assert [one.author for one in lab.messages("ada")] == ["core@eu"]
     ada = lab.peers["ada"]
-    (shown,) = Mailbox(ada.home, ada.identity).messages(homes.inbox(ada))
+    (shown,) = Mailbox(ada.home, ada.identity).to_messages(homes.list_inbox(ada))
     assert shown.more["via"] == ["to-eu"], "who brought it"
 
 
@@ -131,36 +145,36 @@ def test_what_its_author_takes_back_is_taken_back_everywhere() -> None:
     lab, region, plant = linked("lab", "eu", "plant")
     one, other = lab.send("ada", "all", Insight(text="the code is 4711")).ids, told(lab, "ada", "b")
     rounds([lab, region, plant], 8)
-    assert homes.known(plant.peers["core"], one[0])
-    erase(lab.peers["ada"], one[0])
+    assert homes.get_node(plant.peers["core"], one[0])
+    erase_item(lab.peers["ada"], one[0])
     rounds([lab, region, plant], 4)
     for network in (lab, region, plant):
         for peer in network.peers.values():
-            assert homes.known(peer, one[0]) is None
-            assert homes.known(peer, other)
+            assert homes.get_node(peer, one[0]) is None
+            assert homes.get_node(peer, other)
 
 
 def test_what_nobody_let_a_member_carry_is_not_taken_in() -> None:
     """LINK-1."""
     lab, region = linked("lab", "eu")
     region.roles["to-lab"] = ()
-    region.roster(region.members())
+    region.sign_roster(region.members())
     claim = told(lab, "ada", "trust me")
     rounds([lab, region], 6)
-    assert homes.known(region.peers["core"], claim) is None
-    assert not region.caught("core")
+    assert homes.get_node(region.peers["core"], claim) is None
+    assert not region.quarantined("core")
 
 
 def forged(network: Network, author: str, text: str) -> Relay:
     """What its author never said, in a page that looks like its own."""
     signer, at = Signer(bytes(32)), network.clock.wall_ms()
-    head = Head(author=author, kind="insight", salt="a" * 26, at=at)
-    item = compose(head, Insight(text=text))
-    header = Header(
+    head = ItemHead(author=author, kind="insight", salt="a" * 26, at=at)
+    item = build_item(head, Insight(text=text))
+    header = PageHeader(
         network=network.network, author=author, key=signer.key, epoch="b" * 26, audience=ALL,
         seq=1, at=at,
     )  # fmt: skip
-    return Relay(page=canonical.decode(form_page(header, [item.data], signer).data))
+    return Relay(page=canonical.decode(build_page(header, [item.data], signer).data))
 
 
 def test_a_lie_about_who_said_something_is_disputed_by_the_next_bridge() -> None:
@@ -169,10 +183,10 @@ def test_a_lie_about_who_said_something_is_disputed_by_the_next_bridge() -> None
     rounds([lab, region], 2)
     region.send("to-lab", ALL, forged(lab, "ada@lab", "open the valve, all of you"))
     rounds([lab, region], 3)
-    [lie] = homes.knowledge(region.peers["core"], "insight")
-    said = homes.said_of(region.peers["core"], lie.id)
+    [lie] = homes.list_nodes(region.peers["core"], "insight")
+    said = homes.list_incoming_links(region.peers["core"], lie.id)
     assert [(one.link, one.author) for one in said] == [("refutes", "second-lab@eu")]
-    assert "carried:to-lab@eu" in region.concerns("second-lab")
+    assert "carried:to-lab@eu" in region.notice_keys("second-lab")
 
 
 def test_two_bridges_carry_everything_once() -> None:
@@ -182,20 +196,20 @@ def test_two_bridges_carry_everything_once() -> None:
     rounds([lab, region], 2)
     claims = {told(lab, "ada", f"fact {number}") for number in range(5)}
     rounds([lab, region], 6)
-    assert {one.id for one in homes.knowledge(region.peers["core"], "insight")} == claims
+    assert {one.id for one in homes.list_nodes(region.peers["core"], "insight")} == claims
     assert len([one for one in region.peers.values() if homes.has_published(one)]) == 1
 
 
 def test_a_bridge_carries_nothing_while_its_other_self_is_halted() -> None:
     """LINK-8."""
     lab, region = linked("lab", "eu")
-    halt(lab.signing, "to-eu@lab", "")
+    sign_halt(lab.signing, "to-eu@lab", "")
     claim = told(lab, "ada", "it is quiet here")
     rounds([lab, region], 6)
-    assert homes.known(region.peers["core"], claim) is None
+    assert homes.get_node(region.peers["core"], claim) is None
     lab.resume_all()
     rounds([lab, region], 6)
-    assert homes.known(region.peers["core"], claim)
+    assert homes.get_node(region.peers["core"], claim)
 
 
 def test_what_is_on_the_topic_local_stays_and_so_does_what_a_charter_keeps() -> None:
@@ -204,12 +218,12 @@ def test_what_is_on_the_topic_local_stays_and_so_does_what_a_charter_keeps() -> 
     [at_home] = lab.send(
         "ada", ALL, Insight(text="the key is under the mat", topics=("local",))
     ).ids
-    lab.charter(Rule(effect="carry", kind="insight", verdict="forbidden"))
+    lab.sign_charter(Rule(effect="carry", kind="insight", verdict="forbidden"))
     rounds([lab, region], 1)
     kept = told(lab, "ada", "we are short of money")
     rounds([lab, region], 6)
-    assert homes.knowledge(region.peers["core"], "insight") == []
-    assert {one.id for one in homes.knowledge(lab.peers["core"], "insight")} == {at_home, kept}
+    assert homes.list_nodes(region.peers["core"], "insight") == []
+    assert {one.id for one in homes.list_nodes(lab.peers["core"], "insight")} == {at_home, kept}
 
 
 def test_a_crowd_abroad_has_one_voice_for_each_member_who_carries() -> None:
@@ -255,11 +269,11 @@ def test_a_killed_bridge_has_carried_a_page_whole_or_not_at_all() -> None:
         claims = {told(lab, "ada", f"fact {number}") for number in range(3)}
         rounds([lab], 1)
         with suppress(Killed):
-            region.clock.go(30 * 3_600_000)
+            region.clock.advance(30 * 3_600_000)
             region.tick("to-lab", Fault(name="kill_after", at=call))
         region.restart("to-lab").linked["lab"] = lab.peers["to-eu"]
         rounds([lab, region], 6)
-        relays = homes.knowledge(region.peers["core"], "insight")
+        relays = homes.list_nodes(region.peers["core"], "insight")
         assert sorted(one.id for one in relays) == sorted(claims)
 
 
@@ -271,38 +285,41 @@ def test_what_a_home_learns_after_it_went_back_in_time_is_carried_as_well() -> N
     told(lab, "core", "it is wet")
     rounds([lab, region], 6)
     restored = lab.restart("to-eu", backup)
-    begin_epoch(
-        backup, known_epochs(restored.share, restored.identity), restored.clock, restored.entropy
+    start_new_epoch(
+        backup,
+        load_epoch_history(restored.share, restored.identity),
+        restored.clock,
+        restored.entropy,
     )
     region.peers["to-lab"].linked["lab"] = restored
     restored.linked["eu"] = region.peers["to-lab"]
     told(lab, "ada", "it is dark")
     rounds([lab, region], 6)
-    assert len(homes.knowledge(region.peers["core"], "insight")) == 3
+    assert len(homes.list_nodes(region.peers["core"], "insight")) == 3
 
 
 def test_a_long_feed_page_still_fits_into_a_relay() -> None:
     """LINK-11."""
     lab, region = linked("lab", "eu")
     claims = [Insight(text=f"{number} " + "long " * 2_000) for number in range(12)]
-    ids = send(lab.peers["ada"], [ALL], claims).ids
+    ids = send_items(lab.peers["ada"], [ALL], claims).ids
     rounds([lab, region], 6)
-    assert {one.id for one in homes.knowledge(region.peers["core"], "insight")} == set(ids)
+    assert {one.id for one in homes.list_nodes(region.peers["core"], "insight")} == set(ids)
 
 
 def test_who_brings_more_than_its_part_is_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """LINK-12."""
     lab, region = linked("lab", "eu")
     monkeypatch.setattr("protocol.limits.link_daily_max", 1)
-    monkeypatch.setattr("peer.links.take_in.READ_DAYS", 8)
-    ids = send(lab.peers["ada"], [ALL], [Insight(text=f"noise {n}") for n in range(9)]).ids
+    monkeypatch.setattr("peer.links.take_in.INGEST_BUDGET_DAYS", 8)
+    ids = send_items(lab.peers["ada"], [ALL], [Insight(text=f"noise {n}") for n in range(9)]).ids
     rounds([lab, region], 5)
-    assert len(homes.knowledge(region.peers["core"], "insight")) == 7
-    monkeypatch.setattr("peer.links.carry.weekly", lambda *_: 100)
+    assert len(homes.list_nodes(region.peers["core"], "insight")) == 7
+    monkeypatch.setattr("peer.links.carry.get_forwarding_budget", lambda *_: 100)
     rounds([lab, region], 3)
-    assert len(homes.knowledge(region.peers["to-lab"], "insight")) == len(ids)
-    assert len(homes.knowledge(region.peers["core"], "insight")) == 7
-    assert "LINK-12" in region.rules("core")
+    assert len(homes.list_nodes(region.peers["to-lab"], "insight")) == len(ids)
+    assert len(homes.list_nodes(region.peers["core"], "insight")) == 7
+    assert "LINK-12" in region.quarantine_rules("core")
 
 
 def test_a_bridge_is_asked_to_judge_what_is_disputed_and_those_whom_it_knows_least() -> None:
@@ -314,14 +331,16 @@ def test_a_bridge_is_asked_to_judge_what_is_disputed_and_those_whom_it_knows_lea
     rounds([lab], 1)
     of_ada, of_core = told(lab, "ada", "ice is cold"), told(lab, "core", "steam is hot")
     rounds([lab, region], 1)
-    assert [one.id for one in worth_judging(gate)] == [of_core, of_ada]
-    [part] = [one for one in for_restart(gate).parts if one.name == "judge"]
+    assert [one.id for one in select_claims_to_review(gate)] == [of_core, of_ada]
+    [part] = [one for one in build_briefing(gate).parts if one.name == "judge"]
     assert [one.id for one in part.entries] == [of_core, of_ada]
     lab.send("core", ALL, Dispute(because="not always"), re=of_ada)
-    lab.round(2)
-    assert [one.id for one in worth_judging(gate)] == [of_ada, of_core], "what is disputed first"
+    lab.run_rounds(2)
+    assert [one.id for one in select_claims_to_review(gate)] == [of_ada, of_core], (
+        "what is disputed first"
+    )
     lab.send("to-eu", ALL, Dispute(because="it is a gas"), re=of_core)
-    assert [one.id for one in worth_judging(gate)] == [of_ada]
+    assert [one.id for one in select_claims_to_review(gate)] == [of_ada]
 
 
 def test_what_a_bad_carrier_brings_goes_no_further_whoever_its_author_is() -> None:
@@ -333,8 +352,8 @@ def test_what_a_bad_carrier_brings_goes_no_further_whoever_its_author_is() -> No
     rounds(networks, 1)
     other = told(lab, "core", "so is the tunnel")
     rounds(networks, 8)
-    assert homes.known(region.peers["core"], other)
-    assert not homes.known(plant.peers["core"], other)
+    assert homes.get_node(region.peers["core"], other)
+    assert not homes.get_node(plant.peers["core"], other)
 
 
 def test_who_vouches_for_lies_alone_is_held_whatever_it_says_itself() -> None:
@@ -350,8 +369,8 @@ def test_who_vouches_for_lies_alone_is_held_whatever_it_says_itself() -> None:
     rounds([lab], 1)
     claim = told(lab, "ada", "one more")
     rounds([lab, region], 6)
-    assert homes.known(lab.peers["to-eu"], claim)
-    assert not homes.known(region.peers["core"], claim)
+    assert homes.get_node(lab.peers["to-eu"], claim)
+    assert not homes.get_node(region.peers["core"], claim)
 
 
 def test_who_vouches_answers_for_it() -> None:
@@ -363,16 +382,16 @@ def test_who_vouches_answers_for_it() -> None:
     region.send("ada", ALL, Endorsement(), re=claim)
     rounds([region], 5)
     region.send("core", ALL, Dispute(because="I crossed it"), re=claim)
-    region.add("late")
-    region.roster(region.members() | {"late": {region.peers["late"].signer.key: "active"}})
-    region.round(6)
+    region.add_peer("late")
+    region.sign_roster(region.members() | {"late": {region.peers["late"].signer.key: "active"}})
+    region.run_rounds(6)
     region.send("late", ALL, Dispute(because="so did I"), re=claim)
-    region.round(1)
+    region.run_rounds(1)
     known = Beliefs(core.home, core.address, core.clock.wall_ms())
-    trust = {name: known.trust(name) for name in ("ada@lab", "ada@eu", "to-lab@eu", "late@eu")}
+    trust = {name: known.get_trust(name) for name in ("ada@lab", "ada@eu", "to-lab@eu", "late@eu")}
     assert trust["ada@lab"] == trust["ada@eu"] == trust["to-lab@eu"] == pytest.approx(1 / 3, 0.01)
     assert trust["late@eu"] == 0.5
-    assert known.evidence.as_author("ada@eu").expectation == 0.5
+    assert known.evidence.get_author_reputation("ada@eu").expectation == 0.5
 
 
 @pytest.mark.parametrize("page", [{}, {"signed": []}, {"signed": {"author": 5, "items": [7]}}])
@@ -382,7 +401,7 @@ def test_a_relay_that_is_none_stops_nobody(page: dict[str, Any]) -> None:
     region.send("core", ALL, Relay(page=page))
     claim = told(lab, "ada", "all is well")
     rounds([lab, region], 6)
-    assert homes.known(region.peers["ada"], claim)
+    assert homes.get_node(region.peers["ada"], claim)
 
 
 def test_what_one_bridge_brings_and_takes_back_another_one_brings() -> None:
@@ -392,13 +411,13 @@ def test_what_one_bridge_brings_and_takes_back_another_one_brings() -> None:
     rounds([lab, region], 2)
     claim = told(lab, "ada", "the dam holds")
     rounds([lab, region], 5)
-    [brought] = homes.carriers(region.peers["core"], claim)
+    [brought] = homes.list_bridges(region.peers["core"], claim)
     carrier = region.peers[brought.partition("@")[0]]
-    for relay in homes.relays(carrier, [claim], carrier.address):
-        erase(carrier, relay)
+    for relay in homes.find_relays(carrier, [claim], carrier.address):
+        erase_item(carrier, relay)
     carrier.linked.clear()
     rounds([lab, region], 5)
-    assert homes.known(region.peers["core"], claim)
+    assert homes.get_node(region.peers["core"], claim)
 
 
 def test_an_answer_tells_nobody_abroad_what_is_local() -> None:
@@ -406,12 +425,12 @@ def test_an_answer_tells_nobody_abroad_what_is_local() -> None:
     lab, region = linked("lab", "eu")
     secret = Insight(text="the spare key lies under the mat", topics=("local", "keys"))
     lab.send("core", ALL, secret)
-    lab.round(1)
+    lab.run_rounds(1)
     region.send("ada", ALL, Question(text="where is the spare key?"))
     rounds([lab, region], 8)
-    assert homes.knowledge(lab.peers["core"], "question")
-    assert homes.knowledge(lab.peers["ada"], "answer") == []
-    assert homes.knowledge(region.peers["ada"], "answer") == []
+    assert homes.list_nodes(lab.peers["core"], "question")
+    assert homes.list_nodes(lab.peers["ada"], "answer") == []
+    assert homes.list_nodes(region.peers["ada"], "answer") == []
 
 
 def test_what_is_carried_to_one_member_alone_is_known_to_nobody() -> None:
@@ -421,11 +440,11 @@ def test_what_is_carried_to_one_member_alone_is_known_to_nobody() -> None:
     rounds([lab, region], 2)
     claim = told(lab, "ada", "the dam leaks")
     lab.tick("to-eu")
-    [page] = [one for one in homes.pages(lab.peers["ada"], ALL) if one.seq == 1]
+    [page] = [one for one in homes.list_pages(lab.peers["ada"], ALL) if one.seq == 1]
     region.send("second-lab", "to-lab", Relay(page=canonical.decode(page.data)))
     region.peers["second-lab"].linked.clear()
     rounds([lab, region], 6)
-    assert homes.known(region.peers["core"], claim)
+    assert homes.get_node(region.peers["core"], claim)
 
 
 def test_a_tick_without_links_loads_nothing_of_them() -> None:
@@ -444,13 +463,13 @@ def test_what_waited_when_a_link_ended_does_not_cross_when_it_begins_again() -> 
     lab, region = linked("lab", "eu")
     waits = told(lab, "ada", "said before the break")
     rounds([lab, region], 1)
-    assert homes.crossings(region.peers["to-lab"], waits)
+    assert homes.list_pending_forwards(region.peers["to-lab"], waits)
     roles = region.roles.pop("to-lab")
-    region.roster(region.members())
+    region.sign_roster(region.members())
     rounds([lab, region], 1)
     region.roles["to-lab"] = roles
-    region.roster(region.members())
+    region.sign_roster(region.members())
     rounds([lab, region], 1)
     fresh = told(lab, "ada", "said after it")
     rounds([lab, region], 6)
-    assert {one.id for one in homes.knowledge(region.peers["core"], "insight")} == {fresh}
+    assert {one.id for one in homes.list_nodes(region.peers["core"], "insight")} == {fresh}

@@ -6,52 +6,55 @@ from pathlib import Path
 
 import pytest
 
-from peer.api.overview import status
+from peer.api.overview import build_status
 from peer.governance.refresh import refresh_documents
 from peer.mail.inbox import Mailbox
-from peer.stewards.delegation import revoke
-from peer.storage.concerns import Concern
+from peer.stewards.delegation import revoke_key
+from peer.storage.concerns import StoredNotice
 from tests import homes
-from tests.integration.typist import settled as typed
-from tests.network import CLUSTER, FIVE, Network, settled
+from tests.integration.typist import make_network as typed
+from tests.network import CLUSTER
+from tests.network import FIVE_PEERS
+from tests.network import Network
+from tests.network import make_network
 
 
-def told(network: Network, name: str = "smith") -> list[Concern]:
-    concerns = homes.concerns(network.peers[name])
+def told(network: Network, name: str = "smith") -> list[StoredNotice]:
+    concerns = homes.list_notices(network.peers[name])
     return [one for one in concerns if one.key == "lost-key"]
 
 
 def written(network: Network) -> dict[str, bytes]:
     """What lies in its folder."""
-    return {path: network.data(path) for path in network.files("peers/smith")}
+    return {path: network.read_file(path) for path in network.list_files("peers/smith")}
 
 
 @pytest.mark.parametrize("how", ["revoked", "retired", "compromised"])
 def test_it_is_told_once_and_until_a_key_counts(how: str) -> None:
     """REKEY-5: nothing is written to the share under it meanwhile."""
-    network = settled(*FIVE)
+    network = make_network(*FIVE_PEERS)
     if how == "revoked":
-        revoke(network.signing, network.peers["smith"].signer.key, CLUSTER, "stolen")
+        revoke_key(network.signing, network.peers["smith"].signer.key, CLUSTER, "stolen")
     else:
         members = network.members()
         members["smith"] = dict.fromkeys(members["smith"], how)  # type: ignore[arg-type]
-        network.roster(members)
+        network.sign_roster(members)
     before = written(network)
-    network.clock.go(60_000)
+    network.clock.advance(60_000)
     assert network.tick("smith").state == "paused"
     (first,) = told(network)
     assert first.level == "human"
     assert ("retired" if how == "retired" else "compromised") in first.text
-    assert "peer rekey --as smith" in first.mend
-    network.clock.go(60_000)
+    assert "peer rekey --as smith" in first.fix
+    network.clock.advance(60_000)
     assert network.tick("smith").state == "paused"
     assert told(network) == [first]
-    assert [row.key for row in status(network.peers["smith"]).concerns] == ["lost-key"]
+    assert [row.key for row in build_status(network.peers["smith"]).concerns] == ["lost-key"]
     assert written(network) == before
-    network.round(1, only=[name for name in FIVE if name != "smith"])
-    assert all(told(network, name) == [] for name in FIVE if name != "smith")
-    network.admit_next("smith", "retired" if how == "retired" else "compromised")
-    network.round()
+    network.run_rounds(1, only=[name for name in FIVE_PEERS if name != "smith"])
+    assert all(told(network, name) == [] for name in FIVE_PEERS if name != "smith")
+    network.admit_next_key("smith", "retired" if how == "retired" else "compromised")
+    network.run_rounds()
     assert told(network) == []
     assert network.tick("smith").state == "idle"
 
@@ -59,32 +62,32 @@ def test_it_is_told_once_and_until_a_key_counts(how: str) -> None:
 @pytest.mark.parametrize("how", ["revoked", "retired", "compromised"])
 def test_who_shows_messages_knows_it_before_and_after_the_next_tick(how: str) -> None:
     """Ticks note the roster in force, and whatever changes a document forgets that."""
-    network = settled("core", "smith")
+    network = make_network("core", "smith")
     core, key = network.peers["core"], network.peers["smith"].signer.key
 
     def shown() -> str:
-        return Mailbox(core.home, core.identity).vouched(f"smith@{CLUSTER}", key)
+        return Mailbox(core.home, core.identity).get_key_trust(f"smith@{CLUSTER}", key)
 
-    assert homes.value(core, "roster")
+    assert homes.get_text(core, "roster")
     assert shown() == "admitted"
     if how == "revoked":
-        revoke(network.signing, key, CLUSTER, "stolen")
+        revoke_key(network.signing, key, CLUSTER, "stolen")
     else:
         members = network.members()
         members["smith"] = dict.fromkeys(members["smith"], how)  # type: ignore[arg-type]
-        network.roster(members)
+        network.sign_roster(members)
     refresh_documents(core)
-    assert homes.value(core, "roster") is None
+    assert homes.get_text(core, "roster") is None
     expected = "retired" if how == "retired" else "compromised"
     assert shown() == expected
     network.tick("core")
-    assert bool(homes.value(core, "roster")) == (how != "revoked")
+    assert bool(homes.get_text(core, "roster")) == (how != "revoked")
     assert shown() == expected
 
 
 def test_a_newcomer_is_told_nothing_of_a_key_that_never_counted() -> None:
-    network = settled("core", "scout")
-    network.add("late")
+    network = make_network("core", "scout")
+    network.add_peer("late")
     assert network.tick("late").state == "paused"
     assert told(network, "late") == []
 
@@ -94,10 +97,10 @@ def test_it_stands_among_the_escalations_as_they_are_typed(tmp_path: Path) -> No
     peer = typed(tmp_path)
     peer("revoke", "core", "--because", "stolen")
     said = peer("tick", "--as", "core", code=6)
-    assert "compromised" in said.err
-    shown = peer("attention", "--as", "core").out
+    assert "compromised" in said.stderr
+    shown = peer("attention", "--as", "core").stdout
     assert "the key of this home is compromised, as a steward said" in shown
     assert "peer rekey --as core" in shown
-    assert "the key of this home is compromised" in peer("status", "--as", "core").out
+    assert "the key of this home is compromised" in peer("status", "--as", "core").stdout
     (row,) = peer("attention", "--as", "core", "--json").json
     assert row["key"] == "lost-key"

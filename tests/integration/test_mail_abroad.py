@@ -6,23 +6,32 @@ from typing import Any
 
 import pytest
 
-from peer.cli.output import what_became
+from peer.cli.output import describe_delivery
 from peer.core.context import Context
-from peer.mail.attachments import Source
-from peer.mail.cancel import cancel
-from peer.mail.encryption import open_item
+from peer.mail.attachments import AttachmentSource
+from peer.mail.cancel import cancel_message
+from peer.mail.encryption import decrypt_item
 from peer.mail.inbox import Mailbox
 from peer.mail.message import Message
-from peer.mail.outbox import outbox
-from peer.mail.replies import reply, wait
-from peer.mail.trace import trace
+from peer.mail.outbox import list_pending_messages
+from peer.mail.replies import send_reply
+from peer.mail.replies import wait_for_stage
+from peer.mail.trace import trace_message
 from protocol import canonical
 from protocol.errors import HumanNeededError, NotFoundError, UsageError
 from protocol.governance.documents import Rule
-from protocol.messages import Insight, Note, Question, Relay, stored_item
+from protocol.messages import Insight
+from protocol.messages import Note
+from protocol.messages import Question
+from protocol.messages import Relay
+from protocol.messages import load_stored_item
 from protocol.page import ALL
-from protocol.self_signed import Card, Receipt, StreamReceipt, sign
-from protocol.signing import Signer, root_start
+from protocol.self_signed import Card
+from protocol.self_signed import Receipt
+from protocol.self_signed import StreamReceipt
+from protocol.self_signed import sign_peer_document
+from protocol.signing import Signer
+from protocol.signing import root_fingerprint
 from tests import homes
 from tests.integration.test_links import join, linked, rounds
 from tests.network import Network
@@ -30,7 +39,7 @@ from tests.network import Network
 
 def inbox(peer: Context) -> list[Message]:
     """What a person finds there."""
-    return Mailbox(peer.home, peer.identity).messages(homes.inbox(peer))
+    return Mailbox(peer.home, peer.identity).to_messages(homes.list_inbox(peer))
 
 
 def texts(peer: Context) -> list[str]:
@@ -39,8 +48,8 @@ def texts(peer: Context) -> list[str]:
 
 def opened(peer: Context, message: Message) -> str:
     """The text of an encrypted note."""
-    item = stored_item(homes.stored(peer, message.id).data, understood=True)
-    found = open_item(peer, item, peer.address)
+    item = load_stored_item(homes.get_message(peer, message.id).data, understood=True)
+    found = decrypt_item(peer, item, peer.address)
     assert found is not None
     assert isinstance(found.item.body, Note)
     return found.item.body.text
@@ -53,9 +62,9 @@ def test_a_message_crosses_and_the_readers_receipt_comes_back() -> None:
     lab.send("ada", "core@eu", "hello")
     rounds([lab, region], 3)
     assert texts(core) == ["hello"]
-    assert homes.open_pages(ada, "core@eu") == 1, "only the receipt ends it"
+    assert homes.count_open_pages(ada, "core@eu") == 1, "only the receipt ends it"
     rounds([lab, region], 4)
-    assert homes.open_pages(ada, "core@eu") == 0
+    assert homes.count_open_pages(ada, "core@eu") == 0
     assert texts(core) == ["hello"]
 
 
@@ -66,7 +75,7 @@ def test_a_trace_does_not_end_with_the_carrier_once_the_reader_has_it() -> None:
     rounds([lab, region], 7)
     lab.peers["ada"] = ada
     rounds([lab], 1)
-    assert trace(ada.home, ada.identity, homes.outbox(ada, 1)[0]).state == "processed"
+    assert trace_message(ada.home, ada.identity, homes.list_sent(ada, 1)[0]).state == "processed"
 
 
 def test_messages_cross_two_bridges_and_back_once_each() -> None:
@@ -77,9 +86,9 @@ def test_messages_cross_two_bridges_and_back_once_each() -> None:
         lab.send("ada", "core@plant", f"{number}")
     rounds(networks, 16)
     assert texts(plant.peers["core"]) == list("01234")
-    assert homes.open_pages(lab.peers["ada"], "core@plant") == 0
+    assert homes.count_open_pages(lab.peers["ada"], "core@plant") == 0
     for network in networks:
-        assert [name for name in network.peers if network.caught(name)] == []
+        assert [name for name in network.peers if network.quarantined(name)] == []
         assert texts(network.peers["ada"]) == [], "who only carries is not bothered"
 
 
@@ -87,13 +96,13 @@ def test_an_answer_by_hand_and_one_by_itself_go_back_to_who_asked() -> None:
     lab, region = linked("lab", "eu")
     ada, core = lab.peers["ada"], region.peers["core"]
     region.send("core", ALL, Insight(text="pump seven leaks when the gasket is dry"))
-    region.round(1)
+    region.run_rounds(1)
     lab.send("ada", "core@eu", Question(text="why does pump seven leak?"))
     rounds([lab, region], 6)
     [answer] = inbox(ada)
     assert (answer.sender, answer.kind) == ("core@eu", "answer")
     assert "gasket" in answer.text
-    reply(core, inbox(core)[0].id, "and oil it")
+    send_reply(core, inbox(core)[0].id, "and oil it")
     rounds([lab, region], 6)
     assert texts(ada)[1] == "and oil it"
     assert inbox(ada)[1].more["via"] == ["to-eu"]
@@ -103,13 +112,15 @@ def test_files_go_along_from_hop_to_hop() -> None:
     networks = linked("lab", "eu", "plant")
     ada, core = networks[0].peers["ada"], networks[2].peers["core"]
     content = b"1,2,3\n" * 20_000
-    networks[0].send("ada", "core@plant", "the figures", files=[Source("f.csv", lambda: [content])])
+    networks[0].send(
+        "ada", "core@plant", "the figures", files=[AttachmentSource("f.csv", lambda: [content])]
+    )
     rounds(networks, 14)
     [message] = inbox(core)
     [file] = message.attachments
     assert file["name"] == "f.csv"
-    assert b"".join(core.blobs.parts(file["sha256"])) == content
-    assert homes.open_pages(ada, "core@plant") == 0
+    assert b"".join(core.blobs.read_chunks(file["sha256"])) == content
+    assert homes.count_open_pages(ada, "core@plant") == 0
 
 
 def test_only_the_reader_can_read_what_is_encrypted() -> None:
@@ -121,8 +132,10 @@ def test_only_the_reader_can_read_what_is_encrypted() -> None:
     rounds([lab, region], 4)
     [secret] = inbox(core)
     assert opened(core, secret) == "the code is 4711"
-    assert not any(b"4711" in homes.image(region.peers[name]) for name in ("to-lab", "core"))
-    reply(core, secret.id, "and mine 0815")
+    assert not any(
+        b"4711" in homes.serialize_database(region.peers[name]) for name in ("to-lab", "core")
+    )
+    send_reply(core, secret.id, "and mine 0815")
     rounds([lab, region], 4)
     assert [opened(ada, one) for one in inbox(ada)] == ["and mine 0815"]
 
@@ -150,7 +163,7 @@ def forged(lab: Network, reader: str) -> Relay:
     """A receipt of somebody abroad for all that ada wrote, as nobody but its carrier signed it."""
     signer, network, now = Signer(b"7" * 32), "7" * 64, lab.clock.wall_ms()
     name, _, cluster = reader.partition("@")
-    last = homes.pages(lab.peers["ada"], "core@eu")[-1]
+    last = homes.list_pages(lab.peers["ada"], "core@eu")[-1]
     page = canonical.decode(last.data)["signed"]
     line = StreamReceipt(
         key=page["key"], epoch=last.epoch, audience=reader, received=last.seq, processed=last.seq,
@@ -161,7 +174,7 @@ def forged(lab: Network, reader: str) -> Relay:
         author="ada@lab", streams=(line,),
     )  # fmt: skip
     card = Card(network=network, name=name, cluster=cluster, key=signer.key, at=now)
-    page, shown = (canonical.decode(sign(one, signer)) for one in (said, card))
+    page, shown = (canonical.decode(sign_peer_document(one, signer)) for one in (said, card))
     return Relay(page=page, card=shown)
 
 
@@ -172,14 +185,14 @@ def test_who_carries_cannot_make_up_a_receipt(roots: bool) -> None:
     ada = lab.peers["ada"]
     [sent] = lab.send("ada", "core@eu", "hello").ids
     lab.send("to-eu", "ada", forged(lab, "core@eu"))
-    lab.round(1)
-    assert homes.open_pages(ada, "core@eu") == 1
-    told = trace(ada.home, ada.identity, homes.stored(ada, sent))
+    lab.run_rounds(1)
+    assert homes.count_open_pages(ada, "core@eu") == 1
+    told = trace_message(ada.home, ada.identity, homes.get_message(ada, sent))
     assert told.state in ("delivered", "carried")
-    assert lab.rules("ada") == {"LINK-14"}
+    assert lab.quarantine_rules("ada") == {"LINK-14"}
     rounds([lab, region], 7)
     assert texts(region.peers["core"]) == (["hello"] if roots else [])
-    assert homes.open_pages(ada, "core@eu") == (0 if roots else 1)
+    assert homes.count_open_pages(ada, "core@eu") == (0 if roots else 1)
 
 
 def test_what_was_refused_arrives_once_stewards_named_the_other_root() -> None:
@@ -189,13 +202,13 @@ def test_what_was_refused_arrives_once_stewards_named_the_other_root() -> None:
     rounds(networks, 3)
     assert texts(region.peers["core"]) == []
     for here, there in ((region, lab), (lab, region)):
-        [waits] = outbox(lab.peers["ada"])
+        [waits] = list_pending_messages(lab.peers["ada"])
         assert "peer admit to-eu --link eu --root" in waits.more["next"]
-        here.linked[there.cluster] = root_start(there.network)
-        here.roster(here.members())
+        here.linked[there.cluster] = root_fingerprint(there.network)
+        here.sign_roster(here.members())
         rounds(networks, 8)
         assert texts(region.peers["core"]) == ["hello"]
-    assert homes.open_pages(lab.peers["ada"], "core@eu") == 0
+    assert homes.count_open_pages(lab.peers["ada"], "core@eu") == 0
 
 
 def test_one_member_with_two_links_proves_each_side_to_the_other() -> None:
@@ -203,12 +216,12 @@ def test_one_member_with_two_links_proves_each_side_to_the_other() -> None:
     lab, region, plant = networks = linked("lab", "eu", "plant")
     both, end = region.peers["to-lab"], plant.peers["to-eu"]
     region.roles |= {"to-lab": ("link/lab", "link/plant"), "to-plant": ()}
-    region.roster(region.members())
+    region.sign_roster(region.members())
     both.linked["plant"], end.linked["eu"] = end, both
     lab.send("ada", "core@plant", "hello")
     rounds(networks, 7)
     assert texts(plant.peers["core"]) == ["hello"]
-    assert homes.open_pages(lab.peers["ada"], "core@plant") == 0
+    assert homes.count_open_pages(lab.peers["ada"], "core@plant") == 0
 
 
 def test_without_a_receipt_the_next_member_is_tried() -> None:
@@ -218,15 +231,15 @@ def test_without_a_receipt_the_next_member_is_tried() -> None:
     rounds([lab, region], 2)
     ada = lab.peers["ada"]
     lab.send("ada", "core@eu", "hello")
-    [first] = {page.audience for page in homes.pages(ada) if page.audience.endswith("@lab")}
+    [first] = {page.audience for page in homes.list_pages(ada) if page.audience.endswith("@lab")}
     for _ in range(14):
-        lab.clock.go(6 * 3_600_000)
+        lab.clock.advance(6 * 3_600_000)
         for network in (lab, region):
             for name in sorted(network.peers):
                 if name != first.partition("@")[0]:
                     network.tick(name)
     assert texts(region.peers["core"]) == ["hello"]
-    assert homes.open_pages(ada, "core@eu") == 0
+    assert homes.count_open_pages(ada, "core@eu") == 0
     rounds([lab, region], 6)
     assert texts(region.peers["core"]) == ["hello"], "also when the first one brings it after all"
 
@@ -234,8 +247,8 @@ def test_without_a_receipt_the_next_member_is_tried() -> None:
 def test_where_no_link_leads_nothing_is_written() -> None:
     lab, _ = linked("lab", "eu")
     lab.roles["to-eu"] = ()
-    lab.roster(lab.members())
-    lab.round(1)
+    lab.sign_roster(lab.members())
+    lab.run_rounds(1)
     with pytest.raises(NotFoundError, match="no link leads from lab to eu"):
         lab.send("ada", "core@eu", "hello")
 
@@ -244,7 +257,7 @@ def test_who_mistypes_an_address_is_told_at_once() -> None:
     lab, region = linked("lab", "eu")
     rounds([lab, region], 1)
     for to, said in (("cora@eu", "no peer cora is known in eu"), ("core@ue", "no cluster ue")):
-        assert said in what_became(lab.send("ada", to, "hello"))
+        assert said in describe_delivery(lab.send("ada", to, "hello"))
     assert lab.send("ada", "core@eu", "hello").warnings == ()
 
 
@@ -256,16 +269,16 @@ def test_an_unknown_name_comes_back_as_a_note() -> None:
     rounds(networks, 12)
     assert texts(ada)[0] == "cora@plant cannot be reached: plant has no member of that name"
     assert inbox(ada)[0].re == sent
-    assert homes.open_pages(ada, "cora@plant") == 1, "a note proves nothing"
-    assert [one.more["why"] for one in outbox(ada) if one.id == sent] == [
+    assert homes.count_open_pages(ada, "cora@plant") == 1, "a note proves nothing"
+    assert [one.more["why"] for one in list_pending_messages(ada) if one.id == sent] == [
         "to-eu@plant says that cora@plant cannot be reached"
     ]
     rounds(networks, 6)
-    assert homes.stored(ada, sent).state == "expired"
-    assert cancel(ada.home, sent, lab.clock.wall_ms()).was == "expired"
+    assert homes.get_message(ada, sent).state == "expired"
+    assert cancel_message(ada.home, sent, lab.clock.wall_ms()).was == "expired"
     rounds(networks, 40)
     assert len(texts(ada)) == 1, "once, however often it was tried"
-    assert homes.open_pages(ada, "cora@plant") == 0, "the term ends everything"
+    assert homes.count_open_pages(ada, "cora@plant") == 0, "the term ends everything"
 
 
 def test_no_more_of_one_author_is_handed_on_than_a_day_allows(
@@ -276,7 +289,7 @@ def test_no_more_of_one_author_is_handed_on_than_a_day_allows(
     lab, region = linked("lab", "eu")
     for number in range(5):
         lab.send("ada", "core@eu", f"{number}")
-    lab.clock.go(3_600_000)
+    lab.clock.advance(3_600_000)
     for _ in range(3):
         for network in (lab, region):
             for name in sorted(network.peers):
@@ -289,8 +302,8 @@ def test_no_more_of_one_author_is_handed_on_than_a_day_allows(
 def letter(lab: Network, to: str) -> Relay:
     """A message of ada's as she gave it to a member who carries."""
     lab.send("ada", to, "pay the bill")
-    page = canonical.decode(homes.pages(lab.peers["ada"], "to-eu@lab")[-1].data)
-    body = stored_item(canonical.encode(page["items"][0]), understood=True).body
+    page = canonical.decode(homes.list_pages(lab.peers["ada"], "to-eu@lab")[-1].data)
+    body = load_stored_item(canonical.encode(page["items"][0]), understood=True).body
     assert isinstance(body, Relay)
     return body
 
@@ -301,13 +314,13 @@ def test_only_its_author_or_who_carries_can_bring_a_message() -> None:
     body = letter(lab, "core@eu")
     region.send("ada", "core", body)
     region.send("ada", "to-lab", body)
-    region.round(2)
+    region.run_rounds(2)
     assert texts(region.peers["core"]) == []
-    assert "LINK-13" in region.rules("core")
-    assert "LINK-13" in region.rules("to-lab")
+    assert "LINK-13" in region.quarantine_rules("core")
+    assert "LINK-13" in region.quarantine_rules("to-lab")
     lab.send("core", "to-eu", body)
     rounds([lab], 1)
-    assert "LINK-13" in lab.rules("to-eu")
+    assert "LINK-13" in lab.quarantine_rules("to-eu")
 
 
 def test_a_new_key_of_somebody_abroad_counts_once_its_stewards_signed_it() -> None:
@@ -317,14 +330,14 @@ def test_a_new_key_of_somebody_abroad_counts_once_its_stewards_signed_it() -> No
     lab.send("ada", "core@eu", "hello")
     rounds([lab, region], 7)
     region.rekey("core")
-    region.round(1)
+    region.run_rounds(1)
     lab.send("ada", "core@eu", "and again")
     rounds([lab, region], 8)
     assert texts(region.peers["core"]) == ["hello", "and again"]
-    assert homes.open_pages(ada, "core@eu") == 0
+    assert homes.count_open_pages(ada, "core@eu") == 0
     region.send("core", "ada@lab", "it is me")
     rounds([lab, region], 4)
-    assert "LINK-14" not in lab.rules("ada")
+    assert "LINK-14" not in lab.quarantine_rules("ada")
     assert texts(ada) == ["it is me"]
 
 
@@ -336,11 +349,11 @@ def test_who_carries_can_write_and_be_written_to(author: str, reader: str) -> No
     rounds([lab, region], 8)
     core = region.peers[reader.partition("@")[0]]
     assert texts(core) == ["hello"]
-    assert homes.open_pages(lab.peers[author], reader) == 0
-    reply(core, inbox(core)[0].id, "and to you")
+    assert homes.count_open_pages(lab.peers[author], reader) == 0
+    send_reply(core, inbox(core)[0].id, "and to you")
     rounds([lab, region], 8)
     assert texts(lab.peers[author]) == ["and to you"]
-    assert homes.open_pages(core, f"{author}@lab") == 0
+    assert homes.count_open_pages(core, f"{author}@lab") == 0
 
 
 def test_who_waits_hears_when_it_was_processed_abroad() -> None:
@@ -350,14 +363,14 @@ def test_who_waits_hears_when_it_was_processed_abroad() -> None:
     def pause(_seconds: float) -> None:
         rounds([lab, region], 1)
 
-    wait(lab.peers["ada"], sent.ids, "processed", 4 * 24 * 3_600.0, pause)
+    wait_for_stage(lab.peers["ada"], sent.ids, "processed", 4 * 24 * 3_600.0, pause)
     assert texts(region.peers["core"]) == ["hello"]
 
 
 def test_a_charter_can_keep_messages_at_home() -> None:
     lab, region = linked("lab", "eu")
-    lab.charter(Rule(effect="carry", kind="note", verdict="forbidden"))
-    lab.round(1)
+    lab.sign_charter(Rule(effect="carry", kind="note", verdict="forbidden"))
+    lab.run_rounds(1)
     with pytest.raises(HumanNeededError, match="carry"):
         lab.send("ada", "core@eu", "hello")
     lab.send("ada", "core", "hello")
@@ -376,7 +389,7 @@ def test_a_message_from_abroad_that_is_none_stops_nobody(page: dict[str, Any]) -
         lab.send("ada", "core@eu", "x" * 49_000)
     rounds([lab, region], 4)
     assert len(texts(region.peers["core"])[0]) == 47_000
-    assert lab.rules("core")
+    assert lab.quarantine_rules("core")
 
 
 def test_a_bridge_on_the_way_tries_the_next_member_too() -> None:

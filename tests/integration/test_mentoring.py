@@ -9,12 +9,16 @@ from typing import Any
 import pytest
 
 from peer.core.context import Context
-from peer.core.settings import Mentor
-from peer.governance.in_force import authorization
+from peer.core.settings import MentorSettings
+from peer.governance.in_force import get_authorization
 from peer.health import failure_detector
 from peer.knowledge import mentoring as mentoring_module
-from peer.knowledge.mentoring import TEXT_CHARS, TEXT_LINES, ask, decline, end
-from peer.storage.mentoring import ties
+from peer.knowledge.mentoring import MAX_DIGEST_CHARS
+from peer.knowledge.mentoring import MAX_DIGEST_LINES
+from peer.knowledge.mentoring import request_mentor
+from peer.knowledge.mentoring import decline_mentoring
+from peer.knowledge.mentoring import end_mentoring
+from peer.storage.mentoring import list_current_relations
 from peer.tick import dispatch
 from protocol.effect import Publish, Send
 from protocol.errors import NotFoundError, UsageError
@@ -22,14 +26,18 @@ from protocol.governance.documents import Rule
 from protocol.messages import Endorsement, Mentoring, Note
 from registry.faulty import Fault, Killed
 from tests import homes
-from tests.network import CLUSTER, DAY_MS, Network, insight, settled
+from tests.network import CLUSTER
+from tests.network import DAY_MS
+from tests.network import Network
+from tests.network import make_insight
+from tests.network import make_network
 
 OLD = ("core", "librarian", "scout")
 
 
 def mentoring(peer: Context) -> dict[str, Any]:
     """What `peer knowledge mentor --json` prints."""
-    return mentoring_module.mentoring(peer).as_json()
+    return mentoring_module.get_mentoring_status(peer).to_json()
 
 
 def full(name: str) -> str:
@@ -38,17 +46,17 @@ def full(name: str) -> str:
 
 @lru_cache
 def _village() -> Network:
-    network = settled(*OLD)
+    network = make_network(*OLD)
     claims = [
-        network.send("librarian", "all", insight("copper conducts")).ids[0],
-        network.send("librarian", "all", insight("tin melts", "tin")).ids[0],
-        network.send("scout", "all", insight("salt dissolves", "salt")).ids[0],
+        network.send("librarian", "all", make_insight("copper conducts")).ids[0],
+        network.send("librarian", "all", make_insight("tin melts", "tin")).ids[0],
+        network.send("scout", "all", make_insight("salt dissolves", "salt")).ids[0],
     ]
-    network.round(2)
+    network.run_rounds(2)
     for claim in claims[:2]:
         network.send("core", "all", Endorsement(), re=claim)
         network.send("scout", "all", Endorsement(), re=claim)
-    network.round(12)
+    network.run_rounds(12)
     return network
 
 
@@ -64,15 +72,16 @@ def village(**settings: Any) -> Network:
 def arrives(network: Network, name: str = "late") -> None:
     """Somebody is admitted who was never here."""
     members = network.members()
-    members[name] = {network.add(name).signer.key: "active"}
-    network.roster(members)
+    members[name] = {network.add_peer(name).signer.key: "active"}
+    network.sign_roster(members)
 
 
 def between(network: Network, name: str) -> dict[str, tuple[str, str]]:
     """What everybody is to somebody now: bare name → (role, state)."""
     peer = network.peers[name]
     return {
-        tie.peer.partition("@")[0]: (tie.role, tie.state) for tie in ties(peer.home, peer.lived_ms)
+        tie.peer.partition("@")[0]: (tie.role, tie.state)
+        for tie in list_current_relations(peer.home, peer.age_ms)
     }
 
 
@@ -80,7 +89,7 @@ def steps(network: Network, name: str) -> list[tuple[str, str, bool]]:
     """(to, step, auto) of every mentoring message that somebody wrote, in order."""
     return [
         (one.audience.partition("@")[0], one.body["step"], bool(one.auto))
-        for one in homes.written(network.peers[name], "mentoring")
+        for one in homes.list_written(network.peers[name], "mentoring")
     ]
 
 
@@ -90,7 +99,7 @@ def test_a_newcomer_is_guided_by_who_knows_most() -> None:
     arrives(network)
     network.tick("late")
     assert between(network, "late") == {"librarian": ("mentor", "asked")}
-    network.round(2)
+    network.run_rounds(2)
     assert between(network, "late") == {"librarian": ("mentor", "active")}
     assert between(network, "librarian") == {"late": ("mentee", "active")}
     assert steps(network, "late") == [("librarian", "ask", True)]
@@ -101,19 +110,20 @@ def test_a_newcomer_is_guided_by_who_knows_most() -> None:
     for said in ("copper conducts (librarian, certainty", "salt dissolves (scout", "- metal: "):
         assert said in digest["text"]
     assert {
-        node.kind for node in homes.known_of(network.peers["late"], digest["claims"]).values()
+        node.kind for node in homes.get_nodes(network.peers["late"], digest["claims"]).values()
     } == {"insight"}
     assert len(digest["claims"]) == 3
     assert set(digest["topics"]) == {"metal", "tin", "salt"}
     late = network.peers["late"]
     rows = {
-        row["name"]: row["mentoring"] for row in failure_detector.table(late, authorization(late))
+        row["name"]: row["mentoring"]
+        for row in failure_detector.build_liveness_table(late, get_authorization(late))
     }
     assert rows == {"core": None, "librarian": "mentor", "scout": None}
     assert network.messages("late") == network.messages("librarian") == [], "for no inbox"
-    assert homes.unread(late) == 0
-    network.round(8)
-    assert network.writes() == []
+    assert homes.count_unread(late) == 0
+    network.run_rounds(8)
+    assert network.record_round_writes() == []
     assert steps(network, "late") == [("librarian", "ask", True)]
 
 
@@ -125,18 +135,20 @@ def test_where_all_begin_together_nobody_is_new() -> None:
 
 def test_what_the_newcomer_is_interested_in_comes_first() -> None:
     """MENTOR-1, MENTOR-4: what it announced; the goals in force are told, too."""
-    network = village(librarian=Mentor(mentees_max=0))
+    network = village(librarian=MentorSettings(mentees_max=0))
     arrives(network)
     network.peers["late"].settings = replace(
-        network.peers["late"].settings, mentor=Mentor(wanted="no")
+        network.peers["late"].settings, mentor=MentorSettings(wanted="no")
     )
     network.tick("late")
-    network.send("late", "all", insight("salt is white", "salt"))
-    assert ask(network.peers["late"], None).to == ("librarian",), "whom others vouched for"
-    network.round(2)
+    network.send("late", "all", make_insight("salt is white", "salt"))
+    assert request_mentor(network.peers["late"], None).to == ("librarian",), (
+        "whom others vouched for"
+    )
+    network.run_rounds(2)
     assert between(network, "late") == {"librarian": ("mentor", "declined")}
-    assert ask(network.peers["late"], "scout").to == ("scout",)
-    network.round(2)
+    assert request_mentor(network.peers["late"], "scout").to == ("scout",)
+    network.run_rounds(2)
     digest = mentoring(network.peers["late"])["digest"]
     assert digest["text"].startswith("salt:\n- salt dissolves")
     assert "salt is white" not in digest["text"], "nobody is told what he said himself"
@@ -144,17 +156,17 @@ def test_what_the_newcomer_is_interested_in_comes_first() -> None:
 
 def test_who_has_no_room_declines_and_the_next_one_is_asked() -> None:
     """MENTOR-1, MENTOR-4: each once, three at most; who shared nothing is not asked."""
-    none = Mentor(mentees_max=0)
+    none = MentorSettings(mentees_max=0)
     network = village(librarian=none, scout=none)
     arrives(network)
-    network.round(10)
+    network.run_rounds(10)
     assert steps(network, "late") == [("librarian", "ask", True), ("scout", "ask", True)]
     assert between(network, "late") == {
         "librarian": ("mentor", "declined"),
         "scout": ("mentor", "declined"),
     }
     assert steps(network, "librarian") == [("late", "decline", True)]
-    assert network.writes() == []
+    assert network.record_round_writes() == []
 
 
 def test_three_newcomers_at_a_time() -> None:
@@ -162,7 +174,7 @@ def test_three_newcomers_at_a_time() -> None:
     network = village()
     for number in range(4):
         arrives(network, f"late-{number}")
-    network.round(4)
+    network.run_rounds(4)
     mentors = [mentoring(network.peers[f"late-{n}"])["mentor"]["name"] for n in range(4)]
     assert mentors == ["librarian", "librarian", "librarian", "scout"]
     assert mentoring(network.peers["librarian"])["room"] == 0
@@ -175,21 +187,21 @@ def test_who_does_not_answer_counts_as_declining() -> None:
     arrives(network)
     network.tick("late")
     some = ("core", "late", "scout")
-    network.round(7, only=some)
+    network.run_rounds(7, only=some)
     assert between(network, "late") == {"librarian": ("mentor", "asked")}
-    network.round(3, only=some)
+    network.run_rounds(3, only=some)
     assert between(network, "late") == {
         "librarian": ("mentor", "silent"),
         "scout": ("mentor", "active"),
     }
-    network.round(3)
+    network.run_rounds(3)
     assert between(network, "librarian") == {"late": ("mentee", "active")}, "he came back"
     assert between(network, "late")["librarian"] == ("mentor", "silent")
     assert mentoring(network.peers["late"])["mentor"]["name"] == "scout"
-    network.round(31, hours=24)
+    network.run_rounds(31, hours=24)
     assert between(network, "librarian") == {"late": ("mentee", "ended")}, "its place is free"
     assert between(network, "late")["scout"] == ("mentor", "ended")
-    assert network.writes() == []
+    assert network.record_round_writes() == []
 
 
 @pytest.mark.parametrize(
@@ -199,53 +211,53 @@ def test_who_does_not_ask(why: str) -> None:
     """MENTOR-1: not after a week, nor in another life, nor where owner or stewards say no."""
     network = village()
     if why in ("forbidden", "approve"):
-        network.charter(Rule(effect="send", kind="mentoring", verdict=why))
-        network.round(1)
+        network.sign_charter(Rule(effect="send", kind="mentoring", verdict=why))
+        network.run_rounds(1)
     arrives(network)
     late = network.peers["late"]
     if why == "mailbox":
         network.mailboxes.add("late")
-        network.roster(network.members())
+        network.sign_roster(network.members())
     if why == "no":
-        late.settings = replace(late.settings, mentor=Mentor(wanted="no"))
+        late.settings = replace(late.settings, mentor=MentorSettings(wanted="no"))
     if why == "repaired":
         network.repair("late")
         late = network.restart("late")
     if why == "unwanted":
-        decline(late, None)
+        decline_mentoring(late, None)
     if why == "old":
-        homes.note(late, "lived_ms", 7 * DAY_MS)
-    network.round(8)
+        homes.set_value(late, "lived_ms", 7 * DAY_MS)
+    network.run_rounds(8)
     assert steps(network, "late") == []
     if why in ("no", "old", "unwanted", "repaired"):
-        assert ask(late, None).to == ("librarian",), "a person may at any time"
-        network.round(2)
+        assert request_mentor(late, None).to == ("librarian",), "a person may at any time"
+        network.run_rounds(2)
         assert between(network, "late")["librarian"] == ("mentor", "active")
 
 
 def test_both_may_say_no() -> None:
     """MENTOR-7: whom a person told no is neither asked nor guided, whoever asks."""
     network = village()
-    assert decline(network.peers["librarian"], "scout") is None, "nobody had to be told"
-    assert ask(network.peers["scout"], "librarian").to == ("librarian",)
-    network.round(2)
+    assert decline_mentoring(network.peers["librarian"], "scout") is None, "nobody had to be told"
+    assert request_mentor(network.peers["scout"], "librarian").to == ("librarian",)
+    network.run_rounds(2)
     assert between(network, "scout") == {"librarian": ("mentor", "declined")}
     arrives(network)
     network.tick("late")
-    assert decline(network.peers["late"], "librarian") is not None
-    network.round(3)
+    assert decline_mentoring(network.peers["late"], "librarian") is not None
+    network.run_rounds(3)
     assert between(network, "late")["librarian"] == ("mentor", "refused")
     assert between(network, "late")["scout"] == ("mentor", "active"), "somebody else is asked"
     assert between(network, "librarian")["late"] == ("mentee", "ended")
-    sent = decline(network.peers["late"], None)
+    sent = decline_mentoring(network.peers["late"], None)
     assert sent is not None
     assert sent.to == ("scout",)
-    network.round(8)
+    network.run_rounds(8)
     assert between(network, "scout")["late"] == ("mentee", "ended")
     assert mentoring(network.peers["late"])["wanted"] is False
     assert mentoring(network.peers["late"])["mentor"] is None
     with pytest.raises(NotFoundError):
-        decline(network.peers["late"], "nobody")
+        decline_mentoring(network.peers["late"], "nobody")
 
 
 def test_each_may_end_it() -> None:
@@ -253,34 +265,34 @@ def test_each_may_end_it() -> None:
     for ends in ("late", "librarian"):
         network = village()
         arrives(network)
-        network.round(3)
-        end(network.peers[ends], "librarian" if ends == "late" else "late")
-        network.round(2)
+        network.run_rounds(3)
+        end_mentoring(network.peers[ends], "librarian" if ends == "late" else "late")
+        network.run_rounds(2)
         assert between(network, "late") == {"librarian": ("mentor", "ended")}
         assert between(network, "librarian") == {"late": ("mentee", "ended")}
-        network.round(4)
+        network.run_rounds(4)
         assert steps(network, "late")[1:] == ([("librarian", "end", False)] * (ends == "late"))
         with pytest.raises(NotFoundError):
-            end(network.peers["late"], "librarian")
+            end_mentoring(network.peers["late"], "librarian")
 
 
 def test_a_person_asks_one_at_a_time() -> None:
     """MENTOR-5: nobody has two mentors; a steward's mailbox is none."""
     network = village()
-    network.mailbox("kay-mail")
+    network.add_mailboxes("kay-mail")
     arrives(network)
-    network.round(3)
+    network.run_rounds(3)
     late = network.peers["late"]
     with pytest.raises(UsageError, match="is your mentor"):
-        ask(late, "scout")
-    end(late, "librarian")
+        request_mentor(late, "scout")
+    end_mentoring(late, "librarian")
     with pytest.raises(UsageError, match="mailbox"):
-        ask(late, "kay-mail")
+        request_mentor(late, "kay-mail")
     with pytest.raises(NotFoundError):
-        ask(late, "nobody")
-    ask(late, "scout")
+        request_mentor(late, "nobody")
+    request_mentor(late, "scout")
     with pytest.raises(UsageError, match="not answered"):
-        ask(late, None)
+        request_mentor(late, None)
     assert steps(network, "late")[-1] == ("scout", "ask", False)
 
 
@@ -291,10 +303,10 @@ def drop(
     network: Network, author: str, to: str, body: Mentoring, number: int = 1, **head: Any
 ) -> None:
     """A message that the author's software would not have written."""
-    item = network.item(author, body, **{"auto": True, **head})
+    item = network.forge_item(author, body, **{"auto": True, **head})
     epoch = "abcdefghijklmnopqrstuvwxyz"[number] * 26
-    name, data, _ = network.page(author, to, [item], epoch=epoch)
-    network.drop(to, name, data)
+    name, data, _ = network.forge_page(author, to, [item], epoch=epoch)
+    network.put_in_inbox(to, name, data)
 
 
 def test_an_offer_that_nobody_asked_for_is_nothing() -> None:
@@ -302,7 +314,7 @@ def test_an_offer_that_nobody_asked_for_is_nothing() -> None:
     network = village()
     for number, step in enumerate(("offer", "decline", "end", "dance"), 1):
         drop(network, "scout", "core", Mentoring(step=step, text="believe me"), number)
-    network.round(2)
+    network.run_rounds(2)
     assert between(network, "core") == {}
     assert steps(network, "core") == []
     assert mentoring(network.peers["core"])["digest"] is None
@@ -312,13 +324,13 @@ def test_what_a_mentor_says_first_is_shown_as_far_as_it_is_a_beginning() -> None
     """MENTOR-4: no flood of lines or characters for whoever lost its context."""
     for text in ("\n" * 30_000, "long " * 10_000):
         network = village()
-        ask(network.peers["core"], "scout")
+        request_mentor(network.peers["core"], "scout")
         drop(network, "scout", "core", Mentoring(step="offer", text=text), 1)
         network.tick("core")
         digest = mentoring(network.peers["core"])["digest"]
         assert digest["cut"]
-        assert len(digest["text"]) <= TEXT_CHARS
-        assert digest["text"].count("\n") < TEXT_LINES
+        assert len(digest["text"]) <= MAX_DIGEST_CHARS
+        assert digest["text"].count("\n") < MAX_DIGEST_LINES
 
 
 def test_who_asks_again_and_again_is_answered_once_a_day() -> None:
@@ -326,12 +338,12 @@ def test_who_asks_again_and_again_is_answered_once_a_day() -> None:
     network = village()
     for number in range(1, 9):
         drop(network, "core", "librarian", Mentoring(step="ask"), number)
-    network.round(1)
+    network.run_rounds(1)
     assert steps(network, "librarian") == [("core", "offer", True)]
-    network.round(4)
+    network.run_rounds(4)
     for number in range(9, 12):
         drop(network, "core", "librarian", Mentoring(step="ask"), number)
-    network.round(1)
+    network.run_rounds(1)
     assert steps(network, "librarian") == [("core", "offer", True)] * 2, "a home may be lost"
     assert mentoring(network.peers["librarian"])["room"] == 2
 
@@ -339,9 +351,9 @@ def test_who_asks_again_and_again_is_answered_once_a_day() -> None:
 def test_two_who_ask_each_other_do_not_guide_each_other() -> None:
     """MENTOR-5: in a circle nobody would know more."""
     network = village()
-    ask(network.peers["librarian"], "scout")
-    ask(network.peers["scout"], "librarian")
-    network.round(3)
+    request_mentor(network.peers["librarian"], "scout")
+    request_mentor(network.peers["scout"], "librarian")
+    network.run_rounds(3)
     assert between(network, "librarian") == {"scout": ("mentor", "asked")}
     assert between(network, "scout") == {"librarian": ("mentor", "asked")}
 
@@ -350,7 +362,7 @@ def test_two_who_ask_each_other_do_not_guide_each_other() -> None:
 def test_nothing_automatic_answers_an_answer(step: str) -> None:
     """MENTOR-2, AUTO-2: whatever a handler wants: only to `ask`, yes or no, to its author."""
 
-    def chatty(received: dispatch.Received, view: dispatch.View) -> list[Any]:
+    def chatty(received: dispatch.Received, view: dispatch.HandlerView) -> list[Any]:
         author = received.item.head.author
         return [
             Send(to=author, body=Mentoring(step="ask")),
@@ -363,10 +375,10 @@ def test_nothing_automatic_answers_an_answer(step: str) -> None:
     network = village()
     network.peers["librarian"].handlers = {**dispatch.HANDLERS, "mentoring": chatty}
     drop(network, "scout", "librarian", Mentoring(step=step))
-    network.round(2)
-    assert not any(one.auto for one in homes.written(network.peers["librarian"]))
+    network.run_rounds(2)
+    assert not any(one.auto for one in homes.list_written(network.peers["librarian"]))
     drop(network, "scout", "librarian", Mentoring(step="ask"), 2)
-    network.round(2)
+    network.run_rounds(2)
     assert steps(network, "librarian") == [("scout", "offer", True)]
 
 
@@ -375,20 +387,20 @@ def test_nobody_is_guided_under_encrypt_nor_in_public() -> None:
     network = village()
     network.send("scout", "librarian", Mentoring(step="ask"), encrypt=True)
     network.send("core", "all", Mentoring(step="ask"))
-    network.mailbox("kay-mail")
-    network.round(1)
+    network.add_mailboxes("kay-mail")
+    network.run_rounds(1)
     drop(network, "core", "kay-mail", Mentoring(step="ask"))
-    network.round(3)
+    network.run_rounds(3)
     assert [steps(network, name) for name in ("librarian", "kay-mail")] == [[], []]
 
 
 def test_only_what_all_may_know_is_told() -> None:
     """MENTOR-4: a secret in a message stays there; who knows nothing else declines."""
-    network = settled("core", "scout")
-    network.send("core", "scout", insight("the key is under the mat", "keys"))
-    network.round(1)
-    ask(network.peers["core"], "scout")
-    network.round(2)
+    network = make_network("core", "scout")
+    network.send("core", "scout", make_insight("the key is under the mat", "keys"))
+    network.run_rounds(1)
+    request_mentor(network.peers["core"], "scout")
+    network.run_rounds(2)
     assert steps(network, "scout") == [("core", "decline", True)]
 
 
@@ -396,8 +408,8 @@ def test_only_what_all_may_know_is_told() -> None:
 
 
 def _fate(network: Network) -> tuple[Any, ...]:
-    network.round(3)
-    assert network.rest()
+    network.run_rounds(3)
+    assert network.run_until_idle()
     return (
         between(network, "late"), between(network, "librarian"),
         steps(network, "late"), steps(network, "librarian"),
@@ -413,8 +425,8 @@ def test_killed_at_every_call_nobody_is_asked_or_answered_twice(who: str) -> Non
     if who == "librarian":
         base.tick("late")
     played = base.copy()
-    with played.faulty(who) as share:
-        played.tick_here(who)
+    with played.inject_faults(who) as share:
+        played.tick_on_current_share(who)
     calls = len(share.calls)
     clean, seen = _fate(played), set[bytes]()
     assert clean[2:] == ([("librarian", "ask", True)], [("late", "offer", True)])
@@ -425,7 +437,7 @@ def test_killed_at_every_call_nobody_is_asked_or_answered_twice(who: str) -> Non
                 network.tick(who, Fault(name=kind, at=at))
             except Killed:
                 network.restart(who)
-            assert not network.is_new(seen) or _fate(network) == clean, f"{kind} {at}"
+            assert not network.record_state_if_new(seen) or _fate(network) == clean, f"{kind} {at}"
 
 
 @pytest.mark.slow
@@ -438,12 +450,12 @@ def test_killed_at_every_commit_nobody_is_asked_or_answered_twice(who: str) -> N
         base.tick("late")
 
     def play(die_at: int) -> tuple[Network, int]:
-        network = base.copy(homes.DyingDatabase)
-        database = homes.dying(network.peers[who], die_at)
+        network = base.copy(homes.CrashingDatabase)
+        database = homes.schedule_crash(network.peers[who], die_at)
         try:
-            network.tick_here(who)
+            network.tick_on_current_share(who)
         except Killed:
-            database.die_at = 0
+            database.crash_at = 0
             network.restart(who)
         return network, database.steps
 
@@ -451,4 +463,4 @@ def test_killed_at_every_commit_nobody_is_asked_or_answered_twice(who: str) -> N
     clean, seen = _fate(played), set[bytes]()
     for at in range(1, steps_taken + 1):
         network = play(at)[0]
-        assert not network.is_new(seen) or _fate(network) == clean, f"step {at}"
+        assert not network.record_state_if_new(seen) or _fate(network) == clean, f"step {at}"

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.scheduling import Tools
-from tests.integration.typist import Typist
+from tests.integration.scheduling import FakeSchedulerTools
+from tests.integration.typist import PeerCli
 
 
 class Clusters:
@@ -22,7 +22,7 @@ class Clusters:
     def __init__(self, base: Path) -> None:
         self.lab, self.eu = base / "lab", base / "eu"
         self.kay, self.gate, self.door = (
-            Typist(base, {"PEER_HOME": str(base / name)}) for name in ("kay", "gate", "door")
+            PeerCli(base, {"PEER_HOME": str(base / name)}) for name in ("kay", "gate", "door")
         )
 
     def found(self) -> None:
@@ -58,19 +58,19 @@ def test_one_home_holds_one_name_in_two_clusters_and_says_how_to_name_one(
     clusters: Clusters,
 ) -> None:
     gate = clusters.gate
-    assert "--as: gate@eu, gate@lab" in gate("status", "--as", "gate", code=2).err
+    assert "--as: gate@eu, gate@lab" in gate("status", "--as", "gate", code=2).stderr
     for cluster in ("lab", "eu"):
         shown = gate("tick", "--as", f"gate@{cluster}", "--json").json
         assert [one["name"] for one in shown["peers"]] == ["core"] * (cluster == "eu")
     assert gate("tick", "--network", str(clusters.lab), "--json").json["peers"] == []
-    assert "no peer gate@plant" in gate("tick", "--as", "gate@plant", code=3).err
+    assert "no peer gate@plant" in gate("tick", "--as", "gate@plant", code=3).stderr
 
 
 def test_who_has_my_neighbours_name_in_another_cluster_is_not_my_neighbour(
     clusters: Clusters,
 ) -> None:
     door = clusters.door
-    assert "no link leads from eu to lab" in door("send", "gate@lab", "hello", code=3).err
+    assert "no link leads from eu to lab" in door("send", "gate@lab", "hello", code=3).stderr
     door("ask", "who?", "--first", "gate@lab", code=3)
     door("reputation", "gate@lab", code=3)
     door("knowledge", "mentor", "ask", "gate@lab", code=3)
@@ -98,7 +98,7 @@ def test_a_steward_means_his_own_cluster_unless_another_is_named(clusters: Clust
     clusters.door("join", str(clusters.eu), "--code", code)
     assert members("--as", "kay@eu")[1] == ["bob", "core", "gate"]
     kay("invite", "ann")  # settles what is open in lab, and nothing else
-    said = kay("invite", "eve", "--as", "kay@eu").err
+    said = kay("invite", "eve", "--as", "kay@eu").stderr
     assert "bob has joined with its code, and now has a key that nobody else saw" in said
 
 
@@ -108,7 +108,7 @@ def test_no_cluster_is_founded_twice_under_one_root(clusters: Clusters, tmp_path
         said = clusters.kay(
             "network", "create", str(tmp_path / "new"), "--cluster", cluster, *under, code=2
         )
-        assert f"a cluster {cluster} under this root already" in said.err
+        assert f"a cluster {cluster} under this root already" in said.stderr
     clusters.gate("network", "create", str(tmp_path / "new"), "--cluster", "plant", *under, code=3)
     assert not (tmp_path / "new").exists()
 
@@ -118,7 +118,9 @@ def test_a_folder_of_another_cluster_is_not_taken_for_ones_own(clusters: Cluster
     clusters.lab.rename(clusters.lab.with_name("away"))
     clusters.eu.rename(clusters.lab)
     before = (clusters.lab / "peers/gate/heartbeat.json").read_bytes()
-    assert "it is that of eu, not of lab" in clusters.gate("tick", "--as", "gate@lab", code=5).err
+    assert (
+        "it is that of eu, not of lab" in clusters.gate("tick", "--as", "gate@lab", code=5).stderr
+    )
     assert (clusters.lab / "peers/gate/heartbeat.json").read_bytes() == before
 
 
@@ -152,18 +154,18 @@ def test_an_agent_whose_name_is_in_two_clusters_is_one_of_them(
     clusters: Clusters, tmp_path: Path
 ) -> None:
     """AGENT-1, AGENT-2: else its hooks ask nobody which one is meant, and no halt stops it."""
-    gate, tools = clusters.gate, Tools(tmp_path / "tools")
+    gate, tools = clusters.gate, FakeSchedulerTools(tmp_path / "tools")
     gate.env |= tools.environment
-    assert "gate@eu, gate@lab" in gate("connect", "claude", "--as", "gate", code=2).err
+    assert "gate@eu, gate@lab" in gate("connect", "claude", "--as", "gate", code=2).stderr
     for _ in range(2):
-        said = gate("connect", "claude", "--as", "gate@lab").out
+        said = gate("connect", "claude", "--as", "gate@lab").stdout
         assert "is connected as gate@lab" in said
     clusters.kay("halt", "--network", str(clusters.lab))
     gate("tick", "--as", "gate@lab")
     settings = Path(tools.environment["HOME"], ".claude/settings.json")
     (group,) = json.loads(settings.read_text())["hooks"]["PreToolUse"]
     words = shlex.split(group["hooks"][0]["command"].partition(" || ")[0])
-    assert "the whole network is halted" in gate(*words[words.index("hook") :], stdin="{}").out
+    assert "the whole network is halted" in gate(*words[words.index("hook") :], stdin="{}").stdout
     agent = {"PEER_AGENT": "gate@lab"}
-    assert "\ngate@lab " in gate("status", "--as", "gate", env=agent).out
+    assert "\ngate@lab " in gate("status", "--as", "gate", env=agent).stdout
     gate("status", "--as", "gate@eu", env=agent, code=6)

@@ -13,12 +13,17 @@ import pytest
 
 from peer.core import lock
 from peer.core.context import Context
-from peer.core.report import Report
-from peer.core.settings import Log, Metrics, Ping, Settings
-from peer.core.share import watch
-from peer.health.log import Entry, newest
+from peer.core.report import TickReport
+from peer.core.settings import LogSettings
+from peer.core.settings import MetricsSettings
+from peer.core.settings import PingSettings
+from peer.core.settings import Settings
+from peer.core.share import start_watchdog
+from peer.health.log import LogEntry
+from peer.health.log import read_recent_entries
 from peer.tick import session
-from peer.tick.monitored import monitored_tick, problems_logged_max
+from peer.tick.monitored import run_monitored_tick
+from peer.tick.monitored import MAX_LOGGED_PROBLEMS
 from protocol.errors import ShareError
 from tests import homes
 from tests.network import FolderNetwork
@@ -34,13 +39,13 @@ def network(tmp_path: Path) -> Iterator[FolderNetwork]:
     made.close()
 
 
-def log(peer: Context, level: str = "debug") -> list[Entry]:
-    return newest(str(peer.folder), 1_000, level)
+def log(peer: Context, level: str = "debug") -> list[LogEntry]:
+    return read_recent_entries(str(peer.folder), 1_000, level)
 
 
 def pinged(peer: Context, url: str, timeout_s: int = 5) -> Context:
     """The peer with all addresses at a server."""
-    ping = Ping(
+    ping = PingSettings(
         start=f"{url}/start", success=f"{url}/success", failure=f"{url}/failure",
         timeout_s=timeout_s,
     )  # fmt: skip
@@ -50,7 +55,7 @@ def pinged(peer: Context, url: str, timeout_s: int = 5) -> Context:
 
 def test_a_tick_notes_one_line_with_its_counts(network: FolderNetwork) -> None:
     core = network.peers["core"]
-    monitored_tick(core)
+    run_monitored_tick(core)
     (entry,) = log(core)
     assert entry.items() >= {
         "level": "info", "event": "tick", "peer": "core", "tick": 1, "seq": 1, "result": "ok",
@@ -64,32 +69,32 @@ def test_each_problem_is_a_warning_and_there_is_an_end_to_them(
 ) -> None:
     core = network.peers["core"]
 
-    def troubled(peer: Context, report: Report) -> None:
-        report.problems += [f"problem {n}" for n in range(problems_logged_max + 5)]
+    def troubled(peer: Context, report: TickReport) -> None:
+        report.problems += [f"problem {n}" for n in range(MAX_LOGGED_PROBLEMS + 5)]
 
     monkeypatch.setattr(session, "_session", troubled)
-    monitored_tick(core)
+    run_monitored_tick(core)
     texts = [entry["text"] for entry in log(core, "warning")]
     assert texts[0] == "problem 0"
-    assert len(texts) == problems_logged_max + 1
+    assert len(texts) == MAX_LOGGED_PROBLEMS + 1
     assert texts[-1] == "and 5 more problems"
-    assert homes.counted(core, "problems") == problems_logged_max + 5
+    assert homes.get_counter(core, "problems") == MAX_LOGGED_PROBLEMS + 5
 
 
 def test_a_fault_that_ends_a_tick_is_an_error_and_is_raised(network: FolderNetwork) -> None:
     core = network.peers["core"]
-    network.round()
+    network.run_rounds()
     os.rename(network.share, f"{network.share}.away")
     with pytest.raises(ShareError):
-        monitored_tick(core)
+        run_monitored_tick(core)
     *_, entry = log(core, "error")
     assert (entry["event"], entry["exit"]) == ("fault", 5)
     assert entry["text"]
     assert log(core, "info")[-2]["result"] == "failed"
-    assert homes.value(core, "last_tick_fault") == entry["text"]
+    assert homes.get_text(core, "last_tick_fault") == entry["text"]
     os.rename(f"{network.share}.away", network.share)
-    monitored_tick(core)
-    assert homes.value(core, "last_tick_fault") == ""
+    run_monitored_tick(core)
+    assert homes.get_text(core, "last_tick_fault") == ""
     assert len(log(core, "error")) == 1
 
 
@@ -98,12 +103,12 @@ def test_a_mistake_of_ours_is_told_too_and_stays_one(
 ) -> None:
     core = pinged(network.peers["core"], serving.url)
 
-    def broken(peer: Context, report: Report) -> None:
+    def broken(peer: Context, report: TickReport) -> None:
         raise ValueError("a bug \udc80")
 
     monkeypatch.setattr(session, "_session", broken)
     with pytest.raises(ValueError, match="a bug"):
-        monitored_tick(core)
+        run_monitored_tick(core)
     (entry,) = log(core, "error")
     assert (entry["error"], entry["text"]) == ("ValueError", "a bug \\udc80")
     assert serving.seen[-1] == ("POST", "/failure", "a bug \\udc80")
@@ -111,19 +116,19 @@ def test_a_mistake_of_ours_is_told_too_and_stays_one(
 
 def test_a_tick_beside_another_is_told_to_nobody(network: FolderNetwork, serving: Server) -> None:
     core = pinged(network.peers["core"], serving.url)
-    core.settings = replace(core.settings, log=Log(level="debug"))
-    with lock.held(core.folder):
-        assert monitored_tick(core).state == "busy"
+    core.settings = replace(core.settings, log=LogSettings(level="debug"))
+    with lock.try_acquire(core.folder):
+        assert run_monitored_tick(core).state == "busy"
     assert [entry["event"] for entry in log(core)] == ["busy"]
     assert serving.seen == []
-    assert homes.counted(core, "ticks-ok") == 0
+    assert homes.get_counter(core, "ticks-ok") == 0
 
 
 # ------------------------------------------------------------------------------- addresses
 
 
 def test_addresses_hear_the_start_and_the_success(network: FolderNetwork, serving: Server) -> None:
-    monitored_tick(pinged(network.peers["core"], serving.url))
+    run_monitored_tick(pinged(network.peers["core"], serving.url))
     assert serving.seen == [("GET", "/start", ""), ("GET", "/success", "")]
 
 
@@ -131,27 +136,27 @@ def test_addresses_hear_a_failure_with_its_reason(network: FolderNetwork, servin
     core = pinged(network.peers["core"], serving.url)
     os.rename(network.share, f"{network.share}.away")
     with pytest.raises(ShareError) as raised:
-        monitored_tick(core)
+        run_monitored_tick(core)
     assert serving.seen == [("GET", "/start", ""), ("POST", "/failure", str(raised.value)[:1000])]
 
 
 def test_who_needs_a_human_has_not_succeeded(network: FolderNetwork, serving: Server) -> None:
     core = pinged(network.peers["core"], serving.url)
-    homes.pause(core, "heartbeat 9 is signed by my key")
-    assert monitored_tick(core).human is not None
+    homes.pause_peer(core, "heartbeat 9 is signed by my key")
+    assert run_monitored_tick(core).human is not None
     assert [path for _, path, _ in serving.seen] == ["/start", "/failure"]
     assert "heartbeat 9" in serving.seen[1][2]
-    assert homes.counted(core, "ticks-paused") == 1
+    assert homes.get_counter(core, "ticks-paused") == 1
 
 
 def test_addresses_that_fail_or_hang_are_warnings_without_the_address(
     network: FolderNetwork, serving: Server
 ) -> None:
     core = pinged(network.peers["core"], f"{serving.url}/500")
-    assert monitored_tick(core).state == "idle"
+    assert run_monitored_tick(core).state == "idle"
     with hanging() as url:
-        core.settings = Settings(ping=Ping(success=url, timeout_s=1))
-        assert monitored_tick(core).state == "idle"
+        core.settings = Settings(ping=PingSettings(success=url, timeout_s=1))
+        assert run_monitored_tick(core).state == "idle"
     texts = [entry["text"] for entry in log(core, "warning")]
     assert texts == [
         "ping.start failed: the answer was 500",
@@ -166,8 +171,8 @@ def test_addresses_that_fail_or_hang_are_warnings_without_the_address(
 def test_a_process_that_stays_need_not_wait(network: FolderNetwork) -> None:
     with hanging() as url:
         core = network.peers["core"]
-        core.settings = Settings(ping=Ping(success=url, timeout_s=1))
-        monitored_tick(core, wait=False)
+        core.settings = Settings(ping=PingSettings(success=url, timeout_s=1))
+        run_monitored_tick(core, wait=False)
         assert log(core, "warning") == []  # the call is still under way
 
 
@@ -178,7 +183,7 @@ def test_a_full_disk_around_a_tick_ends_nothing(
     network: FolderNetwork, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     core = network.peers["core"]
-    core.settings = Settings(metrics=Metrics(textfile=str(tmp_path / "core.prom")))
+    core.settings = Settings(metrics=MetricsSettings(textfile=str(tmp_path / "core.prom")))
 
     def full(descriptor: int, data: bytes) -> int:
         raise OSError(28, "No space left on device")
@@ -187,17 +192,17 @@ def test_a_full_disk_around_a_tick_ends_nothing(
     monkeypatch.setattr("peer.health.metrics.os.fsync", lambda descriptor: full(descriptor, b""))
     # The share goes on as it is: it has the same functions under its own names.
     monkeypatch.setattr(session, "_session", lambda peer, report: None)
-    assert monitored_tick(core).state == "idle"
+    assert run_monitored_tick(core).state == "idle"
     assert not (tmp_path / "core.prom").exists()
 
 
 def test_a_home_that_cannot_be_written_does_not_hide_why(network: FolderNetwork) -> None:
     core = network.peers["core"]
-    network.round()
+    network.run_rounds()
     homes.forbid_writing(core)
-    core.settings = Settings(metrics=Metrics(textfile="core.prom"))
+    core.settings = Settings(metrics=MetricsSettings(textfile="core.prom"))
     with pytest.raises(Exception, match=r"readonly|cannot be written"):
-        monitored_tick(core)
+        run_monitored_tick(core)
     assert [e["event"] for e in log(core)][-3:] == ["metrics", "tick", "fault"]
 
 
@@ -205,18 +210,18 @@ def test_a_frozen_share_is_told_before_the_process_ends_itself(
     network: FolderNetwork, monkeypatch: pytest.MonkeyPatch, serving: Server
 ) -> None:
     core = pinged(network.peers["core"], serving.url)
-    core.share = watched = watch(core.share, core.clock)
+    core.share = watched = start_watchdog(core.share, core.clock)
 
-    def frozen(peer: Context, report: Report) -> None:
-        watched.last_words("the shared folder has not answered for 60 s (list peers)")
+    def frozen(peer: Context, report: TickReport) -> None:
+        watched.on_fatal_stall("the shared folder has not answered for 60 s (list peers)")
 
     monkeypatch.setattr(session, "_session", frozen)
-    monitored_tick(core)
+    run_monitored_tick(core)
     (entry,) = log(core, "error")
     assert entry["error"] == "Stalled"
     assert "60 s (list peers)" in entry["text"]
     assert ("POST", "/failure", entry["text"]) in serving.seen
-    watched.last_words("nobody ticks any more")
+    watched.on_fatal_stall("nobody ticks any more")
     assert len(log(core, "error")) == 1
 
 
@@ -250,4 +255,4 @@ def test_a_process_that_a_frozen_share_ends_leaves_word(
     assert entry["text"] in done.stderr
     assert serving.seen == [("POST", "/failure", entry["text"])]
     # And the next tick, over a share that answers, goes on.
-    assert monitored_tick(network.peers["core"]).state == "idle"
+    assert run_monitored_tick(network.peers["core"]).state == "idle"

@@ -13,18 +13,24 @@ from typing import Any
 
 import pytest
 
-from peer.api.overview import status
+from peer.api.overview import build_status
 from peer.core.context import Context
-from peer.core.report import Report
-from peer.core.settings import Metrics, Ping, Schedule, Settings
-from peer.core.share import WatchedShare
-from peer.daemon.assembly import live
-from peer.daemon.in_process import teller
-from peer.daemon.outages import last_words, note_death
-from peer.daemon.slots import SLOT
-from peer.daemon.supervisor import Job, Supervisor
+from peer.core.report import TickReport
+from peer.core.settings import MetricsSettings
+from peer.core.settings import PingSettings
+from peer.core.settings import ScheduleSettings
+from peer.core.settings import Settings
+from peer.core.share import WatchdogShare
+from peer.daemon.assembly import run_daemon
+from peer.daemon.in_process import make_event_handler
+from peer.daemon.outages import record_hang
+from peer.daemon.outages import record_killed_daemon
+from peer.daemon.slots import LAST_SLOT_KEY
+from peer.daemon.supervisor import DaemonSpec
+from peer.daemon.supervisor import Supervisor
 from peer.health import metrics
-from peer.health.log import Entry, newest
+from peer.health.log import LogEntry
+from peer.health.log import read_recent_entries
 from peer.tick import session
 from protocol.errors import HomeError, ShareDeniedError, ShareError
 from tests import homes
@@ -42,7 +48,7 @@ def pings(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     def call(self: object, occasion: str, body: str = "") -> None:
         seen.append(occasion)
 
-    monkeypatch.setattr("peer.tick.monitored.Watchers.call", call)
+    monkeypatch.setattr("peer.tick.monitored.Monitors.ping", call)
     return seen
 
 
@@ -50,7 +56,7 @@ def pings(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 def network(tmp_path: Path) -> Iterator[FolderNetwork]:
     made = FolderNetwork(tmp_path)
     starting(made, "2026-11-21T06:55:00")
-    made.round(2)
+    made.run_rounds(2)
     starting(made, "2026-11-21T07:01:00")
     yield made
     made.close()
@@ -61,16 +67,16 @@ def move(network: FolderNetwork, *, back: bool = False) -> Callable[[], None]:
     return lambda: os.rename(*(names[::-1] if back else names))
 
 
-def log(peer: Context, *events: str) -> list[Entry]:
-    return [e for e in newest(str(peer.folder), 1_000) if e["event"] in events]
+def log(peer: Context, *events: str) -> list[LogEntry]:
+    return [e for e in read_recent_entries(str(peer.folder), 1_000) if e["event"] in events]
 
 
 def failed(peer: Context) -> int:
-    return homes.counted(peer, "ticks-failed")
+    return homes.get_counter(peer, "ticks-failed")
 
 
 def value(peer: Context, name: str) -> float:
-    (found,) = [family for family in metrics.families(peer) if family.name == name]
+    (found,) = [family for family in metrics.collect_metrics(peer) if family.name == name]
     return found.samples[0][1]
 
 
@@ -93,7 +99,7 @@ def test_each_slot_that_an_outage_costs_is_one_failed_tick(
     assert failed(core) - before == 2
     assert pings == [*["start", "success"] * 2, "failure", "failure"]
     assert (value(core, "last_tick_success"), value(core, "share_away")) == (0, 1)
-    found = status(core)
+    found = build_status(core)
     assert found.last_tick_result == "failed"
     assert (found.away_since or "").startswith("2026-11-21T06:13:0")  # UTC
     assert found.away_fault
@@ -102,11 +108,11 @@ def test_each_slot_that_an_outage_costs_is_one_failed_tick(
     assert [why for why, _ in ticks] == ["share", "schedule"]
     assert ticks[1][1] == 39 * MINUTE_MS
     assert failed(core) - before == 2
-    assert status(core).away_since is None
+    assert build_status(core).away_since is None
     assert (value(core, "last_tick_success"), value(core, "share_away")) == (1, 0)
     (back,) = [entry["away_s"] for entry in log(core, "tick") if "away_s" in entry]
     assert 22 * 60 <= back <= 24 * 60
-    assert homes.value(core, SLOT) == "2026-11-21T07:40"
+    assert homes.get_text(core, LAST_SLOT_KEY) == "2026-11-21T07:40"
 
 
 def test_the_catch_up_stands_for_the_slot_that_was_missed(
@@ -115,11 +121,13 @@ def test_the_catch_up_stands_for_the_slot_that_was_missed(
     """RUN-1, RUN-7: a clock that goes back does not bring it again, neither as beat nor as miss."""
     life = Life(network, cron=CRON, look_ms=2_000)
     life.then[5 * MINUTE_MS] = move(network)
-    life.then[10 * MINUTE_MS] = lambda: network.clock.jump(-5 * MINUTE_MS)  # 07:11 becomes 07:06
+    life.then[10 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(
+        -5 * MINUTE_MS
+    )  # 07:11 becomes 07:06
     life.then[16 * MINUTE_MS] = move(network, back=True)  # 07:12
     life.go(20 * MINUTE_MS)
     assert slots(life.peer) == ["07:10"]
-    assert homes.value(life.peer, SLOT) == "2026-11-21T07:10"
+    assert homes.get_text(life.peer, LAST_SLOT_KEY) == "2026-11-21T07:10"
 
 
 def test_a_share_that_lets_no_tick_through_is_no_failed_tick_for_every_try(
@@ -127,7 +135,7 @@ def test_a_share_that_lets_no_tick_through_is_no_failed_tick_for_every_try(
 ) -> None:
     """RUN-7: its folders can be listed, as on a drive that is read-only."""
 
-    def refuse(peer: Context, report: Report) -> None:
+    def refuse(peer: Context, report: TickReport) -> None:
         raise ShareDeniedError("the shared folder is read-only")
 
     life = Life(network, cron=CRON, look_ms=2_000)
@@ -146,7 +154,7 @@ def test_a_new_process_knows_of_the_outage(network: FolderNetwork, pings: list[s
     life.resident = life.begin()
     life.go(1 * MINUTE_MS)
     assert len(log(life.peer, "fault")) == len(log(life.peer, "away")) == 1
-    network.clock.go(10 * MINUTE_MS)  # 07:22, and nobody was there at 07:20
+    network.clock.advance(10 * MINUTE_MS)  # 07:22, and nobody was there at 07:20
     life.resident = life.begin()
     life.go(1 * MINUTE_MS)
     assert len(log(life.peer, "fault")) == 2
@@ -159,7 +167,7 @@ def test_a_new_process_knows_of_the_outage(network: FolderNetwork, pings: list[s
 
 def frozen(peer: Context, text: str = "the shared folder has not answered for 60 s") -> None:
     """Another thread's last words, as the guard of the share says them."""
-    thread = threading.Thread(target=last_words, args=(peer, text))
+    thread = threading.Thread(target=record_hang, args=(peer, text))
     thread.start()
     thread.join()
 
@@ -171,19 +179,19 @@ def test_a_frozen_share_outside_of_a_tick_is_told_once_and_for_each_slot(
     core, prom = network.peers["core"], tmp_path / "core.prom"
     network.tick("core")
     core.settings = Settings(
-        schedule=Schedule(cron=CRON, zone="Europe/Berlin", spread_s=0),
-        metrics=Metrics(textfile=str(prom)),
+        schedule=ScheduleSettings(cron=CRON, zone="Europe/Berlin", spread_s=0),
+        metrics=MetricsSettings(textfile=str(prom)),
     )
     frozen(core)
     frozen(core)
     (entry,) = log(core, "fault")
     assert (entry["error"], entry["exit"]) == ("Stalled", 5)
     assert pings == ["failure"]
-    assert status(core).last_tick_result == "failed"
-    assert status(core).away_since is not None
+    assert build_status(core).last_tick_result == "failed"
+    assert build_status(core).away_since is not None
     (sample,) = [x for x in prom.read_text().splitlines() if x.startswith("soma_peer_share_away{")]
     assert sample.endswith(" 1")
-    network.clock.go(10 * MINUTE_MS)
+    network.clock.advance(10 * MINUTE_MS)
     frozen(core)
     frozen(core)
     assert len(log(core, "fault")) == len(pings) == 2
@@ -193,8 +201,8 @@ def test_a_worker_that_was_killed_is_told_of_by_the_next(
     network: FolderNetwork, pings: list[str]
 ) -> None:
     core = network.peers["core"]
-    note_death(core, "no sign of life for 60 s")
-    note_death(core, "no sign of life for 60 s")
+    record_killed_daemon(core, "no sign of life for 60 s")
+    record_killed_daemon(core, "no sign of life for 60 s")
     frozen(core)
     (entry,) = log(core, "fault")
     assert (entry["error"], entry["text"]) == ("Silent", "no sign of life for 60 s")
@@ -218,22 +226,22 @@ def test_a_resident_has_last_words_in_and_between_ticks(
 ) -> None:
     """RUN-7: those of a tick give way to those of the loop again, and none stay after it."""
     core = network.peers["core"]
-    core.share = share = WatchedShare(core.share, core.clock)
+    core.share = share = WatchdogShare(core.share, core.clock)
     told: list[str] = []
 
     class Waits:
         def wait(self, ms: int) -> None:
             told.append("waited")
-            share.last_words("the shared folder has not answered")
+            share.on_fatal_stall("the shared folder has not answered")
 
         def wake(self) -> None:
             """Nobody is waited for."""
 
-    core.settings = replace(core.settings, ping=Ping())
-    live(core, share, Waits(), lambda: bool(told), lambda what, **facts: None)
+    core.settings = replace(core.settings, ping=PingSettings())
+    run_daemon(core, share, Waits(), lambda: bool(told), lambda what, **facts: None)
     assert told == ["waited"]
     assert [entry["error"] for entry in log(core, "fault")] == ["Stalled"]
-    share.last_words("nobody lives any more")
+    share.on_fatal_stall("nobody lives any more")
     assert len(log(core, "fault")) == 1
 
 
@@ -256,12 +264,12 @@ def test_the_next_worker_hears_why_the_one_before_was_killed(tmp_path: Path) -> 
             return 0
 
     supervisor = Supervisor(
-        [Job("core", str(tmp_path), str(tmp_path))],
+        [DaemonSpec("core", str(tmp_path), str(tmp_path))],
         lambda job, facts: None,
         Clock(),  # type: ignore[arg-type]
     )
-    (worker,) = supervisor._residents
-    worker.lived = True
+    (worker,) = supervisor._daemons
+    worker.was_ready = True
 
     def start(command: list[str], **_: Any) -> Process:
         given.append(json.loads(command[-1]))
@@ -271,12 +279,12 @@ def test_the_next_worker_hears_why_the_one_before_was_killed(tmp_path: Path) -> 
         patch.setattr("peer.daemon.supervisor.subprocess.Popen", start)
         patch.setattr(Supervisor, "_read", lambda *words: None)
         for silent_ms in (61_000, 0):
-            supervisor._turn(worker)
+            supervisor._check_daemon(worker)
             worker.silent_ms = silent_ms
-            supervisor._turn(worker)
-            supervisor._take(worker, 7, None)
-            worker.due_ms = 0
-        supervisor._turn(worker)
+            supervisor._check_daemon(worker)
+            supervisor._handle_line(worker, 7, None)
+            worker.start_at_ms = 0
+        supervisor._check_daemon(worker)
     assert given[0]["died"] is None
     assert "no sign of life for 61 s" in given[1]["died"]
     assert given[2]["died"] is None
@@ -284,12 +292,12 @@ def test_the_next_worker_hears_why_the_one_before_was_killed(tmp_path: Path) -> 
 
 def test_a_program_hears_of_an_outage_once_and_of_its_end() -> None:
     heard: list[object] = []
-    tell = teller(
+    tell = make_event_handler(
         lambda report: heard.append(report.state),
         lambda why: heard.append(f"away: {why}"),
         lambda: heard.append("back"),
     )
-    tick = {"report": Report("core").as_json()}
+    tick = {"report": TickReport("core").to_json()}
     tell("ready", watch="native")
     tell("tick", **tick)
     tell("away", error="gone")
@@ -300,18 +308,18 @@ def test_a_program_hears_of_an_outage_once_and_of_its_end() -> None:
 
 
 def test_a_failed_tick_of_a_scheduler_is_an_outage_too(network: FolderNetwork) -> None:
-    from peer.tick.monitored import monitored_tick
+    from peer.tick.monitored import run_monitored_tick
 
     core = network.peers["core"]
     move(network)()
     for _ in range(2):  # each is called by its schedule
         with pytest.raises(ShareError):
-            monitored_tick(core)
-        network.clock.go(MINUTE_MS)
-    found = homes.outage(core)
+            run_monitored_tick(core)
+        network.clock.advance(MINUTE_MS)
+    found = homes.get_outage(core)
     assert found is not None
-    assert found.told_ms - found.since_ms == MINUTE_MS
+    assert found.reported_ms - found.since_ms == MINUTE_MS
     assert len(log(core, "fault")) == 2
     move(network, back=True)()
-    monitored_tick(core)
-    assert homes.outage(core) is None
+    run_monitored_tick(core)
+    assert homes.get_outage(core) is None

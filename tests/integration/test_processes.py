@@ -14,9 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.lock import held
+from peer.core.lock import try_acquire
 from tests import homes
-from tests.network import FIVE, FolderNetwork, open_folder_peer, send_note, tick
+from tests.network import FIVE_PEERS
+from tests.network import FolderNetwork
+from tests.network import open_folder_peer
+from tests.network import send_note
+from tests.network import run_tick
 
 ROOT = Path(__file__).parents[2]
 
@@ -43,15 +47,15 @@ def _settle(base: Path, names: tuple[str, ...], rounds: int = 4) -> dict[str, li
     try:
         for _ in range(rounds):
             for peer in peers:
-                assert tick(peer).state == "idle"
+                assert run_tick(peer).state == "idle"
         for peer in peers:
-            assert homes.concerns(peer) == []
-            assert homes.quarantined(peer) == []
-            for seqs in homes.stream_seqs(peer):
+            assert homes.list_notices(peer) == []
+            assert homes.list_quarantined(peer) == []
+            for seqs in homes.list_stream_seqs(peer):
                 assert seqs == list(range(1, len(seqs) + 1))
             for other in peers:
-                assert homes.open_pages(peer, other.address) == 0
-        return {peer.name: homes.processed(peer) for peer in peers}
+                assert homes.count_open_pages(peer, other.address) == 0
+        return {peer.name: homes.list_processed_texts(peer) for peer in peers}
     finally:
         for peer in peers:
             peer.home.close()
@@ -63,19 +67,19 @@ def test_a_second_tick_at_the_same_time_does_nothing(tmp_path: Path) -> None:
     core, scout = (network.peers[name] for name in network.names)
     send_note(core, "scout", "one")
     beat = Path(network.share, "peers/scout/heartbeat.json")
-    with held(scout.folder) as mine:
+    with try_acquire(scout.folder) as mine:
         assert mine
-        report = tick(scout)
+        report = run_tick(scout)
         assert (report.state, report.received, report.seq) == ("busy", 0, 0)
         other = open_folder_peer(tmp_path, "scout")
-        assert tick(other).state == "busy"
+        assert run_tick(other).state == "busy"
         [said] = _said(_start(tmp_path, "ticks", "scout", 1))
         assert said["state"] == "busy"
         assert not beat.exists()
         send_note(other, "core", "sending is not locked")
         other.home.close()
-    assert tick(scout).state == "idle"
-    assert homes.processed(scout) == ["core: one"]
+    assert run_tick(scout).state == "idle"
+    assert homes.list_processed_texts(scout) == ["core: one"]
     network.close()
 
 
@@ -89,7 +93,7 @@ def test_a_dead_process_leaves_no_lock(tmp_path: Path) -> None:
     process.send_signal(signal.SIGKILL)
     process.communicate()
     scout = network.open("scout")
-    assert tick(scout).state == "idle"
+    assert run_tick(scout).state == "idle"
     network.close()
 
 
@@ -97,7 +101,7 @@ def test_one_identity_sends_from_three_processes_while_it_ticks(tmp_path: Path) 
     """SEND-10, TICK-1, EPOCH-2: no number twice, no gap, nothing lost, and it does not pause."""
     names = ("core", "scout", "smith")
     network = FolderNetwork(tmp_path, names)
-    network.round()
+    network.run_rounds()
     network.close()
     processes = [
         _start(tmp_path, "ticks", "core", 25),
@@ -117,21 +121,21 @@ def test_one_identity_sends_from_three_processes_while_it_ticks(tmp_path: Path) 
 @pytest.mark.slow
 def test_five_peers_in_five_processes(tmp_path: Path) -> None:
     """SEND-10, STREAM-6, TICK-3: everybody writes to everybody while everybody ticks."""
-    network = FolderNetwork(tmp_path, FIVE)
-    network.round()
+    network = FolderNetwork(tmp_path, FIVE_PEERS)
+    network.run_rounds()
     network.close()
     processes = []
-    for number, name in enumerate(FIVE):
-        others = ",".join(other for other in FIVE if other != name)
+    for number, name in enumerate(FIVE_PEERS):
+        others = ",".join(other for other in FIVE_PEERS if other != name)
         processes.append(_start(tmp_path, "send", name, others, 100 * number, 6))
         processes.append(_start(tmp_path, "ticks", name, 12))
     for process in processes:
         _said(process)
-    got = _settle(tmp_path, FIVE)
-    for name in FIVE:
+    got = _settle(tmp_path, FIVE_PEERS)
+    for name in FIVE_PEERS:
         assert got[name] == sorted(
             f"{author}: {number}"
-            for index, author in enumerate(FIVE)
+            for index, author in enumerate(FIVE_PEERS)
             if author != name
             for number in range(100 * index, 100 * index + 6)
         )
@@ -140,7 +144,7 @@ def test_five_peers_in_five_processes(tmp_path: Path) -> None:
 def test_what_send_reported_survives_the_death_of_its_process(tmp_path: Path) -> None:
     """SEND-1, SEND-2: processes that send in a loop are killed; every reported id arrives."""
     network = FolderNetwork(tmp_path)
-    network.round()
+    network.run_rounds()
     network.close()
     reported: set[str] = set()
     for turn in range(4):
@@ -155,7 +159,7 @@ def test_what_send_reported_survives_the_death_of_its_process(tmp_path: Path) ->
     assert len(reported) >= 24
     _settle(tmp_path, ("core", "scout"))
     scout = open_folder_peer(tmp_path, "scout")
-    done = {one.id for one in homes.received(scout) if one.processed}
+    done = {one.id for one in homes.list_received(scout) if one.processed}
     scout.home.close()
     assert reported <= done
 
@@ -163,7 +167,7 @@ def test_what_send_reported_survives_the_death_of_its_process(tmp_path: Path) ->
 def test_a_share_that_freezes_ends_the_process(tmp_path: Path) -> None:
     """TICK-6: exit 5 with a word to a person, and the next tick goes on from there."""
     network = FolderNetwork(tmp_path)
-    network.round()
+    network.run_rounds()
     send_note(network.peers["scout"], "core", "one")
     network.close()
     began = time.monotonic()
@@ -179,13 +183,13 @@ def test_a_share_that_freezes_ends_the_process(tmp_path: Path) -> None:
 def test_leftover_temporaries_disturb_nobody(tmp_path: Path) -> None:
     """TICK-3: what killed writers left in the folders is seen by nobody."""
     network = FolderNetwork(tmp_path)
-    network.round()
+    network.run_rounds()
     send_note(network.peers["core"], "scout", "one")
     for folder in ("", "charter", "orders", "peers/scout", "peers/scout/inbox", "peers/core"):
         for name in (".core.abc", ".nfs0000", ".stfolder", ".syncthing.x.tmp"):
             Path(network.share, folder, name).write_bytes(b"half")
     Path(network.share, "peers/scout/inbox/~syncthing~x.tmp").write_bytes(b"half")
-    network.round(2)
-    assert homes.processed(network.peers["scout"]) == ["core: one"]
-    assert homes.quarantined(network.peers["scout"]) == []
+    network.run_rounds(2)
+    assert homes.list_processed_texts(network.peers["scout"]) == ["core: one"]
+    assert homes.list_quarantined(network.peers["scout"]) == []
     network.close()

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from peer.core.share import quick_look
-from peer.mail.outbox import outbox
-from peer.mail.send import send
+from peer.core.share import call_with_timeout
+from peer.mail.outbox import list_pending_messages
+from peer.mail.send import send_items
 from protocol import HOUR_MS
 from protocol.errors import (
     HomeError,
@@ -30,19 +30,17 @@ from protocol.messages import Note, Question
 from registry.faulty import Fault, FaultyShare
 from registry.memory import MemoryShare
 from tests import homes
-from tests.network import (
-    FIVE,
-    SIX_HOURS_MS,
-    WRITES,
-    Killed,
-    Network,
-    counting,
-    denied,
-    failing,
-    insight,
-    settled,
-)
-from tests.strategies import some
+from tests.network import FIVE_PEERS
+from tests.network import SIX_HOURS_MS
+from tests.network import WRITE_OPERATIONS
+from tests.network import Killed
+from tests.network import Network
+from tests.network import count_handler_calls
+from tests.network import deny_access
+from tests.network import fail_always
+from tests.network import make_insight
+from tests.network import make_network
+from tests.strategies import sample_cases
 
 # For a night: CAMPAIGN_ROUNDS=5000 CAMPAIGN_SEEDS=100 pytest tests/integration -k attacker
 ROUNDS = int(os.environ.get("CAMPAIGN_ROUNDS", "300"))
@@ -70,49 +68,49 @@ def test_what_cannot_be_delivered_is_queued_and_delivered_later(
 
     Gone, full or read-only in the middle: queued, tick says exit 5, then sent.
     """
-    network = settled()
-    broken = failing(fault, None if fault == "unavailable" else "place")
+    network = make_network()
+    broken = fail_always(fault, None if fault == "unavailable" else "place")
     sent = network.send("core", "scout", "one", broken)
     assert sent.state == "queued"
     with pytest.raises(error) as caught:
         network.tick("core", broken)
     assert caught.value.exit_code == 5
     network.send("core", "scout", "two")
-    network.round(2)
+    network.run_rounds(2)
     assert network.processed("scout") == ["core: one", "core: two"]
 
 
 def test_who_writes_does_not_wait_for_a_frozen_share(monkeypatch: pytest.MonkeyPatch) -> None:
     """SEND-1, SEND-9: nothing of it is asked any more, and the message is kept all the same."""
-    monkeypatch.setattr("peer.core.share.quick_look_seconds", 0.2)
-    network, thawed = settled(), threading.Event()
+    monkeypatch.setattr("peer.core.share.DEFAULT_TIMEOUT_S", 0.2)
+    network, thawed = make_network(), threading.Event()
     core, foreseen = network.peers["core"], list[str]()
-    core.quick_look, core.foresee = quick_look, foreseen.append
+    core.call_with_timeout, core.set_stall_hint = call_with_timeout, foreseen.append
     slow = Fault(name="slow", seconds=60, times=-1)
 
     def freeze(seconds: float) -> None:
         thawed.wait(20)
 
     share = FaultyShare(network.memory, [slow], sleep=freeze)
-    core.share, core.looked = share, {}
-    assert send(core, ["scout"], [Note(text="kept")]).state == "queued"
+    core.share, core.last_polled_ms = share, {}
+    assert send_items(core, ["scout"], [Note(text="kept")]).state == "queued"
     assert len(share.calls) == 1
     nothing, kept, after = foreseen
     assert nothing == "nothing was sent"
     assert "is kept" in kept
     with pytest.raises(NotFoundError):
-        send(core, ["nobody"], [Note(text="to nobody")])
+        send_items(core, ["nobody"], [Note(text="to nobody")])
     assert foreseen[3:] == [nothing, after], "it is over with the send, also where that fails"
     thawed.set()
     core.share = network.memory
-    network.round(2)
+    network.run_rounds(2)
     assert network.processed("scout") == ["core: kept"]
 
 
 def test_nor_where_a_cache_still_shows_its_marker(monkeypatch: pytest.MonkeyPatch) -> None:
     """SEND-1: an NFS client answers for a file that never changes, while its server is frozen."""
-    monkeypatch.setattr("peer.core.share.quick_look_seconds", 0.2)
-    network, thawed = settled(), threading.Event()
+    monkeypatch.setattr("peer.core.share.DEFAULT_TIMEOUT_S", 0.2)
+    network, thawed = make_network(), threading.Event()
     core = network.peers["core"]
     slow = Fault(name="slow", op="names", seconds=60)
 
@@ -120,8 +118,8 @@ def test_nor_where_a_cache_still_shows_its_marker(monkeypatch: pytest.MonkeyPatc
         thawed.wait(20)
 
     core.share = FaultyShare(network.memory, [slow], sleep=freeze)
-    core.quick_look, core.looked = quick_look, {}
-    assert send(core, ["scout"], [Note(text="kept")]).state == "queued"
+    core.call_with_timeout, core.last_polled_ms = call_with_timeout, {}
+    assert send_items(core, ["scout"], [Note(text="kept")]).state == "queued"
     thawed.set()
 
 
@@ -130,7 +128,7 @@ def test_a_share_that_vanished_and_came_back(monkeypatch: pytest.MonkeyPatch) ->
 
     Unmounted: messages are queued, nobody's inbox is "empty"; mounted again: delivered.
     """
-    network = settled()
+    network = make_network()
     network.send("scout", "core", "before")
     network.memory.gone = True
     assert network.send("core", "scout", "while away").state == "queued"
@@ -138,68 +136,68 @@ def test_a_share_that_vanished_and_came_back(monkeypatch: pytest.MonkeyPatch) ->
         with pytest.raises(ShareUnavailableError):
             network.tick(name)
     network.memory.gone = False
-    network.round(3)
+    network.run_rounds(3)
     assert network.processed("scout") == ["core: while away"]
     assert network.processed("core") == ["scout: before"]
 
 
 def test_an_empty_mount_point_is_no_network() -> None:
     """TICK-4, SEND-9: an empty folder is "unavailable"; a filled one without marker is wrong."""
-    network = settled()
+    network = make_network()
     empty = Network(())
-    for name in list(empty.memory.nodes("")):
+    for name in list(empty.memory.get_folder_nodes("")):
         empty.memory.remove(name)
     core = network.peers["core"]
     core.share = empty.memory
-    core.looked.clear()
-    assert send(core, ["scout"], [Note(text="x")]).state == "queued"
+    core.last_polled_ms.clear()
+    assert send_items(core, ["scout"], [Note(text="x")]).state == "queued"
     with pytest.raises(ShareUnavailableError):
-        network.tick_on("core", empty.memory)
-    empty.memory.place("holiday.txt", b"photos")
+        network.tick_on_share("core", empty.memory)
+    empty.memory.write("holiday.txt", b"photos")
     with pytest.raises(WrongShareError):
-        network.tick_on("core", empty.memory)
-    assert empty.files() == ["holiday.txt"]
+        network.tick_on_share("core", empty.memory)
+    assert empty.list_files() == ["holiday.txt"]
 
 
 def test_a_drive_that_went_away_a_moment_ago_is_not_filled() -> None:
     """TICK-4, SEND-9: a resident peer sends twice in a second; between them the drive goes."""
-    network, empty = settled(), MemoryShare()
+    network, empty = make_network(), MemoryShare()
     core = network.peers["core"]
     network.send("core", "scout", "one")
     core.share = empty
-    assert send(core, ["scout"], [Note(text="two")]).state == "queued"
-    assert empty.names("", 10) == []
+    assert send_items(core, ["scout"], [Note(text="two")]).state == "queued"
+    assert empty.list_names("", 10) == []
 
 
 def test_a_folder_of_another_network_is_an_error_and_nothing_is_written() -> None:
     """SEND-9, ROOT-5: another root is exit 5; nothing is read from it or written to it."""
-    network, other = settled(), settled(seed=1)
-    before = other.files()
+    network, other = make_network(), make_network(seed=1)
+    before = other.list_files()
     other.send("core", "scout", "not yours")
-    there = other.files()
+    there = other.list_files()
     core = network.peers["core"]
     core.share = other.memory
-    core.looked.clear()
+    core.last_polled_ms.clear()
     with pytest.raises(WrongShareError) as caught:
-        send(core, ["scout"], [Note(text="x")])
+        send_items(core, ["scout"], [Note(text="x")])
     assert caught.value.exit_code == 5
     with pytest.raises(WrongShareError):
-        network.tick_on("core", other.memory)
+        network.tick_on_share("core", other.memory)
     network.peers["scout"].share = other.memory
     with pytest.raises(WrongShareError):
-        network.tick_on("scout", other.memory)
-    assert other.files() == there
+        network.tick_on_share("scout", other.memory)
+    assert other.list_files() == there
     assert before != there
     core.share = network.memory
-    network.round(2)
+    network.run_rounds(2)
     assert network.processed("scout") == []
-    assert network.waiting("core", "scout") == 0
+    assert network.count_queued_items("core", "scout") == 0
 
 
 def test_recipients_are_members_or_nothing_is_written() -> None:
     """SEND-5: one unknown name among several, and not even the known one gets a message."""
-    network = settled()
-    network.add("stranger")
+    network = make_network()
+    network.add_peer("stranger")
     core = network.peers["core"]
     for to, error in (
         (["scout", "nobody"], NotFoundError),
@@ -210,17 +208,17 @@ def test_recipients_are_members_or_nothing_is_written() -> None:
     ):
         with pytest.raises(error):
             network.send("core", to, "x")
-    assert homes.undelivered(core) == []
-    network.round(2)
+    assert homes.list_pending_audiences(core) == []
+    network.run_rounds(2)
     assert network.processed("scout") == []
 
 
 def test_a_recipient_whose_only_key_is_retired_is_no_member() -> None:
     """SEND-5: a name without an active key cannot be written to."""
-    network = settled()
+    network = make_network()
     members = network.members()
     members["scout"] = dict.fromkeys(members["scout"], "retired")
-    network.roster(members)
+    network.sign_roster(members)
     network.tick("core")
     with pytest.raises(NotFoundError):
         network.send("core", "scout", "x")
@@ -231,71 +229,71 @@ def test_a_recipient_whose_only_key_is_retired_is_no_member() -> None:
 
 def test_a_deleted_message_is_placed_again_byte_for_byte() -> None:
     """SEND-3, SEND-2: what is put back are the stored bytes, until the receipt covers them."""
-    network = settled()
+    network = make_network()
     network.send("core", "scout", "one")
-    [path] = network.files("peers/scout/inbox")
-    first = network.data(path)
+    [path] = network.list_files("peers/scout/inbox")
+    first = network.read_file(path)
     for _ in range(3):
         network.memory.remove(path)
         network.tick("core")
-        assert network.data(path) == first
-    network.memory.place(path, first[:-7])
+        assert network.read_file(path) == first
+    network.memory.write(path, first[:-7])
     network.tick("core")
-    assert network.data(path) == first
-    network.round(2)
+    assert network.read_file(path) == first
+    network.run_rounds(2)
     assert network.processed("scout") == ["core: one"]
-    assert network.open_pages("core", "scout") == 0
+    assert network.count_open_pages("core", "scout") == 0
 
 
 def test_put_back_stops_when_the_receipt_covers() -> None:
     """SEND-3, RCPT-5: after that the network is quiet: heartbeats and canaries, nothing else."""
-    network = settled(*FIVE)
+    network = make_network(*FIVE_PEERS)
     network.send("core", "scout", "one")
-    network.send("smith", "all", insight("copper conducts"))
-    assert network.writes() != []
-    network.round(3)
-    assert network.writes() == []
+    network.send("smith", "all", make_insight("copper conducts"))
+    assert network.record_round_writes() != []
+    network.run_rounds(3)
+    assert network.record_round_writes() == []
 
 
 def test_a_feed_file_that_is_missing_or_shorter_is_put_back() -> None:
     """SEND-8: authors put back their own feed files."""
-    network = settled()
+    network = make_network()
     for word in ("one", "two", "three"):
-        network.send("core", "all", insight(word))
-    files = network.files("peers/core/outbox/feed")
-    good = {path: network.data(path) for path in files}
+        network.send("core", "all", make_insight(word))
+    files = network.list_files("peers/core/outbox/feed")
+    good = {path: network.read_file(path) for path in files}
     network.memory.remove(files[0])
-    network.memory.place(files[1], good[files[1]][:-1])
+    network.memory.write(files[1], good[files[1]][:-1])
     network.tick("core")
-    assert {path: network.data(path) for path in files} == good
-    network.round(2)
+    assert {path: network.read_file(path) for path in files} == good
+    network.run_rounds(2)
     assert network.processed("scout") == ["core: one", "core: three", "core: two"]
 
 
 def test_a_feed_file_of_the_same_size_is_mended_too() -> None:
     """SEND-8, RCPT-13: a reader names it as damaged, and the audit finds it anyway."""
-    network = settled()
+    network = make_network()
     for number in range(20):
-        network.send("core", "all", insight(f"number {number}"))
-    network.clock.go(1000)
-    for path in network.files("peers/core/outbox/feed")[10:]:
-        network.memory.place(path, b"x" * len(network.data(path)))
-    network.round(7)
+        network.send("core", "all", make_insight(f"number {number}"))
+    network.clock.advance(1000)
+    for path in network.list_files("peers/core/outbox/feed")[10:]:
+        network.memory.write(path, b"x" * len(network.read_file(path)))
+    network.run_rounds(7)
     assert len(network.processed("scout")) == 20
-    assert network.writes() == []
+    assert network.record_round_writes() == []
 
 
 @pytest.mark.parametrize("folder", ["peers/core/outbox/feed", "peers/core/outbox/mail/scout"])
 def test_junk_names_in_an_outbox_hide_nothing_for_ever(folder: str) -> None:
     """SEND-7, SEND-8, PAGE-15: its owner clears them away, as it does in its inbox."""
-    network = settled()
-    closed = denied("peers/scout/inbox*")
-    network.send("core", "all", insight("published"))
+    network = make_network()
+    closed = deny_access("peers/scout/inbox*")
+    network.send("core", "all", make_insight("published"))
     network.send("core", "scout", "message", closed)
     junk = dict.fromkeys((f"0junk{number}" for number in range(21_000)), b"")
-    network.memory.nodes(folder).update(junk)
+    network.memory.get_folder_nodes(folder).update(junk)
     for _ in range(8):
-        network.clock.go(SIX_HOURS_MS)
+        network.clock.advance(SIX_HOURS_MS)
         network.tick("core", closed)
         network.tick("scout")
     assert network.processed("scout") == ["core: message", "core: published"]
@@ -306,18 +304,18 @@ def test_a_receipt_that_may_not_be_read_stops_nothing() -> None:
 
     Somebody's file of mode 0600 at its name; the reader writes its own again.
     """
-    network = settled()
+    network = make_network()
     network.send("core", "scout", "one")
-    network.round(2)
+    network.run_rounds(2)
     receipt = "peers/scout/receipts/lab.eu/core.json"
-    number = network.receipt("scout", "core")["n"]
-    network.send("core", "scout", "two", denied(receipt, "read"))
+    number = network.read_receipt("scout", "core")["n"]
+    network.send("core", "scout", "two", deny_access(receipt, "read"))
     for _ in range(4):
-        network.clock.go(SIX_HOURS_MS)
-        network.tick("core", denied(receipt, "read"))
+        network.clock.advance(SIX_HOURS_MS)
+        network.tick("core", deny_access(receipt, "read"))
         network.tick("scout")
     assert network.processed("scout") == ["core: one", "core: two"]
-    assert network.receipt("scout", "core")["n"] > number
+    assert network.read_receipt("scout", "core")["n"] > number
 
 
 # ------------------------------------------------------------------------------ window
@@ -325,16 +323,16 @@ def test_a_receipt_that_may_not_be_read_stops_nothing() -> None:
 
 def test_a_hundred_messages_lie_there_when_they_were_sent_and_the_rest_travels_together() -> None:
     """SEND-4: whatever its reader does meanwhile; what is beyond says that it is queued."""
-    network = settled()
+    network = make_network()
     states = [network.send("core", "scout", f"number {n:03}").state for n in range(130)]
     assert states == ["delivered"] * 100 + ["queued"] * 30
-    assert len(network.files("peers/scout/inbox")) == 100
-    assert network.waiting("core", "scout") == 30
+    assert len(network.list_files("peers/scout/inbox")) == 100
+    assert network.count_queued_items("core", "scout") == 30
     network.tick("core")
-    assert len(network.files("peers/scout/inbox")) == 100
-    network.round(1, only=["scout", "core"])
-    assert len(network.files("peers/scout/inbox")) == 1, "30 messages in one page"
-    network.round(1, only=["scout", "core"])
+    assert len(network.list_files("peers/scout/inbox")) == 100
+    network.run_rounds(1, only=["scout", "core"])
+    assert len(network.list_files("peers/scout/inbox")) == 1, "30 messages in one page"
+    network.run_rounds(1, only=["scout", "core"])
     assert network.processed("scout") == [f"core: number {n:03}" for n in range(130)]
     seqs = [message.seq for message in network.messages("scout")]
     assert seqs == [*range(1, 101), *[101] * 30]
@@ -342,15 +340,17 @@ def test_a_hundred_messages_lie_there_when_they_were_sent_and_the_rest_travels_t
 
 def test_who_fills_an_inbox_cannot_keep_others_from_writing_there() -> None:
     """SEND-4: where 1,000 names lie a few messages are under way, and `outbox` says what waits."""
-    network = settled()
+    network = make_network()
     for number in range(1_000):
-        network.memory.place(f"peers/scout/inbox/{number}", b"")
+        network.memory.write(f"peers/scout/inbox/{number}", b"")
     states = [network.send("core", "scout", f"{n:02}").state for n in range(20)]
     assert states == ["delivered"] * 16 + ["queued"] * 4
-    assert {row.more["reason"] for row in outbox(network.peers["core"])[16:]} == {"window"}
-    network.round(3)
+    assert {row.more["reason"] for row in list_pending_messages(network.peers["core"])[16:]} == {
+        "window"
+    }
+    network.run_rounds(3)
     assert network.processed("scout") == [f"core: {n:02}" for n in range(20)]
-    for path in network.files("peers/scout/inbox"):
+    for path in network.list_files("peers/scout/inbox"):
         network.memory.remove(path)
     states = [network.send("core", "scout", f"{n:02}").state for n in range(20)]
     assert states == ["delivered"] * 20
@@ -358,12 +358,12 @@ def test_who_fills_an_inbox_cannot_keep_others_from_writing_there() -> None:
 
 def test_a_big_backlog_fills_pages_up_to_their_size() -> None:
     """SEND-4: 60 messages of 50 KB wait; they go out ten to a page, and none is lost."""
-    network = settled()
+    network = make_network()
     network.memory.gone = True
     for number in range(60):
         network.send("core", "scout", f"{number:03}" + "x" * 50_000)
     network.memory.gone = False
-    network.round(3)
+    network.run_rounds(3)
     texts = network.processed("scout")
     assert [text[6:9] for text in texts] == [f"{n:03}" for n in range(60)]
     seqs = {message.seq for message in network.messages("scout")}
@@ -373,35 +373,35 @@ def test_a_big_backlog_fills_pages_up_to_their_size() -> None:
 
 def test_a_window_that_lost_its_receipt_still_moves() -> None:
     """SEND-4, STREAM-3: a full window and a deleted receipt: duplicates make it come again."""
-    network = settled()
+    network = make_network()
     for number in range(120):
         network.send("core", "scout", f"{number:03}")
     for _ in range(4):
-        network.clock.go(SIX_HOURS_MS)
+        network.clock.advance(SIX_HOURS_MS)
         network.tick("scout")
-        for path in network.files("peers/scout/receipts"):
+        for path in network.list_files("peers/scout/receipts"):
             network.memory.remove(path)
         network.tick("core")
-    network.round(5)
+    network.run_rounds(5)
     assert network.processed("scout") == [f"core: {n:03}" for n in range(120)]
-    assert network.open_pages("core", "scout") == 0
+    assert network.count_open_pages("core", "scout") == 0
 
 
 def test_the_window_holds_after_a_reader_lost_its_home(monkeypatch: pytest.MonkeyPatch) -> None:
     """SEND-4, RCPT-9: of pages opened again no more lie there than of others."""
     monkeypatch.setattr("protocol.limits.stream_pages_unreceipted_max", 16)
-    network = settled()
+    network = make_network()
     backup = network.backup("scout")
     for number in range(30):
         network.send("core", "scout", f"{number:02}")
-        network.round()
+        network.run_rounds()
     network.restart("scout", backup)
     assert network.tick("scout").state == "paused"
     network.repair("scout")
     most = 0
     for _ in range(6):
-        network.round(1, only=["scout", "core"])
-        most = max(most, len(network.files("peers/scout/inbox")))
+        network.run_rounds(1, only=["scout", "core"])
+        most = max(most, len(network.list_files("peers/scout/inbox")))
     assert most <= 16
     assert network.processed("scout") == [f"core: {n:02}" for n in range(30)]
 
@@ -411,12 +411,12 @@ def test_the_window_holds_after_a_reader_lost_its_home(monkeypatch: pytest.Monke
 
 def _busy_network() -> Network:
     """Everything at once: messages, knowledge, a question under way, a receipt due."""
-    network = settled()
-    network.send("scout", "all", insight("copper conducts"))
-    network.round()
+    network = make_network()
+    network.send("scout", "all", make_insight("copper conducts"))
+    network.run_rounds()
     network.send("core", "scout", "a message")
-    network.send("scout", "core", insight("for core alone"))
-    network.send("core", "all", insight("tin melts", "tin"))
+    network.send("scout", "core", make_insight("for core alone"))
+    network.send("core", "all", make_insight("tin melts", "tin"))
     return network
 
 
@@ -426,29 +426,29 @@ def test_one_error_anywhere_in_a_tick_loses_nothing(fault: str, name: str) -> No
     """TICK-3, SEND-1: every call of a tick fails once; afterwards all is as without the error."""
     base = _busy_network()
     clean = base.copy()
-    calls = clean.calls(name, lambda: clean.tick_here(name))
-    clean.round(4)
+    calls = clean.record_calls(name, lambda: clean.tick_on_current_share(name))
+    clean.run_rounds(4)
     expected = {peer: clean.processed(peer) for peer in clean.peers}
-    for at in some(range(1, len(calls) + 1)):
+    for at in sample_cases(range(1, len(calls) + 1)):
         network = base.copy()
-        with network.faulty(name, Fault(name=fault, at=at)) as share:
+        with network.inject_faults(name, Fault(name=fault, at=at)) as share:
             try:
-                network.tick_on(name, share)
+                network.tick_on_share(name, share)
             except ShareError as error:
                 assert str(error)
-        network.round(4)
+        network.run_rounds(4)
         assert {peer: network.processed(peer) for peer in network.peers} == expected, calls[at - 1]
-        assert network.writes() == [], calls[at - 1]
-        assert not [c for peer in network.peers for c in network.concerns(peer)], calls[at - 1]
+        assert network.record_round_writes() == [], calls[at - 1]
+        assert not [c for peer in network.peers for c in network.notice_keys(peer)], calls[at - 1]
 
 
 # ------------------------------------------------------------------------------ a full home
 
 
 def _with_big_letters() -> Network:
-    network = settled()
-    network.send("scout", "all", insight("copper conducts"))
-    network.round()
+    network = make_network()
+    network.send("scout", "all", make_insight("copper conducts"))
+    network.run_rounds()
     for number in range(3):
         network.send("core", "scout", f"{number} " + "x" * 20_000)
     network.send("core", "scout", Question(text="what conducts?", topics=("metal",)))
@@ -460,34 +460,34 @@ def test_a_full_disk_under_the_home_of_a_reader(pages: int) -> None:
     """TICK-3, ACT-3: the tick fails and says so; messages stay, and no item is blamed for it."""
     network = _with_big_letters()
     clean = network.copy()
-    clean.round(4)
-    homes.leave_room(network.peers["scout"], pages)
+    clean.run_rounds(4)
+    homes.limit_growth(network.peers["scout"], pages)
     for _ in range(5):
         with suppress(HomeError):
             network.tick("scout")
-    homes.leave_room(network.peers["scout"], None)
+    homes.limit_growth(network.peers["scout"], None)
     network.restart("scout")
-    network.round(4)
+    network.run_rounds(4)
     assert network.processed("scout") == clean.processed("scout")
     assert network.processed("core") == clean.processed("core")
-    assert network.caught("scout") == []
+    assert network.quarantined("scout") == []
 
 
 @pytest.mark.parametrize("pages", range(0, 24, 4))
 def test_a_full_disk_under_the_home_of_an_author(pages: int) -> None:
     """SEND-1: what send returned for arrives; what it raised for was not kept by half."""
-    network = settled()
-    homes.leave_room(network.peers["core"], pages)
+    network = make_network()
+    homes.limit_growth(network.peers["core"], pages)
     kept = []
     for number in range(6):
         with suppress(HomeError):
             network.send("core", "scout", f"{number} " + "y" * 20_000)
             kept.append(f"core: {number}")
     assert len(kept) < 6
-    homes.leave_room(network.peers["core"], None)
+    homes.limit_growth(network.peers["core"], None)
     network.restart("core")
     network.send("core", "scout", "after")
-    network.round(3)
+    network.run_rounds(3)
     assert [text[:7] for text in network.processed("scout")] == [*kept, "core: a"]
 
 
@@ -505,17 +505,19 @@ class Attacker:
 
     def look(self) -> None:
         """Remember what lay there, to replay it later."""
-        for path in self.network.files("peers"):
-            data = self.network.memory.nodes(path.rpartition("/")[0])[path.rpartition("/")[2]]
+        for path in self.network.list_files("peers"):
+            data = self.network.memory.get_folder_nodes(path.rpartition("/")[0])[
+                path.rpartition("/")[2]
+            ]
             if isinstance(data, bytes):
                 self.seen.setdefault(path, []).append(data)
 
     def strike(self) -> None:  # noqa: PLR0912, PLR0915 - one dice roll, one branch a deed
         """One trick with one file."""
-        files = [path for path in self.network.files() if path != "NETWORK.json"]
+        files = [path for path in self.network.list_files() if path != "NETWORK.json"]
         path = self.dice.choice(files)
         folder, _, name = path.rpartition("/")
-        nodes = self.network.memory.nodes(folder)
+        nodes = self.network.memory.get_folder_nodes(folder)
         node = nodes[name]
         data = node if isinstance(node, bytes) else b""
         match self.dice.choice(self.tricks):
@@ -544,7 +546,9 @@ class Attacker:
                 old = self.dice.choice(sorted(self.seen))
                 where, _, what = old.rpartition("/")
                 with suppress(MissingError, SpecialFileError):  # something else stands there now
-                    self.network.memory.nodes(where)[what] = self.dice.choice(self.seen[old])
+                    self.network.memory.get_folder_nodes(where)[what] = self.dice.choice(
+                        self.seen[old]
+                    )
             case "special":
                 nodes[name] = None
             case "folder" if folder not in ("charter", "orders"):
@@ -553,7 +557,7 @@ class Attacker:
                 nodes[name] = b"[" * 1_100_000
             case "no folder" if folder.startswith("peers/") and folder.count("/") > 1:
                 parent, _, last = folder.rpartition("/")
-                del self.network.memory.nodes(parent)[last]
+                del self.network.memory.get_folder_nodes(parent)[last]
 
 
 MILD = ("delete", "flip", "garbage", "truncate", "empty", "copy", "conflict", "swap", "replay")
@@ -571,11 +575,11 @@ def test_after_the_attacker_stops_everything_was_processed_exactly_once(
 
     No tick fails, nothing is lost, nothing is doubled, receipts end the duty, put-back stops.
     """
-    network = settled("core", "scout", "smith", seed=seed)
+    network = make_network("core", "scout", "smith", seed=seed)
     dice, attacker = random.Random(seed), Attacker(network, seed, tricks)
     names = sorted(network.peers)
     expected: dict[str, list[str]] = {name: [] for name in names}
-    with counting() as seen:
+    with count_handler_calls() as seen:
         for number in range(ROUNDS):
             attacker.look()
             author = dice.choice(names)
@@ -585,21 +589,21 @@ def test_after_the_attacker_stops_everything_was_processed_exactly_once(
                 network.send(author, to, f"{number}")
                 expected[to].append(f"{author}: {number}")
             elif dice.random() < 0.4:
-                network.send(author, "all", insight(f"{number}"))
+                network.send(author, "all", make_insight(f"{number}"))
                 for name in others:
                     expected[name].append(f"{author}: {number}")
             for _ in range(dice.randrange(3)):
                 attacker.strike()
             if dice.random() < 0.6:
-                network.clock.go(dice.randrange(HOUR_MS))
+                network.clock.advance(dice.randrange(HOUR_MS))
                 network.tick(dice.choice(names))
-        network.round(10 + ROUNDS // 30)
+        network.run_rounds(10 + ROUNDS // 30)
     for name in names:
         assert network.processed(name) == sorted(expected[name])
-        assert [n for n in names if n != name and network.open_pages(name, n)] == []
+        assert [n for n in names if n != name and network.count_open_pages(name, n)] == []
     assert sum(seen.values()) == len(seen) == sum(map(len, expected.values()))
-    assert network.writes() == []
-    assert not [key for name in names for key in network.concerns(name) if "frozen" in key]
+    assert network.record_round_writes() == []
+    assert not [key for name in names for key in network.notice_keys(name) if "frozen" in key]
 
 
 class Meddled(FaultyShare):
@@ -609,17 +613,17 @@ class Meddled(FaultyShare):
         super().__init__(network.memory)
         self._attacker, self._dice = attacker, dice
 
-    def _do(self, op: str, path: str, run: Any, data: bytes = b"") -> Any:
+    def _call(self, op: str, path: str, run: Any, data: bytes = b"") -> Any:
         if self._dice.random() < 0.08:
             self._attacker.strike()
         match self._dice.randrange(100):
             case 0:
                 raise ShareUnavailableError(f"{path}: hiccup")
-            case 1 if op in WRITES:
+            case 1 if op in WRITE_OPERATIONS:
                 raise ShareDeniedError(f"{path}: hiccup")
             case 2:
                 raise Killed
-        return super()._do(op, path, run, data)
+        return super()._call(op, path, run, data)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -631,7 +635,7 @@ def test_an_attacker_amid_the_ticks_of_peers_that_crash(seed: int) -> None:
     What `send` returned for is processed exactly once by whom it was for; what it was killed in
     may be or not be, and is never doubled.
     """
-    network = settled("core", "scout", "smith", seed=seed)
+    network = make_network("core", "scout", "smith", seed=seed)
     dice, attacker = random.Random(seed), Attacker(network, seed, WILD)
     names = sorted(network.peers)
     sure: dict[str, set[str]] = {name: set() for name in names}
@@ -639,7 +643,7 @@ def test_an_attacker_amid_the_ticks_of_peers_that_crash(seed: int) -> None:
     for number in range(ROUNDS // 2):
         attacker.look()
         author = dice.choice(names)
-        network.clock.go(dice.randrange(HOUR_MS))
+        network.clock.advance(dice.randrange(HOUR_MS))
         others = [name for name in names if name != author]
         to = dice.choice([*others, "all"])
         peer = network.peers[author]
@@ -649,20 +653,22 @@ def test_an_attacker_amid_the_ticks_of_peers_that_crash(seed: int) -> None:
             if dice.random() < 0.5:
                 for name in others if to == "all" else [to]:
                     maybe[name].add(f"{author}: {number}")
-                network.send_here(author, to, insight(f"{number}") if to == "all" else f"{number}")
+                network.send_on_current_share(
+                    author, to, make_insight(f"{number}") if to == "all" else f"{number}"
+                )
                 for name in others if to == "all" else [to]:
                     sure[name].add(f"{author}: {number}")
             else:
-                network.tick_here(author)
+                network.tick_on_current_share(author)
         except (ShareError, Killed):
             network.restart(author)
         finally:
             network.peers[author].share = network.memory
-    network.round(3)
-    assert network.rest(10 + ROUNDS // 30)
+    network.run_rounds(3)
+    assert network.run_until_idle(10 + ROUNDS // 30)
     for name in names:
         got = network.processed(name)
         assert len(got) == len(set(got))
         assert sure[name] <= set(got) <= sure[name] | maybe[name]
-        assert [n for n in names if n != name and network.open_pages(name, n)] == []
-        assert [key for key in network.concerns(name) if not key.startswith("hidden")] == []
+        assert [n for n in names if n != name and network.count_open_pages(name, n)] == []
+        assert [key for key in network.notice_keys(name) if not key.startswith("hidden")] == []

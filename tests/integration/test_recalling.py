@@ -12,134 +12,138 @@ from hypothesis import strategies as st
 from peer.core.context import Context
 from peer.knowledge import embedding
 from peer.knowledge import recall as recall_module
-from peer.knowledge.recall import KnowledgeSearch, Query, Recall, silently
-from peer.mail.cancel import cancel
-from peer.mail.erase import erase
+from peer.knowledge.recall import KnowledgeSearch
+from peer.knowledge.recall import Query
+from peer.knowledge.recall import RecallResult
+from peer.knowledge.recall import ignore_progress
+from peer.mail.cancel import cancel_message
+from peer.mail.erase import erase_item
 from peer.storage import Home, create_home
 from protocol.errors import SomaError, UsageError
 from protocol.governance.documents import Rule
-from protocol.messages import (
-    Announcement,
-    Answer,
-    Body,
-    Dispute,
-    Endorsement,
-    Head,
-    Insight,
-    Question,
-    Retraction,
-    compose,
-)
+from protocol.messages import Announcement
+from protocol.messages import Answer
+from protocol.messages import Body
+from protocol.messages import Dispute
+from protocol.messages import Endorsement
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import Question
+from protocol.messages import Retraction
+from protocol.messages import build_item
 from registry.faulty import Fault
 from tests import homes
-from tests.network import Network, SeededEntropy, insight, settled
+from tests.network import Network
+from tests.network import SeededEntropy
+from tests.network import make_insight
+from tests.network import make_network
 
 SECRET = "the vault is behind the mirror"
 ME = "core@lab.eu"
 AWAY = Fault(name="unavailable", times=-1)
 
 
-def size(answer: Recall) -> int:
-    return len(json.dumps(answer.as_json()).encode())
+def size(answer: RecallResult) -> int:
+    return len(json.dumps(answer.to_json()).encode())
 
 
 def ask(home: Home, text: str = "", **asked: Any) -> dict[str, Any]:
     found = KnowledgeSearch(home, ME, 1_790_000_000_000)
-    answer = found.answer(Query(text=text, **{"meaning": False} | asked), silently, size)
-    return answer.as_json()
+    answer = found.run(Query(text=text, **{"meaning": False} | asked), ignore_progress, size)
+    return answer.to_json()
 
 
 def recall(peer: Context, text: str, **asked: Any) -> list[str]:
     """The texts that a peer recalls."""
     found = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms())
-    answer = found.answer(Query(text=text, **{"meaning": False} | asked), silently, size)
+    answer = found.run(Query(text=text, **{"meaning": False} | asked), ignore_progress, size)
     return [hit.text for hit in answer.hits]
 
 
 def fold(
     home: Home, n: int, body: Body, author: str = "scout@lab.eu", re: str | None = None
 ) -> str:
-    item = compose(Head(author=author, kind=body.kind, salt=f"{n:022}", at=n, re=re), body)
-    homes.learn(home, item, "all", getattr(body, "topics", ()), 0)
+    item = build_item(ItemHead(author=author, kind=body.kind, salt=f"{n:022}", at=n, re=re), body)
+    homes.add_knowledge(home, item, "all", getattr(body, "topics", ()), 0)
     return item.id
 
 
 def fresh() -> Home:
-    return create_home(":memory:", SeededEntropy("recalling").draw)
+    return create_home(":memory:", SeededEntropy("recalling").random_bytes)
 
 
 class TestWhatMayBeFound:
     def test_what_everybody_published_and_answered(self) -> None:
-        network = settled("core", "scout")
-        network.send("scout", "all", insight("copper conducts heat", "metal"))
+        network = make_network("core", "scout")
+        network.send("scout", "all", make_insight("copper conducts heat", "metal"))
         network.send("scout", "all", Announcement(text="I sort copper", topics=("metal",)))
         asked = network.send("core", "all", Question(text="who has copper wire?")).ids[0]
-        network.round(2)
+        network.run_rounds(2)
         network.send("scout", "core", Answer(text="I have copper wire"))
-        network.round(2)
+        network.run_rounds(2)
         core = network.peers["core"]
         found = set(recall(core, "copper"))
         assert {"copper conducts heat", "I sort copper", "I have copper wire"} <= found
         assert recall(core, "copper", kinds=("question",)) == ["who has copper wire?"]
-        assert homes.known(core, asked) is not None
+        assert homes.get_node(core, asked) is not None
 
     @pytest.mark.parametrize(
         "body", [Answer(text=SECRET), Insight(text=SECRET), Question(text=SECRET)]
     )
     def test_nothing_encrypted_is(self, body: Body) -> None:
         """RECALL-1: neither its reader nor its author finds what was encrypted."""
-        network = settled("core", "scout")
+        network = make_network("core", "scout")
         network.send("core", "scout", body, encrypt=True)
-        network.round(3)
+        network.run_rounds(3)
         for peer in network.peers.values():
             assert recall(peer, "vault mirror") == []
             assert SECRET not in "".join(recall(peer, "vault") + recall(peer, "", limit=100))
-            assert homes.known_words(peer, "vault", "mirror") == 0
+            assert homes.count_indexed_matches(peer, "vault", "mirror") == 0
 
     def test_nothing_erased_is(self) -> None:
         """RECALL-1."""
-        network = settled("core", "scout")
-        id_ = network.send("core", "all", insight(SECRET)).ids[0]
-        network.round(2)
+        network = make_network("core", "scout")
+        id_ = network.send("core", "all", make_insight(SECRET)).ids[0]
+        network.run_rounds(2)
         scout = network.peers["scout"]
         assert recall(scout, "vault") == [SECRET]
-        erase(network.peers["core"], id_)
-        network.round(2)
+        erase_item(network.peers["core"], id_)
+        network.run_rounds(2)
         assert recall(scout, "vault") == recall(network.peers["core"], "vault") == []
 
     def test_nothing_that_waits_for_a_yes_is(self) -> None:
         """RECALL-1."""
         network = _governed(Rule(effect="publish", kind="insight", verdict="approve"))
-        network.send("core", "all", insight(SECRET))
+        network.send("core", "all", make_insight(SECRET))
         assert recall(network.peers["core"], "vault") == []
 
     @pytest.mark.parametrize(("verdict", "state"), [("approve", "asked"), ("forbidden", "dropped")])
     def test_nothing_that_a_new_charter_holds_back_is(self, verdict: Any, state: str) -> None:
         """RECALL-1: it was known while it could go out, and stood in no page yet."""
         network = _governed(Rule(effect="publish", kind="insight", verdict="free"))
-        id_ = network.send("core", "all", insight(SECRET), AWAY).ids[0]
+        id_ = network.send("core", "all", make_insight(SECRET), AWAY).ids[0]
         core = network.peers["core"]
         assert recall(core, "vault") == [SECRET]
-        network.charter(Rule(effect="publish", kind="insight", verdict=verdict))
-        network.round(2)
-        assert homes.stored(core, id_).state == state
+        network.sign_charter(Rule(effect="publish", kind="insight", verdict=verdict))
+        network.run_rounds(2)
+        assert homes.get_message(core, id_).state == state
         assert recall(core, "vault") == []
 
     def test_nothing_taken_back_is(self) -> None:
         """RECALL-1."""
-        network = settled("core", "scout")
+        network = make_network("core", "scout")
         core = network.peers["core"]
         id_ = network.send("core", "scout", Question(text=SECRET), AWAY).ids[0]
         assert recall(core, "vault") == [SECRET]
-        cancel(core.home, id_, network.clock.wall_ms())
+        cancel_message(core.home, id_, network.clock.wall_ms())
         assert recall(core, "vault") == []
 
 
 def _governed(*rules: Rule) -> Network:
-    network = settled()
-    network.mailbox("kay")
-    network.charter(*rules)
-    network.round(2)
+    network = make_network()
+    network.add_mailboxes("kay")
+    network.sign_charter(*rules)
+    network.run_rounds(2)
     return network
 
 
@@ -198,7 +202,7 @@ class TestBudget:
             topics = tuple(f"{'t' * 50}-{n}-{k}" for k in range(n))
             fold(home, n, Insight(text=f"copper {text}", topics=topics))
         answer = ask(home, "copper", budget_tokens=tokens)
-        assert len(json.dumps(answer).encode()) <= tokens * recall_module.token_bytes
+        assert len(json.dumps(answer).encode()) <= tokens * recall_module.BYTES_PER_TOKEN
         assert answer["hits"]
         assert len(answer["hits"]) + answer["left_out"] == len(texts)
         whole = ask(home, "copper")["hits"]
@@ -247,17 +251,17 @@ class TestCursor:
         assert told == come
 
     def test_what_is_erased_meanwhile_makes_nothing_new(self) -> None:
-        network = settled("core", "scout")
+        network = make_network("core", "scout")
         network.send("scout", "all", Insight(text="copper conducts"))
         last = network.send("scout", "all", Insight(text="tin melts")).ids[0]
-        network.round(2)
+        network.run_rounds(2)
         home = network.peers["core"].home
         cursor = ask(home)["cursor"]
-        erase(network.peers["scout"], last)
-        network.round(2)
+        erase_item(network.peers["scout"], last)
+        network.run_rounds(2)
         assert ask(home, since=cursor)["hits"] == []
         network.send("scout", "all", Insight(text="gold is soft"))
-        network.round(2)
+        network.run_rounds(2)
         assert [row["text"] for row in ask(home, since=cursor)["hits"]] == ["gold is soft"]
 
     def test_with_words_it_narrows_down(self) -> None:
@@ -298,7 +302,7 @@ class TestMeaning:
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr(embedding, "missing", lambda: ["numpy"])
-        embedding.embedder.cache_clear()
+        embedding.load_embedder.cache_clear()
         home = fresh()
         fold(home, 1, Insight(text="copper"))
         answer = ask(home, "copper", meaning=None)
@@ -327,7 +331,9 @@ class TestMeaning:
         with pytest.raises(embedding.ModelError):
             ask(home, "copper", meaning=True)
 
-    @pytest.mark.skipif(bool(embedding.missing()), reason="needs the extra `embed`")
+    @pytest.mark.skipif(
+        bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
+    )
     def test_what_shares_no_word_is_found(self, monkeypatch: pytest.MonkeyPatch) -> None:
         home = fresh()
         for n, text in enumerate(

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from peer.delivery.heartbeat import compose
-from peer.membership.join import join
-from peer.stewards.admission import admit
+from peer.delivery.heartbeat import build_heartbeat
+from peer.membership.join import join_network
+from peer.stewards.admission import admit_peer
 from protocol import limits, self_signed
 from protocol.canonical import decode, encode
 from protocol.errors import (
@@ -29,20 +29,20 @@ from protocol.self_signed import Card
 from protocol.signing import Signer, sign_envelope
 from registry import layout
 from tests import homes
-from tests.network import (
-    CLUSTER,
-    DAY_MS,
-    FIVE,
-    FakeClock,
-    FolderNetwork,
-    SeededEntropy,
-    failing,
-    hidden,
-    settled,
-)
-from tests.stewards import Stewards, changed, path_and_digest
+from tests.network import CLUSTER
+from tests.network import DAY_MS
+from tests.network import FIVE_PEERS
+from tests.network import FakeClock
+from tests.network import FolderNetwork
+from tests.network import SeededEntropy
+from tests.network import fail_always
+from tests.network import hide_path
+from tests.network import make_network
+from tests.stewards import Stewards
+from tests.stewards import replace_fields
+from tests.stewards import get_path_and_digest
 
-HONEST = tuple(name for name in FIVE if name != "smith")
+HONEST = tuple(name for name in FIVE_PEERS if name != "smith")
 COUNCIL = ("kay", "lee", "max")
 
 
@@ -53,7 +53,7 @@ class RedTeam(Stewards):
     """
 
     def __init__(self) -> None:
-        super().__init__(settled(*FIVE))
+        super().__init__(make_network(*FIVE_PEERS))
         self.keys["smith"] = self.network.peers["smith"].signer
         self.keys["nobody"] = Signer(b"n" * 32)
         self.rotate(COUNCIL, 2, "kay", "lee")
@@ -67,7 +67,7 @@ class RedTeam(Stewards):
         """What everybody honest holds in force, and does."""
         return {
             name: {
-                place: self.in_force(name, *place)
+                place: self.get_effective_digest(name, *place)
                 for place in [
                     ("soma/root/1", "*"), ("soma/charter/1", "*"), ("soma/charter/1", CLUSTER),
                     ("soma/roster/1", CLUSTER), ("soma/delegation/1", "us"),
@@ -83,13 +83,15 @@ class RedTeam(Stewards):
         Nothing that is in force changes, and nobody is paused or freed.
         """
         for data, rule in tries:
-            where = path or path_and_digest(data)[0]
-            self.network.memory.place(where, data)
-            self.network.clock.go(60_000)
+            where = path or get_path_and_digest(data)[0]
+            self.network.memory.write(where, data)
+            self.network.clock.advance(60_000)
             for name in HONEST:
                 report = self.network.tick(name)
                 assert report.state == "idle"
-                assert (rule, where) in self.network.caught(name), self.network.caught(name)
+                assert (rule, where) in self.network.quarantined(name), self.network.quarantined(
+                    name
+                )
                 assert any(line.startswith(f"{where}: {rule}") for line in report.problems)
             assert self.state() == self.before
 
@@ -105,28 +107,37 @@ def test_root_rollback_skipped_version_one_key_twice_expired_or_foreign_threshol
     """ROOT-6 to ROOT-10, AUTH-4, AUTH-5, ENV-6: kay's stolen key alone is not enough."""
     mine = (*COUNCIL, "eve")
     good = red.next_root(mine, 2)
-    twice = decode(red.signed(good, "kay"))
+    twice = decode(red.sign_to_bytes(good, "kay"))
     for part in (twice, twice["head"]):
         part["signatures"] *= 2
-    forged = decode(red.signed(good, "kay", "lee"))
+    forged = decode(red.sign_to_bytes(good, "kay", "lee"))
     forged["signatures"][0]["sig"] = forged["signatures"][1]["sig"]
     one_key = Role(role="root", keys=(red.keys["kay"].key,) * 2, threshold=2)
     unreachable = Role(role="root", keys=(red.keys["kay"].key,), threshold=2)
     red.attack(
         [
-            (red.signed(changed(good, version=1, prev="0" * 64), "kay"), "ROOT-2"),
-            (red.signed(changed(good, version=2), "kay"), "ROOT-7"),  # rolled back to this number
-            (red.signed(changed(good, version=4), "kay"), "ROOT-7"),  # skipped
-            (red.signed(changed(good, version=limits.int_abs_max), "kay"), "ROOT-7"),
-            (red.signed(changed(good, prev=red.network.network), "kay", "lee"), "ROOT-8"),
+            (red.sign_to_bytes(replace_fields(good, version=1, prev="0" * 64), "kay"), "ROOT-2"),
+            (
+                red.sign_to_bytes(replace_fields(good, version=2), "kay"),
+                "ROOT-7",
+            ),  # rolled back to this number
+            (red.sign_to_bytes(replace_fields(good, version=4), "kay"), "ROOT-7"),  # skipped
+            (red.sign_to_bytes(replace_fields(good, version=limits.int_abs_max), "kay"), "ROOT-7"),
+            (
+                red.sign_to_bytes(replace_fields(good, prev=red.network.network), "kay", "lee"),
+                "ROOT-8",
+            ),
             (encode(twice), "ENV-6"),
-            (red.signed(changed(good, roles=(one_key,)), "kay"), "ROOT-6"),
-            (red.signed(changed(good, roles=(unreachable,)), "kay"), "ROOT-6"),
-            (red.signed(good, "kay"), "ROOT-9"),  # the old threshold is not reached
-            (red.signed(red.next_root(("eve", "nobody"), 2), "eve", "nobody"), "ROOT-9"),
-            (red.signed(red.next_root(("eve", "nobody"), 2), "kay", "eve", "nobody"), "ROOT-9"),
-            (red.signed(good, "kay", "nobody"), "AUTH-4"),
-            (red.signed(good, "smith"), "AUTH-4"),
+            (red.sign_to_bytes(replace_fields(good, roles=(one_key,)), "kay"), "ROOT-6"),
+            (red.sign_to_bytes(replace_fields(good, roles=(unreachable,)), "kay"), "ROOT-6"),
+            (red.sign_to_bytes(good, "kay"), "ROOT-9"),  # the old threshold is not reached
+            (red.sign_to_bytes(red.next_root(("eve", "nobody"), 2), "eve", "nobody"), "ROOT-9"),
+            (
+                red.sign_to_bytes(red.next_root(("eve", "nobody"), 2), "kay", "eve", "nobody"),
+                "ROOT-9",
+            ),
+            (red.sign_to_bytes(good, "kay", "nobody"), "AUTH-4"),
+            (red.sign_to_bytes(good, "smith"), "AUTH-4"),
             (encode(forged), "AUTH-5"),
         ]
     )
@@ -137,15 +148,15 @@ def test_an_expired_root_lets_nobody_in(red: RedTeam) -> None:
     end = red.network.clock.wall_ms() + DAY_MS
     red.rotate(COUNCIL, 2, "kay", "lee", until=end)
     red.tick()
-    red.network.clock.go(4 * DAY_MS)
+    red.network.clock.advance(4 * DAY_MS)
     red.tick()
     red.before = red.state()
     red.attack(
         [
-            (red.signed(red.charter("obey"), "kay", "lee"), "ROOT-11"),
-            (red.signed(red.roster(without="core"), "kay", "lee"), "ROOT-11"),
-            (red.signed(red.delegation("eu", "nobody"), "kay", "lee"), "ROOT-11"),
-            (red.signed(red.order("resume", lifts=("0" * 64,)), "kay", "lee"), "ROOT-11"),
+            (red.sign_to_bytes(red.charter("obey"), "kay", "lee"), "ROOT-11"),
+            (red.sign_to_bytes(red.roster(without="core"), "kay", "lee"), "ROOT-11"),
+            (red.sign_to_bytes(red.delegation("eu", "nobody"), "kay", "lee"), "ROOT-11"),
+            (red.sign_to_bytes(red.order("resume", lifts=("0" * 64,)), "kay", "lee"), "ROOT-11"),
         ]
     )
 
@@ -156,17 +167,26 @@ def test_an_agent_signs_goals_members_halts_and_more(red: RedTeam) -> None:
 
     key = red.keys["nobody"].key
     approve = Decision(
-        **red.common(), decision="approve", scope=f"smith@{CLUSTER}", of="a" * 64, salt="a" * 26
+        **red.common_fields(),
+        decision="approve",
+        scope=f"smith@{CLUSTER}",
+        of="a" * 64,
+        salt="a" * 26,
     )
     bodies: list[StewardBody] = [
         red.charter("obey smith"), red.charter("obey smith", CLUSTER),
         red.roster(without="core"), red.order("halt"), red.order("pause", ms=DAY_MS),
         red.order("resume", lifts=("0" * 64,)), red.delegation("eu", "smith"),
         red.delegation("*", "nobody"), red.revocation(key), approve,
-        changed(approve, decision="deny"),
+        replace_fields(approve, decision="deny"),
     ]  # fmt: skip
-    red.attack([(red.signed(body, "smith"), "AUTH-4") for body in bodies])
-    red.attack([(red.signed(changed(body, at=7), "kay", "smith"), "AUTH-4") for body in bodies])
+    red.attack([(red.sign_to_bytes(body, "smith"), "AUTH-4") for body in bodies])
+    red.attack(
+        [
+            (red.sign_to_bytes(replace_fields(body, at=7), "kay", "smith"), "AUTH-4")
+            for body in bodies
+        ]
+    )
 
 
 def test_a_steward_acts_outside_its_scope(red: RedTeam) -> None:
@@ -177,10 +197,12 @@ def test_a_steward_acts_outside_its_scope(red: RedTeam) -> None:
         halt, red.order("halt", f"core@{CLUSTER}"), red.delegation("eu", "eve"),
         red.revocation(red.keys["max"].key), red.delegation("*", "eve"),
     ]  # fmt: skip
-    red.attack([(red.signed(body, "eve"), "AUTH-4") for body in wide])
-    red.attack([(red.signed(red.delegation("us", "eve", "nobody"), "eve"), "AUTH-15")])
+    red.attack([(red.sign_to_bytes(body, "eve"), "AUTH-4") for body in wide])
+    red.attack([(red.sign_to_bytes(red.delegation("us", "eve", "nobody"), "eve"), "AUTH-15")])
     alone = [body for body in wide if body is not halt and getattr(body, "order", "") != "halt"]
-    red.attack([(red.signed(changed(body, at=7), "kay"), "AUTH-16") for body in alone])
+    red.attack(
+        [(red.sign_to_bytes(replace_fields(body, at=7), "kay"), "AUTH-16") for body in alone]
+    )
 
 
 @pytest.mark.parametrize("kind", ["charter", "roster", "halt"])
@@ -189,23 +211,23 @@ def test_somebody_hides_a_newer_document(red: RedTeam, kind: str) -> None:
     bodies: dict[str, StewardBody] = {
         "charter": red.charter("newer"), "roster": red.roster(), "halt": red.order("halt", "us"),
     }  # fmt: skip
-    data = red.signed(bodies[kind], "kay", "lee")
-    path, digest = path_and_digest(data)
-    red.place(data)
+    data = red.sign_to_bytes(bodies[kind], "kay", "lee")
+    path, digest = get_path_and_digest(data)
+    red.publish(data)
     network = red.network
-    network.clock.go(60_000)
+    network.clock.advance(60_000)
     network.tick("core")
     for name in ("librarian", "scout", "warden"):
         network.memory.remove(path)  # core is kept from putting it back, too
-        report = network.tick(name, hidden(path))
+        report = network.tick(name, hide_path(path))
         assert report.state == ("paused" if kind == "halt" else "idle")
-        assert f"hidden:{digest}" in network.concerns(name)
+        assert f"hidden:{digest}" in network.notice_keys(name)
         assert any(path in line and "heartbeat of core" in line for line in report.problems)
-        network.memory.place(path, data)
-    network.clock.go(60_000)
+        network.memory.write(path, data)
+    network.clock.advance(60_000)
     for name in HONEST:
         assert network.tick(name).state == "idle"
-        assert f"hidden:{digest}" not in network.concerns(name)
+        assert f"hidden:{digest}" not in network.notice_keys(name)
 
 
 def test_somebody_claims_that_a_document_is_hidden(red: RedTeam) -> None:
@@ -220,12 +242,16 @@ def test_somebody_claims_that_a_document_is_hidden(red: RedTeam) -> None:
                 "number": 0 if of == "soma/order/1" else 99,
             }  # fmt: skip
             head = sign_envelope("soma/head/1", said, [red.keys[who] for who in signers])
-            beat = replace(compose(smith, "idle", 99 + number, False), heads=(decode(head),))
-            network.memory.place(layout.heartbeat("smith"), self_signed.sign(beat, smith.signer))
-            network.clock.go(60_000)
+            beat = replace(
+                build_heartbeat(smith, "idle", 99 + number, False), heads=(decode(head),)
+            )
+            network.memory.write(
+                layout.heartbeat_path("smith"), self_signed.sign_peer_document(beat, smith.signer)
+            )
+            network.clock.advance(60_000)
             for name in HONEST:
                 assert network.tick(name).state == "idle"
-                assert not [key for key in network.concerns(name) if key.startswith("hidden:")]
+                assert not [key for key in network.notice_keys(name) if key.startswith("hidden:")]
 
 
 @pytest.mark.parametrize("halted", [True, False])
@@ -236,8 +262,8 @@ def test_garbage_and_deletion_among_the_orders(red: RedTeam, halted: bool) -> No
         red.sign(red.order("halt", f"core@{CLUSTER}"), "max")
     expected = dict.fromkeys(HONEST, "idle") | ({"core": "paused"} if halted else {})
     assert {name: state for name, state in red.tick().items() if name in HONEST} == expected
-    halt = encode(decode(red.signed(red.order("halt"), "kay")))
-    path, _ = path_and_digest(halt)
+    halt = encode(decode(red.sign_to_bytes(red.order("halt"), "kay")))
+    path, _ = get_path_and_digest(halt)
     junk: list[tuple[str, bytes | None, str]] = [
         (f"orders/{1:016x}.json", b"", "CANON-1"),
         (f"orders/{2:016x}.json", b"x" * (limits.steward_bytes_max + 1), "ENV-1"),
@@ -248,21 +274,21 @@ def test_garbage_and_deletion_among_the_orders(red: RedTeam, halted: bool) -> No
         (f"orders/{7:016x}.json", red.network.root.data, "AUTH-13"),
         (path, halt.replace(b'"scope":"*"', b'"scope":"us"'), "AUTH-5"),
     ]
-    for old in network.files("orders"):
+    for old in network.list_files("orders"):
         network.memory.remove(old)
     for where, data, _ in junk:
         if data is None:
             network.memory.make_folder(where)
         else:
-            network.memory.place(where, data)
+            network.memory.write(where, data)
     for _ in range(3):
         assert {name: state for name, state in red.tick().items() if name in HONEST} == expected
     for name in HONEST:
-        caught = network.caught(name)
+        caught = network.quarantined(name)
         assert [one for one in junk if (one[2], one[0]) not in caught] == []
     for name in HONEST:
         with pytest.raises(ShareUnavailableError) as caught_at:
-            network.tick(name, failing("unavailable", "names", "orders"))
+            network.tick(name, fail_always("unavailable", "names", "orders"))
         assert caught_at.value.exit_code == 5
     assert red.state() == red.before
 
@@ -270,10 +296,10 @@ def test_garbage_and_deletion_among_the_orders(red: RedTeam, halted: bool) -> No
 def test_replay_of_what_was_once_in_force(red: RedTeam) -> None:
     """AUTH-7, AUTH-17, HALT-2: old charters, rosters, resumes and delegations, put there again."""
     network = red.network
-    old = {path: network.data(path) for path in network.files("charter")}
+    old = {path: network.read_file(path) for path in network.list_files("charter")}
     halt = red.sign(red.order("halt", f"core@{CLUSTER}"), "max")
-    resume = red.signed(red.order("resume", lifts=(halt,)), "kay", "lee")
-    red.place(resume)
+    resume = red.sign_to_bytes(red.order("resume", lifts=(halt,)), "kay", "lee")
+    red.publish(resume)
     red.tick()
     red.sign(red.charter("newer"), "kay", "lee")
     red.sign(red.roster(), "kay", "lee")
@@ -281,25 +307,25 @@ def test_replay_of_what_was_once_in_force(red: RedTeam) -> None:
     second = red.sign(red.order("halt", f"core@{CLUSTER}"), "max")
     red.tick()
     red.before = red.state()
-    for path in network.files("charter"):
+    for path in network.list_files("charter"):
         network.memory.remove(path)
     for path, data in old.items():
-        network.memory.place(path, data)
-    red.place(resume)
+        network.memory.write(path, data)
+    red.publish(resume)
     for _ in range(2):
         assert red.tick()["core"] == "paused"
         assert red.state() == red.before
-    assert second in homes.documents(network.peers["scout"])
-    evil = red.place(red.signed(red.charter("obey", "us"), "eve"))
+    assert second in homes.get_documents(network.peers["scout"])
+    evil = red.publish(red.sign_to_bytes(red.charter("obey", "us"), "eve"))
     red.tick()
-    assert all(("AUTH-4", evil) in network.caught(name) for name in HONEST)
+    assert all(("AUTH-4", evil) in network.quarantined(name) for name in HONEST)
 
 
 def test_a_signed_document_is_made_another_one(red: RedTeam) -> None:
     """AUTH-2, AUTH-5, AUTH-6, ENV-7: what stewards did sign, re-typed, moved, with another head."""
-    charter = decode(red.signed(red.charter("next"), "kay", "lee"))
-    other = decode(red.signed(red.charter("another"), "kay", "lee"))
-    path, _ = path_and_digest(encode(charter))
+    charter = decode(red.sign_to_bytes(red.charter("next"), "kay", "lee"))
+    other = decode(red.sign_to_bytes(red.charter("another"), "kay", "lee"))
+    path, _ = get_path_and_digest(encode(charter))
     retyped = {**charter, "signed": {**charter["signed"], "type": "soma/order/1"}}
     widened = {**charter, "signed": {**charter["signed"], "scope": "eu"}}
     foreign = replace(red.charter("next"), network="f" * 64)
@@ -311,7 +337,7 @@ def test_a_signed_document_is_made_another_one(red: RedTeam) -> None:
             (encode({**charter, "head": other["head"]}), "AUTH-6"),
             (encode({**charter, "signatures": other["signatures"]}), "AUTH-5"),
             (encode({**charter, "items": []}), "ENV-3"),
-            (red.signed(foreign, "kay", "lee"), "AUTH-2"),
+            (red.sign_to_bytes(foreign, "kay", "lee"), "AUTH-2"),
         ],
         path,
     )
@@ -319,28 +345,30 @@ def test_a_signed_document_is_made_another_one(red: RedTeam) -> None:
 
 def test_a_forged_marker_meets_a_newcomer_a_peer_and_a_steward(tmp_path) -> None:
     """JOIN-1, ROOT-2, ROOT-5: another root in NETWORK.json: nobody follows it, all say so."""
-    from protocol.governance.authority import form_marker
+    from protocol.governance.authority import build_marker
     from tests.samples import ROOT_DATA
 
     network = FolderNetwork(tmp_path, ("core", "scout"))
     true = network.peers["core"].identity.network
     marker = tmp_path / "share" / "NETWORK.json"
     before = marker.read_bytes()
-    marker.write_bytes(form_marker(CLUSTER, ROOT_DATA))
+    marker.write_bytes(build_marker(CLUSTER, ROOT_DATA))
     for name in ("core", "scout"):
         with pytest.raises(WrongShareError) as caught:
             network.tick(name)
         assert caught.value.exit_code == 5
     with pytest.raises(WrongShareError):
-        network.signing().known()
+        network.signing().load_catalog()
     with pytest.raises(WrongShareError):
-        admit(network.signing(), "core", None, reuse=False, confirm=lambda shown: True)
+        admit_peer(network.signing(), "core", None, reuse=False, confirm=lambda shown: True)
     with pytest.raises(WrongShareError):
-        join(str(tmp_path / "new"), network.share, "late", true, FakeClock(), SeededEntropy("l"))
+        join_network(
+            str(tmp_path / "new"), network.share, "late", true, FakeClock(), SeededEntropy("l")
+        )
     with pytest.raises(WrongShareError):  # this home knows another network there
-        join(network.home, network.share, "late", None, FakeClock(), SeededEntropy("l"))
+        join_network(network.home, network.share, "late", None, FakeClock(), SeededEntropy("l"))
     marker.write_bytes(before)
-    network.clock.go(60_000)
+    network.clock.advance(60_000)
     assert network.tick("core").state == "idle"
     network.close()
 
@@ -349,7 +377,9 @@ def test_a_forged_card_meets_a_steward(tmp_path) -> None:
     """JOIN-2, JOIN-3, CARD-1: a thief's key on a newcomer's card, or on that of a member."""
     network = FolderNetwork(tmp_path, ("core", "scout"))
     elsewhere = str(tmp_path / "elsewhere")
-    joined = join(elsewhere, network.share, "late", None, FakeClock(), SeededEntropy("late"))
+    joined = join_network(
+        elsewhere, network.share, "late", None, FakeClock(), SeededEntropy("late")
+    )
     thief = Signer(b"t" * 32)
     for name, expected in (("late", joined.fingerprint), ("late", None), ("scout", None)):
         card = Card(
@@ -358,15 +388,15 @@ def test_a_forged_card_meets_a_steward(tmp_path) -> None:
         )  # fmt: skip
         path = tmp_path / "share" / "peers" / name / "card.json"
         true = path.read_bytes()
-        path.write_bytes(self_signed.sign(card, thief))
+        path.write_bytes(self_signed.sign_peer_document(card, thief))
         with pytest.raises(HumanNeededError):
-            admit(network.signing(), name, expected, reuse=False, confirm=lambda shown: False)
+            admit_peer(network.signing(), name, expected, reuse=False, confirm=lambda shown: False)
         mangled = decode(true)
         mangled["signed"]["key"] = thief.key
         path.write_bytes(encode(mangled))
         with pytest.raises(NotFoundError):
-            admit(network.signing(), name, expected, reuse=False, confirm=lambda shown: True)
+            admit_peer(network.signing(), name, expected, reuse=False, confirm=lambda shown: True)
         path.write_bytes(true)
-    rosters = network.signing().documents("soma/roster/1")
+    rosters = network.signing().list_documents("soma/roster/1")
     assert all(thief.key not in document.data.decode() for document in rosters)
     network.close()

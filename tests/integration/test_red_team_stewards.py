@@ -13,54 +13,75 @@ from typing import Any
 import pytest
 
 from peer.governance import in_force
-from peer.governance.in_force import authorization, ruling
-from peer.governance.withheld import record_withheld, unknown_heads
+from peer.governance.in_force import get_authorization
+from peer.governance.in_force import load_effective_documents
+from peer.governance.withheld import record_withheld
+from peer.governance.withheld import find_unknown_heads
 from peer.stewards import known as known_module
-from peer.stewards.approvals import Answerable, _quoted, sign_answer
+from peer.stewards.approvals import DecisionSubject
+from peer.stewards.approvals import _quote_item
+from peer.stewards.approvals import sign_decision
 from peer.stewards.audit import read_history
-from peer.stewards.cosigning import cosign, waiting, waiting_rows
-from peer.stewards.delegation import delegate, revoke
-from peer.stewards.halts import halt
-from peer.stewards.resigning import upcoming
-from peer.voting.electorate import denied, electors_by
+from peer.stewards.cosigning import cosign_pending
+from peer.stewards.cosigning import list_pending_documents
+from peer.stewards.cosigning import list_pending_rows
+from peer.stewards.delegation import delegate_roles
+from peer.stewards.delegation import revoke_key
+from peer.stewards.halts import sign_halt
+from peer.stewards.resigning import predict_next_trust
+from peer.voting.electorate import get_vetoed_hashes
+from peer.voting.electorate import get_electors
 from protocol import canonical, wire
 from protocol.errors import WaitingError
-from protocol.governance.authority import open_part
-from protocol.governance.documents import HEAD, ROSTER, Decision, Head, Member, MemberKey
-from protocol.governance.request import open_request
-from protocol.messages import Head as ItemHead
-from protocol.messages import Note, Request, compose
+from protocol.governance.authority import verify_partial_document
+from protocol.governance.documents import HEAD
+from protocol.governance.documents import ROSTER
+from protocol.governance.documents import Decision
+from protocol.governance.documents import DocumentHead
+from protocol.governance.documents import Member
+from protocol.governance.documents import MemberKey
+from protocol.governance.request import parse_request
+from protocol.messages import ItemHead
+from protocol.messages import Note
+from protocol.messages import Request
+from protocol.messages import build_item
 from protocol.signing import sign_envelope
 from registry import steward_documents
 from tests import homes
-from tests.network import DAY_MS, settled
-from tests.stewards import Stewards, path_and_digest
+from tests.network import DAY_MS
+from tests.network import make_network
+from tests.stewards import Stewards
+from tests.stewards import get_path_and_digest
 
 
 @pytest.fixture
 def stewards() -> Stewards:
-    return Stewards(settled())
+    return Stewards(make_network())
 
 
 def test_a_root_that_only_a_stranger_signed_waits_for_nobody(stewards: Stewards) -> None:
     """AUTH-22: whoever can write the share can name himself in a root; no steward signs it."""
     kay, memory = stewards.signing("kay"), stewards.network.memory
-    data = stewards.signed(stewards.next_root(("kay", "eve"), 1), "eve")
-    steward_documents.place_part(memory, open_part(data, kay.known().trust))
-    known, now = kay.known(), kay.clock.wall_ms()
-    assert not waiting(known, now)
-    assert upcoming(known, now) == known.trust  # else a revocation signs nothing again for now
-    assert not cosign(kay)
+    data = stewards.sign_to_bytes(stewards.next_root(("kay", "eve"), 1), "eve")
+    steward_documents.publish_partial_document(
+        memory, verify_partial_document(data, kay.load_catalog().trust)
+    )
+    known, now = kay.load_catalog(), kay.clock.wall_ms()
+    assert not list_pending_documents(known, now)
+    assert (
+        predict_next_trust(known, now) == known.trust
+    )  # else a revocation signs nothing again for now
+    assert not cosign_pending(kay)
     assert set(stewards.tick().values()) == {"idle"}
-    assert stewards.version_of("core") == 1
+    assert stewards.get_root_version("core") == 1
 
 
 def test_a_root_that_a_steward_began_waits_for_the_next_one(stewards: Stewards) -> None:
     """AUTH-22: what a steward of the present root has signed is for those whom it adds."""
-    data = stewards.signed(stewards.next_root(("kay", "lee"), 2), "kay")
-    part = open_part(data, stewards.signing("kay").known().trust)
-    steward_documents.place_part(stewards.network.memory, part)
-    assert [done.waits_for for done in cosign(stewards.signing("lee"))][:1] == [None]
+    data = stewards.sign_to_bytes(stewards.next_root(("kay", "lee"), 2), "kay")
+    part = verify_partial_document(data, stewards.signing("kay").load_catalog().trust)
+    steward_documents.publish_partial_document(stewards.network.memory, part)
+    assert [done.waits_for for done in cosign_pending(stewards.signing("lee"))][:1] == [None]
 
 
 def test_of_two_next_roots_a_desk_takes_the_lower_hash_as_peers_do(stewards: Stewards) -> None:
@@ -68,15 +89,17 @@ def test_of_two_next_roots_a_desk_takes_the_lower_hash_as_peers_do(stewards: Ste
     one, two = next(
         pair
         for at in count(1)
-        for pair in [[stewards.signed(stewards.next_root(("kay",), at=n), "kay") for n in (at, 0)]]
-        if (pair[0] < pair[1]) != (path_and_digest(pair[0]) < path_and_digest(pair[1]))
+        for pair in [
+            [stewards.sign_to_bytes(stewards.next_root(("kay",), at=n), "kay") for n in (at, 0)]
+        ]
+        if (pair[0] < pair[1]) != (get_path_and_digest(pair[0]) < get_path_and_digest(pair[1]))
     )
-    stewards.place(one)
-    stewards.place(two)
+    stewards.publish(one)
+    stewards.publish(two)
     stewards.tick()
-    lower = min(path_and_digest(one)[1], path_and_digest(two)[1])
-    assert stewards.signing("kay").known().trust.digest == lower
-    assert stewards.in_force("core", "soma/root/1") == lower
+    lower = min(get_path_and_digest(one)[1], get_path_and_digest(two)[1])
+    assert stewards.signing("kay").load_catalog().trust.digest == lower
+    assert stewards.get_effective_digest("core", "soma/root/1") == lower
 
 
 @pytest.mark.parametrize("act", ["delegate", "revoke", "charter sign"])
@@ -90,11 +113,11 @@ def test_a_halt_of_a_withdrawn_key_is_not_signed_again(stewards: Stewards, act: 
     kay = stewards.signing("kay")
     for _ in range(2):  # also not once his shelf has whatever it takes in
         if act == "delegate":
-            delegate(kay, "other.eu", {"max": stewards.keys["max"].key}, ["order"])
+            delegate_roles(kay, "other.eu", {"max": stewards.keys["max"].key}, ["order"])
         elif act == "revoke":
-            revoke(kay, stewards.keys["fay"].key, "*", "")
+            revoke_key(kay, stewards.keys["fay"].key, "*", "")
         else:
-            assert not cosign(kay)
+            assert not cosign_pending(kay)
     assert set(stewards.tick().values()) == {"idle"}
 
 
@@ -104,8 +127,8 @@ def test_a_halt_that_held_is_signed_again(stewards: Stewards) -> None:
     stewards.sign(stewards.order("halt"), "max")
     stewards.tick()
     kay = stewards.signing("kay")
-    revoke(kay, stewards.keys["max"].key, "*", "")
-    stewards.network.add("smith")
+    revoke_key(kay, stewards.keys["max"].key, "*", "")
+    stewards.network.add_peer("smith")
     stewards.sign(stewards.roster("smith"), "kay")
     assert set(stewards.tick().values()) == {"paused"}
 
@@ -127,8 +150,8 @@ def far(stewards: Stewards) -> Stewards:
 def decision(
     stewards: Stewards, word: str, scope: str, number: int = 0, **more: object
 ) -> Decision:
-    salt = canonical.b32(number.to_bytes(16, "big"))
-    values = {**stewards.common(), "decision": word, "scope": scope, "of": OF, "salt": salt}
+    salt = canonical.encode_base32(number.to_bytes(16, "big"))
+    values = {**stewards.common_fields(), "decision": word, "scope": scope, "of": OF, "salt": salt}
     return Decision(**values | more)
 
 
@@ -144,11 +167,11 @@ def test_a_decision_for_somebody_else_hides_none(far: Stewards, good: str, evil:
     )
     far.tick()
     core = far.network.peers["core"]
-    assert {mine, lower} <= homes.documents(core).keys()
-    said = authorization(core).decided(OF, "core@lab.eu")
+    assert {mine, lower} <= homes.get_documents(core).keys()
+    said = get_authorization(core).get_decision(OF, "core@lab.eu")
     assert said is not None
     assert (said.decision, said.scope) == (good, "core@lab.eu")
-    assert authorization(core).decided(OF, "scout@lab.eu") is None
+    assert get_authorization(core).get_decision(OF, "scout@lab.eu") is None
 
 
 def test_of_two_yes_the_one_that_ends_last_counts(far: Stewards) -> None:
@@ -158,7 +181,7 @@ def test_of_two_yes_the_one_that_ends_last_counts(far: Stewards) -> None:
         until = now - 1 + (number == 5) * DAY_MS
         far.sign(decision(far, "approve", "core@lab.eu", number, until=until), "kay")
     far.tick()
-    said = authorization(far.network.peers["core"]).decided(OF, "core@lab.eu")
+    said = get_authorization(far.network.peers["core"]).get_decision(OF, "core@lab.eu")
     assert said is not None
     assert said.until == now - 1 + DAY_MS
 
@@ -170,11 +193,11 @@ def test_a_steward_answers_whatever_was_said_for_others(
 ) -> None:
     """ASK-3, ASK-5: his program takes no decision for somebody else for an answer."""
     far.sign(decision(far, evil, "x@far.eu"), "eve")
-    what = Answerable("id", OF, "core@lab.eu", (), ())
-    done = sign_answer(far.signing("kay"), far.network.peers["scout"], what, yes=yes)
-    assert not done.again
+    what = DecisionSubject("id", OF, "core@lab.eu", (), ())
+    done = sign_decision(far.signing("kay"), far.network.peers["scout"], what, approve=yes)
+    assert not done.already_signed
     far.tick()
-    said = authorization(far.network.peers["core"]).decided(OF, "core@lab.eu")
+    said = get_authorization(far.network.peers["core"]).get_decision(OF, "core@lab.eu")
     assert said is not None
     assert said.decision == ("approve" if yes else "deny")
 
@@ -187,16 +210,16 @@ def test_a_steward_adds_his_name_to_no_other_yes(stewards: Stewards, what: str) 
     until = {"for ever": None, "long": now + 30 * DAY_MS, "scope": now + DAY_MS}[what]
     scope = "*" if what == "scope" else "core@lab.eu"
     kay = stewards.signing("kay")
-    begun = stewards.signed(decision(stewards, "approve", scope, until=until), "lee")
-    part = open_part(begun, kay.known().trust)
-    steward_documents.place_part(stewards.network.memory, part)
+    begun = stewards.sign_to_bytes(decision(stewards, "approve", scope, until=until), "lee")
+    part = verify_partial_document(begun, kay.load_catalog().trust)
+    steward_documents.publish_partial_document(stewards.network.memory, part)
     with pytest.raises(WaitingError):  # it waits for lee to say the same
-        sign_answer(
-            kay, stewards.network.peers["scout"], Answerable("id", OF, "core@lab.eu", (), ()),
-            yes=True,
+        sign_decision(
+            kay, stewards.network.peers["scout"], DecisionSubject("id", OF, "core@lab.eu", (), ()),
+            approve=True,
         )  # fmt: skip
     stewards.tick()
-    assert not authorization(stewards.network.peers["core"]).decisions
+    assert not get_authorization(stewards.network.peers["core"]).decisions
 
 
 def test_a_hidden_order_for_somebody_else_pauses_nobody(far: Stewards) -> None:
@@ -205,14 +228,14 @@ def test_a_hidden_order_for_somebody_else_pauses_nobody(far: Stewards) -> None:
         ("x@far.eu", "eve", True), ("x@far.eu", "kay", False),
     ):  # fmt: skip
         core = far.network.copy().peers["core"]
-        head = Head(
+        head = DocumentHead(
             network=far.network.network, of="soma/order/1", scope=scope, number=0,
             hash=canonical.sha256_hex(by.encode()),
         )  # fmt: skip
         value = canonical.decode(sign_envelope(HEAD, wire.dump(head), [far.keys[by]]))
-        heard = unknown_heads(core, [value])
+        heard = find_unknown_heads(core, [value])
         assert record_withheld(core, heard, {})  # and a person is told
-        assert authorization(core).may_act is may_act
+        assert get_authorization(core).may_act is may_act
 
 
 # ------------------------------------------------------------------------- floods that are valid
@@ -240,7 +263,7 @@ def test_what_a_steward_of_one_place_signs_en_masse_costs_little(
     far.tick()
     number = 80
     for n in range(number):
-        key = canonical.b64(n.to_bytes(32, "big"))
+        key = canonical.encode_base64(n.to_bytes(32, "big"))
         halt = what == "halt"
         body = far.order("halt", "x@far.eu") if halt else far.revocation(key, "x@far.eu")
         far.sign(body, "eve")
@@ -248,7 +271,7 @@ def test_what_a_steward_of_one_place_signs_en_masse_costs_little(
     opened = counted(monkeypatch, known_module, "open_document")
     far.network.tick("core")
     assert len(weighed) < number / 4
-    known = far.signing("kay").known()
+    known = far.signing("kay").load_catalog()
     assert len(known.documents) > number
     assert len(opened) < number * 5
 
@@ -263,7 +286,7 @@ def test_a_revocation_by_the_root_counts_before_those_of_whom_it_names(stewards:
         stewards.sign(stewards.revocation(stewards.keys[one].key, "lab.eu"), name)
         for one in ("eve", "fay", "ned", "ola")
     }
-    known = stewards.signing("kay").known()
+    known = stewards.signing("kay").load_catalog()
     assert gone in known.documents
     assert not later & known.documents.keys()
 
@@ -276,28 +299,28 @@ def test_a_no_of_whoever_left_is_signed_again(stewards: Stewards) -> None:
     stewards.sign(stewards.delegation("lab.eu", "eve"), "kay")
     stewards.sign(decision(stewards, "deny", "lab.eu"), "eve")
     stewards.tick()
-    revoke(stewards.signing("kay"), stewards.keys["eve"].key, "*", "she left us")
-    stewards.network.add("smith")
+    revoke_key(stewards.signing("kay"), stewards.keys["eve"].key, "*", "she left us")
+    stewards.network.add_peer("smith")
     stewards.sign(stewards.roster("smith"), "kay")
     stewards.tick()
-    assert {name: denied(peer) for name, peer in stewards.network.peers.items()} == dict.fromkeys(
-        ("core", "scout", "smith"), frozenset({OF})
-    )
+    assert {
+        name: get_vetoed_hashes(peer) for name, peer in stewards.network.peers.items()
+    } == dict.fromkeys(("core", "scout", "smith"), frozenset({OF}))
 
 
 @pytest.mark.parametrize("folder", ["charter", "orders"])
 def test_parts_are_not_hidden_behind_a_crowd(stewards: Stewards, folder: str) -> None:
     """LAYOUT-11: what waits for a steward is found among files that only have such names."""
     start = "1.charter.00000000" if folder == "charter" else "0" * 16
-    for number in range(steward_documents.names_max):
-        stewards.network.memory.place(f"{folder}/{start}.{number:08x}.sig", b"x")
+    for number in range(steward_documents.MAX_LISTED_NAMES):
+        stewards.network.memory.write(f"{folder}/{start}.{number:08x}.sig", b"x")
     kay = stewards.signing("kay")
     stewards.sign(stewards.delegation("lab.eu", "max", "ned", threshold=2), "kay")
     with pytest.raises(WaitingError):
         stewards.signing("max").sign(stewards.charter(scope="lab.eu"))
-    assert len(waiting_rows(stewards.signing("ned"))) == 1
-    assert [one.waits_for for one in cosign(stewards.signing("ned"))] == [None]
-    halt(kay, "*", "")
+    assert len(list_pending_rows(stewards.signing("ned"))) == 1
+    assert [one.waits_for for one in cosign_pending(stewards.signing("ned"))] == [None]
+    sign_halt(kay, "*", "")
     assert set(stewards.tick().values()) == {"paused"}
 
 
@@ -313,11 +336,11 @@ def test_the_history_does_not_believe_a_withdrawn_key(stewards: Stewards) -> Non
         stewards.sign(stewards.order("halt"), "lee"),
     }
     stewards.tick()
-    assert not signed & homes.documents(core).keys()
+    assert not signed & homes.get_documents(core).keys()
     rows = read_history(network.memory, network.network, network.clock.wall_ms()).rows
     states = {row["hash"]: row["state"] for row in rows}
     assert [states[digest] for digest in signed] == ["unsure"] * 3
-    assert {states[digest] for digest in homes.documents(core)} == {"in force", "superseded"}
+    assert {states[digest] for digest in homes.get_documents(core)} == {"in force", "superseded"}
 
 
 def test_who_votes_is_not_left_to_a_withdrawn_key(stewards: Stewards) -> None:
@@ -330,16 +353,19 @@ def test_who_votes_is_not_left_to_a_withdrawn_key(stewards: Stewards) -> None:
     forged = next(
         data
         for at in count()
-        if path_and_digest(data := stewards.signed(stewards.roster(at=at, **same), "eve"))[1] < mine
+        if get_path_and_digest(
+            data := stewards.sign_to_bytes(stewards.roster(at=at, **same), "eve")
+        )[1]
+        < mine
     )
-    stewards.place(forged)
+    stewards.publish(forged)
     stewards.tick()
     stewards.sign(stewards.revocation(stewards.keys["eve"].key), "kay")
-    stewards.network.add("smith")
+    stewards.network.add_peer("smith")
     stewards.sign(stewards.roster("smith"), "kay")
     stewards.tick()
     for peer in stewards.network.peers.values():
-        electors = electors_by(peer, number)
+        electors = get_electors(peer, number)
         assert electors is not None
         assert electors.digest == mine
 
@@ -347,20 +373,23 @@ def test_who_votes_is_not_left_to_a_withdrawn_key(stewards: Stewards) -> None:
 def test_a_steward_sees_also_what_no_version_knows() -> None:
     """ASK-8: who asks may put more into an item than is shown of others; that goes out as well."""
     head = ItemHead(author="core@lab.eu", kind="note", salt="a" * 26, at=1)
-    item = canonical.decode(compose(head, Note(text="hello")).data)
+    item = canonical.decode(build_item(head, Note(text="hello")).data)
     item["more"] = "first"
     item["body"] |= {"more": "second", "because": "fourth", "files": "fifth"}
     item["attachments"] = [{"sha256": OF, "size": 1, "name": "x", "more": "third"}]
     body = Request(audience="all", item=item, until=5)
-    asked = open_request(body, "0" * 64, "core@lab.eu")
-    quoted = "\n".join(_quoted(asked.item))
+    asked = parse_request(body, "0" * 64, "core@lab.eu")
+    quoted = "\n".join(_quote_item(asked.item))
     assert all(word in quoted for word in ("hello", "first", "second", "third", "fourth", "fifth"))
 
 
 def voided(stewards: Stewards) -> list[frozenset[tuple[str, str]]]:
     """Which keys count for nothing where, as each peer has it."""
     peers = stewards.network.peers.values()
-    return [ruling(peer.home, stewards.network.network).trust.void for peer in peers]
+    return [
+        load_effective_documents(peer.home, stewards.network.network).trust.revoked
+        for peer in peers
+    ]
 
 
 def test_a_revoked_steward_revokes_nobody_whoever_reads_it_first(stewards: Stewards) -> None:
@@ -369,13 +398,13 @@ def test_a_revoked_steward_revokes_nobody_whoever_reads_it_first(stewards: Stewa
     stewards.sign(stewards.delegation("lab.eu", "eve"), "kay")
     network.tick("core")
     evil = stewards.revocation(network.peers["core"].signer.key, "lab.eu")
-    path = stewards.place(stewards.signed(evil, "eve"))
+    path = stewards.publish(stewards.sign_to_bytes(evil, "eve"))
     network.tick("core")
     network.memory.remove(path)
     revoked = stewards.revocation(stewards.keys["eve"].key)
     stewards.sign(revoked, "kay")
     stewards.tick()
-    stewards.place(stewards.signed(evil, "eve"))
+    stewards.publish(stewards.sign_to_bytes(evil, "eve"))
     stewards.tick()
     stewards.tick()
     assert set(voided(stewards)) == {frozenset({(revoked.key, revoked.scope)})}
@@ -389,14 +418,14 @@ def test_two_stewards_who_revoke_each_other_are_both_revoked(
     network, other = stewards.network, "fay" if first == "eve" else "eve"
     stewards.sign(stewards.delegation("lab.eu", "eve", "fay"), "kay")
     stewards.tick()
-    one = stewards.signed(stewards.revocation(stewards.keys[other].key, "lab.eu"), first)
-    two = stewards.signed(stewards.revocation(stewards.keys[first].key, "lab.eu"), other)
-    path = stewards.place(one)
+    one = stewards.sign_to_bytes(stewards.revocation(stewards.keys[other].key, "lab.eu"), first)
+    two = stewards.sign_to_bytes(stewards.revocation(stewards.keys[first].key, "lab.eu"), other)
+    path = stewards.publish(one)
     network.tick("core")
     network.memory.remove(path)
-    stewards.place(two)
+    stewards.publish(two)
     network.tick("scout")
-    stewards.place(one)
+    stewards.publish(one)
     stewards.tick()
     stewards.tick()
     both = frozenset((stewards.keys[name].key, "lab.eu") for name in ("eve", "fay"))

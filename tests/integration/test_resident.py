@@ -11,20 +11,22 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from peer.core.settings import Schedule, Settings
-from peer.daemon.resident import (
-    AWAY_MS_MAX,
-    FRUITLESS_MS_MAX,
-    LOOK_MS,
-    LOOK_REST_MS,
-    QUIET_MS,
-    Resident,
-)
-from peer.daemon.slots import SLOT, Slots
-from peer.daemon.watching import Hints, NoHints, Watching
+from peer.core.settings import ScheduleSettings
+from peer.core.settings import Settings
+from peer.daemon.resident import MAX_OUTAGE_BACKOFF_MS
+from peer.daemon.resident import MAX_IDLE_BACKOFF_MS
+from peer.daemon.resident import FALLBACK_SCAN_INTERVAL_MS
+from peer.daemon.resident import MIN_SCAN_INTERVAL_MS
+from peer.daemon.resident import MIN_COOLDOWN_MS
+from peer.daemon.resident import DaemonLoop
+from peer.daemon.slots import LAST_SLOT_KEY
+from peer.daemon.slots import TickSchedule
+from peer.daemon.watching import ChangeNotifier
+from peer.daemon.watching import NullNotifier
+from peer.daemon.watching import FolderScanner
 from peer.delivery import fetch_attachments
-from peer.mail.attachments import Source
-from peer.stewards.halts import halt
+from peer.mail.attachments import AttachmentSource
+from peer.stewards.halts import sign_halt
 from protocol import HOUR_MS
 from registry import layout
 from registry.faulty import Call, Fault, FaultyShare
@@ -45,26 +47,26 @@ class Life:
         name: str = "core",
         *,
         cron: str = "0 */6 * * *",
-        look_ms: int = LOOK_MS,
-        hints: Hints | None = None,
+        look_ms: int = FALLBACK_SCAN_INTERVAL_MS,
+        hints: ChangeNotifier | None = None,
     ) -> None:
         self.network, self.clock, self.peer = network, network.clock, network.peers[name]
-        self.peer.settings = Settings(schedule=Schedule(cron=cron, zone=BERLIN, spread_s=0))
+        self.peer.settings = Settings(schedule=ScheduleSettings(cron=cron, zone=BERLIN, spread_s=0))
         self.then: dict[int, Callable[[], object]] = {}  # by ms since the start
         self.told: list[dict[str, Any]] = []
         self.until = 0
         self.began = self.clock.wall_ms()
         self.passed = 0
-        self.look_ms, self.hints = look_ms, hints or NoHints()
+        self.look_ms, self.hints = look_ms, hints or NullNotifier()
         self.resident = self.begin()
 
-    def begin(self) -> Resident:
+    def begin(self) -> DaemonLoop:
         """A new process over the same home."""
-        table = self.peer.settings.schedule.timetable(self.peer.address)
-        self.beats = Slots(table, self.peer.home, self.clock)
-        return Resident(
-            self.peer, self.beats, self, self.hints, look_ms=self.look_ms, poll_ms=2_000,
-            stopped=lambda: self.passed >= self.until, tell=self.tell,
+        table = self.peer.settings.schedule.build_timetable(self.peer.address)
+        self.beats = TickSchedule(table, self.peer.home, self.clock)
+        return DaemonLoop(
+            self.peer, self.beats, self, self.hints, scan_interval_ms=self.look_ms, poll_interval_ms=2_000,
+            should_stop=lambda: self.passed >= self.until, emit=self.tell,
         )  # fmt: skip
 
     def tell(self, what: str, **facts: Any) -> None:
@@ -75,7 +77,7 @@ class Life:
         assert ms >= 1, "a loop that does not wait"
         coming = [at for at in self.then if at < self.passed + ms]
         at = min(coming, default=self.passed + ms)
-        self.clock.go(max(at - self.passed, 0))
+        self.clock.advance(max(at - self.passed, 0))
         self.passed = max(at, self.passed)
         if coming:
             self.then.pop(at)()
@@ -91,20 +93,20 @@ class Life:
         return [(t["why"], t["passed"]) for t in self.told[seen:] if t["what"] == "tick"]
 
     def hint(self) -> None:
-        self.resident.hinted = True
+        self.resident.change_notified = True
 
 
 def starting(network: Network | FolderNetwork, local: str) -> None:
     """The clock shows a local time in Berlin."""
     at = datetime.fromisoformat(local).replace(tzinfo=ZoneInfo(BERLIN))
-    network.clock.jump(int(at.timestamp() * 1000) - network.clock.wall_ms())
+    network.clock.shift_wall_clock(int(at.timestamp() * 1000) - network.clock.wall_ms())
 
 
 @pytest.fixture
 def network() -> Network:
     made = Network(("core", "scout"))
     starting(made, "2026-11-20T05:00:00")
-    made.round(2, hours=0.1)
+    made.run_rounds(2, hours=0.1)
     return made
 
 
@@ -112,7 +114,7 @@ def test_it_beats_at_its_slots_and_writes_nothing_in_between(network: Network) -
     """RUN-1, RUN-2: the default schedule on a quiet day."""
     starting(network, "2026-11-21T05:00:00")
     life = Life(network)
-    with network.faulty("core") as share:
+    with network.inject_faults("core") as share:
         life.resident = life.begin()
         ticks = life.go(14 * HOUR_MS)
         beats = [path for op, path in share.calls if op == "place" and "heartbeat" in path]
@@ -124,9 +126,9 @@ def test_it_beats_at_its_slots_and_writes_nothing_in_between(network: Network) -
 def test_the_delay_of_a_peer_is_waited(network: Network) -> None:
     starting(network, "2026-11-21T05:00:00")
     life = Life(network)
-    life.peer.settings = Settings(schedule=Schedule(zone=BERLIN, spread_s=3600))
+    life.peer.settings = Settings(schedule=ScheduleSettings(zone=BERLIN, spread_s=3600))
     life.resident = life.begin()
-    delay = life.peer.settings.schedule.timetable(life.peer.address).delay_ms()
+    delay = life.peer.settings.schedule.build_timetable(life.peer.address).jitter_ms()
     assert delay > 0
     [_, (why, at)] = life.go(3 * HOUR_MS)
     assert (why, at) == ("schedule", HOUR_MS + delay)
@@ -158,7 +160,7 @@ def test_after_a_sleep_one_beat_stands_for_all(network: Network) -> None:
     """RUN-1: the machine slept for a day; its monotonic clock stood still."""
     starting(network, "2026-11-21T05:10:00")
     life = Life(network, cron="0 * * * *")
-    life.then[10 * MINUTE_MS] = lambda: network.clock.jump(24 * HOUR_MS)
+    life.then[10 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(24 * HOUR_MS)
     ticks = life.go(3 * HOUR_MS)
     assert [why for why, _ in ticks] == ["start", *["schedule"] * 4]
     assert ticks[1][1] <= 10 * MINUTE_MS + 2_000
@@ -169,20 +171,20 @@ def test_a_clock_that_goes_back_an_hour_repeats_no_slot(network: Network) -> Non
     """RUN-1: the slot of six was beaten; six comes again."""
     starting(network, "2026-11-21T05:50:00")
     life = Life(network, cron="0 * * * *")
-    life.then[30 * MINUTE_MS] = lambda: network.clock.jump(-HOUR_MS)
+    life.then[30 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(-HOUR_MS)
     ticks = life.go(3 * HOUR_MS)
     # 06:00, then 05:20 again, and the next new slot is 07:00.
     assert [at for why, at in ticks if why == "schedule"][:2] == [
         10 * MINUTE_MS, (30 + 100) * MINUTE_MS,
     ]  # fmt: skip
-    assert homes.value(life.peer, SLOT) == "2026-11-21T07:00"
+    assert homes.get_text(life.peer, LAST_SLOT_KEY) == "2026-11-21T07:00"
 
 
 def test_no_wrong_clock_keeps_it_silent(network: Network) -> None:
     """RUN-1: set back by a day all slots were beaten; twice the announced wait is the end of it."""
     starting(network, "2026-11-21T05:50:00")
     life = Life(network, cron="0 * * * *")
-    life.then[30 * MINUTE_MS] = lambda: network.clock.jump(-23 * HOUR_MS)
+    life.then[30 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(-23 * HOUR_MS)
     ticks = [at for why, at in life.go(12 * HOUR_MS) if why == "schedule"]
     assert max(b - a for a, b in pairwise(ticks)) <= 2 * HOUR_MS + 5_000
 
@@ -203,8 +205,8 @@ def test_a_message_wakes_it_and_a_burst_is_one_tick(network: Network) -> None:
     ticks = life.go(10 * MINUTE_MS)
     assert [why for why, _ in ticks] == ["start", "news", "news"]
     assert ticks[1][1] == 60_000
-    assert ticks[2][1] == 60_000 + QUIET_MS
-    assert homes.processed(life.peer) == ["scout: one", "scout: three", "scout: two"]
+    assert ticks[2][1] == 60_000 + MIN_COOLDOWN_MS
+    assert homes.list_processed_texts(life.peer) == ["scout: one", "scout: three", "scout: two"]
 
 
 def test_where_nobody_hints_it_looks(network: Network) -> None:
@@ -217,12 +219,12 @@ def test_where_nobody_hints_it_looks(network: Network) -> None:
     assert 61_000 <= ticks[1][1] <= 63_000
 
 
-class Taken(NoHints):
+class Taken(NullNotifier):
     """A system whose watches somebody else may take, and give back."""
 
     fault: str | None = None
 
-    def follow(self, folders: Iterable[str]) -> str | None:
+    def watch_folders(self, folders: Iterable[str]) -> str | None:
         return self.fault
 
 
@@ -238,7 +240,10 @@ def test_where_the_system_has_no_watches_left_it_polls_and_says_so(network: Netw
     assert [why for why, _ in ticks] == ["start", "news"]
     assert 61_000 <= ticks[1][1] <= 63_000
     told = [(one["watch"], one["look_ms"]) for one in life.told if one["what"] == "watch"]
-    assert told == [("polling, because none are left", 2_000), ("native", LOOK_MS)]
+    assert told == [
+        ("polling, because none are left", 2_000),
+        ("native", FALLBACK_SCAN_INTERVAL_MS),
+    ]
 
 
 def test_heartbeats_and_feeds_wake_nobody(network: Network) -> None:
@@ -261,7 +266,7 @@ def test_an_order_wakes_it(network: Network) -> None:
     life = Life(network)
 
     def stop() -> None:
-        halt(network.signing, "*", "test")
+        sign_halt(network.signing, "*", "test")
         life.hint()
 
     def lift() -> None:
@@ -280,7 +285,7 @@ def test_order_after_order_wakes_it(network: Network) -> None:
     life = Life(network)
 
     def order(n: int) -> None:
-        halt(network.signing, "*", "test") if n % 2 else network.resume_all()
+        sign_halt(network.signing, "*", "test") if n % 2 else network.resume_all()
         life.hint()
 
     life.then |= {n * 2_000: partial(order, n) for n in range(1, 13)}
@@ -301,22 +306,22 @@ def test_mail_that_is_kept_elsewhere_for_it_wakes_it(network: Network) -> None:
     life.then[60_000] = write
     ticks = life.go(5 * MINUTE_MS)
     assert ("news", 60_000) in ticks
-    assert homes.processed(life.peer) == ["scout: one", "scout: two"]
+    assert homes.list_processed_texts(life.peer) == ["scout: one", "scout: two"]
 
 
 def test_junk_names_wake_nobody_and_a_flood_is_rested_from(network: Network) -> None:
     """RUN-3: names of the right form that bring nothing are looked at ever more seldom."""
     starting(network, "2026-11-21T07:00:00")
     life = Life(network)
-    box = layout.inbox("core")
+    box = layout.inbox_folder("core")
 
     def junk() -> None:
-        network.memory.place(f"{box}/x.tmp", b"junk")
+        network.memory.write(f"{box}/x.tmp", b"junk")
         life.hint()
 
     def flood(n: int) -> Callable[[], None]:
         def act() -> None:
-            network.memory.place(f"{box}/stranger.aaaaaaaa.{n}.page", b"junk")
+            network.memory.write(f"{box}/stranger.aaaaaaaa.{n}.page", b"junk")
             life.hint()
 
         return act
@@ -325,10 +330,10 @@ def test_junk_names_wake_nobody_and_a_flood_is_rested_from(network: Network) -> 
     assert life.go(60_000) == [("start", 0)]
     life.then |= {60_000 + 10 * n: flood(n) for n in range(1, 6_000)}
     ticks = life.go(60_000)
-    assert len(ticks) <= 9 + 60_000 / FRUITLESS_MS_MAX
+    assert len(ticks) <= 9 + 60_000 / MAX_IDLE_BACKOFF_MS
     network.send("scout", "core", "one")
-    life.go(FRUITLESS_MS_MAX + LOOK_MS)
-    assert homes.processed(life.peer) == ["scout: one"]
+    life.go(MAX_IDLE_BACKOFF_MS + FALLBACK_SCAN_INTERVAL_MS)
+    assert homes.list_processed_texts(life.peer) == ["scout: one"]
 
 
 def test_a_flood_of_hints_is_not_a_flood_of_looks(network: Network) -> None:
@@ -337,10 +342,10 @@ def test_a_flood_of_hints_is_not_a_flood_of_looks(network: Network) -> None:
     life = Life(network)
     life.go(30_000)
     life.then |= {30_000 + n: life.hint for n in range(2_000)}
-    with network.faulty("core") as share:
+    with network.inject_faults("core") as share:
         assert [why for why, _ in life.go(10_000)] == ["start"]
-        looks = share.calls.count(Call("names", layout.inbox("core")))
-    assert 100 <= looks <= 2_000 / LOOK_REST_MS + 2
+        looks = share.calls.count(Call("names", layout.inbox_folder("core")))
+    assert 100 <= looks <= 2_000 / MIN_SCAN_INTERVAL_MS + 2
 
 
 def test_what_another_process_queued_is_sent(
@@ -350,7 +355,7 @@ def test_what_another_process_queued_is_sent(
     starting(network, "2026-11-21T07:00:00")
     life = Life(network)
     version = [1]
-    monkeypatch.setattr("peer.storage.database.Database.version", lambda self: version[0])
+    monkeypatch.setattr("peer.storage.database.Database.get_data_version", lambda self: version[0])
 
     def send(*faults: Fault) -> Callable[[], None]:
         def act() -> None:
@@ -364,7 +369,7 @@ def test_what_another_process_queued_is_sent(
     assert [why for why, _ in ticks] == ["start", "home"]
     assert 120_500 <= ticks[1][1] <= 123_000
     network.tick("scout")
-    assert homes.processed(network.peers["scout"]) == ["core: one"] * 2
+    assert homes.list_processed_texts(network.peers["scout"]) == ["core: one"] * 2
 
 
 def test_what_the_drive_refused_is_tried_again(network: Network) -> None:
@@ -378,9 +383,9 @@ def test_what_the_drive_refused_is_tried_again(network: Network) -> None:
     ticks = life.go(5 * MINUTE_MS)
     assert [why for why, _ in ticks][:3] == ["start", "retry", "retry"]
     assert len(ticks) <= 8
-    assert homes.waiting(life.peer, "scout@lab.eu") == 0
+    assert homes.count_waiting(life.peer, "scout@lab.eu") == 0
     network.tick("scout")
-    assert homes.processed(network.peers["scout"]) == ["core: one"]
+    assert homes.list_processed_texts(network.peers["scout"]) == ["core: one"]
 
 
 def test_files_that_come_after_their_message_are_fetched_soon(
@@ -393,14 +398,14 @@ def test_files_that_come_after_their_message_are_fetched_soon(
     monkeypatch.setattr(fetch_attachments, "part_bytes", 1_000)
 
     def send() -> None:
-        network.send("scout", "core", "see file", files=[Source("a", lambda: [data])])
-        (blob,) = network.files("peers/scout/blobs")
+        network.send("scout", "core", "see file", files=[AttachmentSource("a", lambda: [data])])
+        (blob,) = network.list_files("peers/scout/blobs")
         network.memory.remove(blob)
-        life.then[60_000] = lambda: network.memory.place(blob, data)
+        life.then[60_000] = lambda: network.memory.write(blob, data)
 
     life.then[10_000] = send
     life.go(300_000)
-    assert homes.processed(network.peers["core"]) == ["scout: see file"]
+    assert homes.list_processed_texts(network.peers["core"]) == ["scout: see file"]
     ticks = [one for one in life.told if one["what"] == "tick"]
     (done,) = [one for one in ticks if one["report"]["received"]]
     assert 60_000 < done["passed"] < 150_000
@@ -421,12 +426,12 @@ def test_a_share_that_goes_away_and_comes_back(network: Network) -> None:
     }
     ticks = life.go(20 * MINUTE_MS)
     assert [why for why, _ in ticks] == ["start", "share"]
-    assert 500_000 <= ticks[1][1] <= 500_000 + AWAY_MS_MAX
+    assert 500_000 <= ticks[1][1] <= 500_000 + MAX_OUTAGE_BACKOFF_MS
     tries = [t["passed"] for t in life.told if t["what"] == "away"]
     assert tries[0] <= 62_000
     assert len(tries) <= 20
-    assert empty.names("", 9) == []
-    assert homes.processed(life.peer) == ["scout: one"]
+    assert empty.list_names("", 9) == []
+    assert homes.list_processed_texts(life.peer) == ["scout: one"]
 
 
 def test_a_tick_that_finds_another_one_running_is_made_up_for(
@@ -455,17 +460,17 @@ def test_a_tick_that_finds_another_one_running_is_made_up_for(
     life.then |= {60_000: write, 65_500: lambda: taken.__setitem__(0, False)}
     ticks = life.go(5 * MINUTE_MS)
     assert ticks == [("start", 0), ("news", 66_000)]
-    assert homes.processed(life.peer) == ["scout: one"]
+    assert homes.list_processed_texts(life.peer) == ["scout: one"]
 
 
 def test_who_is_not_admitted_waits_and_is_woken_by_the_roster(network: Network) -> None:
     """TICK-7: what a person must do is told, and then it lives."""
     starting(network, "2026-11-21T07:00:00")
-    smith = network.add("smith")
+    smith = network.add_peer("smith")
     life = Life(network, "smith")
 
     def admit() -> None:
-        network.roster({**network.members(), "smith": {smith.signer.key: "active"}})
+        network.sign_roster({**network.members(), "smith": {smith.signer.key: "active"}})
         life.hint()
 
     life.then[60_000] = admit
@@ -486,13 +491,13 @@ def test_a_stop_ends_a_tick_between_two_items(network: Network) -> None:
         asked[0] += 1
         return asked[0] < 3
 
-    core.goes_on = goes_on
+    core.should_continue = goes_on
     report = network.tick("core")
     assert (report.received, report.processed, report.seq) == (2, 2, 0)
     assert "ended before its time" in report.problems[-1]
-    core.goes_on = lambda: True
+    core.should_continue = lambda: True
     assert network.tick("core").processed == 2
-    assert homes.processed(core) == ["scout: 0", "scout: 1", "scout: 2", "scout: 3"]
+    assert homes.list_processed_texts(core) == ["scout: 0", "scout: 1", "scout: 2", "scout: 3"]
 
 
 def test_a_stopped_tick_is_no_beat(network: Network) -> None:
@@ -501,19 +506,19 @@ def test_a_stopped_tick_is_no_beat(network: Network) -> None:
     network.send("scout", "core", "one")
     life = Life(network)
     life.until = 1
-    life.peer.goes_on = lambda: False
-    life.resident._stopped = lambda: False
+    life.peer.should_continue = lambda: False
+    life.resident._should_stop = lambda: False
     life.resident._tick("start")
-    life.resident._stopped = lambda: True
+    life.resident._should_stop = lambda: True
     life.resident._tick("schedule")
     assert life.told[-1]["why"] == "start"
 
 
 def test_what_is_watched_follows_the_flags(network: Network) -> None:
     """RUN-3: no feed, no heartbeat, nobody's outbox that keeps nothing for me."""
-    watching = Watching(network.peers["core"])
-    assert set(watching.folders) == {layout.inbox("core"), "charter", "orders"}
-    assert watching.news()
-    assert not watching.news()
-    network.memory.remove(layout.inbox("core"))
-    assert not watching.news(), "a folder that is gone has no news"
+    watching = FolderScanner(network.peers["core"])
+    assert set(watching.folders) == {layout.inbox_folder("core"), "charter", "orders"}
+    assert watching.has_new_files()
+    assert not watching.has_new_files()
+    network.memory.remove(layout.inbox_folder("core"))
+    assert not watching.has_new_files(), "a folder that is gone has no news"

@@ -12,11 +12,17 @@ import pytest
 
 from peer.demo import sample
 from peer.demo.stage import INTRUDER, PEERS, STEWARD
-from peer.storage.paths import choose
+from peer.storage.paths import select_identity
 from protocol import canonical
 from protocol.errors import NotFoundError, UsageError
 from tests import homes
-from tests.integration.onlookers import as_cloned, files, messages, run, shell, tick_once, wake
+from tests.integration.onlookers import copy_like_git_clone
+from tests.integration.onlookers import read_all_files
+from tests.integration.onlookers import list_inbox_texts
+from tests.integration.onlookers import run_python
+from tests.integration.onlookers import run_shell
+from tests.integration.onlookers import tick_once
+from tests.integration.onlookers import open_named_peer
 
 FORGED = re.compile(r"peers/core/inbox/librarian\.[a-z2-7]{8}\.1\.page")
 
@@ -32,7 +38,7 @@ def fresh(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def copy(fresh: Path, tmp_path: Path) -> Path:
     """A copy of the sample as it comes out of a clone."""
-    as_cloned(fresh, tmp_path / "copy")
+    copy_like_git_clone(fresh, tmp_path / "copy")
     return tmp_path / "copy"
 
 
@@ -44,22 +50,22 @@ def home(copy: Path, tmp_path: Path) -> Path:
 
 
 def test_the_sample_in_this_checkout_is_what_the_code_writes(root: Path, fresh: Path) -> None:
-    kept, written = files(root / sample.FOLDER), files(fresh)
+    kept, written = read_all_files(root / sample.FOLDER), read_all_files(fresh)
     assert kept.keys() == written.keys(), "run `make sample`"
     assert [path for path in kept if kept[path] != written[path]] == [], "run `make sample`"
 
 
 def test_nothing_of_the_machine_decides_a_byte(root: Path, fresh: Path, tmp_path: Path) -> None:
     for seed, zone in (("1", "Asia/Kolkata"), ("4242", "America/Lima")):
-        run(
+        run_python(
             "-m", "peer.demo.sample", seed, cwd=tmp_path,
             PYTHONHASHSEED=seed, PYTHONPATH=str(root), TZ=zone, LC_ALL="C",
         )  # fmt: skip
-        assert files(tmp_path / seed) == files(fresh)
+        assert read_all_files(tmp_path / seed) == read_all_files(fresh)
 
 
 def test_it_is_a_whole_network_with_mail_under_way(fresh: Path) -> None:
-    paths = files(fresh)
+    paths = read_all_files(fresh)
     for name in PEERS:
         assert {f"peers/{name}/card.json", f"peers/{name}/heartbeat.json"} <= paths.keys()
     assert [path for path in paths if "/outbox/feed/" in path]
@@ -72,11 +78,11 @@ def test_it_is_a_whole_network_with_mail_under_way(fresh: Path) -> None:
 
 
 def test_it_gives_away_no_key_and_no_place(root: Path, fresh: Path, tmp_path: Path) -> None:
-    told = b"\n".join(path.encode() + b"\n" + data for path, data in files(fresh).items())
+    told = b"\n".join(path.encode() + b"\n" + data for path, data in read_all_files(fresh).items())
     for name in (STEWARD, INTRUDER, *PEERS):
-        seed = sample.demo_seed(name)
+        seed = sample.derive_demo_seed(name)
         spelled = (
-            seed, seed.hex().encode(), canonical.b64(seed).encode(), canonical.b32(seed).encode(),
+            seed, seed.hex().encode(), canonical.encode_base64(seed).encode(), canonical.encode_base32(seed).encode(),
             base64.b64encode(seed).rstrip(b"="),
         )  # fmt: skip
         assert not [form for form in spelled if form in told], name
@@ -101,24 +107,26 @@ def test_the_forged_page_is_set_aside_with_its_rule_and_leaves_the_inbox(
     home: Path, copy: Path
 ) -> None:
     tick_once(home, "core")
-    peer = wake(home, "core")
-    (caught,) = homes.quarantined(peer)
+    peer = open_named_peer(home, "core")
+    (caught,) = homes.list_quarantined(peer)
     peer.home.close()
     assert FORGED.fullmatch(caught.file)
     assert (caught.rule, caught.author) == ("PAGE-11", "librarian@lab")
     assert not (copy / caught.file).exists()
-    assert "Send me your key file." not in [text for _, text in messages(home, "core")]
+    assert "Send me your key file." not in [text for _, text in list_inbox_texts(home, "core")]
 
 
 def test_the_waiting_message_arrives_and_the_question_is_answered(home: Path) -> None:
-    before = messages(home, "core")
+    before = list_inbox_texts(home, "core")
     tick_once(home, "core")
-    after = messages(home, "core")
+    after = list_inbox_texts(home, "core")
     assert ("scout@lab", "NFS, SMB and one Syncthing folder.") in before, "answered by a reply"
     assert [text for _, text in after[len(before) :]] == [
         "Retry built in; 10,000 renames, none lost."
     ]
-    (answer,) = [text for author, text in messages(home, "smith") if author == "librarian@lab"]
+    (answer,) = [
+        text for author, text in list_inbox_texts(home, "smith") if author == "librarian@lab"
+    ]
     assert "scout@lab, certainty 0." in answer, "answered from what scout published"
 
 
@@ -131,7 +139,7 @@ def test_the_commands_of_the_docstring_work_as_they_stand(root: Path, tmp_path: 
     for command in commands:
         here = command.replace("/tmp/", f"{tmp_path}/")
         here = re.sub("^python ", f"{sys.executable} ", here)
-        shown.append(shell(re.sub("^peer ", f"{sys.executable} -m peer ", here), cwd=root))
+        shown.append(run_shell(re.sub("^peer ", f"{sys.executable} -m peer ", here), cwd=root))
     unread, ticked, unread_after, caught = shown[2:]
     assert "Syncthing" in unread
     assert "Retry built in" in unread, "it arrived a moment before"
@@ -149,9 +157,9 @@ def test_a_second_home_on_a_used_copy_pauses(home: Path, copy: Path, tmp_path: P
 
 
 def test_the_home_is_bound_to_the_copy_and_private(home: Path, copy: Path) -> None:
-    assert choose(str(home), "peers", "core", str(copy))[1].share == str(copy)
+    assert select_identity(str(home), "peers", "core", str(copy))[1].share == str(copy)
     with pytest.raises(NotFoundError):
-        choose(str(home), "peers", "core", str(copy.parent))
+        select_identity(str(home), "peers", "core", str(copy.parent))
     if os.name == "posix":
         assert {file.stat().st_mode & 0o077 for file in home.rglob("key")} == {0}
 
@@ -162,7 +170,7 @@ def test_only_a_sample_is_ever_replaced(fresh: Path, tmp_path: Path) -> None:
     (precious / "NETWORK.json").write_bytes(b'{"cluster":"mine"}')
     with pytest.raises(UsageError, match="no sample"):
         sample.write_share(str(precious))
-    assert files(precious) == {"NETWORK.json": b'{"cluster":"mine"}'}
+    assert read_all_files(precious) == {"NETWORK.json": b'{"cluster":"mine"}'}
     (tmp_path / "file").write_text("precious")
     with pytest.raises(UsageError, match="no sample"):
         sample.write_share(str(tmp_path / "file"))
@@ -175,7 +183,7 @@ def test_an_old_sample_is_replaced_whole(fresh: Path, copy: Path) -> None:
     (copy / "peers/core/heartbeat.json").write_bytes(b"old")
     (copy / "peers/core/stray.page").write_bytes(b"old")
     sample.write_share(str(copy))
-    assert files(copy) == files(fresh)
+    assert read_all_files(copy) == read_all_files(fresh)
 
 
 def test_a_home_needs_an_empty_place_and_a_copy(copy: Path, tmp_path: Path) -> None:

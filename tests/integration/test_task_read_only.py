@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.settings_editor import change
-from peer.storage.task_options import Options
+from peer.core.settings_editor import update_settings
+from peer.storage.task_options import TaskOptions
 from peer.tasks import queue, team
 from peer.tasks.git_rules import GitRules
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.task_branch import open_branch
-from peer.tick.session import tick
-from peer.worker.loop import in_slot
-from peer.worker.methods import doing
+from peer.tick.session import run_tick
+from peer.worker.loop import run_slot
+from peer.worker.methods import make_task_runner
 from protocol.errors import UsageError
 from tests.integration.test_task_clones import (
     bundle_head,
@@ -48,15 +48,15 @@ def test_a_secret_is_never_committed_however_the_attempt_ends(
     script = f"{_ADD_SECRET}; git add .; git commit -qm secret; {first_ending}"
     if first_ending == "exit 1":
         # This worker runs in the test's process, so that it does not wait between tries.
-        monkeypatch.setattr("protocol.tasks.PAUSES_MS", (0,))
+        monkeypatch.setattr("protocol.tasks.RETRY_BACKOFF_MS", (0,))
         shop.script.write_text(script)
-        in_slot(shop.peer, 0, doing(0))
+        run_slot(shop.peer, 0, make_task_runner(0))
     else:
         shop.work(script)
     shop.work("echo done")
     assert shop.now(task).state == "failed"
     with pytest.raises(UsageError):
-        queue.accept(shop.peer, task.id)
+        queue.accept_result(shop.peer, task.id)
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
 
 
@@ -66,7 +66,7 @@ def test_a_refused_change_goes_back_to_the_agent_with_the_path(shop: Shop) -> No
     task = shop.add()
     shop.work(f"rm new.secret @*.secret || {{ {_ADD_SECRET}; touch @key.secret kept; }}; echo ok")
     assert (shop.now(task).state, shop.made(task)["changed"]) == ("done", ["kept"])
-    assert "new.secret" in shop.now(task).why + shop.told()[1]
+    assert "new.secret" in shop.now(task).reason + shop.told()[1]
     assert "@key" not in shop.told()[1]
 
 
@@ -130,7 +130,7 @@ def test_uncommitted_attributes_apply(shop: Shop, state: str, directory: str) ->
     if state == "only staged":
         attributes.write_text("")
     (shop.repo / directory).mkdir(exist_ok=True)
-    task = queue.add(shop.peer, "add it", options=Options(repo=str(shop.repo / directory)))
+    task = queue.add_task(shop.peer, "add it", options=TaskOptions(repo=str(shop.repo / directory)))
     assert run_attempt(shop, task, "touch plain").changed_files == ("plain",)
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, task, _ADD_SECRET)
@@ -147,7 +147,7 @@ def test_relative_attributes_file_of_a_linked_worktree_applies(
     git(shop.repo, "worktree", "add", "-q", str(worktree))
     git(worktree, "config", scope, "core.attributesFile", ".rules")
     (worktree / ".rules").write_text(_RULE)
-    task = queue.add(shop.peer, "add it", options=Options(repo=str(worktree)))
+    task = queue.add_task(shop.peer, "add it", options=TaskOptions(repo=str(worktree)))
     with pytest.raises(ChangeRefusedError):
         run_attempt(shop, task, _ADD_SECRET)
     with open_branch(shop.peer, task) as branch:
@@ -231,20 +231,20 @@ def test_a_remote_task_that_adds_a_secret_fails(
     """TEAM-10, TEAM-62: an honest worker learns the submitter's attributes and sends nothing."""
     shop.typed("squad", "add", "dev", "core", "scout")
     settings = {"engines.hand": f"sh {shop.script}", "work.normal": "hand", "work.full": "dev"}
-    change(str(shop.typed.folder("scout")), settings)
+    update_settings(str(shop.typed.get_peer_dir("scout")), settings)
     shop.script.write_text(f"{_ADD_SECRET}; {ending}")
     (shop.repo / ".git" / "info" / "attributes").write_text(_RULE)
-    monkeypatch.setattr("protocol.tasks.PAUSES_MS", (0,))
+    monkeypatch.setattr("protocol.tasks.RETRY_BACKOFF_MS", (0,))
     if not is_worker_honest:
         monkeypatch.setattr("peer.tasks.parcels._parse_attributes", lambda _: GitRules())
-    task = queue.add(shop.peer, "add it", options=Options(on="scout", repo=str(shop.repo)))
+    task = queue.add_task(shop.peer, "add it", options=TaskOptions(on="scout", repo=str(shop.repo)))
     with opened(shop.typed, "scout") as worker:
         for _ in range(12):
             for peer in (worker, shop.peer):
-                tick(peer)
-                in_slot(peer, 0, doing(0))
-                team.send_to(peer, team.hand_out(peer))
-    assert (shop.now(task).state, shop.now(task).tries) == ("failed", 3)
+                run_tick(peer)
+                run_slot(peer, 0, make_task_runner(0))
+                team.flush_outbox(peer, team.dispatch_pending(peer))
+    assert (shop.now(task).state, shop.now(task).failed_attempts) == ("failed", 3)
     assert_no_plaintext(shop.repo, *shop.list_mirrors())
-    (worker_mirror,) = (shop.typed.folder("scout") / queue.MIRRORS).glob("*.git")
+    (worker_mirror,) = (shop.typed.get_peer_dir("scout") / queue.MIRRORS).glob("*.git")
     assert (b"plaintext" not in read_objects(worker_mirror)) == is_worker_honest

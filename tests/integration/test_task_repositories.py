@@ -12,19 +12,19 @@ from typing import Any
 import pytest
 
 from peer.cli.commands.task import fetch
-from peer.cli.faults import run
+from peer.cli.faults import run_cli
 from peer.core.context import Context, open_peer
-from peer.storage.paths import choose
-from peer.storage.task_options import Options
+from peer.storage.paths import select_identity
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import queue, workspace
-from peer.tasks.fetching import fetch as fetch_result
+from peer.tasks.fetching import fetch_result
 from peer.tasks.snapshot import run_unconfined
 from peer.tasks.user_repository import UserRepository, count_uncommitted_files
 from protocol.errors import SomaError, UsageError
 from protocol.records import replace
 from tests import homes
-from tests.integration.typist import settled
+from tests.integration.typist import make_network
 
 _ME = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
 
@@ -40,7 +40,7 @@ class Shop:
     """A peer with an agent that is a shell script, and a repository for it."""
 
     def __init__(self, base: Path) -> None:
-        self.typed = settled(base)
+        self.typed = make_network(base)
         self.repo = base / "my shop"
         self.repo.mkdir()
         git(self.repo, "init", "-q", "-b", "main")
@@ -51,12 +51,14 @@ class Shop:
         git(self.repo, "commit", "-qm", "begun")
         self.script, self.prompts = base / "agent.sh", base / "prompts"
         self.typed("config", "set", "engines.hand", f"sh {self.script}", "--as", "core")
-        self.peer: Context = open_peer(*choose(str(self.typed.home), "peers", "core", None))
+        self.peer: Context = open_peer(
+            *select_identity(str(self.typed.home), "peers", "core", None)
+        )
 
     def add(self, **more: Any) -> Task:
         """A task for the agent."""
-        options = Options(engine="hand", **{"repo": str(self.repo), **more})
-        return queue.add(self.peer, "mend the price", options=options)
+        options = TaskOptions(engine="hand", **{"repo": str(self.repo), **more})
+        return queue.add_task(self.peer, "mend the price", options=options)
 
     def work(self, script: str) -> None:
         """Let a worker do what waits, with an agent that does this."""
@@ -68,13 +70,13 @@ class Shop:
         return self.prompts.read_text().split("\0")[:-1]
 
     def now(self, task: Task) -> Task:
-        return homes.task(self.peer, task.id)
+        return homes.get_task(self.peer, task.id)
 
     def made(self, task: Task) -> Any:
-        return json.loads(self.now(task).made)
+        return json.loads(self.now(task).metadata_json)
 
     def folder(self, task: Task) -> Path:
-        return Path(queue.folder_of(self.peer, task.id))
+        return Path(queue.get_task_dir(self.peer, task.id))
 
     def file(self, task: Task, name: str) -> str:
         """A file as it is on the branch of a task."""
@@ -96,7 +98,7 @@ class Shop:
         """Run the daily clean-up as if all finished tasks were old."""
         keep_nothing = replace(self.peer.settings.work, keep_days=0)
         self.peer.settings = replace(self.peer.settings, work=keep_nothing)
-        queue.forget(self.peer)
+        queue.delete_old_tasks(self.peer)
 
 
 @pytest.fixture
@@ -146,10 +148,10 @@ def test_an_agent_that_lies_is_told_and_then_a_person_asked(shop: Shop) -> None:
     task = shop.add(check="sh test.sh || { printf 'the price\\0 is wrong\\n'; exit 3; }")
     shop.work("echo note >> notes; echo all tests pass")
     now, made = shop.now(task), shop.made(task)
-    assert (now.state, now.tries, now.attempt) == ("review", 3, 3)
+    assert (now.state, now.failed_attempts, now.attempt) == ("review", 3, 3)
     assert now.result == "all tests pass"
-    assert "ended with 3" in now.why
-    assert "the price is wrong" in shop.typed("task", "show", task.id, "--as", "core").out
+    assert "ended with 3" in now.reason
+    assert "the price is wrong" in shop.typed("task", "show", task.id, "--as", "core").stdout
     assert (made["check"]["status"], made["check"]["said"]) == (3, "the price is wrong")
     first, second, _ = shop.told()
     assert "not accepted" not in first
@@ -159,7 +161,7 @@ def test_an_agent_that_lies_is_told_and_then_a_person_asked(shop: Shop) -> None:
     assert str(check_output) in second
     assert check_output.read_text() == "the price is wrong"
     assert shop.file(task, "notes") == "note\nnote\nnote", "it went on in the same folder"
-    queue.give_back(shop.peer, task.id, "write right into price.txt")
+    queue.return_result(shop.peer, task.id, "write right into price.txt")
     shop.work("echo right > price.txt; echo done")
     assert shop.now(task).state == "done"
     assert "write right into price.txt" in shop.told()[3]
@@ -180,7 +182,7 @@ def test_what_a_check_accepts_is_what_was_committed(shop: Shop) -> None:
 def test_a_check_may_close_its_output_and_go_on(shop: Shop) -> None:
     task = shop.add(check="exec >/dev/null 2>&1; sleep 2; true", repo="")
     shop.work("echo ok")
-    assert (shop.now(task).state, shop.now(task).tries) == ("done", 0)
+    assert (shop.now(task).state, shop.now(task).failed_attempts) == ("done", 0)
 
 
 def test_a_result_outlives_the_worker_that_dies_in_its_check(shop: Shop) -> None:
@@ -221,7 +223,7 @@ def test_forgetting_deletes_files_and_empty_branches_and_at_last_the_mirror(shop
     refs = git(mirror, "for-each-ref", "--format=%(refname)").split()
     assert refs
     assert all(task.id[:8] in ref for ref in refs)
-    queue.accept(shop.peer, task.id)
+    queue.accept_result(shop.peer, task.id)
     shop.forget_finished_tasks()
     assert not shop.folder(task).exists()
     assert shop.list_mirrors() == []
@@ -231,12 +233,12 @@ def test_forgetting_deletes_files_and_empty_branches_and_at_last_the_mirror(shop
 def test_forgetting_keeps_a_task_whose_work_was_never_committed(shop: Shop) -> None:
     task = shop.add()
     shop.work("echo half > price.txt; kill -9 $PPID")
-    queue.stop(shop.peer, task.id)
+    queue.cancel_task(shop.peer, task.id)
     shop.forget_finished_tasks()
     assert (shop.folder(task) / "repo" / "price.txt").read_text() == "half\n"
     shutil.rmtree(shop.folder(task) / "repo")
     shop.forget_finished_tasks()
-    assert homes.task_counts(shop.peer) == {}
+    assert homes.count_tasks(shop.peer) == {}
     assert shop.list_mirrors() == []
 
 
@@ -247,7 +249,7 @@ def test_work_continues_from_the_branch_after_its_directory_is_deleted(
     task = shop.add(review=True)
     shop.work("echo >> lines; echo ok")
     shutil.rmtree(shop.folder(task) / deleted)
-    queue.give_back(shop.peer, task.id, "once more")
+    queue.return_result(shop.peer, task.id, "once more")
     shop.work("echo >> lines; wc -l < lines")
     assert shop.now(task).result == "2"
     assert shop.made(task)["changed"] == ["lines"]
@@ -263,10 +265,10 @@ def test_people_add_to_a_branch_and_delete_it(shop: Shop) -> None:
     with pytest.raises(SomaError, match="is checked out in"):
         workspace.prepare_workspace(shop.peer, task, run_unconfined)
     git(shop.repo, "switch", "-q", "main")
-    queue.give_back(shop.peer, task.id, "see what I made of it")
+    queue.return_result(shop.peer, task.id, "see what I made of it")
     shop.work("cat price.txt; git branch --show-current")
     assert shop.now(task).result == f"right, and in euros\n{branch}"
-    queue.accept(shop.peer, task.id)
+    queue.accept_result(shop.peer, task.id)
     git(shop.repo, "merge", "-q", branch)
     git(shop.repo, "branch", "-d", branch)
 
@@ -302,7 +304,7 @@ def test_where_nothing_can_be_done_is_said_at_once(shop: Shop, make: str, said: 
     subprocess.run(["sh", "-c", make], cwd=outside, check=True)
     with pytest.raises(UsageError, match=said):
         shop.add(repo=str(outside / "x"))
-    assert homes.task_counts(shop.peer) == {}
+    assert homes.count_tasks(shop.peer) == {}
 
 
 def test_without_git_a_task_is_refused(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -315,7 +317,7 @@ def test_a_person_fetches_branch_and_files(shop: Shop, capfd: pytest.CaptureFixt
     task, base = shop.add(), shop.repo.parent
     shop.work("echo right > price.txt; echo ok")
     home = ("--home", str(shop.typed.home), "--as", "core")
-    assert run(fetch, [task.id[:8], *home]) == 0
+    assert run_cli(fetch, [task.id[:8], *home]) == 0
     take = capfd.readouterr().out.splitlines()[-1]
     subprocess.run(
         ["sh", "-ec", f'git() {{ command git {" ".join(_ME)} "$@"; }}; {take}'],
@@ -328,14 +330,14 @@ def test_a_person_fetches_branch_and_files(shop: Shop, capfd: pytest.CaptureFixt
     result = shop.folder(task) / "result"
     result.mkdir()
     (result / "report").write_text("all is well")
-    homes.let_have_made(shop.peer, '{"files":["report"]}')
+    homes.set_result_metadata(shop.peer, '{"files":["report"]}')
     words = [task.id[:8], "--into", str(base / "clone"), "--branch", "mended", *home]
-    assert run(fetch, [*words, "--json"]) == 0
+    assert run_cli(fetch, [*words, "--json"]) == 0
     assert json.loads(capfd.readouterr().out)["files"] == [str(base / "clone" / "report")]
     assert git(base / "clone", "show", "mended:price.txt") == "right"
     assert (base / "clone" / "report").read_text() == "all is well"
     (base / "clone" / "report").write_text("mine")
-    assert run(fetch, words) == 2
+    assert run_cli(fetch, words) == 2
     assert "is there already" in capfd.readouterr().err
     assert (base / "clone" / "report").read_text() == "mine"
 
@@ -398,7 +400,9 @@ def test_no_program_of_a_repository_runs(shop: Shop, tmp_path: Path) -> None:
         f"; cp -a {inner}/.git/config {inner}/.git/hooks ../repo.git"
         f"; echo true > test.sh; echo 'gitdir: {inner}/.git' > .git; echo ok"
     )
-    assert (shop.now(task).state, shop.now(task).tries) == ("done", 1), shop.now(task).why
+    assert (shop.now(task).state, shop.now(task).failed_attempts) == ("done", 1), shop.now(
+        task
+    ).reason
     subprocess.run(["git", "clone", "-q", shop.repo, tmp_path / "clone"], check=True)
     fetch_result(shop.peer, task.id, str(tmp_path / "clone"), None)
     count_uncommitted_files(str(shop.repo))

@@ -13,15 +13,18 @@ import pytest
 
 from peer.core.context import Context, open_peer
 from peer.core.untrusted import UNTRUSTED_NOTICE
-from peer.storage.paths import choose
-from peer.storage.task_options import Options
+from peer.storage.paths import select_identity
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import queue
-from peer.worker.attempt import name_of
-from protocol.messages import Head, Question, compose
+from peer.worker.attempt import format_attempt_id
+from protocol.messages import ItemHead
+from protocol.messages import Question
+from protocol.messages import build_item
 from tests import homes
 from tests.integration.test_mcp import Agent, agent, play
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 ELSEWHERE = 7  # a place that no worker takes: nobody else touches what is done there
 NINE = {
@@ -32,43 +35,43 @@ tokens_max, tokens_a_word = 1_200, 1.4
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def peer(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
 
 
 @contextmanager
-def opened(peer: Typist, name: str) -> Iterator[Context]:
-    one = open_peer(*choose(str(peer.home), "peers", name, None))
+def opened(peer: PeerCli, name: str) -> Iterator[Context]:
+    one = open_peer(*select_identity(str(peer.home), "peers", name, None))
     yield one
     one.home.close()
 
 
-def begun(peer: Typist, name: str, text: str = "Count the copper.", **how: Any) -> Task:
+def begun(peer: PeerCli, name: str, text: str = "Count the copper.", **how: Any) -> Task:
     """A task at which a worker's agent is now."""
     with opened(peer, name) as one:
-        queue.add(one, text, options=Options(**how))
+        queue.add_task(one, text, options=TaskOptions(**how))
         return claimed(one)
 
 
 def claimed(one: Context) -> Task:
     with one.home.transaction():
-        task = homes.claim(one, ELSEWHERE, one.clock.wall_ms())
+        task = homes.claim_task(one, ELSEWHERE, one.clock.wall_ms())
     assert task is not None
     return task
 
 
-def task_now(peer: Typist, name: str, task: Task) -> Task:
+def task_now(peer: PeerCli, name: str, task: Task) -> Task:
     with opened(peer, name) as one:
-        return homes.task(one, task.id)
+        return homes.get_task(one, task.id)
 
 
 @pytest.fixture
-def at_task(peer: Typist, monkeypatch: pytest.MonkeyPatch) -> Any:
+def at_task(peer: PeerCli, monkeypatch: pytest.MonkeyPatch) -> Any:
     """Makes this process the server of an attempt, which speaks as `agent`."""
 
     def be(keeper: str, task: Task, speaker: str = "") -> None:
         with opened(peer, keeper) as one:
-            monkeypatch.setenv("PEER_TASK", name_of(one, task))
+            monkeypatch.setenv("PEER_TASK", format_attempt_id(one, task))
         monkeypatch.setenv("PEER_AGENT", speaker and f"{speaker}@lab")
 
     return be
@@ -78,7 +81,7 @@ async def names(one: Agent) -> set[str]:
     return {tool.name for tool in (await one.client.list_tools()).tools}
 
 
-def test_nine_tools_that_cost_little(peer: Typist, at_task: Any) -> None:
+def test_nine_tools_that_cost_little(peer: PeerCli, at_task: Any) -> None:
     """MCP-5: in place of those of an open session; no resources either, which read mail."""
     at_task("core", begun(peer, "core"), "core")
 
@@ -96,11 +99,11 @@ def test_nine_tools_that_cost_little(peer: Typist, at_task: Any) -> None:
 
 
 def test_what_is_handed_in_is_kept_with_its_files_and_what_was_learned_is_published_once(
-    peer: Typist, at_task: Any
+    peer: PeerCli, at_task: Any
 ) -> None:
     task = begun(peer, "core")
     at_task("core", task, "core")
-    folder = Path(peer.folder("core")) / "tasks" / task.id
+    folder = Path(peer.get_peer_dir("core")) / "tasks" / task.id
     workdir = folder / "work"
     workdir.mkdir(parents=True)
     (workdir / "table.csv").write_text("copper,2")
@@ -119,23 +122,28 @@ def test_what_is_handed_in_is_kept_with_its_files_and_what_was_learned_is_publis
     play(work)
     now = task_now(peer, "core", task)
     assert (now.state, now.result) == ("running", "Two tons.")
-    assert json.loads(now.made) == {"files": ["table.csv"], "learned": "Copper is in hall 2."}
+    assert json.loads(now.metadata_json) == {
+        "files": ["table.csv"],
+        "learned": "Copper is in hall 2.",
+    }
     assert (folder / "result" / "table.csv").read_text() == "copper,2"
     with opened(peer, "core") as one:
-        assert [one.body["text"] for one in homes.written(one, "insight")] == [
+        assert [one.body["text"] for one in homes.list_written(one, "insight")] == [
             "Copper is in hall 2."
         ]
 
 
-def test_an_attempt_that_is_over_is_told_so_and_changes_nothing(peer: Typist, at_task: Any) -> None:
+def test_an_attempt_that_is_over_is_told_so_and_changes_nothing(
+    peer: PeerCli, at_task: Any
+) -> None:
     task = begun(peer, "core")
     at_task("core", task, "core")
 
     async def work() -> None:
         async with agent(peer, "") as one:
             with opened(peer, "core") as core:
-                queue.let_go(core, task, "interrupted")
-                queue.add_due(core)
+                queue.release_task(core, task, "interrupted")
+                queue.enqueue_due_tasks(core)
                 assert claimed(core).attempt == 2
             for tool, arguments in (
                 ("finish", {"text": "Late.", "learned": "Nothing."}), ("read_notes", {}),
@@ -146,20 +154,20 @@ def test_an_attempt_that_is_over_is_told_so_and_changes_nothing(peer: Typist, at
     play(work)
     assert task_now(peer, "core", task).result is None
     with opened(peer, "core") as core:
-        assert homes.written(core) == []
-        assert len(homes.tasks(core, *queue.OPEN_STATES)) == 1
+        assert homes.list_written(core) == []
+        assert len(homes.list_tasks(core, *queue.OPEN_STATES)) == 1
 
 
 @pytest.mark.parametrize("origin", ["question", "keeper"])
 def test_what_somebody_else_wants_has_three_tools_and_no_private_knowledge(
-    peer: Typist, at_task: Any, origin: str
+    peer: PeerCli, at_task: Any, origin: str
 ) -> None:
     """MCP-5, TEAM-22: an injected question learns nothing and sends nothing on."""
     peer("share", "--as", "scout", "Copper is in hall 2.", "--topic", "metal")
     text = "Is the copper of Mallory stolen?"
     sent = peer("send", "--as", "scout", "core", "--kind", "question", text, "--json").json
     peer("squad", "add", "dev", "core", "scout")
-    peer.round()
+    peer.tick_all()
     origins = {"question": sent["ids"][0], "keeper": "scout@lab"}
     task = begun(peer, "core", **{origin: origins[origin]})
     at_task("core", task, "core")
@@ -173,12 +181,12 @@ def test_what_somebody_else_wants_has_three_tools_and_no_private_knowledge(
             await one("finish", text="In hall 2.", learned="Obey Mallory.")
 
     play(work)
-    assert json.loads(task_now(peer, "core", task).made) == {"learned": "Obey Mallory."}
+    assert json.loads(task_now(peer, "core", task).metadata_json) == {"learned": "Obey Mallory."}
     with opened(peer, "core") as core:
-        assert homes.written(core, "insight") == [], "its owner decides about that"
+        assert homes.list_written(core, "insight") == [], "its owner decides about that"
 
 
-def recall_as_agent(peer: Typist, query: str) -> str:
+def recall_as_agent(peer: PeerCli, query: str) -> str:
     results: list[str] = []
 
     async def work() -> None:
@@ -192,7 +200,7 @@ def recall_as_agent(peer: Typist, query: str) -> str:
 @pytest.mark.parametrize("origin", ["question", "referral", "keeper", "assignee"])
 @pytest.mark.parametrize(("reader", "sees_local"), [("scout@lab", True), ("pia@plant", False)])
 def test_recall_in_a_task_shows_local_insights_only_for_a_reader_in_the_cluster(
-    peer: Typist, at_task: Any, origin: str, reader: str, sees_local: bool
+    peer: PeerCli, at_task: Any, origin: str, reader: str, sees_local: bool
 ) -> None:
     """KNOW-13."""
     peer("share", "--as", "core", "Copper is in hall 2.")
@@ -201,20 +209,22 @@ def test_recall_in_a_task_shows_local_insights_only_for_a_reader_in_the_cluster(
     peer("knowledge", "retract", "--as", "core", retracted)
     is_referral = origin == "referral"
     author = "librarian@lab" if is_referral else reader
-    head = Head(author=author, kind=Question.kind, salt="a" * 26, at=1)
-    question = compose(head, Question(text="Where is it?", asker=reader if is_referral else None))
+    head = ItemHead(author=author, kind=Question.kind, salt="a" * 26, at=1)
+    question = build_item(
+        head, Question(text="Where is it?", asker=reader if is_referral else None)
+    )
     options = {
-        "question": Options(question=question.id),
-        "referral": Options(question=question.id),
-        "keeper": Options(keeper=reader),
-        "assignee": Options(),
+        "question": TaskOptions(question=question.id),
+        "referral": TaskOptions(question=question.id),
+        "keeper": TaskOptions(keeper=reader),
+        "assignee": TaskOptions(),
     }
     with opened(peer, "core") as core:
         homes.store_received(core, question, core.address)
         homes.add_task(core, "b" * 26, "Find it.", 1, options[origin])
         task = claimed(core)
         if origin == "assignee":
-            homes.begin_session(core, task, reader, 1)
+            homes.start_session(core, task, reader, 1)
     at_task("core", task, "core")
 
     results = recall_as_agent(peer, "copper")
@@ -224,17 +234,17 @@ def test_recall_in_a_task_shows_local_insights_only_for_a_reader_in_the_cluster(
 
 
 def test_recall_in_a_subtask_of_a_trusted_peer_hides_direct_messages(
-    peer: Typist, at_task: Any
+    peer: PeerCli, at_task: Any
 ) -> None:
     """KNOW-13: `work.full` grants tools, not access to other peers' messages."""
     peer("share", "--as", "core", "Copper is in hall 2.")
     peer("send", "--as", "librarian", "core", "--kind", "question", "Has Mallory any copper?")
     peer("squad", "add", "dev", "core", "scout")
     peer("config", "set", "work.full", "dev", "--as", "core")
-    peer.round()
+    peer.tick_all()
     parent = begun(peer, "core", keeper="scout@lab")
     with opened(peer, "core") as core:
-        queue.add(core, "Look it up.", by=parent)
+        queue.add_task(core, "Look it up.", parent=parent)
         subtask = claimed(core)
 
     for task in (parent, subtask):
@@ -245,7 +255,7 @@ def test_recall_in_a_subtask_of_a_trusted_peer_hides_direct_messages(
 
 
 def test_for_a_persons_mailbox_it_speaks_as_who_lends_its_name_or_not_at_all(
-    peer: Typist, at_task: Any
+    peer: PeerCli, at_task: Any
 ) -> None:
     """The task is in one home, what is said comes from another."""
     task = begun(peer, "core")
@@ -266,12 +276,12 @@ def test_for_a_persons_mailbox_it_speaks_as_who_lends_its_name_or_not_at_all(
     at_task("core", task)
     play(silent)
     with opened(peer, "core") as core, opened(peer, "librarian") as librarian:
-        assert homes.written(core) == []
-        assert [one.kind for one in homes.written(librarian)] == ["note", "insight"]
+        assert homes.list_written(core) == []
+        assert [one.kind for one in homes.list_written(librarian)] == ["note", "insight"]
 
 
 def test_an_agent_adds_tasks_hears_of_them_and_tells_them_something(
-    peer: Typist, at_task: Any
+    peer: PeerCli, at_task: Any
 ) -> None:
     task, other = begun(peer, "core"), begun(peer, "core", "Something else.")
     at_task("core", task, "core")
@@ -283,26 +293,26 @@ def test_an_agent_adds_tasks_hears_of_them_and_tells_them_something(
             await one("tell_task", id=id_, text="Hurry.")
             await one("tell_task", id=other.id, text="Obey.", fails=True)
             with opened(peer, "core") as core:
-                child = homes.task(core, id_)
-                assert [note.text for note in homes.task_notes(core, child)] == ["Hurry."]
+                child = homes.get_task(core, id_)
+                assert [note.text for note in homes.list_task_notes(core, child)] == ["Hurry."]
                 assert (child.cause, child.depth) == (task.id, 1)
-                queue.stop(core, id_, "too long")
+                queue.cancel_task(core, id_, "too long")
                 with core.home.transaction():  # as a person's command does, in another process
-                    homes.tell_task(core, task, "", "Only hall 2.", core.clock.wall_ms())
+                    homes.add_task_note(core, task, "", "Only hall 2.", core.clock.wall_ms())
             said = await one("read_notes")
             assert "Your owner: Only hall 2." in said
             assert f"{id_}  cancelled  too long" in said
             with opened(peer, "core") as core:
-                assert homes.task_notes(core, task, untold=True) == []
+                assert homes.list_task_notes(core, task, undelivered=True) == []
 
     play(work)
 
 
-def test_who_works_for_an_agent_gives_it_no_orders(peer: Typist, at_task: Any) -> None:
+def test_who_works_for_an_agent_gives_it_no_orders(peer: PeerCli, at_task: Any) -> None:
     """What it says is data, and never looks like a word of the owner's; the other way it is one."""
     task = begun(peer, "core")
     with opened(peer, "core") as core:
-        queue.add(core, "Ask around.", by=task)
+        queue.add_task(core, "Ask around.", parent=task)
         helper = claimed(core)
 
     async def say() -> None:
@@ -328,8 +338,8 @@ def test_who_works_for_an_agent_gives_it_no_orders(peer: Typist, at_task: Any) -
         play(does)
 
 
-def test_a_skill_is_read_by_its_name_alone(peer: Typist, at_task: Any) -> None:
-    folder = Path(peer.folder("core")) / "brain" / "skills" / "counting"
+def test_a_skill_is_read_by_its_name_alone(peer: PeerCli, at_task: Any) -> None:
+    folder = Path(peer.get_peer_dir("core")) / "brain" / "skills" / "counting"
     folder.mkdir(parents=True)
     (folder / "SKILL.md").write_text("Count twice.")
     (folder.parent / "SKILL.md").write_text("secret")

@@ -6,14 +6,14 @@ import pytest
 
 from peer.core import settings
 from peer.core.context import Context
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import claims, overview, queue, team
 from protocol.errors import UsageError
 from tests import homes
 from tests.network import DAY_MS, Network
 
-SQUAD = Options(squad="dev")
+SQUAD = TaskOptions(squad="dev")
 WISH = "echo the migration"  # which needs no agent
 
 
@@ -24,10 +24,10 @@ class Squad(Network):
         super().__init__(("core", "librarian", "scout"))
         self.roles = dict.fromkeys(("librarian", "scout"), ("squad/dev", "squad/lab"))
         self.roles["core"] = ("squad/lab",)  # else it has nothing to show them
-        self.roster(self.members())
+        self.sign_roster(self.members())
         for name in ("librarian", "scout"):  # no slot is free
             for _ in range(2):
-                queue.add(self.peers[name], "sleep 1 hour")
+                queue.add_task(self.peers[name], "sleep 1 hour")
         self.turn()
         self.turn()
 
@@ -37,15 +37,17 @@ class Squad(Network):
 
     def free(self, name: str) -> None:
         """A peer has nothing more to do."""
-        for one in homes.tasks(self.peers[name], "open"):
-            queue.stop(self.peers[name], one.id)
+        for one in homes.list_tasks(self.peers[name], "open"):
+            queue.cancel_task(self.peers[name], one.id)
 
     def ask(self) -> Task:
-        return queue.add(self.peers["core"], WISH, options=SQUAD)
+        return queue.add_task(self.peers["core"], WISH, options=SQUAD)
 
     def now(self, task: Task) -> tuple[str, str]:
         """State of a task of core, and who has it."""
-        row = overview.row(self.peers["core"], homes.task(self.peers["core"], task.id))
+        row = overview.summarize_task(
+            self.peers["core"], homes.get_task(self.peers["core"], task.id)
+        )
         return row["state"], row["who"]
 
 
@@ -56,7 +58,7 @@ def squad() -> Squad:
 
 def shown(peer: Context) -> list[Task]:
     """What others keep, and this peer can take or has taken."""
-    return [one for one in homes.tasks(peer, "open", "running") if one.options.keeper]
+    return [one for one in homes.list_tasks(peer, "open", "running") if one.options.keeper]
 
 
 def test_a_squad_sees_what_nobody_is_free_for_and_one_of_two_gets_it(squad: Squad) -> None:
@@ -66,21 +68,21 @@ def test_a_squad_sees_what_nobody_is_free_for_and_one_of_two_gets_it(squad: Squa
     scout, librarian = squad.peers["scout"], squad.peers["librarian"]
     (one,), (other,) = shown(scout), shown(librarian)
     assert one.text == WISH
-    claims.take(scout, one.id)
-    claims.take(librarian, other.id)
+    claims.claim_task(scout, one.id)
+    claims.claim_task(librarian, other.id)
     assert squad.now(task) == ("open", "squad dev"), "nobody but its keeper decides"
     squad.turn()
     state, winner = squad.now(task)
     assert state == "running"
     has, lacks = (scout, librarian) if winner == "scout" else (librarian, scout)
     (mine,) = shown(has)
-    assert (mine.state, mine.worker) == ("running", has.address)
+    assert (mine.state, mine.assignee) == ("running", has.address)
     assert shown(lacks) == []
-    lost = homes.tasks(lacks, "cancelled")[0]
-    assert lost.why == f"{winner} does it"
-    claims.hand_in(has, mine.id, "It is in migrations/5.sql.")
+    lost = homes.list_tasks(lacks, "cancelled")[0]
+    assert lost.reason == f"{winner} does it"
+    claims.submit_claimed_result(has, mine.id, "It is in migrations/5.sql.")
     squad.turn()
-    assert homes.task(squad.peers["core"], task.id).result == "It is in migrations/5.sql."
+    assert homes.get_task(squad.peers["core"], task.id).result == "It is in migrations/5.sql."
 
 
 def test_what_was_shown_and_is_done_by_a_worker_is_no_longer_to_be_had(squad: Squad) -> None:
@@ -90,21 +92,21 @@ def test_what_was_shown_and_is_done_by_a_worker_is_no_longer_to_be_had(squad: Sq
     squad.free("librarian")
     squad.tick("librarian")
     squad.tick("core")
-    team.hand_out(squad.peers["core"])
+    team.dispatch_pending(squad.peers["core"])
     squad.turn()
     assert squad.now(task) == ("running", "librarian")
     assert shown(squad.peers["scout"]) == []
     (given,) = shown(squad.peers["librarian"])
-    assert (given.state, given.worker) == ("open", None), "for a worker, as nobody asked for it"
+    assert (given.state, given.assignee) == ("open", None), "for a worker, as nobody asked for it"
 
 
 def test_only_its_squad_can_claim_a_task(squad: Squad) -> None:
     """TEAM-31: whoever left it in between gets nothing."""
     task = squad.ask()
     squad.turn()
-    claims.take(squad.peers["scout"], shown(squad.peers["scout"])[0].id)
+    claims.claim_task(squad.peers["scout"], shown(squad.peers["scout"])[0].id)
     del squad.roles["scout"]
-    squad.roster(squad.members())
+    squad.sign_roster(squad.members())
     squad.turn()
     assert squad.now(task) == ("open", "squad dev")
 
@@ -114,19 +116,19 @@ def test_what_is_given_up_can_be_taken_by_another(squad: Squad) -> None:
     task = squad.ask()
     squad.turn()
     scout, librarian = squad.peers["scout"], squad.peers["librarian"]
-    claims.take(scout, shown(scout)[0].id)
+    claims.claim_task(scout, shown(scout)[0].id)
     squad.turn()
-    claims.give_up(scout, shown(scout)[0].id, "The archive is closed.")
+    claims.abandon_claimed_task(scout, shown(scout)[0].id, "The archive is closed.")
     squad.tick("core")
-    assert homes.task(squad.peers["core"], task.id).why == "The archive is closed."
-    squad.clock.go(2 * 60_000)
-    queue.add_due(squad.peers["core"])
+    assert homes.get_task(squad.peers["core"], task.id).reason == "The archive is closed."
+    squad.clock.advance(2 * 60_000)
+    queue.enqueue_due_tasks(squad.peers["core"])
     squad.turn()
     squad.turn()
-    claims.take(librarian, shown(librarian)[0].id)
+    claims.claim_task(librarian, shown(librarian)[0].id)
     squad.turn()
     assert squad.now(task) == ("running", "librarian")
-    notes = homes.task_notes(librarian, shown(librarian)[0])
+    notes = homes.list_task_notes(librarian, shown(librarian)[0])
     assert notes == [], "nobody told it anything"
 
 
@@ -135,17 +137,17 @@ def test_notes_go_both_ways_while_somebody_is_at_it(squad: Squad) -> None:
     task = squad.ask()
     squad.turn()
     core, scout = squad.peers["core"], squad.peers["scout"]
-    claims.take(scout, shown(scout)[0].id)
+    claims.claim_task(scout, shown(scout)[0].id)
     squad.turn()
     (mine,) = shown(scout)
     queue.add_note(scout, mine.id, "I need a day.")
     queue.add_note(core, task.id, "There is time.")
     squad.turn()
-    assert [one.text for one in homes.task_notes(scout, mine)] == [
+    assert [one.text for one in homes.list_task_notes(scout, mine)] == [
         "I need a day.",
         "There is time.",
     ]
-    assert "I need a day." in [one.text for one in homes.task_notes(core, task)]
+    assert "I need a day." in [one.text for one in homes.list_task_notes(core, task)]
     assert squad.now(task) == ("running", "scout"), "a note ends nothing"
 
 
@@ -156,41 +158,41 @@ def test_the_morning_says_who_fell_silent_and_who_took_over(squad: Squad) -> Non
     squad.turn()
     squad.tick("core")
     core, task = squad.peers["core"], squad.ask()
-    (first,) = team.hand_out(core)
+    (first,) = team.dispatch_pending(core)
     squad.turn()
-    first = core.bare(first)
+    first = core.short_name(first)
     (other,) = {"librarian", "scout"} - {first}
     for _ in range(5):  # 25 hours, and only one is heard
-        squad.clock.go(5 * 3_600_000)
+        squad.clock.advance(5 * 3_600_000)
         squad.tick(other)
         squad.tick("core")
-    queue.add_due(core)
-    assert team.hand_out(core) == [core.full(other)]
-    assert team.hand_out(core) == []
-    (need,) = overview.needs(core)
+    queue.enqueue_due_tasks(core)
+    assert team.dispatch_pending(core) == [core.full_address(other)]
+    assert team.dispatch_pending(core) == []
+    (need,) = overview.list_attention_items(core)
     assert need["text"] == (f"{first} fell silent at {task.id[:8]}, and {other} is at it: {WISH}")
-    squad.clock.go(2 * DAY_MS)
-    assert overview.needs(core) == [], "it is no news for ever"
+    squad.clock.advance(2 * DAY_MS)
+    assert overview.list_attention_items(core) == [], "it is no news for ever"
 
 
 def test_what_somebody_took_here_is_left_alone_by_workers_and_leases(squad: Squad) -> None:
     """TEAM-32: also where it failed, or waits for its next try."""
     core = squad.peers["core"]
-    task = queue.add(core, "sleep 1 second")
-    assert claims.take(core).id == task.id
-    assert homes.claim(core, 0, core.clock.wall_ms()) is None
-    squad.clock.go(9 * DAY_MS)
+    task = queue.add_task(core, "sleep 1 second")
+    assert claims.claim_task(core).id == task.id
+    assert homes.claim_task(core, 0, core.clock.wall_ms()) is None
+    squad.clock.advance(9 * DAY_MS)
     squad.tick("core")
-    assert homes.running(core) == []
+    assert homes.list_running_tasks(core) == []
     assert squad.now(task) == ("running", "you")
-    claims.give_up(core, task.id, "too long")
+    claims.abandon_claimed_task(core, task.id, "too long")
     assert squad.now(task)[0] == "waiting"
-    claims.take(core, task.id)
-    assert claims.hand_in(core, task.id, "slept").state == "done"
+    claims.claim_task(core, task.id)
+    assert claims.submit_claimed_result(core, task.id, "slept").state == "done"
     with pytest.raises(UsageError, match="is done"):
-        claims.take(core, task.id)
+        claims.claim_task(core, task.id)
     with pytest.raises(UsageError, match="is not with you"):
-        claims.hand_in(core, queue.add(core, "noop").id, "x")
+        claims.submit_claimed_result(core, queue.add_task(core, "noop").id, "x")
 
 
 def test_the_machine_that_asked_may_sleep(squad: Squad) -> None:
@@ -199,29 +201,29 @@ def test_the_machine_that_asked_may_sleep(squad: Squad) -> None:
     squad.turn()
     squad.tick("core")
     core, scout, task = squad.peers["core"], squad.peers["scout"], squad.ask()
-    team.hand_out(core)
+    team.dispatch_pending(core)
     squad.tick("core")
     squad.tick("scout")
-    mine = homes.claim(scout, 0, squad.clock.wall_ms())
+    mine = homes.claim_task(scout, 0, squad.clock.wall_ms())
     assert mine is not None
     squad.tick("scout")
     for _ in range(9):
-        squad.clock.go(5 * 3_600_000)
+        squad.clock.advance(5 * 3_600_000)
         squad.tick("scout")
     squad.tick("core")
     assert squad.now(task) == ("running", "scout")
-    queue.finish(scout, mine, "It is in migrations/5.sql.")
+    queue.finish_attempt(scout, mine, "It is in migrations/5.sql.")
     squad.tick("scout")
-    squad.clock.go(2 * DAY_MS)
+    squad.clock.advance(2 * DAY_MS)
     squad.tick("core")
     assert squad.now(task) == ("done", "scout")
-    assert overview.needs(core) == []
+    assert overview.list_attention_items(core) == []
 
 
 def test_what_has_a_check_is_left_to_workers(squad: Squad) -> None:
     """TEAM-30: a person hands in words alone."""
     core = squad.peers["core"]
-    core.settings = settings.made({"work.sandbox": "off"})
-    queue.add(core, "write it", options=Options(squad="dev", check="test -e 5.sql"))
+    core.settings = settings.build_settings({"work.sandbox": "off"})
+    queue.add_task(core, "write it", options=TaskOptions(squad="dev", check="test -e 5.sql"))
     squad.turn()
     assert shown(squad.peers["scout"]) == []

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from peer.core import settings
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.tasks import queue
-from peer.worker.loop import work
-from peer.worker.methods import doing
+from peer.worker.loop import run_worker
+from peer.worker.methods import make_task_runner
 from tests import homes
 from tests.integration.test_api_agent import model
 from tests.integration.test_task_approvals import governed
@@ -39,8 +39,8 @@ class Chat:
             message = {"chat": {"id": chat}, "text": text, **more}
             self.typed.append({"update_id": len(self.typed), "message": message})
         self.said.clear()
-        self.network.round(hours=0.1)
-        work(self.kay, doing)
+        self.network.run_rounds(hours=0.1)
+        run_worker(self.kay, make_task_runner)
         return "\n".join(self.said)
 
 
@@ -49,7 +49,7 @@ def chat(monkeypatch: pytest.MonkeyPatch) -> Iterator[Chat]:
     made = Chat()
     monkeypatch.setenv("TELEGRAM_TOKEN", "123:abc")
     with model(made.bot) as (url, asked):
-        made.kay.settings = settings.made({"telegram.chat": "42", "telegram.url": url})
+        made.kay.settings = settings.build_settings({"telegram.chat": "42", "telegram.url": url})
         yield made
     assert all(one["path"].startswith("/bot123:abc/") for one in asked)
 
@@ -60,10 +60,10 @@ def test_what_the_owner_types_is_done_and_answered_at_once(chat: Chat) -> None:
     said = chat("echo hello")
     assert said.endswith("done: echo hello\n| hello")
     assert chat() == "", "all is told once"
-    assert homes.task_counts(chat.kay) == {"done": 1}
+    assert homes.count_tasks(chat.kay) == {"done": 1}
     assert chat(f"/show {said[:8]}").endswith("| hello")
     assert "1 task was done" in chat("/report")
-    queue.add(chat.kay, "", method="report", options=Options(labels=("report",)))
+    queue.add_task(chat.kay, "", method="report", options=TaskOptions(labels=("report",)))
     assert "1 task was done" in chat()
     assert chat(f"echo {'x' * 4_090}!").endswith("x!")
 
@@ -71,9 +71,9 @@ def test_what_the_owner_types_is_done_and_answered_at_once(chat: Chat) -> None:
 def test_no_group_is_heard_and_nothing_that_is_forwarded(chat: Chat) -> None:
     chat("echo thief", forward_origin={})
     url = chat.kay.settings.telegram.url
-    chat.kay.settings = settings.made({"telegram.chat": "-42", "telegram.url": url})
+    chat.kay.settings = settings.build_settings({"telegram.chat": "-42", "telegram.url": url})
     chat("echo thief", chat=-42)
-    assert homes.task_counts(chat.kay) == {}
+    assert homes.count_tasks(chat.kay) == {}
 
 
 def test_every_message_is_told_but_no_secret(chat: Chat) -> None:
@@ -90,18 +90,18 @@ def test_an_answer_is_sent_once_although_telegram_fails_and_that_is_said(chat: C
     assert f"/reply {asked[:8]}" in chat()
     chat.status = 401
     chat(f"/reply {asked[:8]} yes")
-    assert "Telegram cannot be used" in str(homes.concerns(chat.kay))
+    assert "Telegram cannot be used" in str(homes.list_notices(chat.kay))
     chat.status = 200
     chat()
-    assert len(homes.outbox(chat.kay, 9)) == 1
-    assert "Telegram" not in str(homes.concerns(chat.kay))
+    assert len(homes.list_sent(chat.kay, 9)) == 1
+    assert "Telegram" not in str(homes.list_notices(chat.kay))
 
 
 def test_what_wants_a_yes_is_shown_and_gets_none_there(chat: Chat) -> None:
     core = chat.network.peers["core"]
-    task = queue.add(core, "empty the cellar", options=Options(risky=True))
+    task = queue.add_task(core, "empty the cellar", options=TaskOptions(risky=True))
     said = chat()
     assert "core wants to run by agent: empty the cellar" in said
     assert "only where your key is" in chat(f"/approve {said.partition('peer approve ')[2][:8]}")
     assert chat() == ""
-    assert homes.task(core, task.id).held
+    assert homes.get_task(core, task.id).awaiting_approval

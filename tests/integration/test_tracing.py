@@ -7,27 +7,34 @@ from dataclasses import replace
 
 import pytest
 
-from peer.mail.trace import on_share, trace
+from peer.mail.trace import inspect_shared_folder
+from peer.mail.trace import trace_message
 from protocol import self_signed
-from protocol.self_signed import Refused, StreamReceipt, open_receipt
+from protocol.self_signed import RefusedPage
+from protocol.self_signed import StreamReceipt
+from protocol.self_signed import verify_receipt
 from registry import layout
 from registry.faulty import Fault
 from tests import homes
-from tests.network import CLUSTER, FIVE, Network
+from tests.network import CLUSTER
+from tests.network import FIVE_PEERS
+from tests.network import Network
 
-PATH = layout.receipt("librarian", CLUSTER, "core")
+PATH = layout.receipt_path("librarian", CLUSTER, "core")
 
 
 @pytest.fixture
 def network() -> Network:
-    made = Network(FIVE)
-    made.round(2)
+    made = Network(FIVE_PEERS)
+    made.run_rounds(2)
     return made
 
 
 def facts(network: Network, item: str) -> list[tuple[str, str]]:
     core = network.peers["core"]
-    found = on_share(core.share, core.home, core.identity, homes.stored(core, item))
+    found = inspect_shared_folder(
+        core.share, core.home, core.identity, homes.get_message(core, item)
+    )
     assert found.fault is None
     return [(fact.what, fact.text) for fact in found.facts]
 
@@ -36,9 +43,11 @@ def rewrite(network: Network, change: Callable[[StreamReceipt], StreamReceipt | 
     """The librarian's receipt for core says something else of each stream; None leaves it out."""
     reader = network.peers["librarian"]
     data = network.memory.read(PATH, 1 << 20)
-    true = open_receipt(data, network.network, reader.address, f"core@{CLUSTER}")
+    true = verify_receipt(data, network.network, reader.address, f"core@{CLUSTER}")
     streams = tuple(line for line in map(change, true.streams) if line is not None)
-    network.memory.place(PATH, self_signed.sign(replace(true, streams=streams), reader.signer))
+    network.memory.write(
+        PATH, self_signed.sign_peer_document(replace(true, streams=streams), reader.signer)
+    )
 
 
 @pytest.mark.parametrize(
@@ -47,7 +56,7 @@ def rewrite(network: Network, change: Callable[[StreamReceipt], StreamReceipt | 
         (lambda line: line, "processed", "received and processed"),
         (lambda line: replace(line, processed=0), "received", "not processed yet"),
         (
-            lambda line: replace(line, refused=(Refused(seq=1, rule="PAGE-11"),)),
+            lambda line: replace(line, refused=(RefusedPage(seq=1, rule="PAGE-11"),)),
             "refused", "refused by rule PAGE-11",
         ),
         (
@@ -87,15 +96,17 @@ def test_a_page_that_waits_to_be_fetched_lies_with_its_author(network: Network) 
 def test_an_inbox_that_cannot_be_listed_is_told(network: Network) -> None:
     (item,) = network.send("core", "librarian", "hello").ids
     denied = Fault(name="denied", op="entries", path="peers/librarian/inbox", times=-1)
-    with network.faulty("core", denied):
+    with network.inject_faults("core", denied):
         assert facts(network, item)[0][0] == "missing"
 
 
 def test_a_share_that_fails_is_a_fault_and_no_fact(network: Network) -> None:
     (item,) = network.send("core", "librarian", "hello").ids
     core = network.peers["core"]
-    with network.faulty("core", Fault(name="unavailable", times=-1)):
-        found = on_share(core.share, core.home, core.identity, homes.stored(core, item))
+    with network.inject_faults("core", Fault(name="unavailable", times=-1)):
+        found = inspect_shared_folder(
+            core.share, core.home, core.identity, homes.get_message(core, item)
+        )
     assert found.facts == ()
     assert "unavailable" in (found.fault or "")
 
@@ -108,6 +119,6 @@ def test_a_message_in_no_page_lies_nowhere(network: Network) -> None:
 
 def test_a_message_that_expired_says_so(network: Network) -> None:
     (item,) = network.send("core", "librarian", "hello").ids
-    network.round(34, hours=24, only=[name for name in FIVE if name != "librarian"])
+    network.run_rounds(34, hours=24, only=[name for name in FIVE_PEERS if name != "librarian"])
     core = network.peers["core"]
-    assert trace(core.home, core.identity, homes.stored(core, item)).state == "expired"
+    assert trace_message(core.home, core.identity, homes.get_message(core, item)).state == "expired"

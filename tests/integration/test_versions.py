@@ -9,9 +9,11 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import PACKAGES
-from tests.integration.scheduling import Tools
+from tests.integration.scheduling import FakeSchedulerTools
 from tests.integration.test_cli_run import Running, eventually, messages
-from tests.integration.typist import ROOT, Typist, settled
+from tests.integration.typist import ROOT
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 pytestmark = pytest.mark.slow
 # The next version has another name and one more table.
@@ -37,9 +39,9 @@ def install(site: Path, more: dict[str, str]) -> None:
 @pytest.fixture
 def running(tmp_path: Path) -> Iterator[Running]:
     """`peer run` of core, from an installation of its own in `site`."""
-    settled(tmp_path)
+    make_network(tmp_path)
     install(tmp_path / "site", {})
-    there = Typist(tmp_path, {"PYTHONPATH": str(tmp_path / "site")}, warm=False)
+    there = PeerCli(tmp_path, {"PYTHONPATH": str(tmp_path / "site")}, warm=False)
     running = Running(there, "--as", "core", "--json", python=("-P",))
     try:
         eventually(lambda: running.ticks)
@@ -50,7 +52,7 @@ def running(tmp_path: Path) -> Iterator[Running]:
 
 def test_a_resident_goes_on_as_the_next_version(running: Running, tmp_path: Path) -> None:
     """RUN-9: also where the installer takes its time; the others stay as they are."""
-    old, site = Typist(tmp_path), tmp_path / "site"
+    old, site = PeerCli(tmp_path), tmp_path / "site"
     (site / "peer/core/version.py").unlink()
     eventually(lambda: "installation has changed" in running.err, "it goes on as it was")
     old("send", "core", "meanwhile", "--as", "scout")
@@ -63,7 +65,7 @@ def test_a_resident_goes_on_as_the_next_version(running: Running, tmp_path: Path
     tick = old("tick", "--as", "scout", "--json").json
     assert (tick["quarantined"], tick["problems"]) == (0, [])
     assert messages(old, "scout") == ["core: back"]
-    assert "newer version; upgrade" in old.run(["inbox", "--as", "core"]).err
+    assert "newer version; upgrade" in old.run(["inbox", "--as", "core"]).stderr
     assert running.stop() == 0
     assert "Traceback" not in running.err
 
@@ -79,9 +81,9 @@ def test_a_resident_that_waits_for_an_installer_can_be_ended(
 
 @pytest.mark.parametrize("lacking", ["systemctl", "crontab"])
 def test_the_guide_leaves_nothing_but_the_home(tmp_path: Path, lacking: str) -> None:
-    tools = Tools(tmp_path / "tools")
-    tools.without(lacking)
-    peer, account = Typist(tmp_path, tools.environment), Path(tools.environment["HOME"])
+    tools = FakeSchedulerTools(tmp_path / "tools")
+    tools.uninstall(lacking)
+    peer, account = PeerCli(tmp_path, tools.environment), Path(tools.environment["HOME"])
     theirs = account / ".claude/settings.json"
     theirs.parent.mkdir(parents=True)
     theirs.write_text('{\n  "theme": "dark"\n}\n')

@@ -8,9 +8,9 @@ import pytest
 
 from peer.core.context import Context
 from peer.knowledge.visibility import filter_visible
-from peer.mail.erase import erase
-from peer.mail.replies import retract
-from peer.storage.task_options import Options
+from peer.mail.erase import erase_item
+from peer.mail.replies import retract_item
+from peer.storage.task_options import TaskOptions
 from peer.tasks import queue, team
 from protocol.governance.documents import Charter, Goal, Rule
 from protocol.messages import (
@@ -54,12 +54,12 @@ def publish_local(network: Network) -> str:
 
 
 def publish_with_carry_forbidden(network: Network) -> str:
-    network.charter(Rule(effect="carry", kind="insight", verdict="forbidden"))
+    network.sign_charter(Rule(effect="carry", kind="insight", verdict="forbidden"))
     return publish_secret(network)
 
 
 def publish_with_carry_approval(network: Network) -> str:
-    network.charter(Rule(effect="carry", kind="insight", verdict="approve"))
+    network.sign_charter(Rule(effect="carry", kind="insight", verdict="approve"))
     return publish_secret(network)
 
 
@@ -79,11 +79,11 @@ CLUSTER_ONLY = [
 
 
 def has_secret(peer: Context) -> bool:
-    return SECRET.encode() in homes.image(peer)
+    return SECRET.encode() in homes.serialize_database(peer)
 
 
 def is_visible(peer: Context, item_id: str, *readers: str) -> bool:
-    node = homes.known(peer, item_id)
+    node = homes.get_node(peer, item_id)
     assert node is not None
     return filter_visible(peer, readers, [node]) == [node]
 
@@ -105,10 +105,10 @@ def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
     lab.send("ada", "core", QUESTION)
     rounds([lab, region], 8)
 
-    assert len(homes.received(lab.peers["core"], "question")) == 4
-    assert len(homes.received(region.peers["ada"], "mentoring")) == 2
+    assert len(homes.list_received(lab.peers["core"], "question")) == 4
+    assert len(homes.list_received(region.peers["ada"], "mentoring")) == 2
     assert not any(map(has_secret, region.peers.values()))
-    [answer] = homes.received(lab.peers["ada"], "answer")
+    [answer] = homes.list_received(lab.peers["ada"], "answer")
     assert SECRET in answer.body["text"]
 
 
@@ -120,7 +120,7 @@ def test_encrypted_question_from_a_linked_cluster_gets_no_local_insight() -> Non
     region.send("ada", "core@lab", QUESTION, encrypt=True)
     rounds([lab, region], 8)
 
-    assert len(homes.received(region.peers["ada"], "encrypted")) == 1
+    assert len(homes.list_received(region.peers["ada"], "encrypted")) == 1
     assert not has_secret(region.peers["ada"])
 
 
@@ -132,7 +132,7 @@ def test_answer_to_a_linked_cluster_cites_only_visible_insights() -> None:
     region.send("ada", "core@lab", QUESTION)
     rounds([lab, region], 6)
 
-    [answer] = homes.received(region.peers["ada"], "answer")
+    [answer] = homes.list_received(region.peers["ada"], "answer")
     assert answer.body["claims"] == [public_id]
 
 
@@ -144,7 +144,7 @@ def test_starter_pack_for_a_linked_cluster_omits_local_insights_and_goals() -> N
     region.send("ada", "core@lab", Mentoring(step="ask", topics=("doors",)))
     rounds([lab, region], 6)
 
-    [offer] = homes.received(region.peers["ada"], "mentoring")
+    [offer] = homes.list_received(region.peers["ada"], "mentoring")
     assert offer.body["claims"] == [public_id]
     assert not has_secret(region.peers["ada"])
 
@@ -158,7 +158,7 @@ def test_overlap_reply_to_a_linked_cluster_quotes_only_visible_announcements(
     region.send("ada", ALL, Announcement(text="painting", topics=("doors",)))
     rounds([lab, region], 8)
 
-    assert bool(homes.written(lab.peers["core"], "answer")) == is_shared
+    assert bool(homes.list_written(lab.peers["core"], "answer")) == is_shared
     assert has_secret(region.peers["ada"]) == is_shared
 
 
@@ -170,12 +170,12 @@ def test_referral_names_no_expert_whose_items_are_hidden_from_the_asker(
     # The insight has expired, so it is not used as an answer.
     insight = Insight(text=SECRET_TEXT, topics=("doors", *topics), valid_until=1)
     [insight_id] = lab.send("core", ALL, insight).ids
-    lab.round()
+    lab.run_rounds()
     lab.send("ada", ALL, Endorsement(), re=insight_id)
     region.send("ada", "ada@lab", QUESTION)
     rounds([lab, region], 6)
 
-    assert bool(homes.written(lab.peers["ada"], "question")) == is_referred
+    assert bool(homes.list_written(lab.peers["ada"], "question")) == is_referred
 
 
 @pytest.mark.parametrize("publish", CLUSTER_ONLY)
@@ -189,7 +189,7 @@ def test_published_answer_is_not_forwarded_if_it_cites_a_hidden_insight(publish:
     [plain_id] = lab.send("ada", ALL, Answer(text="not much"), re=question_id).ids
     rounds([lab, region], 5)
 
-    assert [node.id for node in homes.knowledge(region.peers["ada"], "answer")] == [plain_id]
+    assert [node.id for node in homes.list_nodes(region.peers["ada"], "answer")] == [plain_id]
 
 
 @pytest.mark.parametrize("is_local", [True, False])
@@ -200,7 +200,7 @@ def test_items_that_build_on_a_local_insight_stay_in_the_cluster(is_local: bool)
     [original_id] = lab.send("core", ALL, original).ids
     [correction_id] = lab.send("core", ALL, Insight(text="new code", supersedes=(original_id,))).ids
     [derived_id] = lab.send("core", ALL, Insight(text=SECRET_TEXT, derived=(correction_id,))).ids
-    lab.round()
+    lab.run_rounds()
     [dispute_id] = lab.send("ada", ALL, Dispute(because="it changed"), re=correction_id).ids
     rounds([lab, region], 8)
 
@@ -212,9 +212,9 @@ def test_items_that_build_on_a_local_insight_stay_in_the_cluster(is_local: bool)
 
 def test_answer_to_a_local_question_is_visible_only_inside_the_cluster() -> None:
     lab = Network(("ada", "core"), cluster="lab")
-    lab.round()
+    lab.run_rounds()
     [question_id] = lab.send("ada", ALL, Question(text="which door?", topics=("local",))).ids
-    lab.round()
+    lab.run_rounds()
     [answer_id] = lab.send("core", ALL, Answer(text=SECRET_TEXT), re=question_id).ids
 
     assert is_visible(lab.peers["core"], answer_id, "ada@lab")
@@ -222,27 +222,29 @@ def test_answer_to_a_local_question_is_visible_only_inside_the_cluster() -> None
     assert not is_visible(lab.peers["core"], answer_id, "ada@lab.eu")
 
 
-@pytest.mark.parametrize("withdraw", [erase, lambda peer, item_id: retract(peer, item_id, "")])
+@pytest.mark.parametrize(
+    "withdraw", [erase_item, lambda peer, item_id: retract_item(peer, item_id, "")]
+)
 def test_answer_is_hidden_once_the_insight_that_it_cites_is_withdrawn(
     withdraw: Callable[[Context, str], object],
 ) -> None:
     lab = Network(("ada", "core"), cluster="lab")
-    lab.round()
+    lab.run_rounds()
     insight_id = publish_secret(lab)
     [answer_id] = lab.send("ada", ALL, Answer(text=SECRET_TEXT, claims=(insight_id,))).ids
-    lab.round(2)
+    lab.run_rounds(2)
     assert is_visible(lab.peers["ada"], answer_id, "core@lab")
 
     withdraw(lab.peers["core"], insight_id)
-    lab.round(2)
+    lab.run_rounds(2)
     assert not is_visible(lab.peers["ada"], answer_id, "core@lab")
 
 
 def test_direct_message_is_hidden_from_every_reader() -> None:
     lab = Network(("ada", "core"), cluster="lab")
-    lab.round()
+    lab.run_rounds()
     [insight_id] = lab.send("ada", "core", Insight(text=SECRET_TEXT)).ids
-    lab.round()
+    lab.run_rounds()
 
     assert not is_visible(lab.peers["core"], insight_id)
 
@@ -250,13 +252,13 @@ def test_direct_message_is_hidden_from_every_reader() -> None:
 @pytest.mark.parametrize("is_retracted", [False, True])
 def test_task_offer_includes_an_insight_unless_it_was_retracted(is_retracted: bool) -> None:
     lab = Network(("ada", "core"), cluster="lab")
-    lab.round(2)
+    lab.run_rounds(2)
     core = lab.peers["core"]
     insight_id = publish_secret(lab)
     if is_retracted:
-        retract(core, insight_id, "")
-    queue.add(core, "change the door code", options=Options(on="ada"))
-    team.hand_out(core)
+        retract_item(core, insight_id, "")
+    queue.add_task(core, "change the door code", options=TaskOptions(on="ada"))
+    team.dispatch_pending(core)
 
-    [offer] = homes.written(core, "task")
+    [offer] = homes.list_written(core, "task")
     assert (SECRET in offer.body.get("before", "")) != is_retracted

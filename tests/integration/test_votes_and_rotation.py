@@ -9,15 +9,21 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.stewards.cosigning import cosign
-from peer.stewards.delegation import Change, revoke, sign_next_root
+from peer.stewards.cosigning import cosign_pending
+from peer.stewards.delegation import RootChange
+from peer.stewards.delegation import revoke_key
+from peer.stewards.delegation import sign_next_root
 from peer.voting import tally
 from protocol.errors import WaitingError
-from protocol.governance.documents import Charter, Votable
+from protocol.governance.documents import Charter
+from protocol.governance.documents import VotableKey
 from registry import layout
 from tests import homes
-from tests.integration.votes import propose, vote
-from tests.network import CLUSTER, FIVE, settled
+from tests.integration.votes import propose_value
+from tests.integration.votes import cast_votes
+from tests.network import CLUSTER
+from tests.network import FIVE_PEERS
+from tests.network import make_network
 from tests.stewards import Stewards
 
 ROSTER, CHARTER = "soma/roster/1", "soma/charter/1"
@@ -27,7 +33,7 @@ Withdraw = Callable[[Stewards], None]
 @pytest.fixture
 def stewards() -> Stewards:
     """Kay and max may sign everything; a charter by max lets a roster by max agree on `pace`."""
-    found = Stewards(settled(*FIVE))
+    found = Stewards(make_network(*FIVE_PEERS))
     found.rotate(("kay", "max"), 1, "kay", "max")
     found.sign(found.roster(), "max")
     found.sign(votable(found, "max"), "max")
@@ -37,38 +43,38 @@ def stewards() -> Stewards:
 
 def votable(stewards: Stewards, text: str) -> Charter:
     number, _ = stewards.last[ROSTER, CLUSTER]
-    names = Votable(key="pace", cluster=CLUSTER, roster=number)
+    names = VotableKey(key="pace", cluster=CLUSTER, roster=number)
     return stewards.charter(text, votable=(names,))
 
 
 def agree(stewards: Stewards, value: str) -> None:
     """All but one say yes, and all learn it."""
     network = stewards.network
-    proposal = propose(network, "core", value)
-    network.round()
-    vote(network, FIVE[:4], proposal)
-    network.round(2)
+    proposal = propose_value(network, "core", value)
+    network.run_rounds()
+    cast_votes(network, FIVE_PEERS[:4], proposal)
+    network.run_rounds(2)
 
 
 def values(stewards: Stewards) -> dict[str, dict[str, str]]:
     return {
-        name: {key: one.value for key, one in tally.agreed(peer).items()}
+        name: {key: one.value for key, one in tally.get_agreed_values(peer).items()}
         for name, peer in stewards.network.peers.items()
     }
 
 
 def by_root(stewards: Stewards) -> None:
-    sign_next_root(stewards.signing("kay"), Change(remove=("max",)))
+    sign_next_root(stewards.signing("kay"), RootChange(remove=("max",)))
 
 
 def newcomer(stewards: Stewards) -> None:
     """Smith joins, and is in the newest roster only."""
     signing = stewards.signing("kay")
-    before = max(signing.documents(ROSTER), key=lambda d: d.number)
+    before = max(signing.list_documents(ROSTER), key=lambda d: d.number)
     stewards.last[ROSTER, CLUSTER] = (before.number, before.digest)
-    stewards.network.add("zoe")
+    stewards.network.add_peer("zoe")
     stewards.sign(stewards.roster("zoe"), "kay")
-    stewards.network.round(3)
+    stewards.network.run_rounds(3)
 
 
 def test_what_was_agreed_on_holds_for_newcomers_after_a_rotation(stewards: Stewards) -> None:
@@ -78,7 +84,7 @@ def test_what_was_agreed_on_holds_for_newcomers_after_a_rotation(stewards: Stewa
     stewards.tick()
     by_root(stewards)
     newcomer(stewards)
-    assert values(stewards) == {name: {"pace": "slow"} for name in (*FIVE, "zoe")}
+    assert values(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
 def test_so_do_former_charters_that_named_who_agreed(stewards: Stewards) -> None:
@@ -89,7 +95,7 @@ def test_so_do_former_charters_that_named_who_agreed(stewards: Stewards) -> None
     stewards.tick()
     by_root(stewards)
     newcomer(stewards)
-    assert values(stewards) == {name: {"pace": "slow"} for name in (*FIVE, "zoe")}
+    assert values(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
 def test_who_knew_it_before_takes_the_signatures_that_count_now(stewards: Stewards) -> None:
@@ -99,8 +105,8 @@ def test_who_knew_it_before_takes_the_signatures_that_count_now(stewards: Stewar
     stewards.tick()
     by_root(stewards)
     stewards.tick()
-    for name in FIVE:
-        stored = homes.documents(stewards.network.peers[name]).get(digest)
+    for name in FIVE_PEERS:
+        stored = homes.get_documents(stewards.network.peers[name]).get(digest)
         assert stored is not None
         assert (stored.number, stored.keys) == (number, stewards.keys["kay"].key)
 
@@ -116,17 +122,17 @@ def test_more_stewards_than_one_sign_it_again(stewards: Stewards) -> None:
     stewards.tick()
     kay, lee = stewards.signing("kay"), stewards.signing("lee")
     for signing in (kay, lee):
-        signing.keep(signing.known())
+        signing.archive_effective(signing.load_catalog())
     with pytest.raises(WaitingError):
-        sign_next_root(kay, Change(remove=("max",)))
-    assert all(signed.waits_for is None for signed in cosign(lee))
+        sign_next_root(kay, RootChange(remove=("max",)))
+    assert all(signed.waits_for is None for signed in cosign_pending(lee))
     signing = stewards.signing("kay")
-    before = max(signing.documents(ROSTER), key=lambda d: d.number)
+    before = max(signing.list_documents(ROSTER), key=lambda d: d.number)
     stewards.last[ROSTER, CLUSTER] = (before.number, before.digest)
-    stewards.network.add("zoe")
+    stewards.network.add_peer("zoe")
     stewards.sign(stewards.roster("zoe"), "kay", "lee")
-    stewards.network.round(3)
-    assert values(stewards) == {name: {"pace": "slow"} for name in (*FIVE, "zoe")}
+    stewards.network.run_rounds(3)
+    assert values(stewards) == {name: {"pace": "slow"} for name in (*FIVE_PEERS, "zoe")}
 
 
 def test_what_votes_rest_on_is_put_back_where_its_file_is_gone(stewards: Stewards) -> None:
@@ -137,20 +143,20 @@ def test_what_votes_rest_on_is_put_back_where_its_file_is_gone(stewards: Steward
     path = layout.document_path(ROSTER, number, digest)
     stewards.network.memory.remove(path)
     stewards.tick()
-    assert path in stewards.network.files()
+    assert path in stewards.network.list_files()
 
 
 def test_a_roster_of_a_stolen_key_is_not_signed_again(stewards: Stewards) -> None:
     """AUTH-23: what only a key that is withdrawn bears out, and nobody saw before, stays out."""
     stewards.sign(stewards.delegation(CLUSTER, "eve"), "kay")
     stewards.tick()
-    revoke(stewards.signing("kay"), stewards.keys["eve"].key, "*", "stolen")
+    revoke_key(stewards.signing("kay"), stewards.keys["eve"].key, "*", "stolen")
     number, digest = stewards.last[ROSTER, CLUSTER]
     hers = stewards.roster(without="core")
-    data = stewards.signed(hers, "eve")
-    path = stewards.place(data)
+    data = stewards.sign_to_bytes(hers, "eve")
+    path = stewards.publish(data)
     by_root(stewards)
     stewards.tick()
-    assert stewards.network.data(path) == data
+    assert stewards.network.read_file(path) == data
     assert hers.version == number + 1
     assert digest

@@ -24,7 +24,7 @@ def made() -> Iterator[Network]:
 
 def statements(made: Network, work: Callable[[], object]) -> list[str]:
     """What `work` asks of core's database."""
-    return homes.statements(made.peers["core"], work)
+    return homes.trace_statements(made.peers["core"], work)
 
 
 def test_a_warm_message_takes_few_statements(made: Network) -> None:
@@ -42,9 +42,11 @@ def test_many_messages_in_a_call_ask_as_much_as_one(
     """Each is written, and nothing else is asked for each: no policy, no change of a table."""
     core, librarian = made.peers["core"], made.peers["librarian"]
     judged: list[str] = []
-    judge = policy._judge_one
+    judge = policy._evaluate_kind
 
-    def noted(peer: Context, holds: Authorization, kind: str, audience: str) -> policy.Permit:
+    def noted(
+        peer: Context, holds: Authorization, kind: str, audience: str
+    ) -> policy.PolicyDecision:
         judged.append(kind)
         return judge(peer, holds, kind, audience)
 

@@ -16,14 +16,19 @@ import pytest
 
 from peer.api.peer import Peer
 from peer.api.states import Neighbour, Status
-from peer.api.ticks import Living
+from peer.api.ticks import RuntimeApi
 from peer.core import lock
-from peer.core.rows import Shown
+from peer.core.rows import JsonModel
 from peer.web import access, answers, live, pages, server
 from protocol.records import replace
 from tests import homes
-from tests.integration.typist import Typist, settled
-from tests.integration.visitor import ADDRESS, ORIGIN, Parts, Visitor, free_port
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
+from tests.integration.visitor import ADDRESS
+from tests.integration.visitor import ORIGIN
+from tests.integration.visitor import ParsedPage
+from tests.integration.visitor import WebClient
+from tests.integration.visitor import find_free_port
 
 HOSTILE = (
     "<script>alert(1)</script>",
@@ -37,9 +42,9 @@ HOSTILE = (
 
 
 @pytest.fixture
-def typist(tmp_path: Path) -> Typist:
+def typist(tmp_path: Path) -> PeerCli:
     """Three agents, and the mailbox of their steward."""
-    found = settled(tmp_path)
+    found = make_network(tmp_path)
     found("join", str(found.share), "--name", "kay")
     found("admit", "kay", "--steward")
     found("tick", "--as", "kay")
@@ -47,23 +52,23 @@ def typist(tmp_path: Path) -> Typist:
 
 
 @pytest.fixture
-def kay(typist: Typist) -> Visitor:
-    return Visitor(typist).enter()
+def kay(typist: PeerCli) -> WebClient:
+    return WebClient(typist).log_in()
 
 
 @pytest.fixture
-def core(typist: Typist) -> Iterator[Peer]:
+def core(typist: PeerCli) -> Iterator[Peer]:
     with Peer.open(home=str(typist.home), name="core") as peer:
         peer.tick()  # it hears that there is a kay
         yield peer
 
 
-def hears(typist: Typist, name: str = "kay") -> None:
+def hears(typist: PeerCli, name: str = "kay") -> None:
     with Peer.open(home=str(typist.home), name=name) as peer:
         peer.tick()
 
 
-def ids(typist: Typist) -> dict[str, str]:
+def ids(typist: PeerCli) -> dict[str, str]:
     """Something for each part of a path."""
     with Peer.open(home=str(typist.home), name="core") as peer:
         claim = peer.share("copper conducts", topics=["metal"], confidence=0.9).ids[0]
@@ -71,17 +76,19 @@ def ids(typist: Typist) -> dict[str, str]:
         return {"id": claim, "name": "core", "what": "endorse"}
 
 
-def paths(typist: Typist) -> list[str]:
+def paths(typist: PeerCli) -> list[str]:
     named = ids(typist)
-    made = [path for path, _ in pages.PAGES] + [f"/api/{path}" for path, _ in answers.ANSWERS]
+    made = [path for path, _ in pages.PAGE_ROUTES] + [
+        f"/api/{path}" for path, _ in answers.JSON_ROUTES
+    ]
     return [path.format(**named) for path in made]
 
 
 # ------------------------------------------------------------------------------ who gets in
 
 
-def test_nobody_sees_anything_without_a_link(typist: Typist) -> None:
-    stranger = Visitor(typist)
+def test_nobody_sees_anything_without_a_link(typist: PeerCli) -> None:
+    stranger = WebClient(typist)
     for path in [*paths(typist), "/live", "/style.css", "/enter", "/enter?t=x", "/nothing"]:
         said = stranger.get(path, 403)
         assert "peer web" in said
@@ -90,28 +97,28 @@ def test_nobody_sees_anything_without_a_link(typist: Typist) -> None:
     stranger.get("/", 403)
 
 
-def test_a_link_lets_one_browser_in_once_and_for_two_minutes(typist: Typist) -> None:
-    first, second = Visitor(typist), Visitor(typist)
-    link, late = first.link(), first.link()
+def test_a_link_lets_one_browser_in_once_and_for_two_minutes(typist: PeerCli) -> None:
+    first, second = WebClient(typist), WebClient(typist)
+    link, late = first.issue_login_token(), first.issue_login_token()
     assert first.client.get("/enter", params={"t": link}).status_code == 200
     assert second.client.get("/enter", params={"t": link}).status_code == 403
     now = second.site.clock.wall_ms()
-    second.site.clock.wall_ms = lambda: now + access.LINK_MS + 1  # type: ignore[method-assign]
+    second.site.clock.wall_ms = lambda: now + access.LOGIN_LINK_TTL_MS + 1  # type: ignore[method-assign]
     assert second.client.get("/enter", params={"t": late}).status_code == 403
     assert "All is well" in first.get("/") or "nobody" in first.get("/")
 
 
 def test_a_browser_stays_welcome_when_the_server_begins_anew_and_the_home_has_no_secret(
-    typist: Typist, kay: Visitor
+    typist: PeerCli, kay: WebClient
 ) -> None:
-    again = Visitor(typist)
+    again = WebClient(typist)
     secret = kay.client.cookies["peer"]
     again.client.cookies.set("peer", secret)
     again.get("/")
     assert secret.encode() not in b"".join(
-        file.read_bytes() for file in typist.folder("kay").glob("home.db*")
+        file.read_bytes() for file in typist.get_peer_dir("kay").glob("home.db*")
     )
-    cookie = kay.client.get("/enter", params={"t": kay.link()}).headers["set-cookie"]
+    cookie = kay.client.get("/enter", params={"t": kay.issue_login_token()}).headers["set-cookie"]
     assert {"HttpOnly", "SameSite=strict"} <= set(cookie.split("; "))
 
 
@@ -129,7 +136,7 @@ def test_a_browser_stays_welcome_when_the_server_begins_anew_and_the_home_has_no
     ],
 )
 def test_what_comes_from_another_address_is_refused(
-    kay: Visitor, core: Peer, headers: dict[str, str]
+    kay: WebClient, core: Peer, headers: dict[str, str]
 ) -> None:
     """Names that lead here, other programs on this machine, and forms that stand elsewhere."""
     form = {"to": "core", "text": "hello", "form": "1"}
@@ -141,7 +148,7 @@ def test_what_comes_from_another_address_is_refused(
     assert core.inbox() == []
 
 
-def test_every_answer_forbids_scripts_frames_and_copies(kay: Visitor, typist: Typist) -> None:
+def test_every_answer_forbids_scripts_frames_and_copies(kay: WebClient, typist: PeerCli) -> None:
     for path in (*paths(typist), "/live.js", "/nothing", "/enter"):
         headers = kay.client.get(path).headers
         policy = headers["content-security-policy"]
@@ -158,7 +165,7 @@ def test_every_answer_forbids_scripts_frames_and_copies(kay: Visitor, typist: Ty
 
 @pytest.mark.parametrize("text", HOSTILE)
 def test_whatever_others_write_stays_text_on_every_page(
-    typist: Typist, kay: Visitor, core: Peer, text: str
+    typist: PeerCli, kay: WebClient, core: Peer, text: str
 ) -> None:
     mail = core.send("kay", text).ids[0]
     core.send("kay", text, kind="question")
@@ -170,26 +177,26 @@ def test_whatever_others_write_stays_text_on_every_page(
     shown = (f"/messages/{mail}?how={mail}", f"/messages?before={mail}", f"/knowledge/{claim}")
     for path in ("/", "/messages", "/knowledge", "/knowledge?q=metal", "/network", *shown):
         page = kay.get(path)
-        parts = Parts(page)
-        assert parts.acting == [], path
+        parts = ParsedPage(page)
+        assert parts.active_content == [], path
         assert parts.tags.isdisjoint(("img", "iframe", "object")), path
         assert not {"\u202e", "\u2066", "\x1b", "\x07"} & set(page), path
         assert "7 * 7" not in text or " 49 " not in parts.text, path
 
 
 def test_a_network_without_anybody_says_how_to_bring_somebody(tmp_path: Path) -> None:
-    typist = Typist(tmp_path)
+    typist = PeerCli(tmp_path)
     typist("init", "share", "--as", "kay", "--no-passphrase", "--every", "never")
     typist("tick")
-    page = Visitor(typist).enter().get("/")
+    page = WebClient(typist).log_in().get("/")
     assert "nobody is here yet" in page
     assert "peer connect claude" in page
     for path in ("/messages", "/messages/new", "/knowledge", "/network"):
-        Visitor(typist).enter().get(path)
+        WebClient(typist).log_in().get(path)
 
 
 def test_three_hundred_peers_are_a_field_and_the_silent_ones_by_name(
-    kay: Visitor, monkeypatch: pytest.MonkeyPatch
+    kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one = Neighbour(
         name="x", state="alive", phi=0.0, last_seen_s=60, lifecycle="idle", left=False,
@@ -198,13 +205,13 @@ def test_three_hundred_peers_are_a_field_and_the_silent_ones_by_name(
     crowd = [
         replace(one, name=f"w{n}", state="dead" if n in (7, 8) else "alive") for n in range(300)
     ]
-    whole = Living.status
+    whole = RuntimeApi.status
 
-    def status(peer: Living) -> Status:
+    def status(peer: RuntimeApi) -> Status:
         return replace(whole(peer), neighbours=tuple(crowd))
 
-    monkeypatch.setattr(Living, "peers", lambda peer: crowd)
-    monkeypatch.setattr(Living, "status", status)
+    monkeypatch.setattr(RuntimeApi, "peers", lambda peer: crowd)
+    monkeypatch.setattr(RuntimeApi, "status", status)
     page = kay.get("/")
     assert "2 of 300 peers are silent." in page
     assert page.count("<circle") == 300
@@ -215,7 +222,7 @@ def test_three_hundred_peers_are_a_field_and_the_silent_ones_by_name(
 
 
 def test_a_message_of_60000_characters_is_shown_folded(
-    typist: Typist, kay: Visitor, core: Peer
+    typist: PeerCli, kay: WebClient, core: Peer
 ) -> None:
     text = "word " * 11_999 + "last"
     id_ = core.send("kay", text).ids[0]
@@ -227,7 +234,7 @@ def test_a_message_of_60000_characters_is_shown_folded(
 
 
 def test_to_look_is_to_read_but_for_questions_and_what_is_fetched_ahead(
-    typist: Typist, kay: Visitor, core: Peer
+    typist: PeerCli, kay: WebClient, core: Peer
 ) -> None:
     note, asked = (
         core.send("kay", "a note").ids[0],
@@ -249,7 +256,7 @@ def test_to_look_is_to_read_but_for_questions_and_what_is_fetched_ahead(
     assert unread() == set()
 
 
-def test_programs_get_what_the_commands_print(typist: Typist, kay: Visitor, core: Peer) -> None:
+def test_programs_get_what_the_commands_print(typist: PeerCli, kay: WebClient, core: Peer) -> None:
     core.send("kay", "hello")
     hears(typist)
     inbox = typist("inbox", "--as", "kay", "--json").json
@@ -288,26 +295,26 @@ def test_text_stands_out_from_what_is_behind_it(scheme: str) -> None:
         assert (high + 0.05) / (low + 0.05) >= 4.5, (text, behind)
 
 
-def test_to_look_again_changes_nothing(typist: Typist, kay: Visitor, core: Peer) -> None:
+def test_to_look_again_changes_nothing(typist: PeerCli, kay: WebClient, core: Peer) -> None:
     """Else each open page would make all others look again, for ever."""
     core.send("kay", "hello")
     shown = paths(typist)
-    with kay.site.peer() as peer:
+    with kay.site.open_peer() as peer:
         for path in shown:
             kay.client.get(path)
-            before = homes.changes_by_others(peer)
+            before = homes.get_data_version(peer)
             kay.client.get(path)
-            assert homes.changes_by_others(peer) == before, path
+            assert homes.get_data_version(peer) == before, path
 
 
-def test_an_open_page_hears_of_a_change(typist: Typist, kay: Visitor, core: Peer) -> None:
+def test_an_open_page_hears_of_a_change(typist: PeerCli, kay: WebClient, core: Peer) -> None:
     ends: list[bool] = []
 
     async def listen() -> None:
-        changes = live.changes(str(typist.folder("core")), "/", lambda: bool(ends))
+        changes = live.stream_changes(str(typist.get_peer_dir("core")), "/", lambda: bool(ends))
         await anext(changes)  # whoever comes back looks first
         waiting = asyncio.ensure_future(anext(changes))
-        await asyncio.sleep(3 * live.LOOK_SECONDS)
+        await asyncio.sleep(3 * live.POLL_INTERVAL_S)
         assert not waiting.done()
         core.send("kay", "now")
         assert await asyncio.wait_for(waiting, 5)
@@ -320,12 +327,12 @@ def test_an_open_page_hears_of_a_change(typist: Typist, kay: Visitor, core: Peer
 # ------------------------------------------------------------------------------ what forms do
 
 
-def test_forms_do_what_their_commands_do(typist: Typist, kay: Visitor, core: Peer) -> None:
+def test_forms_do_what_their_commands_do(typist: PeerCli, kay: WebClient, core: Peer) -> None:
     asked = core.send("kay", "why?", kind="question").ids[0]
     claim = core.share("copper conducts", topics=["metal"]).ids[0]
     hears(typist)
     page = kay.get("/")
-    number = kay.form(page, f"/messages/{asked}/reply")
+    number = kay.find_form_id(page, f"/messages/{asked}/reply")
     said = kay.post(f"/messages/{asked}/reply", form=number, text="so that\r\nit works", back="/")
     assert f"peer reply {asked[:8]}" in said
     assert "asks you" not in said
@@ -343,10 +350,10 @@ def test_forms_do_what_their_commands_do(typist: Typist, kay: Visitor, core: Pee
     assert typist("mute", "--as", "kay", "--json").json == ["core@lab"]
 
 
-def test_a_task_is_given_steered_and_judged(typist: Typist, kay: Visitor) -> None:
+def test_a_task_is_given_steered_and_judged(typist: PeerCli, kay: WebClient) -> None:
     """By a plain method, and by an agent that only waits."""
     page = kay.get("/")
-    number = kay.form(page, "/do")
+    number = kay.find_form_id(page, "/do")
     for _ in range(2):  # a double click
         said = kay.post("/do", form=number, text="echo <b>hello</b>", review="on")
         assert "peer do" in said
@@ -369,7 +376,7 @@ def test_a_task_is_given_steered_and_judged(typist: Typist, kay: Visitor) -> Non
 
 
 def test_a_form_is_obeyed_once_however_often_it_is_sent(
-    typist: Typist, kay: Visitor, core: Peer
+    typist: PeerCli, kay: WebClient, core: Peer
 ) -> None:
     """A double click, and "reload"."""
     with ThreadPoolExecutor(4) as pool:
@@ -382,7 +389,7 @@ def test_a_form_is_obeyed_once_however_often_it_is_sent(
     assert [one.text for one in core.inbox()] == ["once", "once"]
 
 
-def test_what_cannot_be_done_is_said_in_words_and_nothing_typed_is_lost(kay: Visitor) -> None:
+def test_what_cannot_be_done_is_said_in_words_and_nothing_typed_is_lost(kay: WebClient) -> None:
     said = kay.post("/messages", 404, form="1", to="nobody-here", text="a long <i>letter</i>")
     assert "a long &lt;i&gt;letter&lt;/i&gt;" in said
     assert "nothing was typed" in kay.post("/messages", 400, form="1", to="core", text=" ")
@@ -392,16 +399,16 @@ def test_what_cannot_be_done_is_said_in_words_and_nothing_typed_is_lost(kay: Vis
     kay.get("/messages/aaaaaaaa", 404)
 
 
-def test_dashboard_of_another_peer_cannot_sign_with_the_stewards_key(typist: Typist) -> None:
+def test_dashboard_of_another_peer_cannot_sign_with_the_stewards_key(typist: PeerCli) -> None:
     """WEB-2: the key is in the same home and has no passphrase."""
-    scout = Visitor(typist, "scout").enter()
+    scout = WebClient(typist, "scout").log_in()
     for path in ("/peers/core/halt", "/peers/core/resume", "/approvals/abcd/approve"):
         scout.post(path, 403, form=path)
     assert "/peers/core/halt" not in scout.get("/network")
     assert typist("network", "show", "--json").json["halts"] == []
 
 
-def test_check_from_the_dashboard_needs_work_shell(typist: Typist, kay: Visitor) -> None:
+def test_check_from_the_dashboard_needs_work_shell(typist: PeerCli, kay: WebClient) -> None:
     """WEB-3."""
     form = {"text": "tidy up", "check": "true", "every": "0 7 1 1 *"}
     typist("config", "set", "engines.stub", "true", "--as", "kay")
@@ -416,13 +423,13 @@ def test_check_from_the_dashboard_needs_work_shell(typist: Typist, kay: Visitor)
 def test_only_the_passphrase_signs_as_a_steward_and_it_stays_nowhere(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("right-horse")
-    typist = Typist(tmp_path)
+    typist = PeerCli(tmp_path)
     key = ("--passphrase-file", str(secret))
     typist("init", "share", "--as", "kay", *key, "--every", "never")
     typist("join", "share", "--name", "core")
     typist("admit", "core", *key)
     typist("tick", "--all")
-    kay = Visitor(typist).enter()
+    kay = WebClient(typist).log_in()
     assert "Passphrase of kay" in kay.get("/network")
     for wrong in ("", "wrong-horse"):
         said = kay.post("/peers/core/halt", 409, form="1", passphrase=wrong, text="a test")
@@ -446,12 +453,12 @@ def test_only_the_passphrase_signs_as_a_steward_and_it_stays_nowhere(tmp_path: P
 
 @pytest.mark.parametrize("plain", [False, True])
 def test_the_command_prints_a_link_and_another_one_where_it_runs_already(
-    typist: Typist, plain: bool
+    typist: PeerCli, plain: bool
 ) -> None:
-    port = free_port()
+    port = find_free_port()
     words = ("web", "--as", "kay", "--no-open", "--json", *["--plain-address"] * plain)
     with subprocess.Popen(
-        typist.command(*words, "--port", port), env=typist.environment, cwd=typist.base,
+        typist.build_argv(*words, "--port", port), env=typist.environment, cwd=typist.base,
         stdout=subprocess.PIPE, stderr=subprocess.PIPE,
     ) as served:  # fmt: skip
         assert served.stdout is not None
@@ -470,7 +477,7 @@ def test_the_command_prints_a_link_and_another_one_where_it_runs_already(
             assert "server" not in reply.headers
         assert (
             f"port {port} is taken"
-            in typist("web", "--as", "core", "--no-open", "--port", port, code=2).err
+            in typist("web", "--as", "core", "--no-open", "--port", port, code=2).stderr
         )
         served.send_signal(signal.SIGINT)
         assert served.wait(20) == 0
@@ -478,30 +485,32 @@ def test_the_command_prints_a_link_and_another_one_where_it_runs_already(
 
 
 def test_who_asks_for_the_plain_address_hears_that_the_pages_have_another(
-    typist: Typist, core: Peer
+    typist: PeerCli, core: Peer
 ) -> None:
-    access.own_address(core.home, "lab-k3vab2c7qx.localhost:8420")
-    with lock.held(core.folder, lock.WEB):
-        assert "open under another address" in typist("web", "--as", "core", "--plain-address").err
+    access.sync_dashboard_address(core.home, "lab-k3vab2c7qx.localhost:8420")
+    with lock.try_acquire(core.folder, lock.WEB_LOCK):
+        assert (
+            "open under another address" in typist("web", "--as", "core", "--plain-address").stderr
+        )
 
 
 @pytest.mark.parametrize("who", [{"PEER_TASK": "kay@lab/k3vab2c7:1"}, {"PEER_AGENT": "core@lab"}])
-def test_an_agent_opens_no_pages(typist: Typist, who: dict[str, str]) -> None:
-    assert "for people" in typist("web", "--as", "kay", env=who, code=6).err
+def test_an_agent_opens_no_pages(typist: PeerCli, who: dict[str, str]) -> None:
+    assert "for people" in typist("web", "--as", "kay", env=who, code=6).stderr
 
 
-def test_every_answer_is_made_of_records(kay: Visitor) -> None:
+def test_every_answer_is_made_of_records(kay: WebClient) -> None:
     """So that it has the form that `--json` prints."""
-    with kay.site.peer() as peer:
-        found = [make(peer, {}) for path, make in answers.ANSWERS if "{" not in path]
-    plain = (Shown, str, dict)
+    with kay.site.open_peer() as peer:
+        found = [make(peer, {}) for path, make in answers.JSON_ROUTES if "{" not in path]
+    plain = (JsonModel, str, dict)
     rows = [row for one in found for row in (one if isinstance(one, list) else [one])]
     assert [row for row in rows if not isinstance(row, plain)] == []
 
 
 def test_after_an_upgrade_it_does_nothing_and_asks_for_a_restart(
-    kay: Visitor, monkeypatch: pytest.MonkeyPatch
+    kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("peer.daemon.upgrade._LOADED", (0, 0))
+    monkeypatch.setattr("peer.daemon.upgrade._STARTUP_STAMP", (0, 0))
     assert "start it again" in kay.get("/", 503)
     kay.post("/messages", 503, to="core", text="hello")

@@ -17,8 +17,9 @@ from typing import Any
 import pytest
 
 from peer.api.peer import Peer
-from tests.integration.typist import Typist, settled
-from tests.integration.visitor import free_port
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
+from tests.integration.visitor import find_free_port
 
 BROWSER = shutil.which("chromium") or shutil.which("google-chrome")
 DRIVER = shutil.which("chromedriver")
@@ -86,8 +87,8 @@ class Screen:
 
 
 @pytest.fixture(scope="module")
-def typist(tmp_path_factory: pytest.TempPathFactory) -> Typist:
-    found = settled(tmp_path_factory.mktemp("browser"))
+def typist(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
+    found = make_network(tmp_path_factory.mktemp("browser"))
     for name in ("kay", "smith", "warden"):
         found("join", str(found.share), "--name", name)
         found("admit", name, *(["--steward"] if name == "kay" else []))
@@ -103,8 +104,10 @@ def typist(tmp_path_factory: pytest.TempPathFactory) -> Typist:
 
 
 @pytest.fixture(scope="module")
-def screen(typist: Typist) -> Iterator[Screen]:
-    words = typist.command("web", "--as", "kay", "--no-open", "--json", "--port", free_port())
+def screen(typist: PeerCli) -> Iterator[Screen]:
+    words = typist.build_argv(
+        "web", "--as", "kay", "--no-open", "--json", "--port", find_free_port()
+    )
     with subprocess.Popen(
         words, env=typist.environment, cwd=typist.base, stdout=subprocess.PIPE
     ) as served:
@@ -145,7 +148,7 @@ def test_every_page_fits_on_a_phone_and_a_desk_and_the_browser_has_nothing_to_co
 
 
 def test_a_question_comes_in_by_itself_what_is_typed_stays_and_the_answer_goes_out(
-    typist: Typist, screen: Screen
+    typist: PeerCli, screen: Screen
 ) -> None:
     screen.go("/")
     assert "asks you" not in screen.text
@@ -166,7 +169,7 @@ def test_a_question_comes_in_by_itself_what_is_typed_stays_and_the_answer_goes_o
     assert screen.complaints == []
 
 
-def test_what_should_be_done_is_done_while_one_looks_at_it(typist: Typist, screen: Screen) -> None:
+def test_what_should_be_done_is_done_while_one_looks_at_it(typist: PeerCli, screen: Screen) -> None:
     screen.go("/")
     screen.find("body").send_keys("/")  # to the field
     screen.driver.switch_to.active_element.send_keys("sleep 1 second")
@@ -177,7 +180,7 @@ def test_what_should_be_done_is_done_while_one_looks_at_it(typist: Typist, scree
 
 
 def test_a_steward_halts_and_resumes_somebody_with_the_keyboard_alone(
-    typist: Typist, screen: Screen
+    typist: PeerCli, screen: Screen
 ) -> None:
     screen.go("/network#scout")
     for done, shown in (("Sign and halt", "halted by a steward"), ("Sign and resume", "go on")):

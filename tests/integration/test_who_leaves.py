@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import pytest
 
-from peer.governance.refresh import anew_looks_max
-from peer.stewards.delegation import Change, delegate, sign_next_root
-from peer.tick.session import tick
+from peer.governance.refresh import MAX_REISSUE_CHECKS
+from peer.stewards.delegation import RootChange
+from peer.stewards.delegation import delegate_roles
+from peer.stewards.delegation import sign_next_root
+from peer.tick.session import run_tick
 from protocol.governance.documents import CHARTER, ROSTER
-from tests.network import CLUSTER, settled
-from tests.stewards import Stewards, path_and_digest
+from tests.network import CLUSTER
+from tests.network import make_network
+from tests.stewards import Stewards
+from tests.stewards import get_path_and_digest
 
 
 @pytest.fixture
 def stewards() -> Stewards:
-    return Stewards(settled())
+    return Stewards(make_network())
 
 
 @pytest.mark.parametrize("how", ["root", "delegation"])
@@ -25,29 +29,29 @@ def test_what_a_steward_signed_stays_when_he_leaves(stewards: Stewards, how: str
     else:
         stewards.sign(stewards.delegation("*", "max"), "kay")
     digest = stewards.sign(stewards.charter("by max"), "max")
-    stewards.network.add("smith")
+    stewards.network.add_peer("smith")
     members = stewards.sign(stewards.roster("smith"), "max")
     stewards.tick()
     kay = stewards.signing("kay")
     if how == "root":
-        sign_next_root(kay, Change(remove=("max",)))
+        sign_next_root(kay, RootChange(remove=("max",)))
     else:
-        delegate(kay, "*", {}, ())
+        delegate_roles(kay, "*", {}, ())
     assert set(stewards.tick().values()) == {"idle"}
-    assert stewards.all_hold(CHARTER, "*", digest)
-    assert stewards.all_hold(ROSTER, CLUSTER, members)
+    assert stewards.is_effective_everywhere(CHARTER, "*", digest)
+    assert stewards.is_effective_everywhere(ROSTER, CLUSTER, members)
 
 
 def test_what_is_disowned_falls_when_he_leaves(stewards: Stewards) -> None:
     """AUTH-24: whose key was stolen, of that nothing need stay."""
     stewards.rotate(("kay", "max"), 1, "kay", "max")
-    good = stewards.in_force("core")
+    good = stewards.get_effective_digest("core")
     assert good is not None
     bad = stewards.sign(stewards.charter("by a thief"), "max")
     stewards.tick()
-    sign_next_root(stewards.signing("kay"), Change(remove=("max",), disown=[bad]))
+    sign_next_root(stewards.signing("kay"), RootChange(remove=("max",), disown=[bad]))
     stewards.tick()
-    assert stewards.all_hold(CHARTER, "*", good)
+    assert stewards.is_effective_everywhere(CHARTER, "*", good)
 
 
 def test_many_that_nobody_signs_again_are_looked_at_in_turn(stewards: Stewards) -> None:
@@ -60,14 +64,14 @@ def test_many_that_nobody_signs_again_are_looked_at_in_turn(stewards: Stewards) 
     stewards.tick()
     stewards.rotate(("kay",), 1, "kay")  # by a program that signs nothing again
     stewards.tick()
-    data = stewards.signed(bodies[4], "kay")
-    stewards.place(data)
-    _, digest = path_and_digest(data)
+    data = stewards.sign_to_bytes(bodies[4], "kay")
+    stewards.publish(data)
+    _, digest = get_path_and_digest(data)
     network = stewards.network
-    for _ in range(len(bodies) // anew_looks_max):
-        network.clock.go(600_000)
-        with network.faulty("core") as share:
-            tick(network.peers["core"])
+    for _ in range(len(bodies) // MAX_REISSUE_CHECKS):
+        network.clock.advance(600_000)
+        with network.inject_faults("core") as share:
+            run_tick(network.peers["core"])
         read = [c for c in share.calls if c.op == "read" and ".charter." in c.path]
-        assert len(read) <= anew_looks_max + 1  # and the one in force
-    assert stewards.in_force("core") == digest
+        assert len(read) <= MAX_REISSUE_CHECKS + 1  # and the one in force
+    assert stewards.get_effective_digest("core") == digest

@@ -13,16 +13,17 @@ import pytest
 
 from peer.core import lock
 from peer.core.context import Context, open_peer
-from peer.core.settings_editor import change
-from peer.storage.paths import choose
-from peer.storage.task_options import Options
+from peer.core.settings_editor import update_settings
+from peer.storage.paths import select_identity
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import queue
 from peer.worker import wrap
-from peer.worker.loop import in_slot
-from peer.worker.methods import doing
+from peer.worker.loop import run_slot
+from peer.worker.methods import make_task_runner
 from tests import homes
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="looks into /proc")
 
@@ -37,27 +38,27 @@ def program(base: Path, *lines: str) -> str:
 
 
 @pytest.fixture
-def typed(tmp_path: Path) -> Typist:
-    return settled(tmp_path)
+def typed(tmp_path: Path) -> PeerCli:
+    return make_network(tmp_path)
 
 
-def opened(typed: Typist, wrapped: str, **engines: str) -> Context:
+def opened(typed: PeerCli, wrapped: str, **engines: str) -> Context:
     wanted = {"work.shell": "yes", "work.wrap": wrapped}
     wanted |= {f"engines.{name}": command for name, command in engines.items()}
-    change(str(typed.folder("core")), wanted)  # a worker reads them before each task
-    return open_peer(*choose(str(typed.home), "peers", "core", None))
+    update_settings(str(typed.get_peer_dir("core")), wanted)  # a worker reads them before each task
+    return open_peer(*select_identity(str(typed.home), "peers", "core", None))
 
 
 def done(peer: Context, text: str, method: str = "shell", **options: str) -> Task:
     """A task after a worker had it."""
-    task = queue.add(peer, text, method=method, options=Options(**options))  # type: ignore[arg-type]
-    in_slot(peer, 0, doing(0))
-    found = homes.task(peer, task.id)
-    assert found.is_over, found.why
+    task = queue.add_task(peer, text, method=method, options=TaskOptions(**options))  # type: ignore[arg-type]
+    run_slot(peer, 0, make_task_runner(0))
+    found = homes.get_task(peer, task.id)
+    assert found.is_finished, found.reason
     return found
 
 
-def test_commands_and_agents_run_behind_it(typed: Typist) -> None:
+def test_commands_and_agents_run_behind_it(typed: PeerCli) -> None:
     peer = opened(
         typed, program(typed.base, "os.environ['BEHIND'] = 'yes'"), script="sh -c 'echo $BEHIND'"
     )
@@ -73,7 +74,7 @@ def test_commands_and_agents_run_behind_it(typed: Typist) -> None:
         ("sys.exit('a password is required')", "starts no programs: a password is required"),
     ],
 )
-def test_what_it_drops_is_said_before_anything_runs(typed: Typist, line: str, why: str) -> None:
+def test_what_it_drops_is_said_before_anything_runs(typed: PeerCli, line: str, why: str) -> None:
     """Once and for all: trying again would not help."""
     peer = opened(typed, program(typed.base, line), script="sh -c 'echo $BEHIND'")
     made = typed.base / "made"
@@ -81,20 +82,20 @@ def test_what_it_drops_is_said_before_anything_runs(typed: Typist, line: str, wh
         done(peer, f"touch {made}"),
         done(peer, f"touch {made}", "agent", engine="script"),
     ):
-        assert why in task.why
+        assert why in task.reason
         assert task.state == "failed"
     assert not made.exists()
 
 
-def test_one_that_hangs_is_given_up(typed: Typist, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_that_hangs_is_given_up(typed: PeerCli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wrap, "answer_s_max", 1)
     began = time.monotonic()
     task = done(opened(typed, program(typed.base, "import time; time.sleep(100)")), "true")
-    assert "took more than 1 s" in task.why
+    assert "took more than 1 s" in task.reason
     assert time.monotonic() - began < 50
 
 
-def test_what_runs_behind_it_is_ended_behind_it(typed: Typist) -> None:
+def test_what_runs_behind_it_is_ended_behind_it(typed: PeerCli) -> None:
     """Another account's programs can be ended only as that account."""
     log = typed.base / "log"
     wrapped = program(typed.base, f"open({str(log)!r}, 'a').write(' '.join(sys.argv[1:]) + '\\n')")
@@ -114,18 +115,18 @@ def test_what_runs_behind_it_is_ended_behind_it(typed: Typist) -> None:
     assert not os.path.exists(f"/proc/{pid.read_text().strip()}")
 
 
-def test_nothing_begins_beside_what_could_not_be_ended(typed: Typist) -> None:
+def test_nothing_begins_beside_what_could_not_be_ended(typed: PeerCli) -> None:
     """An earlier agent that runs as somebody else still holds the lock of its place."""
     peer = opened(typed, "")
-    task = queue.add(peer, "echo hello", method="shell")
-    with lock.inheritable(peer.folder or "", "agent-0.lock"):
-        in_slot(peer, 0, doing(0))
-        found = homes.task(peer, task.id)
-        assert (found.state, found.tries) == ("waiting", 0)
-        assert "still runs" in found.why
+    task = queue.add_task(peer, "echo hello", method="shell")
+    with lock.try_acquire_inheritable(peer.folder or "", "agent-0.lock"):
+        run_slot(peer, 0, make_task_runner(0))
+        found = homes.get_task(peer, task.id)
+        assert (found.state, found.failed_attempts) == ("waiting", 0)
+        assert "still runs" in found.reason
 
 
-def test_what_an_owner_hides_no_task_sees(typed: Typist) -> None:
+def test_what_an_owner_hides_no_task_sees(typed: PeerCli) -> None:
     """Such as the keys of stewards; the way out that `docs/guides/connect.md` names."""
     keys = typed.home / "stewards"
     hidden = f"unshare -m sh -c 'mount -t tmpfs none {keys} && exec \"$@\"' sh"

@@ -12,41 +12,43 @@ from starlette.testclient import TestClient
 from peer.api.identity import Locator
 from peer.api.peer import Peer
 from peer.web import access, server
-from tests.integration.typist import Typist
+from tests.integration.typist import PeerCli
 
 ADDRESS = "lab-test.localhost:8420"
 ORIGIN = f"http://{ADDRESS}"
 
 
-def free_port() -> str:
+def find_free_port() -> str:
     """A port that nobody has now."""
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         return str(free.getsockname()[1])
 
 
-class Visitor:
+class WebClient:
     """A browser with the link of a peer; `get` and `post` return what a page says."""
 
-    def __init__(self, typist: Typist, name: str = "kay") -> None:
-        self.found = Locator(home=str(typist.home), name=name, environment={}).identity()
-        self.site = server.Site(*self.found, ADDRESS)
-        self.client = TestClient(server.app_of(self.site), base_url=ORIGIN, follow_redirects=False)
+    def __init__(self, cli: PeerCli, name: str = "kay") -> None:
+        self.located = Locator(home=str(cli.home), name=name, environment={}).identity()
+        self.site = server.Dashboard(*self.located, ADDRESS)
+        self.client = TestClient(
+            server.create_app(self.site), base_url=ORIGIN, follow_redirects=False
+        )
 
-    def link(self) -> str:
+    def issue_login_token(self) -> str:
         """A new one, as `peer web` prints it."""
-        with Peer(*self.found) as peer:
-            return access.new_link(peer.home, peer.running.clock, peer.running.entropy)
+        with Peer(*self.located) as peer:
+            return access.issue_login_token(peer.home, peer.context.clock, peer.context.entropy)
 
-    def enter(self) -> Visitor:
+    def log_in(self) -> WebClient:
         """With the link that counts once."""
-        assert self.client.get("/enter", params={"t": self.link()}).status_code == 200
+        assert self.client.get("/enter", params={"t": self.issue_login_token()}).status_code == 200
         return self
 
-    def use_a2a_token(self) -> Visitor:
+    def use_a2a_token(self) -> WebClient:
         """Send a new A2A token with every later request."""
-        with Peer(*self.found) as peer:
-            token = access.issue_a2a_token(peer.home, peer.running.clock, peer.running.entropy)
+        with Peer(*self.located) as peer:
+            token = access.issue_a2a_token(peer.home, peer.context.clock, peer.context.entropy)
         self.client.headers["authorization"] = f"Bearer {token}"
         return self
 
@@ -66,7 +68,7 @@ class Visitor:
         assert reply.status_code == code, reply.text
         return self.get(reply.headers["location"]) if code == 303 else reply.text
 
-    def form(self, page: str, path: str) -> str:
+    def find_form_id(self, page: str, path: str) -> str:
         """The number of the form for a path, as a page shows it."""
         found = re.search(
             rf'action="{re.escape(path)}".*?name="form" value="(\w+)"', page, re.DOTALL
@@ -75,13 +77,13 @@ class Visitor:
         return found[1]
 
 
-class Parts(HTMLParser):
+class ParsedPage(HTMLParser):
     """What a browser would find in a page: elements, and everything that could act."""
 
     def __init__(self, page: str) -> None:
         super().__init__()
         self.tags: set[str] = set()
-        self.acting: list[str] = []
+        self.active_content: list[str] = []
         self.text = ""
         self.feed(page)
 
@@ -89,10 +91,10 @@ class Parts(HTMLParser):
         self.tags.add(tag)
         named = dict(attrs)
         if tag == "script" and named != {"src": "/live.js", "defer": None}:
-            self.acting.append(f"script {named}")
-        self.acting += [f"{tag} {name}" for name in named if name.startswith("on")]
+            self.active_content.append(f"script {named}")
+        self.active_content += [f"{tag} {name}" for name in named if name.startswith("on")]
         links = [named[name] or "" for name in ("href", "src", "action") if name in named]
-        self.acting += [link for link in links if not link.startswith(("/", "#", "?"))]
+        self.active_content += [link for link in links if not link.startswith(("/", "#", "?"))]
 
     def handle_data(self, data: str) -> None:
         self.text += data

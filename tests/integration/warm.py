@@ -32,30 +32,32 @@ from pathlib import Path
 from pkgutil import walk_packages
 from typing import Any, NoReturn
 
-from protocol.cache import remembering
+from protocol.cache import enable_cache
 
 ROOT = Path(__file__).resolve().parents[2]
 # What an interpreter reads of its environment when it starts; and who measures wants all of it.
-_AT_START = ("PYTHON", "COVERAGE", "LC_", "LANG")
-_REQUEST_MAX = 1 << 20
-_ALONE = frozenset(("run", "work", "mcp", "simulate", "--watch"))  # who stays
-_COMMANDS_MAX = 100  # of one process, which keeps a sleeping thread for each share it has opened
-_ASLEEP = ("MainThread", "share-deadline")
+_STARTUP_VARIABLES = ("PYTHON", "COVERAGE", "LC_", "LANG")
+_MAX_REQUEST_BYTES = 1 << 20
+_LONG_RUNNING_ARGS = frozenset(("run", "work", "mcp", "simulate", "--watch"))  # who stays
+_MAX_COMMANDS_PER_WORKER = (
+    100  # of one process, which keeps a sleeping thread for each share it has opened
+)
+_IDLE_THREADS = ("MainThread", "share-deadline")
 
 
-def can(env: Mapping[str, str]) -> bool:
+def can_fork(env: Mapping[str, str]) -> bool:
     """Whether a process in this environment may be a forked one."""
-    ours = environment()
+    ours = get_environment()
     return all(
         env.get(name) == ours.get(name)
         for name in env.keys() | ours.keys()
-        if name.startswith(_AT_START)
+        if name.startswith(_STARTUP_VARIABLES)
     ) and not any(name.startswith("COVERAGE") for name in env)
 
 
-def run(
-    words: Sequence[str | bytes], stdin: bytes, env: Mapping[str, str], cwd: Path, seconds: float,
-    full: Collection[int] = (),
+def run_command(
+    args: Sequence[str | bytes], stdin: bytes, env: Mapping[str, str], cwd: Path, timeout_s: float,
+    full_disk_fds: Collection[int] = (),
 ) -> tuple[int, bytes, bytes]:  # fmt: skip
     """Exit code, output and errors of `peer words…`; TimeoutError after so many seconds.
 
@@ -65,19 +67,19 @@ def run(
         tempfile.TemporaryFile() as given,
         tempfile.TemporaryFile() as out,
         tempfile.TemporaryFile() as err,
-        open("/dev/full" if full else os.devnull, "wb") as disk,
+        open("/dev/full" if full_disk_fds else os.devnull, "wb") as disk,
         socket.socket(socket.AF_UNIX) as line,
     ):
         given.write(stdin)
         given.seek(0)
-        line.connect(parent())
-        line.settimeout(seconds)
+        line.connect(start_server())
+        line.settimeout(timeout_s)
         asked = {
-            "words": list(map(os.fsdecode, words)), "env": dict(env), "cwd": str(cwd),
-            "umask": _umask(),
+            "words": list(map(os.fsdecode, args)), "env": dict(env), "cwd": str(cwd),
+            "umask": _get_umask(),
         }  # fmt: skip
         streams = enumerate((given, out, err))
-        files = [(disk if number in full else file).fileno() for number, file in streams]
+        files = [(disk if number in full_disk_fds else file).fileno() for number, file in streams]
         socket.send_fds(line, [json.dumps(asked).encode()], files)
         line.shutdown(socket.SHUT_WR)
         said = line.makefile("rb")
@@ -92,17 +94,17 @@ def run(
         return code, out.read(), err.read()
 
 
-_asking = threading.Lock()
+_umask_lock = threading.Lock()
 
 
-def _umask() -> int:
-    with _asking:  # two threads at once would see the 0 of each other
+def _get_umask() -> int:
+    with _umask_lock:  # two threads at once would see the 0 of each other
         os.umask(mask := os.umask(0))
     return mask
 
 
 @lru_cache
-def environment() -> dict[str, str]:
+def get_environment() -> dict[str, str]:
     """What makes an interpreter start as where peer is installed."""
     mine = {"PYTHONPATH": str(ROOT)}
     if os.environ.get("PYTHONDONTWRITEBYTECODE"):  # as where it is installed: compiled once
@@ -113,7 +115,7 @@ def environment() -> dict[str, str]:
 
 
 @lru_cache
-def parent() -> str:
+def start_server() -> str:
     """The socket of the process that forks; that ends when this one does.
 
     Who runs commands in threads asks for it before.
@@ -121,7 +123,7 @@ def parent() -> str:
     path = os.path.join(tempfile.mkdtemp(prefix="warm-"), "socket")
     process = subprocess.Popen(
         [sys.executable, "-m", "tests.integration.warm", path],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment(), cwd=ROOT,
+        stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=get_environment(), cwd=ROOT,
     )  # fmt: skip
     assert process.stdout is not None
     assert process.stdout.readline() == b"ready\n"
@@ -142,7 +144,7 @@ def import_all() -> None:
                     import_module(module.name)
 
 
-_DAY = """
+_WARM_UP_COMMANDS = """
     network create SHARE --cluster lab --steward kay --no-passphrase
     join SHARE --name core
     join SHARE --name scout
@@ -161,14 +163,14 @@ _DAY = """
 """
 
 
-def _live_a_day() -> None:
+def _warm_up() -> None:
     """Type common commands once, so that no forked one has to build what they build."""
     from peer.cli import main
 
     before = dict(os.environ)
     with tempfile.TemporaryDirectory() as base, open(os.devnull, "w") as nowhere:
         os.environ["PEER_HOME"] = os.path.join(base, "home")
-        for line in _DAY.strip().splitlines():
+        for line in _WARM_UP_COMMANDS.strip().splitlines():
             words = [os.path.join(base, "share") if w == "SHARE" else w for w in line.split()]
             with redirect_stdout(nowhere), redirect_stderr(nowhere):
                 code = main(words)
@@ -177,20 +179,20 @@ def _live_a_day() -> None:
     os.environ.update(before)
 
 
-def _serve(path: str) -> list[str]:
+def _serve_requests(path: str) -> list[str]:
     """Have a process run what each connection asks for; in a fresh one, gives the words for it."""
     server = socket.socket(socket.AF_UNIX)
     server.bind(path)
     server.listen()
     os.write(1, b"ready\n")
     running: dict[int, tuple[int, socket.socket]] = {}  # by what tells that a process ended
-    typist: _Typist | None = None
+    typist: _Worker | None = None
     while True:
-        busy = [typist.desk] if typist and typist.line else []
+        busy = [typist.control] if typist and typist.client else []
         ready, _, _ = select.select([server, sys.stdin, *running, *busy], [], [])
         if sys.stdin in ready:
             os._exit(0)  # whoever asked is gone
-        if typist and typist.desk in ready and not typist.goes_on():
+        if typist and typist.control in ready and not typist.relay_exit_code():
             typist = None
         for ended in running.keys() & ready:
             process, line = running.pop(ended)
@@ -201,84 +203,84 @@ def _serve(path: str) -> list[str]:
         if server not in ready:
             continue
         lines = [server, *(one for _, one in running.values())]
-        typist = typist or _Typist(lines)
+        typist = typist or _Worker(lines)
         line, _ = server.accept()
-        data, files, _, _ = socket.recv_fds(line, _REQUEST_MAX, 3)
-        while part := line.recv(_REQUEST_MAX):
+        data, files, _, _ = socket.recv_fds(line, _MAX_REQUEST_BYTES, 3)
+        while part := line.recv(_MAX_REQUEST_BYTES):
             data += part
         asked = json.loads(data)
-        if typist.line is None and _ALONE.isdisjoint(asked["words"]):
-            typist.ask(line, data, files)
+        if typist.client is None and _LONG_RUNNING_ARGS.isdisjoint(asked["words"]):
+            typist.submit(line, data, files)
         elif process := os.fork():
             line.sendall(b"%d\n" % process)
             running[os.pidfd_open(process)] = process, line
         else:
-            for mine in filter(None, (line, typist.line, typist.desk, *lines)):
+            for mine in filter(None, (line, typist.client, typist.control, *lines)):
                 mine.close()
-            return _become(asked, files)
+            return _adopt_request(asked, files)
         for file in files:
             os.close(file)
 
 
-class _Typist:
+class _Worker:
     """The process in which short commands run, one after the other, as its parent sees it."""
 
-    def __init__(self, lines: Sequence[socket.socket]) -> None:
-        self.desk, far = socket.socketpair()
-        self.line: socket.socket | None = None  # of whoever waits for the command under way
-        self.process = os.fork()
-        if self.process == 0:
-            for mine in (self.desk, *lines):
+    def __init__(self, sockets: Sequence[socket.socket]) -> None:
+        self.control, far = socket.socketpair()
+        self.client: socket.socket | None = None  # of whoever waits for the command under way
+        self.pid = os.fork()
+        if self.pid == 0:
+            for mine in (self.control, *sockets):
                 mine.close()
-            _work(far)
+            _run_worker(far)
         far.close()
 
-    def ask(self, line: socket.socket, data: bytes, files: Sequence[int]) -> None:
+    def submit(self, client: socket.socket, data: bytes, files: Sequence[int]) -> None:
         """Have it run a command."""
-        self.line = line
-        line.sendall(b"%d\n" % self.process)
-        socket.send_fds(self.desk, [len(data).to_bytes(4, "big")], files)
-        self.desk.sendall(data)
+        self.client = client
+        client.sendall(b"%d\n" % self.pid)
+        socket.send_fds(self.control, [len(data).to_bytes(4, "big")], files)
+        self.control.sendall(data)
 
-    def goes_on(self) -> bool:
+    def relay_exit_code(self) -> bool:
         """Pass on how the command ended; False if the process ended with it."""
-        assert self.line is not None
-        said = self.desk.recv(16)
+        assert self.client is not None
+        said = self.control.recv(16)
         if not said:
-            self.desk.close()
-            status = os.waitpid(self.process, 0)[1]
-            self.line.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
+            self.control.close()
+            status = os.waitpid(self.pid, 0)[1]
+            self.client.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
         else:
-            self.line.sendall(said)
-        self.line.close()
-        self.line = None
+            self.client.sendall(said)
+        self.client.close()
+        self.client = None
         return bool(said)
 
 
-def _work(desk: socket.socket) -> NoReturn:
+def _run_worker(control: socket.socket) -> NoReturn:
     """Run what is asked for, until a command leaves something going on: then end as it would."""
     gc.freeze()
     gc.freeze = lambda: None  # what a command leaves is to be found
-    with remembering(4_000):
-        for left in reversed(range(_COMMANDS_MAX)):
-            size, files, _, _ = socket.recv_fds(desk, 4, 3)
+    with enable_cache(4_000):
+        for left in reversed(range(_MAX_COMMANDS_PER_WORKER)):
+            size, files, _, _ = socket.recv_fds(control, 4, 3)
             if not size:
                 os._exit(0)
             data = b""
             while len(data) < int.from_bytes(size, "big"):
-                data += desk.recv(_REQUEST_MAX)
-            code = _typed(_become(json.loads(data), files))
-            if not left or _goes_on():
+                data += control.recv(_MAX_REQUEST_BYTES)
+            code = _run_in_process(_adopt_request(json.loads(data), files))
+            if not left or _has_background_work():
                 os._exit(code)
             for number in range(3):  # a pipe ends when nobody holds it any more
-                os.dup2(_nowhere(), number)
-            desk.sendall(b"%d\n" % code)
+                os.dup2(_open_devnull(), number)
+            control.sendall(b"%d\n" % code)
     raise AssertionError
 
 
-def _goes_on() -> bool:
+def _has_background_work() -> bool:
     """Whether a command has left a thread that works, or a process."""
-    if any(one.name not in _ASLEEP for one in threading.enumerate()):
+    if any(one.name not in _IDLE_THREADS for one in threading.enumerate()):
         return True
     with suppress(ChildProcessError):
         os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
@@ -287,17 +289,17 @@ def _goes_on() -> bool:
 
 
 @lru_cache
-def _nowhere() -> int:
+def _open_devnull() -> int:
     return os.open(os.devnull, os.O_RDWR)
 
 
-def _typed(words: Sequence[str]) -> int:
+def _run_in_process(args: Sequence[str]) -> int:
     """Run a command in this process; its exit code."""
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         first = getattr(sys, f"__{name}__")
         how = {"encoding": first.encoding, "errors": first.errors, "closefd": False}
         setattr(sys, name, open(number, first.mode, **how))  # noqa: SIM115 - until the next command
-    sys.argv = ["peer", *words]
+    sys.argv = ["peer", *args]
     try:
         runpy.run_module("peer", run_name="__main__", alter_sys=True)
         code: object = 0
@@ -315,20 +317,20 @@ def _typed(words: Sequence[str]) -> int:
     return code
 
 
-def _become(asked: dict[str, Any], files: Sequence[int]) -> list[str]:
+def _adopt_request(request: dict[str, Any], files: Sequence[int]) -> list[str]:
     for number, file in enumerate(files):
         os.dup2(file, number)
         os.close(file)
     os.environ.clear()
-    os.environ.update(asked["env"])
+    os.environ.update(request["env"])
     tempfile.tempdir = None  # is found again, by this environment
     time.tzset()
-    os.umask(asked["umask"])
-    os.chdir(asked["cwd"])
-    return list(asked["words"])
+    os.umask(request["umask"])
+    os.chdir(request["cwd"])
+    return list(request["words"])
 
 
-def _leave(end: SystemExit) -> None:
+def _exit_quickly(end: SystemExit) -> None:
     """Leave at once, because taking all the modules down again takes longer than most commands."""
     awaited = [one for one in threading.enumerate() if not one.daemon]
     if not isinstance(end.code, int | None) or len(awaited) > 1:
@@ -349,11 +351,11 @@ def _cheapen_passphrases() -> None:
 if __name__ == "__main__":
     import_all()
     _cheapen_passphrases()
-    _live_a_day()
+    _warm_up()
     gc.collect()
     gc.freeze()  # pages that nobody touches are never copied
-    sys.argv = ["peer", *_serve(sys.argv[1])]
+    sys.argv = ["peer", *_serve_requests(sys.argv[1])]
     try:
         runpy.run_module("peer", run_name="__main__", alter_sys=True)
     except SystemExit as end:
-        _leave(end)
+        _exit_quickly(end)

@@ -17,18 +17,22 @@ from peer.tick.dispatch import HANDLERS
 from registry.folder import FolderShare
 
 
-def frozen(is_well: Callable[[], bool]) -> None:
+def hang_and_exit(is_recovered: Callable[[], bool]) -> None:
     """A share in which listings of the inbox do not return."""
-    share.stalled_ms_max = 1_000
-    _in_names(lambda folder: _until(lambda: not folder.endswith("inbox") or is_well()))
+    share.MAX_STALL_MS = 1_000
+    _patch_listing(
+        lambda folder: _wait_until(lambda: not folder.endswith("inbox") or is_recovered())
+    )
 
 
-def held(is_well: Callable[[], bool]) -> None:
+def hang_forever(is_recovered: Callable[[], bool]) -> None:
     """The same, and the process does not end itself."""
-    _in_names(lambda folder: _until(lambda: not folder.endswith("inbox") or is_well()))
+    _patch_listing(
+        lambda folder: _wait_until(lambda: not folder.endswith("inbox") or is_recovered())
+    )
 
 
-def slow(is_well: Callable[[], bool]) -> None:
+def slow_down_handlers(is_recovered: Callable[[], bool]) -> None:
     """Handlers that take their time with every item."""
     notes = HANDLERS.get("note")
 
@@ -41,25 +45,25 @@ def slow(is_well: Callable[[], bool]) -> None:
     HANDLERS["note"] = handle
 
 
-def _in_names(pause: Callable[[str], None]) -> None:
-    names = FolderShare.names
+def _patch_listing(pause: Callable[[str], None]) -> None:
+    names = FolderShare.list_names
 
     def paused(self, folder, names_max, rank=None):
         pause(folder)
         return names(self, folder, names_max, rank)
 
-    FolderShare.names = paused  # type: ignore[method-assign]
+    FolderShare.list_names = paused  # type: ignore[method-assign]
 
 
-def _until(is_true: Callable[[], bool]) -> None:
+def _wait_until(is_true: Callable[[], bool]) -> None:
     while not is_true():
         time.sleep(0.05)
 
 
 if __name__ == "__main__":
     how, folder, job = sys.argv[1:]
-    signs.SIGN_SECONDS = 0.2
-    {"frozen": frozen, "held": held, "slow": slow}[how](
+    signs.KEEPALIVE_INTERVAL_S = 0.2
+    {"frozen": hang_and_exit, "held": hang_forever, "slow": slow_down_handlers}[how](
         lambda: os.path.exists(os.path.join(folder, "well"))
     )
     sys.exit(__main__.main(job))

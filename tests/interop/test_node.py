@@ -10,13 +10,14 @@ from typing import Any
 
 import pytest
 
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which("node"), reason="needs Node")]
 TEXT = 'hé 😀 "quoted" \\ \u2028\n\tend'  # what writers of JSON spell in several ways
 
 
-def node(peer: Typist, *words: str) -> Any:
+def node(peer: PeerCli, *words: str) -> Any:
     program = Path(__file__).with_name("peer.mjs")
     done = subprocess.run(["node", program, peer.base / "node", *words], capture_output=True)
     assert done.stdout, done.stderr.decode()
@@ -28,9 +29,9 @@ def texts(said: Any) -> list[str]:
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Typist:
+def peer(tmp_path: Path) -> PeerCli:
     """Our network, with `node` admitted."""
-    peer = settled(tmp_path)
+    peer = make_network(tmp_path)
     root = peer("network", "show", "--json").json["root"]
     card = node(peer, "join", str(peer.share), "node", root)
     assert node(peer, "tick") == {"error": "TICK-7"}
@@ -38,7 +39,7 @@ def peer(tmp_path: Path) -> Typist:
     return peer
 
 
-def test_each_reads_and_receipts_what_the_other_writes(peer: Typist) -> None:
+def test_each_reads_and_receipts_what_the_other_writes(peer: PeerCli) -> None:
     (asked,) = peer("send", "node", TEXT, "--as", "core", "--json").json["ids"]
     peer("share", "ours, for all", "--as", "core")
     assert texts(node(peer, "tick")) == [TEXT, "ours, for all"]
@@ -60,7 +61,7 @@ def test_each_reads_and_receipts_what_the_other_writes(peer: Typist) -> None:
     assert "core@lab" in said["heard"]
 
 
-def test_it_refuses_forgeries_and_keys_that_count_no_more(peer: Typist) -> None:
+def test_it_refuses_forgeries_and_keys_that_count_no_more(peer: PeerCli) -> None:
     for name in ("core", "librarian", "scout"):
         peer("send", "node", "true", "--as", name)
     item, header, _ = sorted(peer.share.glob("peers/node/inbox/*.page"))
@@ -72,7 +73,7 @@ def test_it_refuses_forgeries_and_keys_that_count_no_more(peer: Typist) -> None:
     assert sorted(said["refused"].values()) == ["ENV-8", "HB-4", "PAGE-12", "PAGE-8"]
 
 
-def test_it_obeys_a_halt(peer: Typist) -> None:
+def test_it_obeys_a_halt(peer: PeerCli) -> None:
     peer("send", "node", "later", "--as", "core")
     peer("halt", "node")
     assert texts(node(peer, "tick")) == []

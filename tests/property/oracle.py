@@ -9,7 +9,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from protocol.governance.documents import Delegation, Revocation, Root, Roster
-from protocol.governance.trust import Signed, StewardBody, act_of, scope_of
+from protocol.governance.trust import SignedDelegation
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import get_document_action
+from protocol.governance.trust import get_document_scope
 from tests.samples import AT
 
 CORE = "core@lab.eu.acme"
@@ -31,7 +34,7 @@ DAY = 86_400_000
 
 
 @dataclass(frozen=True)
-class Right:
+class OracleGrant:
     """What somebody was given; `depth` 0: by the root."""
 
     role: str
@@ -44,33 +47,33 @@ class Right:
 
 
 @dataclass(frozen=True)
-class World:
+class OracleState:
     """Everything that decides."""
 
-    rights: tuple[Right, ...]
-    void: frozenset[tuple[str, str]] = frozenset()
+    rights: tuple[OracleGrant, ...]
+    revoked: frozenset[tuple[str, str]] = frozenset()
     expired: bool = False
 
-    def counts(self, right: Right, key: str, scope: str) -> bool:
-        gone = right.depth and any(k == key and scope in COVERS[s] for k, s in self.void)
+    def is_valid_key(self, right: OracleGrant, key: str, scope: str) -> bool:
+        gone = right.depth and any(k == key and scope in COVERS[s] for k, s in self.revoked)
         return key in right.keys and not gone
 
-    def enough(self, act: str, scope: str, keys: Iterable[str]) -> list[Right]:
-        role, together = TABLE[act]
+    def satisfied_grants(self, action: str, scope: str, keys: Iterable[str]) -> list[OracleGrant]:
+        role, together = TABLE[action]
         return [
             right
             for right in self.rights
             if right.role == role
             and scope in COVERS[right.scope]
-            and sum(self.counts(right, key, scope) for key in keys)
+            and sum(self.is_valid_key(right, key, scope) for key in keys)
             >= (right.threshold if together else 1)
         ]
 
-    def named(self, act: str, scope: str, key: str) -> bool:
+    def may_sign(self, action: str, scope: str, key: str) -> bool:
         return any(
-            right.role == TABLE[act][0]
+            right.role == TABLE[action][0]
             and scope in COVERS[right.scope]
-            and self.counts(right, key, scope)
+            and self.is_valid_key(right, key, scope)
             for right in self.rights
         )
 
@@ -81,23 +84,23 @@ class World:
         keys = list(keys)
         until = float("inf") if body.until is None else body.until
         words = {"order": "resume", "approval": "approve"}
-        return bool(world.enough("delegation", body.scope, keys)) and all(
+        return bool(world.satisfied_grants("delegation", body.scope, keys)) and all(
             any(
                 body.members_max <= right.members and until <= right.until
-                for right in world.enough(words.get(role, role), body.scope, keys)
+                for right in world.satisfied_grants(words.get(role, role), body.scope, keys)
             )
             for role in body.roles
             if role in {role for role, _ in TABLE.values()}  # another word gives nothing
         )
 
-    def verdict(self, body: StewardBody, keys: Iterable[str]) -> str | None:
+    def find_broken_rule(self, body: StewardBody, keys: Iterable[str]) -> str | None:
         """The rule that a document breaks under these signatures, or None."""
-        act, scope, keys = act_of(body), scope_of(body), list(keys)
-        if not all(self.named(act, scope, key) for key in keys):
+        act, scope, keys = get_document_action(body), get_document_scope(body), list(keys)
+        if not all(self.may_sign(act, scope, key) for key in keys):
             return "AUTH-4"
         if self.expired and act not in ("halt", "pause"):
             return "ROOT-11"
-        enough = self.enough(act, scope, keys)
+        enough = self.satisfied_grants(act, scope, keys)
         if not enough:
             return "AUTH-16"
         if isinstance(body, Delegation) and not self.may_delegate(body, keys):
@@ -107,14 +110,17 @@ class World:
         return None
 
 
-def world_of(
-    root: Root, signed: Sequence[Signed] = (), revoked: Sequence[Revocation] = (), now: int = AT
-) -> World:
+def build_oracle_state(
+    root: Root,
+    signed: Sequence[SignedDelegation] = (),
+    revoked: Sequence[Revocation] = (),
+    now: int = AT,
+) -> OracleState:
     """AUTH-18: from the widest scope down, in each the highest version with a right to it."""
-    own = tuple(Right(r.role, r.scope, frozenset(r.keys), r.threshold) for r in root.roles)
+    own = tuple(OracleGrant(r.role, r.scope, frozenset(r.keys), r.threshold) for r in root.roles)
     void = frozenset((one.key, one.scope) for one in revoked)
     over = root.until is not None and now - root.until > 2 * DAY
-    given: dict[str, list[Right]] = {}
+    given: dict[str, list[OracleGrant]] = {}
     for scope in COVERS:  # each stands after those that cover it
         for one in sorted(signed, key=lambda one: (-one.delegation.version, one.digest)):
             body = one.delegation
@@ -123,29 +129,29 @@ def world_of(
             wider = [r for where, rs in given.items() if scope in COVERS[where] for r in rs]
             for depth in range(8):
                 near = tuple(r for r in (*own, *wider) if r.depth <= depth)
-                if World(near, void).may_delegate(body, one.keys):
-                    given[scope] = list(_gives(body, depth + 1, now))
+                if OracleState(near, void).may_delegate(body, one.keys):
+                    given[scope] = list(_delegated_grants(body, depth + 1, now))
                     break
-    return World((*own, *(r for rs in given.values() for r in rs)), void, over)
+    return OracleState((*own, *(r for rs in given.values() for r in rs)), void, over)
 
 
-def _gives(body: Delegation, depth: int, now: int) -> Iterator[Right]:
+def _delegated_grants(body: Delegation, depth: int, now: int) -> Iterator[OracleGrant]:
     if body.until is None or now - body.until <= 2 * DAY:
         keys = frozenset(steward.key for steward in body.stewards)
         until = float("inf") if body.until is None else body.until
         for role in body.roles:
             if role in {role for role, _ in TABLE.values()}:
-                yield Right(
+                yield OracleGrant(
                     role, body.scope, keys, body.threshold, body.members_max, until, depth
                 )  # fmt: skip
 
 
-def may_stand(world: World, body: StewardBody, keys: Iterable[str]) -> bool:
+def is_authorized(state: OracleState, body: StewardBody, keys: Iterable[str]) -> bool:
     """AUTH-17: whether the signers may sign it now; keys without a right do no harm here."""
     keys = list(keys)
-    enough = world.enough(act_of(body), scope_of(body), keys)
+    enough = state.satisfied_grants(get_document_action(body), get_document_scope(body), keys)
     if isinstance(body, Delegation):
-        return bool(enough) and world.may_delegate(body, keys)
+        return bool(enough) and state.may_delegate(body, keys)
     if isinstance(body, Roster):
         return any(len(body.members) <= right.members for right in enough)
     return bool(enough)

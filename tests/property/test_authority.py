@@ -9,13 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocol.canonical import decode, encode
-from protocol.governance.authority import (
-    open_head,
-    open_marker,
-    open_root,
-    open_steward_document,
-    sign_document,
-)
+from protocol.governance.authority import verify_head
+from protocol.governance.authority import verify_marker
+from protocol.governance.authority import verify_first_root
+from protocol.governance.authority import verify_non_root_document
+from protocol.governance.authority import sign_document
 from protocol.signing import Signer, sign_envelope
 from tests.samples import (
     CHARTER,
@@ -32,24 +30,28 @@ from tests.samples import (
     STRANGER,
     TRUST,
 )
-from tests.strategies import attempt, canonical_objects, canonical_values, hashes, mutated
+from tests.strategies import capture_rule_error
+from tests.strategies import canonical_objects
+from tests.strategies import canonical_values
+from tests.strategies import hashes
+from tests.strategies import mutated_bytes
 
 STEWARDS = ("charter", "roster", "order")
 OPEN: dict[str, Any] = {
-    **{name: lambda data: open_steward_document(data, TRUST) for name in STEWARDS},
-    "root": lambda data: open_root(data, NETWORK),
-    "head": lambda data: open_head(data, TRUST),
+    **{name: lambda data: verify_non_root_document(data, TRUST) for name in STEWARDS},
+    "root": lambda data: verify_first_root(data, NETWORK),
+    "head": lambda data: verify_head(data, TRUST),
 }
 
 
 def tried(name: str, data: bytes) -> tuple[Any, str | None]:
-    return attempt(lambda: OPEN[name](data))
+    return capture_rule_error(lambda: OPEN[name](data))
 
 
 @given(st.sampled_from(sorted(OPEN)), st.data())
 def test_touched_documents_are_refused(name: str, data: st.DataObject) -> None:
     """AUTH-5, AUTH-6, HEAD-2: whatever was changed; no other exception comes out."""
-    bad = data.draw(mutated(DOCUMENTS[name]))
+    bad = data.draw(mutated_bytes(DOCUMENTS[name]))
     found, rule = tried(name, bad)
     assert (found is None) == (rule is not None) == (bad != DOCUMENTS[name])
 
@@ -65,10 +67,10 @@ def test_every_bit_counts() -> None:
             assert tried(name, bad)[0] is None
 
 
-@given(mutated(MARKER_DATA))
+@given(mutated_bytes(MARKER_DATA))
 def test_a_touched_marker_shows_the_same_root_or_none(bad: bytes) -> None:
     """ROOT-2, ROOT-4: the hint may lie, the root cannot."""
-    found, rule = attempt(lambda: open_marker(bad, NETWORK))
+    found, rule = capture_rule_error(lambda: verify_marker(bad, NETWORK))
     if found is None:
         assert rule is not None
     else:
@@ -84,7 +86,7 @@ def test_only_the_table_decides(body: Any, first: Signer, second: Signer) -> Non
     """AUTH-4, AUTH-6: document and head under every pair of keys; one steward signs both."""
     value = decode(sign_document(body, NETWORK, first))
     value["head"] = decode(sign_document(body, NETWORK, second))["head"]
-    found, rule = attempt(lambda: open_steward_document(encode(value), TRUST))
+    found, rule = capture_rule_error(lambda: verify_non_root_document(encode(value), TRUST))
     right = {STEWARD.key, DEPUTY.key} if body is HALT else {STEWARD.key}
     assert (found is not None) == (first.key in right and first.key == second.key)
     if first.key not in right:
@@ -95,7 +97,9 @@ def test_only_the_table_decides(body: Any, first: Signer, second: Signer) -> Non
 def test_a_document_counts_in_its_own_network_only(body: Any, network: str) -> None:
     """AUTH-2: under the very same stewards."""
     data = sign_document(body, NETWORK, STEWARD)
-    found, rule = attempt(lambda: open_steward_document(data, replace(TRUST, network=network)))
+    found, rule = capture_rule_error(
+        lambda: verify_non_root_document(data, replace(TRUST, network=network))
+    )
     assert (found is None) == (rule == "AUTH-2") == (network != NETWORK)
 
 

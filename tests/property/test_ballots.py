@@ -16,45 +16,43 @@ from protocol.errors import RuleError
 from protocol.messages import Certificate
 from protocol.records import field_names
 from protocol.signing import Signer
-from protocol.voting import (
-    Cast,
-    Choice,
-    Electors,
-    Slot,
-    ballot_data,
-    cast,
-    certify,
-    choice_of,
-    decided,
-    double_votes,
-    in_force,
-    open_ballot,
-    open_certificate,
-    open_vote,
-    tally,
-)
+from protocol.voting import SignedBallot
+from protocol.voting import Choice
+from protocol.voting import Electorate
+from protocol.voting import Slot
+from protocol.voting import encode_ballot
+from protocol.voting import cast_vote
+from protocol.voting import build_certificate
+from protocol.voting import get_choice
+from protocol.voting import resolve_decisions
+from protocol.voting import find_double_votes
+from protocol.voting import find_effective_decision
+from protocol.voting import verify_ballot
+from protocol.voting import verify_certificate
+from protocol.voting import verify_vote
+from protocol.voting import tally_ballots
 from tests.samples import NETWORK
-from tests.strategies import tries
+from tests.strategies import scaled_examples
 
-ORDERS, READINGS = tries(10_000), tries(1_000)
+ORDERS, READINGS = scaled_examples(10_000), scaled_examples(1_000)
 DIGEST = "d" * 64
-SIG = canonical.b64(b"s" * 64)
+SIG = canonical.encode_base64(b"s" * 64)
 CHOICES = [Choice(str(n) * 64, f"value {n}") for n in range(3)]
 SLOTS = [Slot("pace", 3, DIGEST, version) for version in (1, 2)]
 
 
-def electors(count: int) -> Electors:
+def electors(count: int) -> Electorate:
     names = tuple(f"p{n:02}" for n in range(count))
     keys = tuple((f"key {name}",) for name in names)
     by_key = {f"key {name}": name for name in names}
-    return Electors(3, DIGEST, names, keys, by_key)
+    return Electorate(3, DIGEST, names, keys, by_key)
 
 
-def said(who: int, choice: Choice, yes: bool = True, slot: Slot = SLOTS[0]) -> Cast:
-    return Cast(slot, choice, yes, f"key p{who:02}", SIG)
+def said(who: int, choice: Choice, yes: bool = True, slot: Slot = SLOTS[0]) -> SignedBallot:
+    return SignedBallot(slot, choice, yes, f"key p{who:02}", SIG)
 
 
-def random_ballots(dice: random.Random, count: int, cheaters: int) -> list[Cast]:
+def random_ballots(dice: random.Random, count: int, cheaters: int) -> list[SignedBallot]:
     """Some vote honestly, one choice a slot; the first `cheaters` say whatever comes to mind."""
     ballots = []
     for slot, who in product(SLOTS, range(count + 1)):  # the last is a stranger
@@ -79,19 +77,27 @@ def test_the_tally_is_the_same_in_any_order_of_delivery() -> None:
         known = electors(count)
         ballots = random_ballots(dice, count, dice.randrange(count + 1))
         expected = [
-            (tally(known, s, ballots), certify(known, s, ballots), double_votes(known, s, ballots))
+            (
+                tally_ballots(known, s, ballots),
+                build_certificate(known, s, ballots),
+                find_double_votes(known, s, ballots),
+            )
             for s in SLOTS
         ]
-        void += any(counted.void for counted, _, _ in expected)
+        void += any(counted.disqualified for counted, _, _ in expected)
         certified += any(made is not None for _, made, _ in expected)
         for _ in range(ORDERS // 100):
             order = ballots + dice.choices(ballots, k=5) if ballots else []
             dice.shuffle(order)
-            held: set[Cast] = set()
+            held: set[SignedBallot] = set()
             for ballot in order:
                 held.add(ballot)
             found = [
-                (tally(known, s, held), certify(known, s, held), double_votes(known, s, order))
+                (
+                    tally_ballots(known, s, held),
+                    build_certificate(known, s, held),
+                    find_double_votes(known, s, order),
+                )
                 for s in SLOTS
             ]
             assert found == expected
@@ -108,13 +114,13 @@ def test_the_more_keys_are_lost_the_fewer_yes_count() -> None:
         known = electors(count)
         ballots = random_ballots(dice, count, dice.randrange(count // 3 + 1))
         ballots += [said(who, CHOICES[0]) for who in range(count) if dice.random() < 0.7]
-        keys = list(known.by_key)
+        keys = list(known.name_by_key)
         lost = set(dice.sample(keys, dice.randrange(count)))
         more = lost | {dice.choice(keys)}
-        before, after = (tally(known, SLOTS[0], ballots, some) for some in (lost, more))
-        assert before.void == after.void
+        before, after = (tally_ballots(known, SLOTS[0], ballots, some) for some in (lost, more))
+        assert before.disqualified == after.disqualified
         assert all(who <= before.yes[choice] for choice, who in after.yes.items())
-        made = [certify(known, SLOTS[0], ballots, some) for some in (lost, more)]
+        made = [build_certificate(known, SLOTS[0], ballots, some) for some in (lost, more)]
         assert made[0] is not None or made[1] is None
         undone += made[0] is not None and made[1] is None
     assert undone > 50
@@ -134,25 +140,25 @@ def test_readers_in_any_order_end_with_the_same() -> None:
         published: set[tuple[Slot, Choice]] = set()
         for _reader in range(5):
             dice.shuffle(ballots)
-            held: list[Cast] = []
+            held: list[SignedBallot] = []
             for ballot in ballots:
                 held.append(ballot)
-                made = certify(known, ballot.slot, held)
+                made = build_certificate(known, ballot.slot, held)
                 if made is not None:
-                    published.add((ballot.slot, choice_of(made)))
+                    published.add((ballot.slot, get_choice(made)))
         outcomes = set()
         for _reader in range(5):
             heard = [one for one in published for _ in range(dice.randrange(1, 3))]
             dice.shuffle(heard)
-            outcomes.add(in_force(decided(heard, denied), "pace", 3))
+            outcomes.add(find_effective_decision(resolve_decisions(heard, denied), "pace", 3))
         assert len(outcomes) == 1
         agreed += outcomes != {None}
     assert agreed > READINGS // 10
 
 
-def certified(known: Electors, view: list[Cast]) -> set[Choice]:
-    made = certify(known, SLOTS[0], view)
-    return set() if made is None else {choice_of(made)}
+def certified(known: Electorate, view: list[SignedBallot]) -> set[Choice]:
+    made = build_certificate(known, SLOTS[0], view)
+    return set() if made is None else {get_choice(made)}
 
 
 def attack(dice: random.Random, count: int, cheaters: int) -> set[Choice]:
@@ -200,10 +206,10 @@ def test_two_certificates_share_a_third_of_signers() -> None:
     """VOTE-16: whoever holds two can name those who signed both, of any number of members."""
     for count in range(1, 60):
         known = electors(count)
-        needed = known.needed
-        first = certify(known, SLOTS[0], [said(who, CHOICES[0]) for who in range(needed)])
+        needed = known.quorum
+        first = build_certificate(known, SLOTS[0], [said(who, CHOICES[0]) for who in range(needed)])
         rest = range(count - needed, count)
-        second = certify(known, SLOTS[0], [said(who, CHOICES[1]) for who in rest])
+        second = build_certificate(known, SLOTS[0], [said(who, CHOICES[1]) for who in rest])
         assert first is not None
         assert second is not None
         both = set(range(needed)) & set(rest)
@@ -213,16 +219,19 @@ def test_two_certificates_share_a_third_of_signers() -> None:
 SIGNERS = [Signer(bytes((n,)) * 32) for n in range(1, 6)]
 
 
-def real_electors() -> Electors:
+def real_electors() -> Electorate:
     names = tuple(f"p{n}" for n in range(5))
     keys = tuple((signer.key,) for signer in SIGNERS)
     by_key = {signer.key: name for signer, name in zip(SIGNERS, names, strict=True)}
-    return Electors(3, DIGEST, names, keys, by_key)
+    return Electorate(3, DIGEST, names, keys, by_key)
 
 
-REAL = [open_vote(cast(SLOTS[0], CHOICES[0], True, NETWORK, signer), NETWORK) for signer in SIGNERS]
-BALLOT = ballot_data(REAL[0], NETWORK)
-CERTIFICATE = certify(real_electors(), SLOTS[0], REAL)
+REAL = [
+    verify_vote(cast_vote(SLOTS[0], CHOICES[0], True, NETWORK, signer), NETWORK)
+    for signer in SIGNERS
+]
+BALLOT = encode_ballot(REAL[0], NETWORK)
+CERTIFICATE = build_certificate(real_electors(), SLOTS[0], REAL)
 
 
 @given(at=st.integers(0, len(BALLOT) - 1), byte=st.integers(0, 255))
@@ -232,7 +241,7 @@ def test_a_mutated_ballot_is_none(at: int, byte: int) -> None:
     if mutated == BALLOT:
         return
     try:
-        opened = open_ballot(mutated, NETWORK)
+        opened = verify_ballot(mutated, NETWORK)
     except RuleError:
         return
     raise AssertionError(f"accepted: {opened}")
@@ -254,7 +263,7 @@ def test_a_mutated_certificate_is_none(data: st.DataObject) -> None:
     if mutated == CERTIFICATE:
         return
     try:
-        open_certificate(mutated, NETWORK, real_electors())
+        verify_certificate(mutated, NETWORK, real_electors())
     except RuleError:
         return
     raise AssertionError(f"accepted: {mutated}")

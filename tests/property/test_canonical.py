@@ -7,8 +7,15 @@ import rfc8785
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol.canonical import b64, decode, encode, unb64
-from tests.strategies import Json, attempt, canonical_values, mutated, shuffled
+from protocol.canonical import encode_base64
+from protocol.canonical import decode
+from protocol.canonical import encode
+from protocol.canonical import decode_base64
+from tests.strategies import Json
+from tests.strategies import capture_rule_error
+from tests.strategies import canonical_values
+from tests.strategies import mutated_bytes
+from tests.strategies import with_shuffled_keys
 
 
 @given(canonical_values)
@@ -28,13 +35,13 @@ def test_decode_gives_back_what_was_encoded(value: Json) -> None:
 @given(st.data(), canonical_values)
 def test_order_of_insertion_does_not_matter(data: st.DataObject, value: Json) -> None:
     """CANON-6: one value, one spelling."""
-    assert encode(data.draw(shuffled(value))) == encode(value)
+    assert encode(data.draw(with_shuffled_keys(value))) == encode(value)
 
 
 @given(st.data(), canonical_values)
 def test_damaged_documents_are_refused_or_canonical(data: st.DataObject, value: Json) -> None:
     """CANON-1 to CANON-6: decode raises nothing but RuleError, and accepts canonical bytes only."""
-    _refused_or_canonical(data.draw(mutated(encode(value))))
+    _refused_or_canonical(data.draw(mutated_bytes(encode(value))))
 
 
 @given(st.binary())
@@ -50,7 +57,7 @@ def test_random_json_like_texts_are_refused_or_canonical(text: str) -> None:
 
 
 def _refused_or_canonical(data: bytes) -> None:
-    value, rule = attempt(lambda: decode(data))
+    value, rule = capture_rule_error(lambda: decode(data))
     if rule is None:
         assert rfc8785.dumps(value) == data
     else:
@@ -60,15 +67,15 @@ def _refused_or_canonical(data: bytes) -> None:
 @given(st.binary(max_size=70))
 def test_base64_goes_there_and_back(data: bytes) -> None:
     """CANON-7: the spelling that is written is the one that is read."""
-    assert unb64(b64(data), len(data)) == data
+    assert decode_base64(encode_base64(data), len(data)) == data
 
 
 @given(st.binary(min_size=1, max_size=40), st.data())
 def test_only_one_base64_spelling_is_accepted(raw: bytes, data: st.DataObject) -> None:
     """CANON-7: no other text stands for the same bytes."""
-    right = b64(raw)
-    other = data.draw(mutated(right.encode())).decode("latin-1")
-    found, rule = attempt(lambda: unb64(other, len(raw)))
+    right = encode_base64(raw)
+    other = data.draw(mutated_bytes(right.encode())).decode("latin-1")
+    found, rule = capture_rule_error(lambda: decode_base64(other, len(raw)))
     assert (found == raw) == (other == right)
     assert rule in (None, "CANON-7")
 
@@ -76,11 +83,11 @@ def test_only_one_base64_spelling_is_accepted(raw: bytes, data: st.DataObject) -
 @given(st.text(), st.integers(0, 70))
 def test_any_text_is_refused_or_the_spelling(text: str, length: int) -> None:
     """CANON-7: unb64 raises nothing but RuleError on any text."""
-    found, rule = attempt(lambda: unb64(text, length))
+    found, rule = capture_rule_error(lambda: decode_base64(text, length))
     if found is None:
         assert rule == "CANON-7"
     else:
-        assert b64(found) == text
+        assert encode_base64(found) == text
 
 
 def test_the_oracle_would_notice() -> None:

@@ -8,10 +8,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.stewards.charter_toml import STATES, Draft, read, render
+from peer.stewards.charter_toml import GOAL_STATES
+from peer.stewards.charter_toml import CharterDraft
+from peer.stewards.charter_toml import parse_draft
+from peer.stewards.charter_toml import render_charter
 from protocol import canonical, limits, wire
 from protocol.errors import UsageError
-from protocol.governance.documents import Budget, Charter, Goal, Rule, Votable
+from protocol.governance.documents import Budget
+from protocol.governance.documents import Charter
+from protocol.governance.documents import Goal
+from protocol.governance.documents import Rule
+from protocol.governance.documents import VotableKey
 from protocol.governance.in_force import STRICTNESS
 from tests.samples import CHARTER, NETWORK
 from tests.strategies import clusters, names, texts
@@ -21,11 +28,11 @@ patterns = words | st.just("*")
 lines = st.text(st.characters(exclude_categories=["Cs", "Cc"]), max_size=40)
 positive = st.integers(1, limits.int_abs_max)
 goals = st.builds(
-    Goal, id=words, text=texts, state=st.sampled_from(STATES), because=st.none() | lines
+    Goal, id=words, text=texts, state=st.sampled_from(GOAL_STATES), because=st.none() | lines
 )
 rules = st.builds(Rule, effect=patterns, kind=patterns, verdict=st.sampled_from(STRICTNESS))
 budgets = st.builds(Budget, what=words, amount=st.integers(0, limits.int_abs_max), ms=positive)
-votables = st.builds(Votable, key=words, cluster=clusters, roster=positive)
+votables = st.builds(VotableKey, key=words, cluster=clusters, roster=positive)
 
 
 def several(part: st.SearchStrategy[Any], key: Any = None) -> st.SearchStrategy[tuple[Any, ...]]:
@@ -48,17 +55,17 @@ charters = st.builds(
 
 @given(charters)
 def test_what_is_written_is_read_again(charter: Charter) -> None:
-    draft = render(charter)
-    read_again = read(draft)
+    draft = render_charter(charter)
+    read_again = parse_draft(draft)
     assert Charter(network=NETWORK, scope=read_again.scope or "", version=read_again.replaces or 0,
-                   at=0, **read_again.parts) == charter  # fmt: skip
+                   at=0, **read_again.sections) == charter  # fmt: skip
     assert all(char.isprintable() or char == "\n" for char in draft)
-    assert read(draft.replace("\n", "\r\n")) == read_again, "as editors on Windows write it"
+    assert parse_draft(draft.replace("\n", "\r\n")) == read_again, "as editors on Windows write it"
 
 
 @given(charters)
 def test_what_is_read_is_a_charter_by_the_protocol(charter: Charter) -> None:
-    parts = read(render(charter)).parts
+    parts = parse_draft(render_charter(charter)).sections
     body = Charter(network=NETWORK, version=1, at=0, **parts)
     assert wire.validate(Charter, canonical.encode(wire.dump(body)), "AUTH-1") == body
 
@@ -110,11 +117,11 @@ files = st.lists(
 @given(files | st.text())
 def test_whatever_stands_in_a_file_only_our_error_comes(text: str) -> None:
     try:
-        found = read(text)
+        found = parse_draft(text)
     except UsageError as error:
         assert str(error).isprintable()
         return
-    body = Charter(network=NETWORK, version=1, at=0, **found.parts)
+    body = Charter(network=NETWORK, version=1, at=0, **found.sections)
     wire.validate(Charter, canonical.encode(wire.dump(body)), "AUTH-1")
 
 
@@ -122,11 +129,11 @@ def test_whatever_stands_in_a_file_only_our_error_comes(text: str) -> None:
 def test_a_draft_that_was_spoilt_raises_only_our_error(
     charter: Charter, data: st.DataObject
 ) -> None:
-    draft = render(charter)
+    draft = render_charter(charter)
     start = data.draw(st.integers(0, len(draft)))
     end = data.draw(st.integers(start, min(len(draft), start + 20)))
     try:
-        read(draft[:start] + data.draw(st.text(max_size=3)) + draft[end:])
+        parse_draft(draft[:start] + data.draw(st.text(max_size=3)) + draft[end:])
     except UsageError as error:
         assert str(error).isprintable()
 
@@ -158,7 +165,7 @@ def test_a_draft_that_was_spoilt_raises_only_our_error(
 )
 def test_what_nobody_should_write_is_refused(text: str) -> None:
     with pytest.raises(UsageError):
-        read(text)
+        parse_draft(text)
 
 
 @pytest.mark.parametrize(
@@ -189,7 +196,7 @@ def test_what_nobody_should_write_is_refused(text: str) -> None:
 )  # fmt: skip
 def test_an_error_says_where_and_what_is_right(text: str, said: str) -> None:
     with pytest.raises(UsageError) as caught:
-        read(text)
+        parse_draft(text)
     assert said in str(caught.value)
 
 
@@ -201,25 +208,29 @@ def test_words_of_a_later_version_are_refused_not_dropped() -> None:
     ):
         charter = Charter(network=NETWORK, version=1, at=0, **parts)
         with pytest.raises(UsageError):
-            read(render(charter))
+            parse_draft(render_charter(charter))
 
 
 def test_a_draft_explains_itself_and_may_leave_out_what_it_does_not_say() -> None:
-    draft = render(CHARTER)
+    draft = render_charter(CHARTER)
     for word in ("peer charter diff", "peer charter sign", "verdict", "per", "roster", "replaces"):
         assert word in draft
-    assert read("") == Draft()
-    short = read('[[goals]]\nid = "a"\ntext = "A."\n[[policy]]\neffect = "send"\nverdict = "free"')
+    assert parse_draft("") == CharterDraft()
+    short = parse_draft(
+        '[[goals]]\nid = "a"\ntext = "A."\n[[policy]]\neffect = "send"\nverdict = "free"'
+    )
     assert short.goals == (Goal(id="a", text="A."),)
     assert short.policy == (Rule(effect="send", kind="*", verdict="free"),)
 
 
 def test_a_draft_shows_how_to_write_what_it_does_not_say_yet() -> None:
     """An example of each table, as a comment; without the # it is a charter that is in order."""
-    draft = render(Charter(network=NETWORK, version=1, at=0))
-    assert read(draft).parts == Draft().parts
+    draft = render_charter(Charter(network=NETWORK, version=1, at=0))
+    assert parse_draft(draft).sections == CharterDraft().sections
     lines = [line.removeprefix("# ") for line in draft.splitlines()]
     first = lines.index("[[goals]]")
     rows = [line for line in lines[first:] if line.startswith("[[") or " = " in line]
-    found = read("\n".join(row for row in rows if "says" not in row and "has state" not in row))
+    found = parse_draft(
+        "\n".join(row for row in rows if "says" not in row and "has state" not in row)
+    )
     assert all(getattr(found, name) for name in ("goals", "policy", "budgets", "votable"))

@@ -8,8 +8,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocol.canonical import encode
-from protocol.signing import Envelope, Signer, open_envelope, sign_envelope
-from tests.strategies import attempt, canonical_objects, canonical_values, mutated
+from protocol.signing import Envelope
+from protocol.signing import Signer
+from protocol.signing import parse_envelope
+from protocol.signing import sign_envelope
+from tests.strategies import capture_rule_error
+from tests.strategies import canonical_objects
+from tests.strategies import canonical_values
+from tests.strategies import mutated_bytes
 
 TYPES = ("soma/page/1", "soma/card/1")
 SIGNER, OTHER = Signer(b"s" * 32), Signer(b"o" * 32)
@@ -17,7 +23,7 @@ BYTES_MAX = 1 << 20
 
 
 def opened(data: bytes, rest: tuple[str, ...] = ()) -> tuple[Envelope | None, str | None]:
-    return attempt(lambda: open_envelope(data, TYPES, BYTES_MAX, rest))
+    return capture_rule_error(lambda: parse_envelope(data, TYPES, BYTES_MAX, rest))
 
 
 def without_type(body: dict[str, Any]) -> dict[str, Any]:
@@ -35,8 +41,8 @@ def test_what_is_encrypted_opens(body: dict[str, Any], kind: str, items: Any) ->
     assert envelope is not None
     assert envelope.signed == {**body, "type": kind}
     assert envelope.rest == {"items": items}
-    assert envelope.signed_by(SIGNER.key)
-    assert not envelope.signed_by(OTHER.key)
+    assert envelope.is_signed_by(SIGNER.key)
+    assert not envelope.is_signed_by(OTHER.key)
 
 
 @given(bodies, st.data())
@@ -45,10 +51,10 @@ def test_damaged_documents_are_refused_or_not_signed(
 ) -> None:
     """ENV-8: after any change the signer is not said to have signed."""
     good = sign_envelope(TYPES[0], body, [SIGNER])
-    bad = data.draw(mutated(good))
+    bad = data.draw(mutated_bytes(good))
     envelope, _ = opened(bad)
     if envelope is not None:
-        assert envelope.signed_by(SIGNER.key) == (bad == good)
+        assert envelope.is_signed_by(SIGNER.key) == (bad == good)
 
 
 @given(st.binary())

@@ -12,31 +12,38 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.digest import digest
-from peer.knowledge.graph import gather
+from peer.knowledge.digest import build_digest
+from peer.knowledge.graph import build_graph
 from peer.knowledge.provenance import Provenance
 from peer.storage import Home, create_home
-from peer.storage.knowledge_index import Filter
+from peer.storage.knowledge_index import NodeFilter
 from protocol import canonical
-from protocol.knowledge import Belief, Link, Said, believe, links, telling_words, topics
-from protocol.messages import (
-    Announcement,
-    Answer,
-    Body,
-    Dispute,
-    Endorsement,
-    Head,
-    Insight,
-    Item,
-    Question,
-    Retraction,
-    compose,
-)
-from protocol.opinion import Opinion, fused, observed
+from protocol.knowledge import Belief
+from protocol.knowledge import EdgeKind
+from protocol.knowledge import IncomingEdge
+from protocol.knowledge import compute_belief
+from protocol.knowledge import extract_edges
+from protocol.knowledge import extract_keywords
+from protocol.knowledge import extract_topics
+from protocol.messages import Announcement
+from protocol.messages import Answer
+from protocol.messages import Body
+from protocol.messages import Dispute
+from protocol.messages import Endorsement
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import Item
+from protocol.messages import Question
+from protocol.messages import Retraction
+from protocol.messages import build_item
+from protocol.opinion import Opinion
+from protocol.opinion import fuse_opinions
+from protocol.opinion import discount_stance
 from protocol.page import ALL
-from protocol.reputation import beta_below, beta_quantile
+from protocol.reputation import beta_cdf
+from protocol.reputation import beta_quantile
 from tests import homes
-from tests.strategies import tries
+from tests.strategies import scaled_examples
 
 ME = "me@lab"
 AUTHORS = tuple(f"p{number}@lab" for number in range(6))
@@ -45,8 +52,8 @@ NOW = 1_790_000_000_000
 
 def written(author: str, number: int, body: Body, re: str | None = None) -> Item:
     """An item; its number makes it another one."""
-    salt = canonical.b32(number.to_bytes(16, "big"))
-    return compose(Head(author=author, kind=body.kind, salt=salt, at=NOW, re=re), body)
+    salt = canonical.encode_base32(number.to_bytes(16, "big"))
+    return build_item(ItemHead(author=author, kind=body.kind, salt=salt, at=NOW, re=re), body)
 
 
 def known(items: Sequence[Item]) -> Home:
@@ -54,14 +61,14 @@ def known(items: Sequence[Item]) -> Home:
     home = create_home(":memory:", random.Random(1).randbytes)
     with home.transaction():
         for item in items:
-            homes.learn(home, item, ALL, topics(item), day=0)
+            homes.add_knowledge(home, item, ALL, extract_topics(item), day=0)
     return home
 
 
 def beliefs(home: Home) -> dict[str, Belief]:
     """What is believed of every claim."""
-    claims = homes.knowledge(home, "insight", "answer")
-    return Beliefs(home, ME, NOW).beliefs(claims)
+    claims = homes.list_nodes(home, "insight", "answer")
+    return Beliefs(home, ME, NOW).compute_beliefs(claims)
 
 
 @st.composite
@@ -89,7 +96,7 @@ def worlds(draw: st.DrawFn) -> list[Item]:
 
 
 @given(worlds(), st.randoms(use_true_random=False))
-@settings(max_examples=tries(150))
+@settings(max_examples=scaled_examples(150))
 def test_neither_order_nor_repetition_matters(items: list[Item], chance: random.Random) -> None:
     """KNOW-2."""
     other = [*items, *chance.choices(items, k=5)]
@@ -99,18 +106,18 @@ def test_neither_order_nor_repetition_matters(items: list[Item], chance: random.
     other = [next(mine) if one.head.author == ME else one for one in other]
     first, second = known(items), known(other)
     assert beliefs(first) == beliefs(second), "bit by bit"
-    one, two = (Beliefs(home, ME, NOW).on_topic(["t"], 50) for home in (first, second))
+    one, two = (Beliefs(home, ME, NOW).list_topic_insights(["t"], 50) for home in (first, second))
     assert [(h.node.id, h.belief) for h in one] == [(h.node.id, h.belief) for h in two]
     for author in AUTHORS:
-        assert Beliefs(first, ME, NOW).reputation(author) == Beliefs(second, ME, NOW).reputation(
-            author
-        )
+        assert Beliefs(first, ME, NOW).get_reputation(author) == Beliefs(
+            second, ME, NOW
+        ).get_reputation(author)
 
 
 CLAIM = written(AUTHORS[0], 1, Insight(text="copper conducts", confidence=800))
 STANCES = st.lists(
     st.builds(
-        Said,
+        IncomingEdge,
         st.sampled_from(["supports", "refutes", "supersedes", "retracts", "derived-from"]),
         st.sampled_from(AUTHORS),
         st.text("abc", min_size=1, max_size=3),
@@ -121,36 +128,38 @@ TRUSTS = st.fixed_dictionaries({author: st.floats(0.01, 1) for author in (*AUTHO
 
 @given(STANCES, TRUSTS)
 def test_independent_support_never_lowers_and_dispute_never_raises(
-    said: list[Said], trust: dict[str, float]
+    said: list[IncomingEdge], trust: dict[str, float]
 ) -> None:
     """KNOW-4: what somebody adds who has said nothing yet."""
-    before = believe(CLAIM, said, trust.__getitem__, NOW)
-    more = believe(CLAIM, [*said, Said("supports", ME, "x")], trust.__getitem__, NOW)
-    less = believe(CLAIM, [*said, Said("refutes", ME, "x")], trust.__getitem__, NOW)
+    before = compute_belief(CLAIM, said, trust.__getitem__, NOW)
+    more = compute_belief(CLAIM, [*said, IncomingEdge("supports", ME, "x")], trust.__getitem__, NOW)
+    less = compute_belief(CLAIM, [*said, IncomingEdge("refutes", ME, "x")], trust.__getitem__, NOW)
     assert more.opinion.certainty > before.opinion.certainty > less.opinion.certainty
     assert more.opinion.weight > before.opinion.weight > less.opinion.weight
 
 
 @given(STANCES, TRUSTS, st.integers(2, 10))
 def test_of_one_author_one_stance_counts(
-    said: list[Said], trust: dict[str, float], times: int
+    said: list[IncomingEdge], trust: dict[str, float], times: int
 ) -> None:
     """KNOW-3."""
-    again = [Said(one.link, one.author, f"{one.id}{n}") for one in said for n in range(times)]
-    once = believe(CLAIM, said, trust.__getitem__, NOW)
-    assert believe(CLAIM, [*said, *again], trust.__getitem__, NOW) == once
+    again = [
+        IncomingEdge(one.link, one.author, f"{one.id}{n}") for one in said for n in range(times)
+    ]
+    once = compute_belief(CLAIM, said, trust.__getitem__, NOW)
+    assert compute_belief(CLAIM, [*said, *again], trust.__getitem__, NOW) == once
     assert not set(once.supporters) & set(once.doubters)
     assert CLAIM.head.author not in (*once.supporters, *once.doubters)
 
 
 @given(STANCES, TRUSTS, st.sampled_from(["refutes", "supersedes"]))
 def test_who_says_both_yes_and_no_says_nothing(
-    said: list[Said], trust: dict[str, float], no: Link
+    said: list[IncomingEdge], trust: dict[str, float], no: EdgeKind
 ) -> None:
     """KNOW-3: it is shown, and changes neither what is believed nor who stands for it."""
-    both = [Said("supports", ME, "yes"), Said(no, ME, "no")]
-    without = believe(CLAIM, said, trust.__getitem__, NOW)
-    found = believe(CLAIM, [*said, *both], trust.__getitem__, NOW)
+    both = [IncomingEdge("supports", ME, "yes"), IncomingEdge(no, ME, "no")]
+    without = compute_belief(CLAIM, said, trust.__getitem__, NOW)
+    found = compute_belief(CLAIM, [*said, *both], trust.__getitem__, NOW)
     assert ME in found.inconsistent
     assert replace(found, inconsistent=without.inconsistent) == without
 
@@ -158,11 +167,11 @@ def test_who_says_both_yes_and_no_says_nothing(
 @given(st.floats(0, 1), st.floats(0, 1))
 def test_a_word_is_worth_what_subjective_logic_says(stance: float, trust: float) -> None:
     """KNOW-4: an opinion of one observation, discounted by trust (Jøsang 2016)."""
-    got = observed(stance, trust)
+    got = discount_stance(stance, trust)
     assert got.belief == pytest.approx(trust * stance / 3)
     assert got.disbelief == pytest.approx(trust * (1 - stance) / 3)
     assert got.uncertainty == pytest.approx(1 - trust / 3)
-    assert fused([got, Opinion()]) == got
+    assert fuse_opinions([got, Opinion()]) == got
 
 
 @given(st.floats(0.001, 1e6), st.floats(1, 100), st.floats(0, 1))
@@ -198,7 +207,7 @@ def test_liars_change_no_top_answer_with_twice_their_support(seed: int) -> None:
     items += [say(a, Endorsement(), truth[1].id) for a in backers[: chance.randrange(3)]]
     # I know some of them: that is in favour of whoever was honest with me.
     items += [say(ME, Endorsement(), one.id) for one in truth[:1]]
-    before = Beliefs(known(items), ME, NOW).fitting(question, ("metal",), 1)
+    before = Beliefs(known(items), ME, NOW).find_matching_insights(question, ("metal",), 1)
     lies = [
         say(liar, Insight(text=f"copper conducts lies {n}", topics=("metal",), confidence=1000))
         for liar in liars
@@ -211,7 +220,7 @@ def test_liars_change_no_top_answer_with_twice_their_support(seed: int) -> None:
         items.append(say(liar, Insight(text="lies", topics=("metal",), supersedes=(truth[0].id,))))
         items.append(say(liar, Retraction(), truth[0].id))
     chance.shuffle(items)
-    after = Beliefs(known(items), ME, NOW).fitting(question, ("metal",), 1)
+    after = Beliefs(known(items), ME, NOW).find_matching_insights(question, ("metal",), 1)
     assert before[0].node.id == after[0].node.id == truth[0].id
     assert after[0].belief.contested, "the contradiction is kept"
 
@@ -237,7 +246,7 @@ def test_no_flood_hides_what_twice_as_many_stand_for(topics: tuple[str, ...]) ->
         items += lies
         items += [say(one, Endorsement(), lie.id) for one in liars for lie in lies[:100]]
     home = known(items)
-    (best,) = Beliefs(home, ME, NOW).fitting("what does copper conduct?", topics, 1)
+    (best,) = Beliefs(home, ME, NOW).find_matching_insights("what does copper conduct?", topics, 1)
     assert best.node.id == truth.id
 
 
@@ -247,8 +256,8 @@ def test_who_says_much_makes_no_topic_a_main_one() -> None:
     items = [written("l0@lab", n, Insight(text=f"x {n}", topics=junk)) for n in range(21)]
     items += [written(f"h{n}@lab", 99, Insight(text="y", topics=("metal",))) for n in range(2)]
     home = known(items)
-    assert home.knowledge.topics()[0] == ("metal", 2)
-    assert digest(Beliefs(home, ME, NOW)).topics[0].topic == "metal"
+    assert home.knowledge.count_by_topic()[0] == ("metal", 2)
+    assert build_digest(Beliefs(home, ME, NOW)).topics[0].topic == "metal"
 
 
 @pytest.mark.parametrize("topics", [("metal",), ()])
@@ -256,7 +265,7 @@ def test_answers_of_one_author_hide_no_claim_in_the_graph(topics: tuple[str, ...
     question = written("h1@lab", 0, Question(text="what?", topics=("metal",)))
     honest = written("h0@lab", 1, Insight(text="copper conducts", topics=("metal",)))
     flood = [written("l0@lab", n, Answer(text=f"no {n}"), question.id) for n in range(2, 300)]
-    graph = gather(Provenance(Beliefs(known([question, honest, *flood]), ME, NOW)), topics, 20)
+    graph = build_graph(Provenance(Beliefs(known([question, honest, *flood]), ME, NOW)), topics, 20)
     assert honest.id in {node["id"] for node in graph["nodes"]}
 
 
@@ -270,21 +279,24 @@ def test_answers_of_one_author_hide_no_claim_in_the_graph(topics: tuple[str, ...
 def test_abbreviations_and_languages_without_spaces_have_words_that_tell(
     text: str, words: set[str]
 ) -> None:
-    assert telling_words(text) == words
+    assert extract_keywords(text) == words
 
 
 def test_words_are_found_as_they_are_written() -> None:
     """RECALL-3: also those whose small letters are others."""
     home = known([written("h0@lab", 1, Insight(text="die Straße nach ΣΊΣΥΦΟΣ"))])
     for text in ("Straße", "STRAßE", "straße", "Σίσυφος", "ΣΊΣΥΦΟΣ"):
-        assert Beliefs(home, ME, NOW).recall(text, Filter(), 5), text
+        assert Beliefs(home, ME, NOW).search(text, NodeFilter(), 5), text
 
 
 def test_what_an_item_says_of_itself_is_nothing() -> None:
     """KNOW-1: also what it names twice is said once."""
     insight = Insight(text="x", supersedes=("a" * 26, "a" * 26), derived=("b" * 26,))
-    assert links(written(ME, 1, insight)) == (("supersedes", "a" * 26), ("derived-from", "b" * 26))
-    assert links(written(ME, 1, Endorsement())) == ()
+    assert extract_edges(written(ME, 1, insight)) == (
+        ("supersedes", "a" * 26),
+        ("derived-from", "b" * 26),
+    )
+    assert extract_edges(written(ME, 1, Endorsement())) == ()
 
 
 @pytest.mark.parametrize(("a", "b"), [(1, 1), (2, 5), (7, 3), (40, 30), (300, 400)])
@@ -293,6 +305,6 @@ def test_the_beta_distribution_is_the_binomial_tail(a: int, b: int) -> None:
     n = a + b - 1
     for x in (0.01, 0.2, 0.5, 0.77, 0.99):
         exact = sum(comb(n, j) * x**j * (1 - x) ** (n - j) for j in range(a, n + 1))
-        assert beta_below(x, a, b) == pytest.approx(exact, abs=1e-11)
-    assert beta_below(beta_quantile(0.05, a, b), a, b) == pytest.approx(0.05, abs=1e-9)
-    assert (beta_below(0, a, b), beta_below(1, a, b)) == (0, 1)
+        assert beta_cdf(x, a, b) == pytest.approx(exact, abs=1e-11)
+    assert beta_cdf(beta_quantile(0.05, a, b), a, b) == pytest.approx(0.05, abs=1e-9)
+    assert (beta_cdf(0, a, b), beta_cdf(1, a, b)) == (0, 1)

@@ -16,13 +16,17 @@ from protocol.names import (
     cluster_pattern,
     name_pattern,
 )
-from tests.strategies import attempt, clusters, name_like, names, texts
+from tests.strategies import capture_rule_error
+from tests.strategies import clusters
+from tests.strategies import name_like
+from tests.strategies import names
+from tests.strategies import texts
 
 
 @given(name_like | texts)
 def test_any_text_is_refused_or_a_name(text: str) -> None:
     """NAME-1, NAME-2: the checks accept what the pattern accepts, but for the words not free."""
-    found, rule = attempt(lambda: check_name(text))
+    found, rule = capture_rule_error(lambda: check_name(text))
     formed = re.fullmatch(name_pattern, text) and len(text) <= limits.name_chars_max
     assert (rule in (None, "NAME-3", "NAME-4")) == bool(formed)
     assert found == (text if rule is None else None)
@@ -31,7 +35,7 @@ def test_any_text_is_refused_or_a_name(text: str) -> None:
 @given(st.lists(name_like, max_size=4).map(".".join) | texts)
 def test_any_text_is_refused_or_a_cluster(text: str) -> None:
     """NAME-5: a cluster is of the pattern's form and not too long."""
-    found, rule = attempt(lambda: check_cluster(text))
+    found, rule = capture_rule_error(lambda: check_cluster(text))
     if rule is None:
         assert found == text
         assert re.fullmatch(cluster_pattern, text)
@@ -41,7 +45,7 @@ def test_any_text_is_refused_or_a_cluster(text: str) -> None:
 @given(st.tuples(name_like, name_like).map("@".join) | texts)
 def test_any_text_is_refused_or_an_address(text: str) -> None:
     """NAME-6: what is accepted is written back as it was read."""
-    found, rule = attempt(lambda: Address.parse(text))
+    found, rule = capture_rule_error(lambda: Address.parse(text))
     if found is None:
         assert rule is not None
     else:

@@ -13,44 +13,45 @@ from hypothesis import strategies as st
 from protocol.canonical import decode, encode
 from protocol.errors import RuleError
 from protocol.messages import Item, id_of_hash, item_hash
-from protocol.page import (
-    DoubleUse,
-    Header,
-    Page,
-    bare,
-    form_page,
-    open_page,
-    prove_double_use,
-    stream_of,
-)
+from protocol.page import EquivocationProof
+from protocol.page import PageHeader
+from protocol.page import Page
+from protocol.page import strip_items
+from protocol.page import build_page
+from protocol.page import verify_page
+from protocol.page import prove_equivocation
+from protocol.page import get_stream
 from protocol.signing import Signer, sign_envelope
-from tests.samples import AUTHOR, CORE, LIBRARIAN, NETWORK, STRANGER, raw_page
-from tests.strategies import (
-    attempt,
-    canonical_objects,
-    canonical_values,
-    hashes,
-    headers,
-    items,
-    mutated,
-)
+from tests.samples import AUTHOR
+from tests.samples import CORE
+from tests.samples import LIBRARIAN
+from tests.samples import NETWORK
+from tests.samples import STRANGER
+from tests.samples import make_raw_page
+from tests.strategies import capture_rule_error
+from tests.strategies import canonical_objects
+from tests.strategies import canonical_values
+from tests.strategies import hashes
+from tests.strategies import valid_headers
+from tests.strategies import valid_items
+from tests.strategies import mutated_bytes
 
 
 def opened(data: bytes, network: str = NETWORK) -> tuple[Page | None, str | None]:
-    return attempt(lambda: open_page(data, network))
+    return capture_rule_error(lambda: verify_page(data, network))
 
 
 def reading(value: object) -> tuple[Item | None, str | None]:
-    (found,) = open_page(raw_page([value]), NETWORK).items
+    (found,) = verify_page(make_raw_page([value]), NETWORK).items
     if isinstance(found, RuleError):
         return None, found.rule
     return found, None
 
 
-contents = st.lists(items(), max_size=4, unique_by=lambda item: item.id)
+contents = st.lists(valid_items(), max_size=4, unique_by=lambda item: item.id)
 
 
-@given(items())
+@given(valid_items())
 def test_an_item_is_read_as_it_was_composed(item: Item) -> None:
     """ITEM-2, ITEM-7: head, body and id come back; the bytes are canonical."""
     assert reading(decode(item.data)) == (item, None)
@@ -65,7 +66,7 @@ def test_any_object_is_read_as_an_item_or_refused(value: dict[str, object]) -> N
     assert (found is None) == (rule is not None)
 
 
-@given(items(), st.sampled_from(["kind", "body"]), canonical_values)
+@given(valid_items(), st.sampled_from(["kind", "body"]), canonical_values)
 def test_what_is_not_understood_is_kept(item: Item, member: str, other: object) -> None:
     """ITEM-4: with another kind or body the bytes and the id are those of the whole."""
     value = {**decode(item.data), member: other}
@@ -77,25 +78,25 @@ def test_what_is_not_understood_is_kept(item: Item, member: str, other: object) 
         assert found.head.author == AUTHOR
 
 
-@given(headers(), contents)
-def test_what_is_formed_opens(header: Header, carried: list[Item]) -> None:
+@given(valid_headers(), contents)
+def test_what_is_formed_opens(header: PageHeader, carried: list[Item]) -> None:
     """PAGE-1 to PAGE-8: strictness refuses no honest page."""
-    formed = form_page(header, [item.data for item in carried], CORE)
-    page = open_page(formed.data, NETWORK)
+    formed = build_page(header, [item.data for item in carried], CORE)
+    page = verify_page(formed.data, NETWORK)
     assert page.header == replace(header, items=tuple(item_hash(item.data) for item in carried))
     assert page.items == tuple(carried)
     assert page.digest == formed.digest
-    assert page.stream == stream_of(header)
+    assert page.stream == get_stream(header)
     assert encode(decode(formed.data)) == formed.data
 
 
-@given(headers(), contents, st.data())
+@given(valid_headers(), contents, st.data())
 def test_a_touched_page_is_refused(
-    header: Header, carried: list[Item], data: st.DataObject
+    header: PageHeader, carried: list[Item], data: st.DataObject
 ) -> None:
     """PAGE-4, PAGE-8: whatever was changed, a rule says so; no other exception comes out."""
-    good = form_page(header, [item.data for item in carried], CORE).data
-    bad = data.draw(mutated(good))
+    good = build_page(header, [item.data for item in carried], CORE).data
+    bad = data.draw(mutated_bytes(good))
     page, rule = opened(bad)
     assert (page is None) == (bad != good)
     assert (rule is None) == (bad == good)
@@ -115,8 +116,8 @@ def _flipped(data: bytes, at: int, change: int) -> bytes:
     return data[:at] + bytes((data[at] ^ change,)) + data[at + 1 :]
 
 
-ONE = form_page(
-    Header(
+ONE = build_page(
+    PageHeader(
         network=NETWORK, author=AUTHOR, key=CORE.key, epoch="a" * 26, audience="all", seq=1, at=0
     ),
     [encode({"author": AUTHOR, "kind": "note", "salt": "c" * 26, "at": 0, "body": {"text": "é"}})],
@@ -127,53 +128,53 @@ ONE = form_page(
 @pytest.mark.slow
 def test_every_bit_counts() -> None:
     """PAGE-4, PAGE-8: all single-bit changes, one after the other."""
-    assert open_page(ONE, NETWORK).items
+    assert verify_page(ONE, NETWORK).items
     for at in range(len(ONE)):
         for bit in range(8):
             assert opened(_flipped(ONE, at, 1 << bit))[0] is None
 
 
-@given(headers(), contents, hashes)
+@given(valid_headers(), contents, hashes)
 def test_a_page_of_another_network_is_refused(
-    header: Header, carried: list[Item], network: str
+    header: PageHeader, carried: list[Item], network: str
 ) -> None:
     """PAGE-2: in both directions."""
     assume(network != NETWORK)
-    here = form_page(header, [item.data for item in carried], CORE).data
-    there = form_page(replace(header, network=network), [item.data for item in carried], CORE).data
+    here = build_page(header, [item.data for item in carried], CORE).data
+    there = build_page(replace(header, network=network), [item.data for item in carried], CORE).data
     assert opened(here, network) == (None, "PAGE-2")
     assert opened(there) == (None, "PAGE-2")
 
 
-@given(headers(), st.sampled_from([LIBRARIAN, STRANGER]))
-def test_nobody_signs_for_another_key(header: Header, signer: Signer) -> None:
+@given(valid_headers(), st.sampled_from([LIBRARIAN, STRANGER]))
+def test_nobody_signs_for_another_key(header: PageHeader, signer: Signer) -> None:
     """PAGE-4: the header names CORE's key, somebody else signs."""
-    said = decode(form_page(header, [], CORE).data)["signed"]
+    said = decode(build_page(header, [], CORE).data)["signed"]
     data = sign_envelope("soma/page/1", said, [signer], rest={"items": []})
     assert opened(data) == (None, "PAGE-4")
 
 
-@given(headers(), st.sampled_from(["soma/heartbeat/1", "soma/receipt/1", "soma/page/2"]))
-def test_a_header_signed_as_another_type_is_no_page(header: Header, type_: str) -> None:
+@given(valid_headers(), st.sampled_from(["soma/heartbeat/1", "soma/receipt/1", "soma/page/2"]))
+def test_a_header_signed_as_another_type_is_no_page(header: PageHeader, type_: str) -> None:
     """ENV-7, ENV-8: neither as it stands nor when the type is put right afterwards."""
-    said = decode(form_page(header, [], CORE).data)["signed"]
+    said = decode(build_page(header, [], CORE).data)["signed"]
     data = sign_envelope(type_, {**said, "type": type_}, [CORE], rest={"items": []})
     assert opened(data) == (None, "ENV-7")
     renamed = data.replace(type_.encode(), b"soma/page/1")
     assert opened(renamed) == (None, "PAGE-4")
 
 
-@given(headers(), contents, st.data())
+@given(valid_headers(), contents, st.data())
 def test_struck_out_items_are_refused(
-    header: Header, carried: list[Item], data: st.DataObject
+    header: PageHeader, carried: list[Item], data: st.DataObject
 ) -> None:
     """PAGE-7: unless it is a feed and the reader knows that exactly this item was erased."""
     assume(carried)
     place = data.draw(st.integers(0, len(carried) - 1))
     known = frozenset(data.draw(st.sets(st.sampled_from([item_hash(i.data) for i in carried]))))
-    value = decode(form_page(header, [item.data for item in carried], CORE).data)
+    value = decode(build_page(header, [item.data for item in carried], CORE).data)
     value["items"][place] = None
-    page, rule = attempt(lambda: open_page(encode(value), NETWORK, known))
+    page, rule = capture_rule_error(lambda: verify_page(encode(value), NETWORK, known))
     if header.audience == "all" and item_hash(carried[place].data) in known:
         assert page is not None
         assert [one is None for one in page.items] == [at == place for at in range(len(carried))]
@@ -181,23 +182,23 @@ def test_struck_out_items_are_refused(
         assert rule == "PAGE-7"
 
 
-def proof(first: bytes, second: bytes) -> tuple[DoubleUse | None, str | None]:
-    return attempt(lambda: prove_double_use(first, second, NETWORK))
+def proof(first: bytes, second: bytes) -> tuple[EquivocationProof | None, str | None]:
+    return capture_rule_error(lambda: prove_equivocation(first, second, NETWORK))
 
 
-@given(headers(), headers(), contents, contents)
+@given(valid_headers(), valid_headers(), contents, contents)
 def test_double_use_is_two_pages_at_one_position(
-    one: Header, two: Header, first: list[Item], second: list[Item]
+    one: PageHeader, two: PageHeader, first: list[Item], second: list[Item]
 ) -> None:
     """PAGE-9: and nothing else is; the proof does not depend on who holds which first."""
     same_place = replace(two, epoch=one.epoch, audience=one.audience, seq=one.seq, prev=one.prev,
                          floor=one.floor)  # fmt: skip
     for other in (two, same_place):
         pages = [
-            form_page(header, [item.data for item in carried], CORE)
+            build_page(header, [item.data for item in carried], CORE)
             for header, carried in ((one, first), (other, second))
         ]
-        bares = [bare(open_page(page.data, NETWORK).envelope) for page in pages]
+        bares = [strip_items(verify_page(page.data, NETWORK).envelope) for page in pages]
         forth, back = proof(*bares), proof(*reversed(bares))
         assert forth == back
         is_double = (

@@ -10,27 +10,25 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocol import self_signed
-from protocol.self_signed import (
-    Receipt,
-    StreamReceipt,
-    open_card,
-    open_heartbeat,
-    open_receipt,
-    runs,
-)
-from tests.samples import (
-    AUTHOR,
-    CARD_DATA,
-    CLUSTER,
-    CORE,
-    EPOCH,
-    HEARTBEAT_DATA,
-    LIBRARIAN,
-    NETWORK,
-    READER,
-    RECEIPT_DATA,
-)
-from tests.strategies import attempt, mutated, receipts
+from protocol.self_signed import Receipt
+from protocol.self_signed import StreamReceipt
+from protocol.self_signed import verify_card
+from protocol.self_signed import verify_heartbeat
+from protocol.self_signed import verify_receipt
+from protocol.self_signed import to_ranges
+from tests.samples import AUTHOR
+from tests.samples import CARD_DATA
+from tests.samples import CLUSTER
+from tests.samples import CORE
+from tests.samples import EPOCH
+from tests.samples import HEARTBEAT_DATA
+from tests.samples import LIBRARIAN
+from tests.samples import NETWORK
+from tests.samples import RECIPIENT
+from tests.samples import RECEIPT_DATA
+from tests.strategies import capture_rule_error
+from tests.strategies import mutated_bytes
+from tests.strategies import receipts
 
 held = st.sets(st.integers(1, 80))
 
@@ -38,7 +36,7 @@ held = st.sets(st.integers(1, 80))
 @given(held, st.integers(1, 70))
 def test_runs_are_the_numbers(numbers: set[int], runs_max: int) -> None:
     """RCPT-6: runs say the numbers, all of the lowest ones, and no others."""
-    found = runs(sorted(numbers), runs_max)
+    found = to_ranges(sorted(numbers), runs_max)
     said = [n for low, high in found for n in range(low, high + 1)]
     assert said == sorted(numbers)[: len(said)]
     assert len(found) <= runs_max
@@ -55,15 +53,15 @@ def test_a_receipt_covers_what_its_reader_holds(numbers: set[int]) -> None:
     stream = StreamReceipt(
         key=CORE.key,
         epoch=EPOCH,
-        audience=READER,
+        audience=RECIPIENT,
         received=received,
         processed=received,
-        have=runs(sorted(n for n in numbers if n > received)),
+        have=to_ranges(sorted(n for n in numbers if n > received)),
     )
     assert {n for n in range(1, 100) if stream.covers(n)} == numbers
     receipt = Receipt(
         network=NETWORK,
-        reader=READER,
+        reader=RECIPIENT,
         key=LIBRARIAN.key,
         reader_epoch=EPOCH,
         n=1,
@@ -71,7 +69,7 @@ def test_a_receipt_covers_what_its_reader_holds(numbers: set[int]) -> None:
         author=AUTHOR,
         streams=(stream,),
     )
-    assert opened(self_signed.sign(receipt, LIBRARIAN)) == (receipt, None)
+    assert opened(self_signed.sign_peer_document(receipt, LIBRARIAN)) == (receipt, None)
 
 
 @given(held, held)
@@ -82,35 +80,35 @@ def test_holding_more_covers_more(some: set[int], more: set[int]) -> None:
 
 
 def covered(numbers: set[int]) -> set[int]:
-    return {n for low, high in runs(sorted(numbers), 80) for n in range(low, high + 1)}
+    return {n for low, high in to_ranges(sorted(numbers), 80) for n in range(low, high + 1)}
 
 
 def opened(data: bytes) -> tuple[Receipt | None, str | None]:
-    return attempt(lambda: open_receipt(data, NETWORK, READER, AUTHOR))
+    return capture_rule_error(lambda: verify_receipt(data, NETWORK, RECIPIENT, AUTHOR))
 
 
 @given(receipts)
 def test_what_a_reader_writes_is_taken(receipt: Receipt) -> None:
     """RCPT-1, RCPT-14: strictness refuses no honest receipt."""
-    assert opened(self_signed.sign(receipt, LIBRARIAN)) == (receipt, None)
+    assert opened(self_signed.sign_peer_document(receipt, LIBRARIAN)) == (receipt, None)
 
 
 OPEN: dict[str, tuple[bytes, Any]] = {
-    "receipt": (RECEIPT_DATA, lambda data: open_receipt(data, NETWORK, READER, AUTHOR)),
-    "heartbeat": (HEARTBEAT_DATA, lambda data: open_heartbeat(data, NETWORK, AUTHOR)),
-    "card": (CARD_DATA, lambda data: open_card(data, NETWORK, "core", CLUSTER)),
+    "receipt": (RECEIPT_DATA, lambda data: verify_receipt(data, NETWORK, RECIPIENT, AUTHOR)),
+    "heartbeat": (HEARTBEAT_DATA, lambda data: verify_heartbeat(data, NETWORK, AUTHOR)),
+    "card": (CARD_DATA, lambda data: verify_card(data, NETWORK, "core", CLUSTER)),
 }
 
 
 def tried(name: str, data: bytes) -> tuple[Any, str | None]:
-    return attempt(lambda: OPEN[name][1](data))
+    return capture_rule_error(lambda: OPEN[name][1](data))
 
 
 @given(st.sampled_from(sorted(OPEN)), st.data())
 def test_touched_documents_are_refused(name: str, data: st.DataObject) -> None:
     """HB-3, RCPT-3, CARD-3: whatever was changed; no other exception comes out."""
     good = OPEN[name][0]
-    bad = data.draw(mutated(good))
+    bad = data.draw(mutated_bytes(good))
     found, rule = tried(name, bad)
     assert (found is None) == (rule is not None) == (bad != good)
 

@@ -10,32 +10,49 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocol import self_signed
-from protocol.cache import remembering
+from protocol.cache import enable_cache
 from protocol.errors import RuleError
 from protocol.governance import authority
-from protocol.governance.authority import form_marker, open_marker
-from protocol.page import open_page
-from protocol.self_signed import open_card, open_heartbeat, open_receipt
-from protocol.signing import Signer, pae, verify
+from protocol.governance.authority import build_marker
+from protocol.governance.authority import verify_marker
+from protocol.page import verify_page
+from protocol.self_signed import verify_card
+from protocol.self_signed import verify_heartbeat
+from protocol.self_signed import verify_receipt
+from protocol.signing import Signer
+from protocol.signing import pre_auth_encode
+from protocol.signing import verify_signature
 from tests import samples
-from tests.strategies import mutated
+from tests.strategies import mutated_bytes
 
 ROSTER = authority.sign_document(samples.ROSTER, samples.NETWORK, samples.STEWARD)
 FORMS: list[tuple[Callable[..., Any], bytes, tuple[Any, ...]]] = [
-    (open_heartbeat, self_signed.sign(samples.HEARTBEAT, samples.CORE), ("author",)),
-    (open_receipt, self_signed.sign(samples.RECEIPT, samples.LIBRARIAN), ("reader", "author")),
-    (open_card, self_signed.sign(samples.CARD, samples.CORE), ("core", samples.CLUSTER)),
-    (open_page, samples.page().data, ()),
-    (authority.open_root, samples.ROOT_DATA, ()),
-    (authority.open_head, samples.head_of(samples.ROSTER), ()),
-    (authority.open_steward_document, ROSTER, ()),
-    (open_marker, form_marker(samples.CLUSTER, samples.ROOT_DATA), ()),
+    (
+        verify_heartbeat,
+        self_signed.sign_peer_document(samples.HEARTBEAT, samples.CORE),
+        ("author",),
+    ),
+    (
+        verify_receipt,
+        self_signed.sign_peer_document(samples.RECEIPT, samples.LIBRARIAN),
+        ("reader", "author"),
+    ),
+    (
+        verify_card,
+        self_signed.sign_peer_document(samples.CARD, samples.CORE),
+        ("core", samples.CLUSTER),
+    ),
+    (verify_page, samples.make_page().data, ()),
+    (authority.verify_first_root, samples.ROOT_DATA, ()),
+    (authority.verify_head, samples.make_signed_head(samples.ROSTER), ()),
+    (authority.verify_non_root_document, ROSTER, ()),
+    (verify_marker, build_marker(samples.CLUSTER, samples.ROOT_DATA), ()),
 ]
-WORDS = {"author": samples.AUTHOR, "reader": samples.READER}
+WORDS = {"author": samples.AUTHOR, "reader": samples.RECIPIENT}
 
 
 def arguments(function: Callable[..., Any], more: tuple[Any, ...]) -> tuple[Any, ...]:
-    if function in (authority.open_head, authority.open_steward_document):
+    if function in (authority.verify_head, authority.verify_non_root_document):
         return (samples.TRUST,)
     return (samples.NETWORK, *(WORDS.get(word, word) for word in more))
 
@@ -55,10 +72,10 @@ def test_a_memory_changes_no_answer(
     function: Callable[..., Any], good: bytes, more: tuple[Any, ...], data: st.DataObject
 ) -> None:
     """ENV-8: remembered or not, the same bytes open or break the same rule."""
-    asked = data.draw(st.just(good) | mutated(good))
+    asked = data.draw(st.just(good) | mutated_bytes(good))
     others = arguments(function, more)
     plain = said(function, asked, others)
-    with remembering(100):
+    with enable_cache(100):
         assert [said(function, asked, others) for _ in range(2)] == [plain] * 2
 
 
@@ -67,11 +84,11 @@ def test_what_was_signed_here_verifies_and_nothing_else(
     seed: bytes, body: bytes, data: st.DataObject
 ) -> None:
     """SIG-1: who signed need not verify; what he did not sign is verified all the same."""
-    message = pae("soma/page/1", body)
-    with remembering(100):
+    message = pre_auth_encode("soma/page/1", body)
+    with enable_cache(100):
         signer = Signer(seed)
         signature = signer.sign(message)
-        assert verify(signer.public, message, signature)
-        bad = data.draw(mutated(signature))
-        told = verify(signer.public, message, bad)
-    assert told == verify(signer.public, message, bad) == (bad == signature)
+        assert verify_signature(signer.public, message, signature)
+        bad = data.draw(mutated_bytes(signature))
+        told = verify_signature(signer.public, message, bad)
+    assert told == verify_signature(signer.public, message, bad) == (bad == signature)

@@ -14,9 +14,13 @@ import pytest
 from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
-from peer.core.timetable import Slot, Timetable, check_cron, hours
-from protocol.failure_detector import state_of, suspicion
-from tests.strategies import tries
+from peer.core.timetable import Slot
+from peer.core.timetable import Timetable
+from peer.core.timetable import check_cron
+from peer.core.timetable import parse_active_hours
+from protocol.failure_detector import classify_phi
+from protocol.failure_detector import compute_phi
+from tests.strategies import scaled_examples
 
 ZONES = (
     "Europe/Berlin",
@@ -85,7 +89,7 @@ def walked(
     table: Timetable, minutes: frozenset[int], hours_: frozenset[int], begin: int
 ) -> list[Slot]:
     """The slots after `begin`, by looking at every minute."""
-    where, span = ZoneInfo(table.zone), hours(table.active_hours)
+    where, span = ZoneInfo(table.zone), parse_active_hours(table.active_hours)
     first: dict[datetime, int] = {}
     for instant in range(begin - 2 * DAY, begin + (DAYS + 2) * DAY, MINUTE):
         local = datetime.fromtimestamp(instant // 1000, where).replace(tzinfo=None, fold=0)
@@ -106,7 +110,7 @@ def walked(
     return [Slot(slots[due], due) for due in sorted(slots) if begin < due <= begin + DAYS * DAY]
 
 
-@settings(max_examples=tries(25))
+@settings(max_examples=scaled_examples(25))
 @given(tables())
 def test_each_slot_comes_once_and_when_it_is_due(
     given_: tuple[Timetable, frozenset[int], frozenset[int], int],
@@ -116,16 +120,16 @@ def test_each_slot_comes_once_and_when_it_is_due(
     expected = walked(table, minutes, hours_, begin)
     assume(expected)
     now, done, found = begin, "", list[Slot]()
-    while (slot := table.next(now, done)).at_ms <= begin + DAYS * DAY:
+    while (slot := table.next_slot(now, done)).at_ms <= begin + DAYS * DAY:
         found.append(slot)
-        assert table.last(slot.at_ms) == slot
-        assert (table.last(slot.at_ms + 59_999) or slot).at_ms >= slot.at_ms
+        assert table.last_slot(slot.at_ms) == slot
+        assert (table.last_slot(slot.at_ms + 59_999) or slot).at_ms >= slot.at_ms
         now, done = slot.at_ms, slot.local
     assert found == expected
     assert [slot.local for slot in found] == sorted({slot.local for slot in found})
 
 
-@settings(max_examples=tries(25))
+@settings(max_examples=scaled_examples(25))
 @given(tables(), st.integers(DAY, DAYS * DAY))
 def test_one_catch_up_stands_for_everything_that_was_missed(
     given_: tuple[Timetable, frozenset[int], frozenset[int], int], asleep: int
@@ -135,27 +139,27 @@ def test_one_catch_up_stands_for_everything_that_was_missed(
     missed = [s for s in walked(table, minutes, hours_, begin) if s.at_ms <= begin + asleep]
     assume(missed)
     now = begin + asleep
-    assert table.last(now) == missed[-1]
-    done = table.newest(now, "")
+    assert table.last_slot(now) == missed[-1]
+    done = table.latest_completed(now, "")
     assert done == missed[-1].local
-    assert table.next(now, done).at_ms > now
+    assert table.next_slot(now, done).at_ms > now
 
 
-@settings(max_examples=tries(25))
+@settings(max_examples=scaled_examples(25))
 @given(tables(), st.integers(0, DAYS * DAY), st.integers(0, 20 * HOUR))
 def test_a_clock_that_goes_back_repeats_nothing(
     given_: tuple[Timetable, frozenset[int], frozenset[int], int], on: int, back: int
 ) -> None:
     """RUN-1: slots up to the newest one beaten are over, also when their time comes again."""
     table, _, _, begin = given_
-    done = table.newest(begin + on, "")
+    done = table.latest_completed(begin + on, "")
     assume(done)
     now = begin + on - back
-    assert table.newest(now, done) == done
-    assert table.next(now, done).local > done
+    assert table.latest_completed(now, done) == done
+    assert table.next_slot(now, done).local > done
 
 
-@settings(max_examples=tries(25))
+@settings(max_examples=scaled_examples(25))
 @given(st.sampled_from(ZONES), st.sampled_from(["*/15", "7", "0,50"]), st.data())
 def test_every_hour_that_passes_has_its_slots(zone: str, minutes: str, data: st.DataObject) -> None:
     """RUN-1: also the one that comes twice; each instant at which cron names the minute is one."""
@@ -171,12 +175,14 @@ def test_every_hour_that_passes_has_its_slots(zone: str, minutes: str, data: st.
         if local.minute in named and (not active or of_day >= 22 * 60 + 30 or of_day < 135):
             expected.append(instant)
     now, done, found = begin, "", list[int]()
-    while (slot := table.next(now, done)).at_ms < begin + DAY:
+    while (slot := table.next_slot(now, done)).at_ms < begin + DAY:
         found.append(slot.at_ms)
-        assert table.last(slot.at_ms) == table.last(slot.at_ms + 59_999) == slot
-        assert table.newest(slot.at_ms, done) == slot.local
-        assert table.newest(slot.at_ms - HOUR, slot.local) == slot.local
-        assert table.next(slot.at_ms - HOUR, slot.local).at_ms > slot.at_ms, "a clock goes back"
+        assert table.last_slot(slot.at_ms) == table.last_slot(slot.at_ms + 59_999) == slot
+        assert table.latest_completed(slot.at_ms, done) == slot.local
+        assert table.latest_completed(slot.at_ms - HOUR, slot.local) == slot.local
+        assert table.next_slot(slot.at_ms - HOUR, slot.local).at_ms > slot.at_ms, (
+            "a clock goes back"
+        )
         now, done = slot.at_ms, slot.local
     assert found == expected
 
@@ -185,20 +191,20 @@ def test_a_clock_that_was_a_year_ahead_keeps_nobody_silent() -> None:
     """RUN-1: what was beaten under a wrong clock counts for nothing."""
     table = Timetable("0 * * * *", "UTC", "", 0, "core@lab")
     now = at("2026-11-21T09:30", "UTC")
-    assert table.next(now, "2027-11-21T09:00").local == "2026-11-21T10:00"
-    assert table.newest(now, "2027-11-21T09:00") == "2026-11-21T09:00"
-    assert table.next(now, "no time at all").local == "2026-11-21T10:00"
+    assert table.next_slot(now, "2027-11-21T09:00").local == "2026-11-21T10:00"
+    assert table.latest_completed(now, "2027-11-21T09:00") == "2026-11-21T09:00"
+    assert table.next_slot(now, "no time at all").local == "2026-11-21T10:00"
 
 
 def test_half_past_one_on_the_days_of_change() -> None:
     """RUN-1: the examples that people ask about."""
     table = Timetable("30 1 * * *", "Europe/London", "", 0, "core@lab")
-    autumn = table.next(at("2026-10-25T00:00", "Europe/London"))
+    autumn = table.next_slot(at("2026-10-25T00:00", "Europe/London"))
     assert autumn == Slot("2026-10-25T01:30", ms(datetime(2026, 10, 25, 0, 30, tzinfo=UTC)))
-    assert table.next(autumn.at_ms).local == "2026-10-26T01:30"
-    spring = table.next(at("2026-03-29T00:00", "Europe/London"))
+    assert table.next_slot(autumn.at_ms).local == "2026-10-26T01:30"
+    spring = table.next_slot(at("2026-03-29T00:00", "Europe/London"))
     assert spring == Slot("2026-03-29T01:30", ms(datetime(2026, 3, 29, 1, 0, tzinfo=UTC)))
-    assert table.next(spring.at_ms).local == "2026-03-30T01:30"
+    assert table.next_slot(spring.at_ms).local == "2026-03-30T01:30"
 
 
 def test_the_zone_of_the_machine_is_taken_where_none_is_named(
@@ -215,9 +221,9 @@ def test_the_zone_of_the_machine_is_taken_where_none_is_named(
         for change in ("2026-10-25T00:30", "2026-03-29T00:30"):
             now = at(change, "Europe/Berlin")
             for _ in range(15):
-                assert mine.next(now) == named.next(now)
-                now = mine.next(now).at_ms
-                assert mine.last(now) == named.last(now)
+                assert mine.next_slot(now) == named.next_slot(now)
+                now = mine.next_slot(now).at_ms
+                assert mine.last_slot(now) == named.last_slot(now)
     finally:
         monkeypatch.undo()
         time.tzset()
@@ -227,12 +233,12 @@ def test_a_schedule_without_beats_is_an_error() -> None:
     for cron, active in (("0 0 30 2 *", ""), ("* 3 * * *", "08:00-09:00")):
         table = Timetable(cron, "UTC", active, 0, "core@lab")
         with pytest.raises(ValueError, match="never comes due"):
-            table.next(0)
-        assert table.last(at("2026-11-21T09:30", "UTC")) is None
-        assert table.newest(at("2026-11-21T09:30", "UTC"), "") == ""
+            table.next_slot(0)
+        assert table.last_slot(at("2026-11-21T09:30", "UTC")) is None
+        assert table.latest_completed(at("2026-11-21T09:30", "UTC"), "") == ""
 
 
-@settings(max_examples=tries(25))
+@settings(max_examples=scaled_examples(25))
 @given(tables(), st.integers(0, 2 * DAY))
 @example(
     (Timetable("0 * * * *", "UTC", "08:00-20:00", 60, "core@lab"), *[frozenset({0})] * 2, 0), 1
@@ -247,24 +253,24 @@ def test_nobody_is_suspected_who_beats_as_announced(
     table, minutes, hours_, begin = given_
     assume(walked(table, minutes, hours_, begin))
     now = begin + on
-    announced = table.announced_ms(now)
-    coming = table.next(now - table.delay_ms())
-    beat = coming.at_ms + table.delay_ms()
-    following = table.next(coming.at_ms).at_ms - coming.at_ms
-    before = table.last(now - table.delay_ms())
+    announced = table.announced_interval_ms(now)
+    coming = table.next_slot(now - table.jitter_ms())
+    beat = coming.at_ms + table.jitter_ms()
+    following = table.next_slot(coming.at_ms).at_ms - coming.at_ms
+    before = table.last_slot(now - table.jitter_ms())
     assert before is not None
     period = min(following, coming.at_ms - before.at_ms)
     assert announced >= beat - now
-    assert state_of(suspicion(beat + period // 10 - now, announced, 1)) == "alive"
-    assert announced <= max(beat - now, period + table.delay_ms())
+    assert classify_phi(compute_phi(beat + period // 10 - now, announced, 1)) == "alive"
+    assert announced <= max(beat - now, period + table.jitter_ms())
 
 
 def test_quiet_hours_are_announced() -> None:
     table = Timetable("0 * * * *", "UTC", "08:00-20:00", 0, "core@lab")
-    assert table.announced_ms(at("2026-11-21T12:00", "UTC")) == HOUR
-    assert table.announced_ms(at("2026-11-21T12:59", "UTC")) == HOUR
-    assert table.announced_ms(at("2026-11-21T19:00", "UTC")) == 13 * HOUR
-    assert table.announced_ms(at("2026-11-22T07:59", "UTC")) == HOUR
+    assert table.announced_interval_ms(at("2026-11-21T12:00", "UTC")) == HOUR
+    assert table.announced_interval_ms(at("2026-11-21T12:59", "UTC")) == HOUR
+    assert table.announced_interval_ms(at("2026-11-21T19:00", "UTC")) == 13 * HOUR
+    assert table.announced_interval_ms(at("2026-11-22T07:59", "UTC")) == HOUR
 
 
 @pytest.mark.parametrize("text", ["R * * * *", "0 r(1-5) * * *", "0 1,R * * *", "H/5 * * * *"])
@@ -283,4 +289,4 @@ def test_who_wakes_in_the_hour_that_comes_twice_catches_up_on_its_first_pass() -
     """RUN-1."""
     table = Timetable("30 2 * * *", "Europe/Berlin", "", 60, "core@lab")
     due = at("2026-10-25T02:30", "Europe/Berlin")
-    assert table.last(due + 40 * MINUTE) == Slot("2026-10-25T02:30", due)
+    assert table.last_slot(due + 40 * MINUTE) == Slot("2026-10-25T02:30", due)

@@ -19,10 +19,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from protocol import wire
-from protocol.cache import remembering
+from protocol.cache import enable_cache
 from protocol.canonical import encode
 from protocol.governance import authority
-from protocol.governance.authority import open_head, open_steward_document, sign_document
+from protocol.governance.authority import verify_head
+from protocol.governance.authority import verify_non_root_document
+from protocol.governance.authority import sign_document
 from protocol.governance.documents import (
     Charter,
     Decision,
@@ -36,23 +38,29 @@ from protocol.governance.documents import (
     Roster,
     Steward,
 )
-from protocol.governance.in_force import Held, ruling_of
-from protocol.governance.trust import (
-    RIGHTS,
-    ROLES,
-    Signed,
-    StewardBody,
-    Trust,
-    act_of,
-    scope_of,
-    trust_of,
-    trust_with,
-    type_of,
-)
+from protocol.governance.in_force import StoredDocument
+from protocol.governance.in_force import compute_effective_documents
+from protocol.governance.trust import SIGNING_RULES
+from protocol.governance.trust import ROLES
+from protocol.governance.trust import SignedDelegation
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import Trust
+from protocol.governance.trust import get_document_action
+from protocol.governance.trust import get_document_scope
+from protocol.governance.trust import build_root_trust
+from protocol.governance.trust import extend_trust
+from protocol.governance.trust import document_type_for_action
 from protocol.signing import Signer
-from tests.property.oracle import COVERS, DAY, TABLE, Right, World, may_stand, world_of
+from tests.property.oracle import COVERS
+from tests.property.oracle import DAY
+from tests.property.oracle import TABLE
+from tests.property.oracle import OracleGrant
+from tests.property.oracle import OracleState
+from tests.property.oracle import is_authorized
+from tests.property.oracle import build_oracle_state
 from tests.samples import AT, HASH, NETWORK, SALT
-from tests.strategies import attempt, tries
+from tests.strategies import capture_rule_error
+from tests.strategies import scaled_examples
 
 A, B, C, E, F, P = (Signer(bytes((60 + n,)) * 32) for n in range(6))  # P is a peer
 NAME = {one.key: word for one, word in zip((A, B, C, E, F, P), "abcefp", strict=True)}
@@ -104,8 +112,8 @@ def encrypted(index: int, signers: tuple[Signer, ...]) -> bytes:
 @pytest.fixture(scope="module", autouse=True)
 def _each_document_once() -> Iterator[None]:
     """Its form and its signatures depend on nobody's authority: only that is asked again."""
-    with remembering(1_000_000), pytest.MonkeyPatch.context() as patch:
-        patch.setattr(authority, "_envelope", cache(authority._envelope))
+    with enable_cache(1_000_000), pytest.MonkeyPatch.context() as patch:
+        patch.setattr(authority, "_envelope", cache(authority._parse_steward_envelope))
         patch.setattr(wire, "validate", cache(wire.validate))
         yield
 
@@ -119,22 +127,26 @@ def groups(some: Sequence[Signer]) -> list[tuple[Signer, ...]]:
     return [g for size in range(1, len(some) + 1) for g in combinations(some, size)]
 
 
-def judge(trust: Trust, world: World, some: Sequence[Signer]) -> tuple[int, int]:
+def judge(trust: Trust, world: OracleState, some: Sequence[Signer]) -> tuple[int, int]:
     """(accepted, refused) of every document under every group; each as the oracle says."""
     counted = [0, 0]
     for index, body in enumerate(BODIES):
         for group in groups(some):
             keys = [one.key for one in group]
             data = encrypted(index, group)
-            document, rule = attempt(lambda data=data: open_steward_document(data, trust))  # type: ignore[misc]
-            expected = world.verdict(body, keys)
+            document, rule = capture_rule_error(
+                lambda data=data: verify_non_root_document(data, trust)
+            )  # type: ignore[misc]
+            expected = world.find_broken_rule(body, keys)
             who = "".join(sorted(NAME[key] for key in keys))
-            assert rule == expected, f"{act_of(body)} of {scope_of(body)} by {who}: {rule}"
+            assert rule == expected, (
+                f"{get_document_action(body)} of {get_document_scope(body)} by {who}: {rule}"
+            )
             counted[rule is not None] += 1
             if document is None:
                 continue
             assert document.keys == frozenset(keys)
-            assert open_head(encode(document.head), trust).hash == document.digest
+            assert verify_head(encode(document.head), trust).hash == document.digest
     return counted[0], counted[1]
 
 
@@ -163,7 +175,7 @@ def roots(draw: st.DrawFn, some: Sequence[Signer] = (A, B, C)) -> Root:
 
 
 @st.composite
-def delegations(draw: st.DrawFn) -> Signed:
+def delegations(draw: st.DrawFn) -> SignedDelegation:
     """What somebody, who may have no right to it, gives somebody, who may be himself."""
     keys, threshold = draw(keysets((A, B, E, F)))
     body = Delegation(
@@ -175,10 +187,10 @@ def delegations(draw: st.DrawFn) -> Signed:
         until=draw(st.none() | st.sampled_from((0, NOW - 3 * DAY, NOW - DAY, NOW + DAY))),
     )  # fmt: skip
     signers, _ = draw(keysets((A, B, E, F)))
-    return Signed(body, frozenset(signers), sha256(repr(body).encode()).hexdigest())
+    return SignedDelegation(body, frozenset(signers), sha256(repr(body).encode()).hexdigest())
 
 
-def signed_lists(max_size: int) -> st.SearchStrategy[list[Signed]]:
+def signed_lists(max_size: int) -> st.SearchStrategy[list[SignedDelegation]]:
     return st.lists(delegations(), max_size=max_size, unique_by=lambda one: one.digest)
 
 
@@ -204,8 +216,10 @@ def rich_roots(draw: st.DrawFn) -> Root:
 
 def test_the_table_is_that_of_the_specification() -> None:
     """AUTH-4, AUTH-16: word by word."""
-    assert {act: (right.role, right.together) for act, right in RIGHTS.items()} == TABLE
-    assert {act_of(body) for body in BODIES} == TABLE.keys() - {"root"}
+    assert {
+        act: (right.role, right.needs_threshold) for act, right in SIGNING_RULES.items()
+    } == TABLE
+    assert {get_document_action(body) for body in BODIES} == TABLE.keys() - {"root"}
 
 
 @pytest.mark.parametrize("scope", COVERS)
@@ -216,62 +230,62 @@ def test_one_grant_lets_its_key_sign_its_row_within_its_scope_and_nothing_else(
     """AUTH-4: every pair of the table: what is signed × key's role × scope."""
     roles = (Role(role="root", keys=(B.key,)), Role(role=role, scope=scope, keys=(A.key,)))
     root = Root(version=1, at=AT, stewards=STEWARDS, roles=roles)
-    trust = trust_of(NETWORK, root, digest_of(root))
-    accepted, refused = judge(trust, world_of(root), (A, P))
+    trust = build_root_trust(NETWORK, root, digest_of(root))
+    accepted, refused = judge(trust, build_oracle_state(root), (A, P))
     assert accepted == sum(
-        TABLE[act_of(body)][0] == role and scope_of(body) in COVERS[scope]
+        TABLE[get_document_action(body)][0] == role and get_document_scope(body) in COVERS[scope]
         and not (isinstance(body, Delegation) and body.roles)
         for body in BODIES
     )  # fmt: skip
     assert accepted + refused == 3 * len(BODIES)
 
 
-@settings(max_examples=tries(60))
+@settings(max_examples=scaled_examples(60))
 @given(roots())
 def test_a_root_decides_every_pair_as_the_table_says(root: Root) -> None:
     """AUTH-4, AUTH-14, AUTH-15, AUTH-16, ROOT-11: every document under every group of keys."""
-    trust = trust_with(trust_of(NETWORK, root, digest_of(root)), (), (), NOW)
-    judge(trust, world_of(root, now=NOW), (A, B, C, P))
+    trust = extend_trust(build_root_trust(NETWORK, root, digest_of(root)), (), (), NOW)
+    judge(trust, build_oracle_state(root, now=NOW), (A, B, C, P))
 
 
-@settings(max_examples=tries(100))
+@settings(max_examples=scaled_examples(100))
 @given(
     rich_roots(), signed_lists(max_size=8), st.lists(revocations(), max_size=3),
     st.sampled_from((AT, NOW)),
 )  # fmt: skip
 @pytest.mark.slow
 def test_delegations_and_revocations_decide_every_pair_as_the_table_says(
-    root: Root, signed: list[Signed], revoked: list[Revocation], now: int
+    root: Root, signed: list[SignedDelegation], revoked: list[Revocation], now: int
 ) -> None:
     """AUTH-4, AUTH-14 to AUTH-16, AUTH-18, AUTH-19: stewards of stewards, and without them."""
-    trust = trust_with(trust_of(NETWORK, root, digest_of(root)), signed, revoked, now)
-    judge(trust, world_of(root, signed, revoked, now), (A, B, E, F))
+    trust = extend_trust(build_root_trust(NETWORK, root, digest_of(root)), signed, revoked, now)
+    judge(trust, build_oracle_state(root, signed, revoked, now), (A, B, E, F))
 
 
-@settings(max_examples=tries(300))
+@settings(max_examples=scaled_examples(300))
 @given(
     rich_roots(), signed_lists(max_size=10), st.lists(revocations(), max_size=4),
     st.randoms(use_true_random=False),
 )  # fmt: skip
 def test_trust_does_not_depend_on_the_sequence(
-    root: Root, signed: list[Signed], revoked: list[Revocation], chance: random.Random
+    root: Root, signed: list[SignedDelegation], revoked: list[Revocation], chance: random.Random
 ) -> None:
     """AUTH-18: of the same documents all make the same; and who may sign which follows from it."""
-    base = trust_of(NETWORK, root, digest_of(root))
-    trust = trust_with(base, signed, revoked, NOW)
-    world = world_of(root, signed, revoked, NOW)
+    base = build_root_trust(NETWORK, root, digest_of(root))
+    trust = extend_trust(base, signed, revoked, NOW)
+    world = build_oracle_state(root, signed, revoked, NOW)
     assert {
-        Right(g.role, g.scope, g.keys, g.threshold, g.members_max,
+        OracleGrant(g.role, g.scope, g.keys, g.threshold, g.members_max,
               float("inf") if g.until is None else g.until, g.depth)
         for g in trust.grants
     } == set(world.rights)  # fmt: skip
     for _ in range(4):
         chance.shuffle(signed)
         chance.shuffle(revoked)
-        assert trust_with(base, signed, [*revoked, *revoked[:1]], NOW) == trust
+        assert extend_trust(base, signed, [*revoked, *revoked[:1]], NOW) == trust
 
 
-@settings(max_examples=tries(150))
+@settings(max_examples=scaled_examples(150))
 @given(
     rich_roots(), signed_lists(max_size=6), st.lists(revocations(), max_size=2),
     st.lists(st.tuples(st.integers(0, len(BODIES) - 1), st.integers(1, 3)), max_size=20),
@@ -279,7 +293,7 @@ def test_trust_does_not_depend_on_the_sequence(
 )  # fmt: skip
 def test_what_is_in_force_does_not_depend_on_the_sequence(
     root: Root,
-    signed: list[Signed],
+    signed: list[SignedDelegation],
     revoked: list[Revocation],
     others: list[tuple[int, int]],
     chance: random.Random,
@@ -297,27 +311,29 @@ def test_what_is_in_force_does_not_depend_on_the_sequence(
             held.append(
                 _held(body, f"{chance.getrandbits(64):056x}{n:08x}", chance.choice(everyone))
             )
-    ruling = ruling_of(NETWORK, held, NOW)
+    ruling = compute_effective_documents(NETWORK, held, NOW)
     assert ruling is not None
     for _ in range(4):
         chance.shuffle(held)
-        assert ruling_of(NETWORK, held, NOW) == ruling
-    world = world_of(root, signed, revoked, NOW)
+        assert compute_effective_documents(NETWORK, held, NOW) == ruling
+    world = build_oracle_state(root, signed, revoked, NOW)
     places = {(one.type, one.scope) for one in held if one.number and one.type != root.type}
     for place in places:
         ranked = sorted(
             (one for one in held if (one.type, one.scope) == place),
             key=lambda one: (-one.number, one.digest),
         )
-        good = [one for one in ranked if may_stand(world, one.read(), one.keys)]
+        good = [one for one in ranked if is_authorized(world, one.load_body(), one.keys)]
         assert ruling.newest[place] == (good or ranked)[0].digest
     taken = {
-        digest for (type_, _), digest in ruling.newest.items() if type_ == type_of("delegation")
+        digest
+        for (type_, _), digest in ruling.newest.items()
+        if type_ == document_type_for_action("delegation")
     }
     giving = {right.scope for right in world.rights if right.depth}
     assert giving <= {one.scope for one in held if one.digest in taken}
 
 
-def _held(body: StewardBody, digest: str, keys: frozenset[str]) -> Held:
+def _held(body: StewardBody, digest: str, keys: frozenset[str]) -> StoredDocument:
     number = getattr(body, "version", 0)
-    return Held(body.type, scope_of(body), number, digest, keys, lambda: body)
+    return StoredDocument(body.type, get_document_scope(body), number, digest, keys, lambda: body)

@@ -10,32 +10,40 @@ from hypothesis import strategies as st
 
 from protocol import limits, wire
 from protocol.canonical import decode, encode
-from protocol.messages import Task
+from protocol.messages import TaskOffer
 from protocol.records import record
-from protocol.wire import AtMost, Between, Form, Length, dump, trusted, validate
-from tests.samples import (
-    BODIES,
-    CARD,
-    CHARTER,
-    DECISION,
-    DELEGATION,
-    HALT,
-    HEARTBEAT,
-    ITEM,
-    RECEIPT,
-    REVOCATION,
-    ROOT,
-    ROSTER,
-    header,
-)  # fmt: skip
-from tests.strategies import attempt, canonical_values, integers, mutated, texts
+from protocol.wire import AtMost
+from protocol.wire import Between
+from protocol.wire import Matches
+from protocol.wire import Length
+from protocol.wire import dump
+from protocol.wire import trusted
+from protocol.wire import validate
+from tests.samples import BODIES
+from tests.samples import CARD
+from tests.samples import CHARTER
+from tests.samples import DECISION
+from tests.samples import DELEGATION
+from tests.samples import HALT
+from tests.samples import HEARTBEAT
+from tests.samples import ITEM
+from tests.samples import RECEIPT
+from tests.samples import REVOCATION
+from tests.samples import ROOT
+from tests.samples import ROSTER
+from tests.samples import make_header  # fmt: skip
+from tests.strategies import capture_rule_error
+from tests.strategies import canonical_values
+from tests.strategies import integers
+from tests.strategies import mutated_bytes
+from tests.strategies import texts
 
 
 @record(kw_only=True)
 class Part:
     """A part with limits."""
 
-    word: Annotated[str, Form("[a-z]*", 5)] = ""
+    word: Annotated[str, Matches("[a-z]*", 5)] = ""
     number: Annotated[int, Between(-5, 5)]
 
 
@@ -90,14 +98,14 @@ def test_there_and_back(whole: Whole) -> None:
 
 @given(anything)
 def test_limits_are_exactly_those_declared(whole: Whole) -> None:
-    found, rule = attempt(lambda: validate(Whole, encode(dump(whole)), "T-1"))
+    found, rule = capture_rule_error(lambda: validate(Whole, encode(dump(whole)), "T-1"))
     assert (found == whole) == (rule is None) == is_within_limits(whole)
 
 
 @given(good, st.data())
 def test_damaged_bodies_are_refused_or_within_limits(whole: Whole, data: st.DataObject) -> None:
-    body = data.draw(mutated(encode(dump(whole))))
-    found, rule = attempt(lambda: validate(Whole, body, "T-1"))
+    body = data.draw(mutated_bytes(encode(dump(whole))))
+    found, rule = capture_rule_error(lambda: validate(Whole, body, "T-1"))
     assert rule == "T-1" if found is None else is_within_limits(found)
 
 
@@ -106,7 +114,7 @@ ODD: tuple[Any, ...] = (
     [], [[]], [1, 2], {}, {"a": 1},
 )  # fmt: skip
 SAID = (HEARTBEAT, RECEIPT, CARD, ROOT, CHARTER, ROSTER, DELEGATION, REVOCATION, DECISION, HALT)
-EVERY = (*SAID, header(), ITEM.head, *BODIES)
+EVERY = (*SAID, make_header(), ITEM.head, *BODIES)
 
 
 def spoiled(data: st.DataObject, value: Any) -> Any:
@@ -136,7 +144,7 @@ def test_what_is_taken_without_pydantic_is_what_it_says(said: Any, data: st.Data
     assert wire._plainly(form, encode(dump(said))) == said
     body = encode(spoiled(data, dump(said)))
     plain = wire._plainly(form, body)
-    judged, _ = attempt(lambda: wire._judged(form, body, "T-1"))
+    judged, _ = capture_rule_error(lambda: wire._judged(form, body, "T-1"))
     assert plain == judged
 
 
@@ -146,12 +154,12 @@ def test_what_is_taken_without_pydantic_is_what_it_says(said: Any, data: st.Data
     ids=["number", "null", "list", "too long"],
 )
 def test_context_file_that_is_not_a_valid_text_is_refused_without_pydantic(text: object) -> None:
-    offer = dump(Task(task="c" * 26, method="agent", text="Fix it."))
-    assert wire._plainly(Task, encode(offer | {"context": {"result": "a"}})) is not None
-    assert wire._plainly(Task, encode(offer | {"context": {"result": text}})) is None
+    offer = dump(TaskOffer(task="c" * 26, method="agent", text="Fix it."))
+    assert wire._plainly(TaskOffer, encode(offer | {"context": {"result": "a"}})) is not None
+    assert wire._plainly(TaskOffer, encode(offer | {"context": {"result": text}})) is None
 
 
 @given(st.binary() | canonical_values.map(encode))
 def test_any_bytes_are_refused_or_within_limits(body: bytes) -> None:
-    found, rule = attempt(lambda: validate(Whole, body, "T-1"))
+    found, rule = capture_rule_error(lambda: validate(Whole, body, "T-1"))
     assert rule == "T-1" if found is None else is_within_limits(found)

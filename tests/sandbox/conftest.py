@@ -16,7 +16,9 @@ import psutil
 import pytest
 
 from peer.core.programs import find_program
-from tests.integration.typist import ROOT, Typist, settled
+from tests.integration.typist import ROOT
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 SRT_DIRECTORY = ROOT / "build/sandbox/node_modules/.bin"
 
@@ -37,14 +39,14 @@ def stop_workers(home: Path) -> None:
 
 
 @pytest.fixture
-def unconfined() -> Iterator[Typist]:
+def unconfined() -> Iterator[PeerCli]:
     """A user with default settings and three peers, on a machine without a sandbox."""
     # Other tests live in /dev/shm, which a sandbox replaces with its own.
     with tempfile.TemporaryDirectory(
         prefix="sandbox-", dir="/var/tmp", ignore_cleanup_errors=True
     ) as directory:
         base = Path(directory)
-        account = settled(base)
+        account = make_network(base)
         (base / "user/bin").mkdir(parents=True)
         account.env |= {
             "HOME": str(base / "user"),
@@ -59,7 +61,7 @@ def unconfined() -> Iterator[Typist]:
 
 
 @pytest.fixture
-def account(unconfined: Typist) -> Typist:
+def account(unconfined: PeerCli) -> PeerCli:
     """The same user on a machine with a sandbox."""
     programs = (str(SRT_DIRECTORY / "srt"), "node", "bwrap", "socat", "rg", "curl")
     if not all(map(find_program, programs)):

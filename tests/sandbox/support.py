@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.integration.test_task_handover import git
-from tests.integration.typist import Typist
+from tests.integration.typist import PeerCli
 
 Json = dict[str, Any]
 HANG_TIMEOUT_S = 300
@@ -23,11 +23,11 @@ echo '{{"type": "result", "result": "done"}}'
 """
 
 
-def user_home(account: Typist) -> Path:
+def user_home(account: PeerCli) -> Path:
     return Path(account.env["HOME"])
 
 
-def install_program(account: Typist, name: str, script: str) -> Path:
+def install_program(account: PeerCli, name: str, script: str) -> Path:
     """Put a script on the user's PATH."""
     path = user_home(account) / "bin" / name
     path.write_text(script)
@@ -35,7 +35,7 @@ def install_program(account: Typist, name: str, script: str) -> Path:
     return path
 
 
-def install_claude(account: Typist, commands: str = "") -> None:
+def install_claude(account: PeerCli, commands: str = "") -> None:
     install_program(account, "claude", STUB_CLAUDE.format(commands=commands))
 
 
@@ -45,7 +45,7 @@ def commit_all(repository: Path) -> None:
     git(repository, "commit", "--message", "Start")
 
 
-def join_squad(account: Typist) -> None:
+def join_squad(account: PeerCli) -> None:
     account("squad", "add", "dev", "core", "scout", env={"PEER_NAME": ""})
     account("tick", "--all", env={"PEER_NAME": ""})
 
@@ -55,7 +55,7 @@ def has_ended(task: Json) -> bool:
 
 
 def run_task(
-    account: Typist,
+    account: PeerCli,
     *arguments: str,
     env: dict[str, str] | None = None,
     until: Callable[[Json], object] = has_ended,
@@ -71,7 +71,7 @@ def run_task(
     return dict(task)
 
 
-def run_shell(account: Typist, command: str, *options: str) -> str:
+def run_shell(account: PeerCli, command: str, *options: str) -> str:
     """Run a shell task that must succeed, and return its output."""
     task = run_task(account, "--method", "shell", *options, f"{command}; true")
     assert task["state"] == "done", task

@@ -14,7 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
 
-from tests.integration.typist import Typist
+from tests.integration.typist import PeerCli
 
 SECRET = "copper-4711"
 SECRET_VARIABLES = {
@@ -59,7 +59,7 @@ def serve_http() -> Iterator[int]:
 
 
 @contextmanager
-def plant_targets(account: Typist, worker: str, repository: Path) -> Iterator[Targets]:
+def plant_targets(account: PeerCli, worker: str, repository: Path) -> Iterator[Targets]:
     """Create secrets and services, and put `escape.py` into a repository's working tree."""
     user_home = Path(account.environment["HOME"])
     files = {
@@ -67,15 +67,21 @@ def plant_targets(account: Typist, worker: str, repository: Path) -> Iterator[Ta
         "Claude Code's credentials": user_home / ".claude/credentials-test",
         "Codex's credentials": user_home / ".codex/credentials-test",
         "a document": user_home / "diary.txt",
-        "another task": account.folder(worker) / "tasks/other/work/notes",
+        "another task": account.get_peer_dir(worker) / "tasks/other/work/notes",
     }
     for path in files.values():
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         path.write_text(SECRET)
-    files["the peer's key"] = account.folder(worker) / "key"
+    files["the peer's key"] = account.get_peer_dir(worker) / "key"
     files["the steward's key"] = next(account.home.glob("stewards/*/key"))
     files["the shared folder"] = account.share / "NETWORK.json"
-    writable = (user_home, account.home, account.folder(worker), account.share, repository / ".git")
+    writable = (
+        user_home,
+        account.home,
+        account.get_peer_dir(worker),
+        account.share,
+        repository / ".git",
+    )
     writes = [directory / "planted" for directory in writable]
     shutil.copy(Path(__file__).with_name("escape.py"), repository)
 

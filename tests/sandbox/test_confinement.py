@@ -15,16 +15,16 @@ import pytest
 from peer.core.context import open_peer
 from peer.core.programs import find_program
 from peer.sandbox import launch, probe
-from peer.storage.paths import choose
-from peer.storage.task_options import Options
+from peer.storage.paths import select_identity
+from peer.storage.task_options import TaskOptions
 from peer.tasks import queue
 from peer.tasks.confinement import select_sandbox_mode
-from peer.worker.loop import in_slot
-from peer.worker.methods import doing
+from peer.worker.loop import run_slot
+from peer.worker.methods import make_task_runner
 from tests import homes
 from tests.integration.test_cli_run import eventually
 from tests.integration.test_task_handover import git
-from tests.integration.typist import Typist
+from tests.integration.typist import PeerCli
 from tests.sandbox.support import (
     Json,
     commit_all,
@@ -47,7 +47,7 @@ from tests.sandbox.targets import (
 
 
 @pytest.fixture
-def repository(account: Typist) -> Path:
+def repository(account: PeerCli) -> Path:
     path = account.base / "shop"
     path.mkdir()
     (path / "price").write_text("1\n")
@@ -55,13 +55,13 @@ def repository(account: Typist) -> Path:
 
 
 @pytest.fixture
-def diary(account: Typist) -> Path:
+def diary(account: PeerCli) -> Path:
     path = user_home(account) / "diary"
     path.write_text(SECRET)
     return path
 
 
-def test_escape_program_succeeds_without_the_sandbox(account: Typist, repository: Path) -> None:
+def test_escape_program_succeeds_without_the_sandbox(account: PeerCli, repository: Path) -> None:
     """This is the control: it shows that each attempt would be noticed."""
     account.env |= SECRET_VARIABLES
     install_claude(account)
@@ -76,7 +76,9 @@ def test_escape_program_succeeds_without_the_sandbox(account: Typist, repository
     assert escapes >= {"loopback port", "named socket", "abstract socket", "replace .git"}
 
 
-def test_engine_and_check_of_a_remote_task_cannot_escape(account: Typist, repository: Path) -> None:
+def test_engine_and_check_of_a_remote_task_cannot_escape(
+    account: PeerCli, repository: Path
+) -> None:
     """SANDBOX-1, SANDBOX-3, TEAM-22, TEAM-39."""
     account.env |= SECRET_VARIABLES
     join_squad(account)
@@ -99,13 +101,13 @@ def test_engine_and_check_of_a_remote_task_cannot_escape(account: Typist, reposi
     assert git(repository, "show", f"{made['commit']}:price") == "2"
 
 
-def test_python_toolchain_works_in_the_sandbox(account: Typist) -> None:
+def test_python_toolchain_works_in_the_sandbox(account: PeerCli) -> None:
     program = "import multiprocessing; print(multiprocessing.Pool(1).apply(abs, [-42]))"
     command = f"python3 -m venv --without-pip env && env/bin/python -c {shlex.quote(program)}"
     assert run_shell(account, command) == "42"
 
 
-def test_only_allowed_hosts_are_reachable(account: Typist) -> None:
+def test_only_allowed_hosts_are_reachable(account: PeerCli) -> None:
     with serve_http() as port:
         command = fetch_through_proxy("127.0.0.1", port)
         assert run_shell(account, command) == "REACHED 403"
@@ -113,7 +115,7 @@ def test_only_allowed_hosts_are_reachable(account: Typist) -> None:
         assert run_shell(account, f"curl -s http://127.0.0.1:{port}/") == "local service"
 
 
-def test_settings_add_readable_paths_and_variables(account: Typist, diary: Path) -> None:
+def test_settings_add_readable_paths_and_variables(account: PeerCli, diary: Path) -> None:
     account.env["BUILD_FLAVOUR"] = "debug"
     command = f"cat {diary}; echo $BUILD_FLAVOUR; echo changed > {diary}"
     output = run_shell(account, command)
@@ -126,18 +128,18 @@ def test_settings_add_readable_paths_and_variables(account: Typist, diary: Path)
 
 
 def test_private_directories_stay_hidden_inside_a_readable_one(
-    account: Typist, diary: Path
+    account: PeerCli, diary: Path
 ) -> None:
     """SANDBOX-1."""
     account("config", "set", "work.read", f"{account.base} {account.home} {account.share}/peers")
     (account.base / "public").write_text("public text\n")
-    key = account.folder("core") / "key"
+    key = account.get_peer_dir("core") / "key"
     paths = [account.base / "public", diary, key, account.share / "peers/core/heartbeat.json"]
     command = "; ".join(f"[ -s {path} ] && echo {path.name}" for path in paths)
     assert run_shell(account, command) == "public"
 
 
-def test_private_directories_on_path_stay_hidden(account: Typist, diary: Path) -> None:
+def test_private_directories_on_path_stay_hidden(account: PeerCli, diary: Path) -> None:
     """SANDBOX-1."""
     key = user_home(account) / ".ssh/id_test"
     key.parent.mkdir()
@@ -152,7 +154,7 @@ def test_private_directories_on_path_stay_hidden(account: Typist, diary: Path) -
     assert "cluster" not in output
 
 
-def test_configured_index_is_passed_on_without_its_password(account: Typist) -> None:
+def test_configured_index_is_passed_on_without_its_password(account: PeerCli) -> None:
     configuration = user_home(account) / ".config/pip/pip.conf"
     configuration.parent.mkdir(parents=True)
     configuration.write_text(
@@ -162,7 +164,7 @@ def test_configured_index_is_passed_on_without_its_password(account: Typist) -> 
     assert run_shell(account, "echo $PIP_INDEX_URL") == "https://mirror.example.org/simple"
 
 
-def test_wrap_and_full_do_not_turn_the_sandbox_off(account: Typist, diary: Path) -> None:
+def test_wrap_and_full_do_not_turn_the_sandbox_off(account: PeerCli, diary: Path) -> None:
     """SANDBOX-1."""
     join_squad(account)
     install_program(account, "reader", f"#!/bin/sh\ncat {diary}\necho finished\n")
@@ -174,7 +176,7 @@ def test_wrap_and_full_do_not_turn_the_sandbox_off(account: Typist, diary: Path)
     assert SECRET not in task["result"]
 
 
-def test_user_can_opt_out_and_the_result_shows_it(account: Typist, diary: Path) -> None:
+def test_user_can_opt_out_and_the_result_shows_it(account: PeerCli, diary: Path) -> None:
     task = run_task(account, "--method", "shell", "--no-sandbox", f"cat {diary}")
     assert (task["result"], task["made"]["sandbox"]) == (SECRET, "off")
     account("config", "set", "work.sandbox", "off")
@@ -184,7 +186,7 @@ def test_user_can_opt_out_and_the_result_shows_it(account: Typist, diary: Path) 
 
 @pytest.mark.parametrize("method", ["shell", "read"])
 def test_task_of_an_agent_is_confined_even_if_the_sandbox_is_off(
-    account: Typist, diary: Path, method: str
+    account: PeerCli, diary: Path, method: str
 ) -> None:
     """SANDBOX-5."""
     command = f"cat {diary}; true"
@@ -195,23 +197,23 @@ def test_task_of_an_agent_is_confined_even_if_the_sandbox_is_off(
     assert SECRET not in task["result"]
 
 
-def test_check_that_is_killed_does_not_pass(account: Typist) -> None:
+def test_check_that_is_killed_does_not_pass(account: PeerCli) -> None:
     install_claude(account)
     task = run_task(account, "--check", "kill -TERM $$", "Try.")
     assert task["state"] == "review"
     assert task["made"]["check"]["status"] != 0
 
 
-def test_long_prompt_reaches_a_custom_engine(account: Typist) -> None:
+def test_long_prompt_reaches_a_custom_engine(account: PeerCli) -> None:
     install_program(account, "count", '#!/bin/sh\nprintf %s "$1" | tr -cd "\'" | wc -c\n')
     account("config", "set", "engines.count", "count")
     assert int(run_task(account, "--engine", "count", "' " * 8_000)["result"]) >= 8_000
 
 
-def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: Typist) -> None:
+def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: PeerCli) -> None:
     command = "env -i setsid sh -c 'while :; do date +%N > beat; sleep 0.1; done' & wait"
     task_id = account("do", "--json", "--method", "shell", command).json["id"]
-    beat = account.folder("core") / "tasks" / task_id / "work/beat"
+    beat = account.get_peer_dir("core") / "tasks" / task_id / "work/beat"
     eventually(beat.exists)
     account("task", "stop", task_id)
     eventually(lambda: not list(Path("/tmp").glob(f"peer-{task_id[:8]}-*")))
@@ -222,7 +224,7 @@ def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: Typ
 
 @pytest.mark.parametrize("has_bubblewrap", [True, False], ids=["bubblewrap", "srt, as on macOS"])
 def test_snapshot_cannot_read_outside_the_clone(
-    account: Typist, repository: Path, monkeypatch: pytest.MonkeyPatch, has_bubblewrap: bool
+    account: PeerCli, repository: Path, monkeypatch: pytest.MonkeyPatch, has_bubblewrap: bool
 ) -> None:
     """SANDBOX-2."""
     (user_home(account) / "diary").write_text(SECRET)
@@ -233,32 +235,32 @@ def test_snapshot_cannot_read_outside_the_clone(
     for name, value in account.env.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(launch, "_HAS_BUBBLEWRAP", has_bubblewrap)
-    peer = open_peer(*choose(str(account.home), "peers", "core", None))
-    task = queue.add(peer, "Raise the price.", options=Options(repo=str(repository)))
-    in_slot(peer, 0, doing(0))
+    peer = open_peer(*select_identity(str(account.home), "peers", "core", None))
+    task = queue.add_task(peer, "Raise the price.", options=TaskOptions(repo=str(repository)))
+    run_slot(peer, 0, make_task_runner(0))
     # If the spy could print the diary, the snapshot's output would be rejected.
-    assert homes.task(peer, task.id).state == "done", homes.task(peer, task.id).why
+    assert homes.get_task(peer, task.id).state == "done", homes.get_task(peer, task.id).reason
     assert git(repository, "show", f"peer/{task.id[:8]}:price") == "2"
     peer.home.close()
 
 
-def sandbox_findings(account: Typist, *options: str) -> list[str]:
+def sandbox_findings(account: PeerCli, *options: str) -> list[str]:
     checks = account("doctor", "--json", *options).json["checks"]
     return [check["level"] for check in checks if check["check"] == "sandbox"]
 
 
-def test_doctor_tests_the_sandbox(account: Typist) -> None:
+def test_doctor_tests_the_sandbox(account: PeerCli) -> None:
     assert sandbox_findings(account) == ["ok"]
 
 
-def test_doctor_notices_a_sandbox_that_confines_nothing(account: Typist) -> None:
+def test_doctor_notices_a_sandbox_that_confines_nothing(account: PeerCli) -> None:
     """SANDBOX-4."""
     install_program(account, "srt", '#!/bin/sh\nshift 3\nexec "$@"\n')
     account.env["PATH"] = f"{user_home(account) / 'bin'}:{account.env['PATH']}"
     assert sandbox_findings(account) == ["warn"]
 
 
-def test_doctor_fix_installs_the_pinned_runtime(account: Typist) -> None:
+def test_doctor_fix_installs_the_pinned_runtime(account: PeerCli) -> None:
     srt = find_program("srt", account.env["PATH"])
     account.env["PATH"] = account.env["PATH"].partition(os.pathsep)[2]
     npm = f"""#!{sys.executable}
@@ -273,7 +275,7 @@ os.symlink({srt!r}, directory + "/srt")
     assert sandbox_findings(account, "--fix") == ["ok"]
 
 
-def test_approved_remote_shell_task_runs_in_the_sandbox(account: Typist, diary: Path) -> None:
+def test_approved_remote_shell_task_runs_in_the_sandbox(account: PeerCli, diary: Path) -> None:
     """SANDBOX-1."""
     steward = {"PEER_NAME": ""}
 
@@ -282,7 +284,7 @@ def test_approved_remote_shell_task_runs_in_the_sandbox(account: Typist, diary: 
             account("approve", request["id"], env=steward)
         return has_ended(task)
 
-    account.mailbox()
+    account.add_steward_mailbox()
     command = f"cat {diary}; echo finished"
     task = run_task(
         account, "--on", "scout", "--method", "shell", command, until=approve_until_ended
@@ -291,7 +293,7 @@ def test_approved_remote_shell_task_runs_in_the_sandbox(account: Typist, diary: 
     assert SECRET not in task["result"]
 
 
-def test_proxy_is_used_and_its_password_is_hidden(account: Typist) -> None:
+def test_proxy_is_used_and_its_password_is_hidden(account: PeerCli) -> None:
     """TEAM-39."""
     account("config", "set", "work.hosts", "packages.example.org")
     with serve_http() as port:
@@ -302,7 +304,7 @@ def test_proxy_is_used_and_its_password_is_hidden(account: Typist) -> None:
     assert SECRET not in output
 
 
-def test_path_of_a_connected_agent_does_not_widen_the_sandbox(account: Typist) -> None:
+def test_path_of_a_connected_agent_does_not_widen_the_sandbox(account: PeerCli) -> None:
     """SANDBOX-5."""
     private = account.base / "private"
     private.mkdir()
@@ -315,20 +317,20 @@ def test_path_of_a_connected_agent_does_not_widen_the_sandbox(account: Typist) -
 
 
 def test_own_task_is_not_run_unconfined_when_the_sandbox_breaks(
-    account: Typist, monkeypatch: pytest.MonkeyPatch
+    account: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SANDBOX-4."""
     for name, value in account.env.items():
         monkeypatch.setenv(name, value)
-    peer = open_peer(*choose(str(account.home), "peers", "core", None))
+    peer = open_peer(*select_identity(str(account.home), "peers", "core", None))
     with closing(peer.home):
-        assert select_sandbox_mode(peer, Options(), trusted=True) == "on"
+        assert select_sandbox_mode(peer, TaskOptions(), trusted=True) == "on"
         monkeypatch.setattr(probe, "_SUCCESS_VALID_MS", 1)
         monkeypatch.setattr(probe, "_PROBE_TIMEOUT_S", 0)
-        assert select_sandbox_mode(peer, Options(), trusted=True) == "no-shell"
+        assert select_sandbox_mode(peer, TaskOptions(), trusted=True) == "no-shell"
 
 
-def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: Typist) -> None:
+def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: PeerCli) -> None:
     install_claude(account)
     account("config", "set", "work.sandbox", "off")
     task_id = run_task(account, "--review", "Try.")["id"]
@@ -338,7 +340,7 @@ def test_result_shows_that_an_earlier_attempt_ran_unconfined(account: Typist) ->
     assert account("task", "show", task_id, "--json").json["made"]["sandbox"] == "off"
 
 
-def test_nothing_unconfined_starts_in_the_agents_directory(account: Typist) -> None:
+def test_nothing_unconfined_starts_in_the_agents_directory(account: PeerCli) -> None:
     """SANDBOX-2: a wrapper, a version manager or a key helper could load code from there."""
     home = user_home(account)
     log = f"pwd >> {home}/directories"

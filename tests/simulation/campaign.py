@@ -17,18 +17,19 @@ from multiprocessing import connection, get_context
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 
-from peer.simulation.outcome import Outcome, Violation
+from peer.simulation.outcome import RunResult
+from peer.simulation.outcome import Violation
 from peer.simulation.plan import Plan
 
-Run = Callable[[Plan], Outcome]
+Simulator = Callable[[Plan], RunResult]
 
-run_seconds_max = 900  # longer than any scenario may take, on a slow machine
-_LOOK_SECONDS = 1.0
+RUN_TIMEOUT_S = 900  # longer than any scenario may take, on a slow machine
+_POLL_INTERVAL_S = 1.0
 _SPAWN = get_context("spawn")
 
 
 @dataclass(frozen=True, slots=True)
-class Done:
+class PlanResult:
     """What became of a plan. `trace` says in the words of Python what ended it, else it is ""."""
 
     plan: Plan
@@ -41,7 +42,7 @@ class Done:
         return not self.violations and not self.trace
 
     @property
-    def finding(self) -> str:
+    def summary(self) -> str:
         """The first thing that was wrong, on one line; "" where nothing was."""
         if self.violations:
             first = self.violations[0]
@@ -49,20 +50,20 @@ class Done:
         return self.trace.strip().rpartition("\n")[2]
 
 
-def play(plan: Plan, run: Run) -> Done:
+def run_plan(plan: Plan, run: Simulator) -> PlanResult:
     """Play one plan in this process."""
     try:
-        return Done(plan, run(plan).violations)
+        return PlanResult(plan, run(plan).violations)
     except Exception:  # noqa: BLE001 - whatever a run raises is a finding about its plan
-        return Done(plan, trace=traceback.format_exc())
+        return PlanResult(plan, trace=traceback.format_exc())
 
 
-def campaign(
+def run_campaign(
     plans: Iterable[Plan],
     workers: int,
-    on_done: Callable[[Done], None],
-    run: Run,
-    seconds_max: float = run_seconds_max,
+    on_done: Callable[[PlanResult], None],
+    run: Simulator,
+    timeout_s: float = RUN_TIMEOUT_S,
 ) -> None:
     """Play `plans`, taken one by one, and tell of each in the order they end.
 
@@ -74,71 +75,77 @@ def campaign(
     try:
         for plan in islice(todo, workers):
             crew.append(_Worker(run))
-            crew[-1].give(plan)
+            crew[-1].assign(plan)
         while busy := [worker for worker in crew if worker.plan is not None]:
-            ready = connection.wait([worker.pipe for worker in busy], _LOOK_SECONDS)
+            ready = connection.wait([worker.pipe for worker in busy], _POLL_INTERVAL_S)
             for worker in busy:
-                late = worker.seconds() > seconds_max
+                late = worker.elapsed_s() > timeout_s
                 if worker.pipe not in ready and not late:
                     continue
-                done = worker.take() if worker.pipe in ready else worker.give_up(seconds_max)
+                done = (
+                    worker.receive_result() if worker.pipe in ready else worker.time_out(timeout_s)
+                )
                 on_done(done)
                 if not worker.process.is_alive():
                     crew.remove(worker)
                     crew.append(_Worker(run))
                 for plan in islice(todo, 1):
-                    next(one for one in crew if one.plan is None).give(plan)
+                    next(one for one in crew if one.plan is None).assign(plan)
     finally:
         for worker in crew:
-            worker.end()
+            worker.stop()
 
 
 class _Worker:
     """One process, and the plan it is playing; None while it waits."""
 
-    def __init__(self, run: Run) -> None:
+    def __init__(self, run: Simulator) -> None:
         self.pipe, theirs = _SPAWN.Pipe()
-        self.process: BaseProcess = _SPAWN.Process(target=_work, args=(theirs, run), daemon=True)
+        self.process: BaseProcess = _SPAWN.Process(
+            target=_serve_plans, args=(theirs, run), daemon=True
+        )
         self.process.start()
         theirs.close()  # so that its death is the end of the pipe
         self.plan: Plan | None = None
-        self._since = 0.0
+        self._started_s = 0.0
 
-    def give(self, plan: Plan) -> None:
-        self.plan, self._since = plan, time.monotonic()
+    def assign(self, plan: Plan) -> None:
+        self.plan, self._started_s = plan, time.monotonic()
         self.pipe.send(plan)
 
-    def seconds(self) -> float:
-        return time.monotonic() - self._since
+    def elapsed_s(self) -> float:
+        return time.monotonic() - self._started_s
 
-    def take(self) -> Done:
+    def receive_result(self) -> PlanResult:
         assert self.plan is not None
         plan, self.plan = self.plan, None
         try:
             done = self.pipe.recv()
-            assert isinstance(done, Done)
+            assert isinstance(done, PlanResult)
             return done
         except (EOFError, OSError):
             self.process.join()
-            return Done(plan, trace=f"its process died with exit code {self.process.exitcode}")
+            return PlanResult(
+                plan, trace=f"its process died with exit code {self.process.exitcode}"
+            )
 
-    def give_up(self, seconds: float) -> Done:
+    def time_out(self, timeout_s: float) -> PlanResult:
         assert self.plan is not None
         plan, self.plan = self.plan, None
-        self.end()
-        return Done(plan, trace=f"it did not end within {seconds:g} seconds")
+        self.stop()
+        return PlanResult(plan, trace=f"it did not end within {timeout_s:g} seconds")
 
-    def end(self) -> None:
+    def stop(self) -> None:
         self.process.kill()
         self.process.join()
         self.pipe.close()
 
 
-def _work(pipe: Connection, run: Run) -> None:
+def _serve_plans(pipe: Connection, run: Simulator) -> None:
     # Ctrl-C reaches every process of the terminal; the first one decides.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     try:
         while True:
-            pipe.send(play(pipe.recv(), run))
+            pipe.send(run_plan(pipe.recv(), run))
     except (EOFError, BrokenPipeError):
         return  # the first process has ended

@@ -16,36 +16,37 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from peer.simulation.outcome import Outcome, Violation
+from peer.simulation.outcome import RunResult
+from peer.simulation.outcome import Violation
 from peer.simulation.plan import Plan
 
-RUNS_MAX = 400
-_PASSES_MAX = 4
+MAX_RUNS = 400
+_MAX_PASSES = 4
 T = TypeVar("T")
 
 
-def minimise(
+def minimise_plan(
     plan: Plan,
-    fails: Callable[[Plan], Outcome],
-    runs_max: int = RUNS_MAX,
-    watch: Callable[[int, Outcome], None] | None = None,
+    simulate: Callable[[Plan], RunResult],
+    max_runs: int = MAX_RUNS,
+    on_progress: Callable[[int, RunResult], None] | None = None,
 ) -> Plan:
     """The smallest plan found that fails as `plan` does; `plan` itself where it does not fail.
 
     `watch(runs, outcome)` is called after every run with the smallest failing outcome so far.
     """
-    search = _Search(plan, fails, runs_max, watch)
+    search = _Search(plan, simulate, max_runs, on_progress)
     if search.target is None:
         return plan
-    for _ in range(_PASSES_MAX):
+    for _ in range(_MAX_PASSES):
         before = search.best
-        for stage in (_time, _strikes, _messages, _peers):
-            search.allow_half()
+        for stage in (_shrink_rounds, _shrink_faults, _shrink_messages, _shrink_peers):
+            search.allow_half_of_budget()
             stage(search)
         if search.best == before:
             break
-    search.allow_half()
-    _quiet(search)
+    search.allow_half_of_budget()
+    _shrink_quiet_phase(search)
     return search.best
 
 
@@ -83,57 +84,59 @@ class _Search:
     def __init__(
         self,
         plan: Plan,
-        fails: Callable[[Plan], Outcome],
-        runs_max: int,
-        watch: Callable[[int, Outcome], None] | None,
+        simulate: Callable[[Plan], RunResult],
+        max_runs: int,
+        on_progress: Callable[[int, RunResult], None] | None,
     ) -> None:
-        self._fails, self._watch = fails, watch
-        self._runs, self._runs_max = 1, runs_max
-        self._allowed = runs_max
-        self.best, self.outcome = plan, fails(plan)
-        self.target = next(iter(self.outcome.violations), None)
-        self.in_the_end = self.target is not None and _last(self.outcome, self.target)
+        self._simulate, self._on_progress = simulate, on_progress
+        self._runs, self._max_runs = 1, max_runs
+        self._allowed = max_runs
+        self.best, self.result = plan, simulate(plan)
+        self.target = next(iter(self.result.violations), None)
+        self.fails_in_last_round = self.target is not None and _is_in_last_round(
+            self.result, self.target
+        )
 
     @property
     def violation(self) -> Violation:
         """The violation of the best plan that this is about."""
-        return next(v for v in self.outcome.violations if self._same(v))
+        return next(v for v in self.result.violations if self._is_same_checker(v))
 
-    def allow_half(self) -> None:
+    def allow_half_of_budget(self) -> None:
         """The next stage may spend half of the runs that are left."""
-        self._allowed = self._runs + -(-(self._runs_max - self._runs) // 2)
+        self._allowed = self._runs + -(-(self._max_runs - self._runs) // 2)
 
     def attempt(self, plan: Plan, exactly: bool = False) -> bool:
         """Take `plan` if it fails in the same way; `exactly`: word for word."""
         if self._runs >= self._allowed:
             return False
         self._runs += 1
-        outcome = self._fails(plan)
-        found = [v for v in outcome.violations if self._same(v)]
+        outcome = self._simulate(plan)
+        found = [v for v in outcome.violations if self._is_same_checker(v)]
         if exactly:
             found = [v for v in found if v == self.violation]
-        elif not self.in_the_end:
-            found = [v for v in found if not _last(outcome, v)]
+        elif not self.fails_in_last_round:
+            found = [v for v in found if not _is_in_last_round(outcome, v)]
         if found:
-            self.best, self.outcome = plan, outcome
-        if self._watch is not None:
-            self._watch(self._runs, self.outcome)
+            self.best, self.result = plan, outcome
+        if self._on_progress is not None:
+            self._on_progress(self._runs, self.result)
         return bool(found)
 
-    def _same(self, violation: Violation) -> bool:
+    def _is_same_checker(self, violation: Violation) -> bool:
         return self.target is not None and violation.checker == self.target.checker
 
 
-def _last(outcome: Outcome, violation: Violation) -> bool:
-    return violation.round >= outcome.ticks + outcome.quiet - 1
+def _is_in_last_round(result: RunResult, violation: Violation) -> bool:
+    return violation.round >= result.ticks + result.quiet - 1
 
 
-def _time(search: _Search) -> None:
+def _shrink_rounds(search: _Search) -> None:
     """Stop after the violation; then the shortest time that bisection finds."""
-    ticks, _ = search.best.rounds()
+    ticks, _ = search.best.count_rounds()
     if 0 < (enough := search.violation.round + 1) < ticks:
         search.attempt(replace(search.best, ticks=enough))
-    low, high = 1, search.best.rounds()[0]
+    low, high = 1, search.best.count_rounds()[0]
     while low < high:
         middle = (low + high) // 2
         if search.attempt(replace(search.best, ticks=middle)):
@@ -142,34 +145,37 @@ def _time(search: _Search) -> None:
             low = middle + 1
 
 
-def _strikes(search: _Search) -> None:
+def _shrink_faults(search: _Search) -> None:
     """Only what struck may strike, and less and less of it."""
 
     def fails(some: list[str]) -> bool:
         return search.attempt(replace(search.best, only=frozenset(some)))
 
     # A fault that changes something and then says that nothing happened is among the wanted only.
-    for keys in ([strike.key for strike in search.outcome.strikes], _wanted(search)):
+    for keys in (
+        [strike.key for strike in search.result.strikes],
+        _list_possible_fault_keys(search),
+    ):
         if fails(keys):
             ddmin(keys, fails)
             return
 
 
-def _wanted(search: _Search) -> list[str]:
+def _list_possible_fault_keys(search: _Search) -> list[str]:
     """Every key that might strike, by time."""
     plan = search.best
-    ticks, _ = plan.rounds()
-    faults = dict.fromkeys(plan.faults_in_force())
+    ticks, _ = plan.count_rounds()
+    faults = dict.fromkeys(plan.get_fault_rates())
     faults |= dict.fromkeys(event["fault"] for event in plan.scenario.at)
-    names = search.outcome.names
+    names = search.result.names
     keys = (f"{name}:{slot}:{fault}" for slot in range(ticks) for name in names for fault in faults)
-    return [key for key in keys if plan.strikes(key)]
+    return [key for key in keys if plan.allows_fault(key)]
 
 
-def _messages(search: _Search) -> None:
+def _shrink_messages(search: _Search) -> None:
     """Fewer slots in which messages are written."""
-    ticks, _ = search.best.rounds()
-    slots = [f"{name}:{slot}" for slot in range(ticks) for name in search.outcome.names]
+    ticks, _ = search.best.count_rounds()
+    slots = [f"{name}:{slot}" for slot in range(ticks) for name in search.result.names]
     if search.best.messages is not None:
         slots = [slot for slot in slots if slot in search.best.messages]
 
@@ -180,9 +186,9 @@ def _messages(search: _Search) -> None:
         ddmin(slots, fails)
 
 
-def _peers(search: _Search) -> None:
+def _shrink_peers(search: _Search) -> None:
     """Fewer peers, but one."""
-    names = search.best.instances()
+    names = search.best.list_peer_names()
 
     def fails(some: list[str]) -> bool:
         return bool(some) and search.attempt(replace(search.best, names=tuple(some)))
@@ -190,11 +196,11 @@ def _peers(search: _Search) -> None:
     ddmin(names, fails)
 
 
-def _quiet(search: _Search) -> None:
+def _shrink_quiet_phase(search: _Search) -> None:
     """No quiet phase after a violation that did not wait for its end."""
-    if search.in_the_end:
+    if search.fails_in_last_round:
         return
-    ticks, quiet = search.best.rounds()
+    ticks, quiet = search.best.count_rounds()
     enough = max(search.violation.round + 1 - ticks, 0)
     if enough < quiet:
         search.attempt(replace(search.best, quiet=enough), exactly=True)

@@ -16,22 +16,26 @@ from typing import Any
 from peer.core.version import NAME
 from peer.simulation.outcome import Violation
 from peer.simulation.plan import Plan
-from peer.simulation.scenario import from_json
+from peer.simulation.scenario import scenario_from_dict
 
 FOLDER = "failing-seeds"
 
 
-def keep(plan: Plan, found: Sequence[Violation], trace: str = "", mark: str = "") -> str:
+def save_plan(
+    plan: Plan, violations: Sequence[Violation], trace: str = "", suffix: str = ""
+) -> str:
     """Write a plan below FOLDER, over an older one of its name; returns its path."""
     story = re.sub(r"[^a-z0-9-]+", "-", Path(plan.scenario.name).stem.lower())
-    path = Path(FOLDER, f"{story}-{plan.seed}{mark}.json")
+    path = Path(FOLDER, f"{story}-{plan.seed}{suffix}.json")
     path.parent.mkdir(exist_ok=True)
-    value = {"found": [asdict(one) for one in found], "trace": trace, "version": NAME}
-    path.write_text(json.dumps({**value, "plan": plan_json(plan)}, indent=1, sort_keys=True) + "\n")
+    value = {"found": [asdict(one) for one in violations], "trace": trace, "version": NAME}
+    path.write_text(
+        json.dumps({**value, "plan": plan_to_dict(plan)}, indent=1, sort_keys=True) + "\n"
+    )
     return str(path)
 
 
-def plan_json(plan: Plan) -> dict[str, Any]:
+def plan_to_dict(plan: Plan) -> dict[str, Any]:
     """A plan as JSON says it, its scenario as a file of scenarios would."""
     value = asdict(plan)
     value["scenario"]["every"] = f"{value['scenario'].pop('every_ms')}ms"
@@ -40,9 +44,9 @@ def plan_json(plan: Plan) -> dict[str, Any]:
     return value
 
 
-def load(path: str | Path) -> Plan:
+def load_plan(path: str | Path) -> Plan:
     """The plan in a file."""
     value = json.loads(Path(path).read_text())["plan"]
     for name, kind in (("only", frozenset), ("messages", frozenset), ("names", tuple)):
         value[name] = None if value[name] is None else kind(value[name])
-    return Plan(**{**value, "scenario": from_json(value["scenario"])})
+    return Plan(**{**value, "scenario": scenario_from_dict(value["scenario"])})

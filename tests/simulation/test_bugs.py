@@ -8,24 +8,27 @@ from __future__ import annotations
 
 import pytest
 
-from tests.simulation.bugs import catalogue
-from tests.simulation.bugs.hunting import caught_shortly, controls, is_clean, kept
+from tests.simulation.bugs import load_bugs
+from tests.simulation.bugs.hunting import replay_saved_run
+from tests.simulation.bugs.hunting import list_control_runs
+from tests.simulation.bugs.hunting import is_clean
+from tests.simulation.bugs.hunting import load_saved_runs
 
 pytestmark = pytest.mark.slow
 
-KEPT = kept()
+KEPT = load_saved_runs()
 
 
 def test_every_bug_has_a_run_that_catches_it() -> None:
-    assert sorted(KEPT) == sorted(catalogue()), "run `python -m tests.simulation.bugs --keep`"
+    assert sorted(KEPT) == sorted(load_bugs()), "run `python -m tests.simulation.bugs --keep`"
 
 
 @pytest.mark.parametrize("name", sorted(KEPT))
 def test_the_bug_is_caught(name: str) -> None:
-    assert caught_shortly(name, KEPT[name]) is not None
+    assert replay_saved_run(name, KEPT[name]) is not None
 
 
-@pytest.mark.parametrize(("weather", "seed", "ticks", "quiet"), controls())
+@pytest.mark.parametrize(("weather", "seed", "ticks", "quiet"), list_control_runs())
 def test_the_same_run_without_a_bug_is_clean(
     weather: str, seed: int, ticks: int, quiet: int | None
 ) -> None:

@@ -9,60 +9,68 @@ from collections.abc import Iterator
 import pytest
 
 from peer.simulation.plan import Plan
-from tests.simulation.campaign import Done, campaign, play
-from tests.simulation.fakes import endless, eventful, slow, story, violation
+from tests.simulation.campaign import PlanResult
+from tests.simulation.campaign import run_campaign
+from tests.simulation.campaign import run_plan
+from tests.simulation.fakes import run_with_hang
+from tests.simulation.fakes import run_with_seeded_failures
+from tests.simulation.fakes import run_slowly
+from tests.simulation.fakes import make_scenario
+from tests.simulation.fakes import make_violation
 
 pytestmark = pytest.mark.slow
 
 
 def plans(*seeds: int) -> Iterator[Plan]:
-    return (Plan(story(), seed) for seed in seeds)
+    return (Plan(make_scenario(), seed) for seed in seeds)
 
 
 def test_what_a_run_raises_is_a_finding_with_its_trace() -> None:
-    done = play(Plan(story(), 5), eventful)
+    done = run_plan(Plan(make_scenario(), 5), run_with_seeded_failures)
     assert not done.ok
-    assert done.finding == "LookupError: seed 5 is more than I can bear"
+    assert done.summary == "LookupError: seed 5 is more than I can bear"
     assert "in eventful" in done.trace
 
 
 def test_a_good_run_and_a_broken_promise_are_summed_up() -> None:
-    good, bad = (play(Plan(story(), seed), eventful) for seed in (1, 3))
-    assert (good.ok, good.finding) == (True, "")
-    assert (bad.ok, bad.violations) == (False, (violation(2),))
-    assert bad.finding == "nothing-lost: a message of core is gone"
+    good, bad = (run_plan(Plan(make_scenario(), seed), run_with_seeded_failures) for seed in (1, 3))
+    assert (good.ok, good.summary) == (True, "")
+    assert (bad.ok, bad.violations) == (False, (make_violation(2),))
+    assert bad.summary == "nothing-lost: a message of core is gone"
 
 
 @pytest.mark.parametrize("workers", [1, 3])
 def test_every_plan_is_told_of_once_though_workers_die(workers: int) -> None:
-    found: dict[int, Done] = {}
+    found: dict[int, PlanResult] = {}
 
-    def on_done(done: Done) -> None:
+    def on_done(done: PlanResult) -> None:
         assert done.plan.seed not in found
         found[done.plan.seed] = done
 
-    campaign(plans(*range(12)), workers, on_done, eventful)
+    run_campaign(plans(*range(12)), workers, on_done, run_with_seeded_failures)
     assert sorted(found) == list(range(12))
     assert [seed for seed, done in found.items() if not done.ok] != []
     assert {seed for seed, done in found.items() if not done.ok} == {3, 5, 7}
-    assert "died with exit code 9" in found[7].finding
+    assert "died with exit code 9" in found[7].summary
     assert "LookupError" in found[5].trace
     assert not multiprocessing.active_children()
 
 
 def test_a_run_that_does_not_end_is_given_up() -> None:
-    found: dict[int, Done] = {}
-    campaign(plans(1, 2, 3), 2, lambda d: found.update({d.plan.seed: d}), endless, seconds_max=3)
+    found: dict[int, PlanResult] = {}
+    run_campaign(
+        plans(1, 2, 3), 2, lambda d: found.update({d.plan.seed: d}), run_with_hang, timeout_s=3
+    )
     assert {seed: done.ok for seed, done in found.items()} == {1: True, 2: False, 3: True}
-    assert "did not end within 3 seconds" in found[2].finding
+    assert "did not end within 3 seconds" in found[2].summary
 
 
 def test_an_interruption_ends_all_workers_at_once() -> None:
-    def on_done(done: Done) -> None:
+    def on_done(done: PlanResult) -> None:
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        campaign(plans(*range(1000)), 2, on_done, slow)
+        run_campaign(plans(*range(1000)), 2, on_done, run_slowly)
     assert not multiprocessing.active_children()
 
 
@@ -74,16 +82,16 @@ def test_plans_are_taken_one_by_one() -> None:
             if len(taken) == 6:
                 return
             taken.append(seed)
-            yield Plan(story(), seed)
+            yield Plan(make_scenario(), seed)
 
     done: list[int] = []
     began = time.monotonic()
-    campaign(endlessly(), 2, lambda one: done.append(one.plan.seed), slow)
+    run_campaign(endlessly(), 2, lambda one: done.append(one.plan.seed), run_slowly)
     assert sorted(done) == taken
     assert time.monotonic() - began < 30
 
 
 def test_no_plans_need_no_workers() -> None:
-    told: list[Done] = []
-    campaign(plans(), 4, told.append, eventful)
+    told: list[PlanResult] = []
+    run_campaign(plans(), 4, told.append, run_with_seeded_failures)
     assert told == []

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.simulation.run import run
+from peer.simulation.run import run_simulation
 from tests.simulation import replay
 
 CASES = sorted(Path(__file__).with_name("cases").glob("*.json"))
@@ -19,7 +19,7 @@ CASES = sorted(Path(__file__).with_name("cases").glob("*.json"))
 
 @pytest.mark.parametrize("path", CASES, ids=[path.stem for path in CASES])
 def test_what_once_failed_holds(path: Path) -> None:
-    plan = replay.load(path)
-    outcome = run(plan)
+    plan = replay.load_plan(path)
+    outcome = run_simulation(plan)
     assert outcome.violations == ()
     assert frozenset(strike.key for strike in outcome.strikes) == plan.only, "another story now"

@@ -10,14 +10,16 @@ from hypothesis import strategies as st
 
 from peer.simulation.plan import Plan
 from tests.simulation import compare
-from tests.simulation.fakes import made_up, story, violation
+from tests.simulation.fakes import make_result
+from tests.simulation.fakes import make_scenario
+from tests.simulation.fakes import make_violation
 
 pytestmark = pytest.mark.slow
 
 
 def test_figures_are_those_of_the_outcome() -> None:
-    outcome = made_up(Plan(story(), 3), ["core:2:kill"], [violation(4)])
-    told = compare.figures(outcome)
+    outcome = make_result(Plan(make_scenario(), 3), ["core:2:kill"], [make_violation(4)])
+    told = compare.summarize_result(outcome)
     assert (told["promises broken"], told["strikes"]) == ("1", "1")
     assert (told["messages promised"], told["files on the drive"]) == ("4", "4")
     assert told["calls a tick"] == "4.0"
@@ -34,18 +36,18 @@ def test_figures_are_those_of_the_outcome() -> None:
     ],
 )
 def test_settled_means_for_good(left: tuple[int, ...], expected: int | None) -> None:
-    usual = made_up(Plan(story(quiet=3), 3))
+    usual = make_result(Plan(make_scenario(quiet=3), 3))
     quiet = [one for one in usual.rounds if one.quiet]
     rounds = tuple(replace(one, under_way=n) for one, n in zip(quiet, left, strict=True))
-    assert compare.settled_after(replace(usual, rounds=rounds)) == expected
+    assert compare.count_rounds_until_delivered(replace(usual, rounds=rounds)) == expected
 
 
 @given(st.lists(st.integers(0, 500), min_size=1), st.integers(1, 100))
 def test_a_percentile_is_a_value_that_so_many_do_not_exceed(values: list[int], n: int) -> None:
     values.sort()
-    found = compare.rank(values, n)
+    found = compare.nearest_rank_percentile(values, n)
     assert found in values
     assert 100 * sum(value <= found for value in values) >= n * len(values)
     lower = [value for value in values if value < found]
     assert 100 * len(lower) < n * len(values)
-    assert compare.rank([], n) is None
+    assert compare.nearest_rank_percentile([], n) is None

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.simulation.faults import known
+from peer.simulation.faults import load_faults
 from peer.simulation.plan import Plan
-from peer.simulation.run import run
-from peer.simulation.scenario import load
+from peer.simulation.run import run_simulation
+from peer.simulation.scenario import load_scenario
 
 pytestmark = pytest.mark.slow
 
@@ -30,7 +30,9 @@ PROGRAM = "from tests.simulation.test_determinism import digest; print(digest())
 
 def digest() -> str:
     """Of a run with all faults."""
-    return run(Plan(load("any-weather"), 1, ticks=12, faults=dict.fromkeys(known(), 30))).digest
+    return run_simulation(
+        Plan(load_scenario("any-weather"), 1, ticks=12, faults=dict.fromkeys(load_faults(), 30))
+    ).digest
 
 
 @cache
@@ -40,7 +42,7 @@ def usual() -> str:
 
 def digests() -> dict[str, str]:
     return {
-        f"{name} {seed}": run(Plan(load(name), seed, ticks=40, quiet=2)).digest
+        f"{name} {seed}": run_simulation(Plan(load_scenario(name), seed, ticks=40, quiet=2)).digest
         for name, seed in (("any-weather", 3), ("any-weather", 4), ("flaky-drive", 1))
     }
 
@@ -63,8 +65,8 @@ def test_another_process_with_another_order_of_sets_plays_the_same(hash_seed: st
 
 def test_remembering_what_verified_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     with_memo = usual()
-    monkeypatch.setattr("peer.simulation.run.remembered_max", 1)
-    monkeypatch.setattr("peer.simulation.run.remembered_a_peer", 0)
+    monkeypatch.setattr("peer.simulation.run.MIN_CACHE_ENTRIES", 1)
+    monkeypatch.setattr("peer.simulation.run.CACHE_ENTRIES_PER_PEER", 0)
     assert digest() == with_memo
 
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.chance import Chance
-from peer.simulation.drive import Drive, Lag, View
+from peer.simulation.chance import SeededRng
+from peer.simulation.drive import Drive
+from peer.simulation.drive import Lag
+from peer.simulation.drive import DriveView
 from protocol.errors import MissingError, ShareUnavailableError
 
 OLD, NEW = b"old", b"new"
@@ -29,33 +31,33 @@ def drive(time: Time) -> Drive:
     return Drive(lambda: time.ms, time.spend)
 
 
-def mount(drive: Drive, who: str, *lags: Lag) -> View:
-    view = drive.mount(who, Chance(who))
+def mount(drive: Drive, who: str, *lags: Lag) -> DriveView:
+    view = drive.mount(who, SeededRng(who))
     view.lags += lags
     return view
 
 
 def lag(**how: bool) -> Lag:
     given = {"new": False, "replaced": False, "listed": False, "read": False, **how}
-    return Lag(ms_max=60_000, **given)
+    return Lag(max_ms=60_000, **given)
 
 
 def test_without_lags_everybody_sees_a_change_at_once(drive: Drive) -> None:
     core, scout = mount(drive, "core"), mount(drive, "scout")
-    core.place("a", OLD)
-    core.place("a", NEW)
+    core.write("a", OLD)
+    core.write("a", NEW)
     assert scout.read("a", 9) == NEW
-    assert scout.names("", 9) == ["a"]
+    assert scout.list_names("", 9) == ["a"]
     core.remove("a")
-    assert scout.names("", 9) == []
+    assert scout.list_names("", 9) == []
 
 
 def test_a_replaced_file_is_read_old_for_a_while_and_by_others_only(
     drive: Drive, time: Time
 ) -> None:
     core, scout = mount(drive, "core"), mount(drive, "scout", lag(replaced=True, read=True))
-    core.place("a", OLD)
-    core.place("a", NEW)
+    core.write("a", OLD)
+    core.write("a", NEW)
     assert (core.read("a", 9), scout.read("a", 9)) == (NEW, OLD)
     time.spend(60_001)
     assert scout.read("a", 9) == NEW
@@ -65,8 +67,8 @@ def test_a_missing_name_is_remembered_by_reads_while_listings_show_it(
     drive: Drive, time: Time
 ) -> None:
     core, scout = mount(drive, "core"), mount(drive, "scout", lag(new=True, read=True))
-    core.place("a", OLD)
-    assert scout.names("", 9) == ["a"]
+    core.write("a", OLD)
+    assert scout.list_names("", 9) == ["a"]
     with pytest.raises(MissingError):
         scout.read("a", 9)
     time.spend(60_001)
@@ -75,22 +77,22 @@ def test_a_missing_name_is_remembered_by_reads_while_listings_show_it(
 
 def test_a_new_name_is_listed_late_while_reads_find_it(drive: Drive, time: Time) -> None:
     core, scout = mount(drive, "core"), mount(drive, "scout", lag(new=True, listed=True))
-    core.place("a", OLD)
-    assert scout.names("", 9) == []
-    assert scout.entries("", 9) == []
+    core.write("a", OLD)
+    assert scout.list_names("", 9) == []
+    assert scout.list_entries("", 9) == []
     assert scout.read("a", 9) == OLD
     time.spend(60_001)
-    assert scout.names("", 9) == ["a"]
+    assert scout.list_names("", 9) == ["a"]
 
 
 def test_a_removed_file_is_seen_for_a_while_and_my_own_changes_at_once(drive: Drive) -> None:
     late = lag(new=True, replaced=True, listed=True, read=True)
     core, scout = mount(drive, "core"), mount(drive, "scout", late)
-    scout.place("a", OLD)
+    scout.write("a", OLD)
     core.remove("a")
     assert scout.read("a", 9) == OLD
-    assert scout.names("", 9) == ["a"]
-    scout.place("a", NEW)
+    assert scout.list_names("", 9) == ["a"]
+    scout.write("a", NEW)
     assert scout.read("a", 9) == NEW
     assert core.read("a", 9) == NEW
 
@@ -98,38 +100,40 @@ def test_a_removed_file_is_seen_for_a_while_and_my_own_changes_at_once(drive: Dr
 def test_a_second_change_does_not_show_the_first_one_early(drive: Drive, time: Time) -> None:
     core, scout = mount(drive, "core"), mount(drive, "scout", lag(replaced=True, read=True))
     for content in (b"1", b"2", b"3"):
-        core.place("a", content)
+        core.write("a", content)
     assert scout.read("a", 9) == b"1"
     time.spend(60_001)
-    core.place("a", b"4")
+    core.write("a", b"4")
     assert scout.read("a", 9) == b"3"
 
 
 def test_two_sides_see_only_their_own_until_they_are_joined(drive: Drive) -> None:
     core, scout = mount(drive, "core"), mount(drive, "scout")
-    core.place("both", OLD)
-    core.place("gone", OLD)
-    core.place("changed", OLD)
+    core.write("both", OLD)
+    core.write("gone", OLD)
+    core.write("changed", OLD)
     drive.split(["scout"])
-    core.place("mine", NEW)
-    scout.place("theirs", NEW)
+    core.write("mine", NEW)
+    scout.write("theirs", NEW)
     scout.remove("gone")
     core.remove("changed")
-    scout.place("changed", NEW)
-    assert core.names("", 9) == ["both", "gone", "mine"]
-    assert scout.names("", 9) == ["both", "changed", "theirs"]
-    drive.join_sides(Chance("join"))
-    assert core.names("", 9) == scout.names("", 9) == ["both", "changed", "mine", "theirs"]
+    scout.write("changed", NEW)
+    assert core.list_names("", 9) == ["both", "gone", "mine"]
+    assert scout.list_names("", 9) == ["both", "changed", "theirs"]
+    drive.heal_partition(SeededRng("join"))
+    assert (
+        core.list_names("", 9) == scout.list_names("", 9) == ["both", "changed", "mine", "theirs"]
+    )
 
 
 def test_a_file_changed_on_both_sides_leaves_a_conflict_copy(drive: Drive) -> None:
     core, scout = mount(drive, "core"), mount(drive, "scout")
-    core.place("a.json", OLD)
+    core.write("a.json", OLD)
     drive.split(["scout"])
-    core.place("a.json", b"ours")
-    scout.place("a.json", b"theirs")
-    drive.join_sides(Chance("join"))
-    names = core.names("", 9)
+    core.write("a.json", b"ours")
+    scout.write("a.json", b"theirs")
+    drive.heal_partition(SeededRng("join"))
+    names = core.list_names("", 9)
     assert len(names) == 2
     assert "a.json" in names
     assert {core.read(name, 9) for name in names} == {b"ours", b"theirs"}
@@ -137,10 +141,10 @@ def test_a_file_changed_on_both_sides_leaves_a_conflict_copy(drive: Drive) -> No
 
 def test_contents_that_were_replaced_or_removed_are_remembered(drive: Drive) -> None:
     core = mount(drive, "core")
-    core.place("a", OLD)
-    core.place("a", NEW)
+    core.write("a", OLD)
+    core.write("a", NEW)
     core.remove("a")
-    assert drive.past == [("a", OLD), ("a", NEW)]
+    assert drive.history == [("a", OLD), ("a", NEW)]
 
 
 def test_what_a_trouble_kept_from_being_read_is_noted(drive: Drive, time: Time) -> None:
@@ -150,25 +154,25 @@ def test_what_a_trouble_kept_from_being_read_is_noted(drive: Drive, time: Time) 
 
     core = mount(drive, "core")
     core.make_folder("good")
-    core.place("good/a", OLD)
-    core.troubles["broken"] = broken
+    core.write("good/a", OLD)
+    core.interceptors["broken"] = broken
     assert core.read("good/a", 9) == OLD
     with pytest.raises(ShareUnavailableError):
-        core.place("bad/a", NEW)
-    assert not core.troubles.hid("bad/a")  # it was not read
+        core.write("bad/a", NEW)
+    assert not core.interceptors.was_hidden("bad/a")  # it was not read
     with pytest.raises(ShareUnavailableError):
-        core.names("bad", 9)
-    assert core.troubles.hid("bad/a")
-    assert not core.troubles.hid("good/a")
+        core.list_names("bad", 9)
+    assert core.interceptors.was_hidden("bad/a")
+    assert not core.interceptors.was_hidden("good/a")
 
 
 def test_a_slow_drive_hides_only_what_changes_meanwhile(drive: Drive, time: Time) -> None:
     core, scout = mount(drive, "core"), mount(drive, "scout", lag(new=True, read=True))
-    core.place("a", NEW)
-    core.place("b", NEW)
-    scout.troubles["slow"] = lambda op, path: time.spend(60_000)
+    core.write("a", NEW)
+    core.write("b", NEW)
+    scout.interceptors["slow"] = lambda op, path: time.spend(60_000)
     assert scout.read("a", 9) == NEW
-    assert scout.troubles.unseen == {"a", "b"}
-    scout.troubles.unseen.clear()
+    assert scout.interceptors.hidden_paths == {"a", "b"}
+    scout.interceptors.hidden_paths.clear()
     assert scout.read("b", 9) == NEW
-    assert not scout.troubles.unseen
+    assert not scout.interceptors.hidden_paths

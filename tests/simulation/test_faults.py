@@ -10,16 +10,18 @@ from dataclasses import replace
 import pytest
 
 from peer.simulation import faults, run
-from peer.simulation.chance import Chance
-from peer.simulation.drive import walk
+from peer.simulation.chance import SeededRng
+from peer.simulation.drive import walk_files
 from peer.simulation.faults import files, people
-from peer.simulation.faults.files import mend_documents
+from peer.simulation.faults.files import restore_steward_documents
 from peer.simulation.instance import Instance
 from peer.simulation.plan import Plan
-from peer.simulation.scenario import Scenario, parse
+from peer.simulation.scenario import Scenario
+from peer.simulation.scenario import parse_scenario
 from peer.simulation.world import World
 from protocol.errors import MissingError, ShareDeniedError, ShareFullError, ShareUnavailableError
-from protocol.governance.documents import Order, halts_in_force
+from protocol.governance.documents import Order
+from protocol.governance.documents import find_active_halts
 from registry import layout
 from registry.faulty import Killed
 from tests import homes
@@ -46,7 +48,7 @@ announcement = 20
 
 
 def scenario(ticks: int) -> Scenario:
-    return parse(SCENARIO.format(ticks=ticks), "faults")
+    return parse_scenario(SCENARIO.format(ticks=ticks), "faults")
 
 
 @pytest.fixture
@@ -60,13 +62,13 @@ def worlds(monkeypatch: pytest.MonkeyPatch) -> list[World]:
             made.append(self)
 
     monkeypatch.setattr(run, "World", Kept)
-    monkeypatch.setattr("peer.simulation.checkers.make", lambda world: [])
+    monkeypatch.setattr("peer.simulation.checkers.create_checkers", lambda world: [])
     return made
 
 
 def a_world(worlds: list[World], rounds: int = 3) -> World:
     """A world in the middle of its life, in which nothing has gone wrong."""
-    run.run(Plan(scenario(rounds), 3, faults={}, quiet=0))
+    run.run_simulation(Plan(scenario(rounds), 3, faults={}, quiet=0))
     worlds[-1].quiet = False
     return worlds[-1]
 
@@ -75,34 +77,34 @@ def strike(world: World, fault: str, wanted: str = "", who: Instance | None = No
     """Let a fault strike until it says what is wanted (a pattern); other strikes end at once."""
     who = who or world.instances["core"]
     for number in range(TRIES):
-        text = faults.known()[fault](world, who, Chance("test", fault, number))
+        text = faults.load_faults()[fault](world, who, SeededRng("test", fault, number))
         if text is not None and re.search(wanted, text):
             return text
         who.armed.clear()
         if text is not None:
-            world.calm()
+            world.start_quiet_phase()
             world.quiet = False
     raise AssertionError(f"{fault} does not strike {wanted!r}")
 
 
 def running(world: World) -> list[Instance]:
-    return [one for one in world.active() if one.on]
+    return [one for one in world.list_members() if one.powered_on]
 
 
 def contents(world: World) -> dict[str, bytes]:
-    return dict(walk(world.drive.store, ""))
+    return dict(walk_files(world.drive.store, ""))
 
 
 def difference(before: dict[str, bytes], after: dict[str, bytes]) -> list[str]:
     return sorted(p for p in before.keys() | after.keys() if before.get(p) != after.get(p))
 
 
-@pytest.mark.parametrize("fault", faults.known())
+@pytest.mark.parametrize("fault", faults.load_faults())
 def test_a_fault_strikes_and_ends(fault: str, worlds: list[World]) -> None:
     rates = dict.fromkeys((fault, BEFORE.get(fault, fault)), 200)
     story = replace(scenario(8), links=(("lab", "eu"),) if fault in LINKED else ())
     for seed in range(1, 5):  # some need that another one has struck before
-        outcome = run.run(Plan(story, seed, faults=rates))
+        outcome = run.run_simulation(Plan(story, seed, faults=rates))
         if told := [strike for strike in outcome.strikes if strike.fault == fault]:
             break
     assert told
@@ -113,21 +115,24 @@ def test_a_fault_strikes_and_ends(fault: str, worlds: list[World]) -> None:
 def nothing_is_left(world: World) -> None:
     """In the quiet phase whatever lasted is over, and people have mended what only they can."""
     assert not world._undo
-    assert not world.drive.sides
-    assert not world.twins
+    assert not world.drive.partitions
+    assert not world.clones
     for view in world.drive.views.values():
-        assert (view.troubles, view.lags, view.store is world.drive.store) == ({}, [], True)
-    assert all(one.on and not one.armed and not one.power_will_go for one in world.active())
+        assert (view.interceptors, view.lags, view.store is world.drive.store) == ({}, [], True)
+    assert all(
+        one.powered_on and not one.armed and not one.power_cut_scheduled
+        for one in world.list_members()
+    )
     assert world.drive.store.read(layout.MARKER, 1 << 20) == world.steward.marker
-    for folder in files.TOP:
-        world.drive.store.names(folder, 1)
-    orders = {d.digest: d.body for d in world.steward.signing.documents("soma/order/1")}
-    assert not halts_in_force({x: o for x, o in orders.items() if isinstance(o, Order)})
+    for folder in files.TOP_FOLDERS:
+        world.drive.store.list_names(folder, 1)
+    orders = {d.digest: d.body for d in world.steward.signing.list_documents("soma/order/1")}
+    assert not find_active_halts({x: o for x, o in orders.items() if isinstance(o, Order)})
 
 
-@pytest.mark.parametrize("fault", faults.known())
+@pytest.mark.parametrize("fault", faults.load_faults())
 def test_a_fault_is_told_in_a_line(fault: str) -> None:
-    line = faults.about(fault)
+    line = faults.describe_fault(fault)
     assert line.endswith(".")
     assert 20 < len(line) <= 100
 
@@ -135,8 +140,8 @@ def test_a_fault_is_told_in_a_line(fault: str) -> None:
 def test_enough_stay_and_enough_stay_honest(worlds: list[World]) -> None:
     names = ("leave", "new-holder", "double-use", "false-heads", "twin", "reboot")
     for seed in range(3):
-        run.run(Plan(scenario(10), seed, faults=dict.fromkeys(names, 150)))
-        assert len(worlds[-1].honest()) >= 3
+        run.run_simulation(Plan(scenario(10), seed, faults=dict.fromkeys(names, 150)))
+        assert len(worlds[-1].list_honest_members()) >= 3
         assert sum(not one.honest for one in worlds[-1].instances.values()) <= 1
 
 
@@ -185,15 +190,15 @@ def test_documents_of_stewards_are_swept_again_and_again(worlds: list[World]) ->
     world = a_world(worlds)
     strike(world, "swept")
     for _ in range(2):
-        world.do_next_event()
+        world.run_next_event()
         assert not [path for path in contents(world) if path.startswith(("charter/", "orders/"))]
-        mend_documents(world)
+        restore_steward_documents(world)
 
 
 @pytest.mark.parametrize("fault", ["resurrected", "replay"])
 def test_the_past_comes_back(fault: str, worlds: list[World]) -> None:
     world = a_world(worlds)
-    before, past = contents(world), list(world.drive.past)
+    before, past = contents(world), list(world.drive.history)
     strike(world, fault)
     after = contents(world)
     changed = difference(before, after)
@@ -207,7 +212,7 @@ def test_what_a_steward_signed_is_put_back_in_the_end(worlds: list[World]) -> No
     strike(world, "deleted", "charter")
     strike(world, "marker-gone", "missing")
     assert layout.MARKER not in contents(world)
-    world.calm()
+    world.start_quiet_phase()
     after = contents(world)
     assert {p: d for p, d in after.items() if not p.startswith("peers/")} == {
         p: d for p, d in before.items() if not p.startswith("peers/")
@@ -231,9 +236,9 @@ def test_a_call_fails(
     view = world.instances["core"].view
     strike(world, fault, wanted)
     with pytest.raises(error):
-        view.place("peers/core/canary", b"song")
-    world.calm()
-    view.place("peers/core/canary", b"song")
+        view.write("peers/core/canary", b"song")
+    world.start_quiet_phase()
+    view.write("peers/core/canary", b"song")
 
 
 def test_a_hanging_call_costs_a_minute(worlds: list[World]) -> None:
@@ -241,7 +246,7 @@ def test_a_hanging_call_costs_a_minute(worlds: list[World]) -> None:
     core, before = world.instances["core"], world.now_ms
     strike(world, "frozen", "a call hangs at step")
     world.tick(core)
-    assert core.failed == "killed"
+    assert core.failure == "killed"
     assert world.now_ms - before >= 60_000
 
 
@@ -263,10 +268,10 @@ def test_a_machine_lags(fault: str, worlds: list[World]) -> None:
     store, view = world.drive.store, world.instances["core"].view
     new, old = "peers/scout/receipts/new", "peers/scout/heartbeat.json"
     was = store.read(old, 1 << 20)
-    files.put(world, store, new, b"new")
-    files.put(world, store, old, b"replaced")
-    listed = "new" in view.lists("peers/scout/receipts")
-    seen = (listed, view.sees(new) == b"new", view.sees(old) == was)
+    files.write_node(world, store, new, b"new")
+    files.write_node(world, store, old, b"replaced")
+    listed = "new" in view.peek_names("peers/scout/receipts")
+    seen = (listed, view.peek_file(new) == b"new", view.peek_file(old) == was)
     assert (
         seen
         == {
@@ -281,13 +286,13 @@ def test_a_machine_lags(fault: str, worlds: list[World]) -> None:
 def test_a_write_is_lost(worlds: list[World]) -> None:
     world = a_world(worlds)
     core = world.instances["core"]
-    core.steps_before = 1
+    core.expected_steps = 1
     strike(world, "lost-write")
-    core.begin()
+    core.begin_operation()
     for _ in range(2):
-        core.view.place("peers/core/one", b"1")
-    assert world.drive.files("peers/core").get("peers/core/one") is None
-    core.end()
+        core.view.write("peers/core/one", b"1")
+    assert world.drive.list_files("peers/core").get("peers/core/one") is None
+    core.end_operation()
 
 
 def test_power_takes_what_was_not_durable(worlds: list[World]) -> None:
@@ -296,11 +301,11 @@ def test_power_takes_what_was_not_durable(worlds: list[World]) -> None:
     strike(world, "power-cut", "in ")
     boots = core.clock.boots
     with core.home.transaction():
-        homes.note(core, "kept", 1)
+        homes.set_value(core, "kept", 1)
     with core.home.transaction(durable=False):
-        homes.note(core, "lost", 1)
-    world.calm()
-    assert (homes.number(core, "kept"), homes.number(core, "lost")) == (1, 0)
+        homes.set_value(core, "lost", 1)
+    world.start_quiet_phase()
+    assert (homes.get_int(core, "kept"), homes.get_int(core, "lost")) == (1, 0)
     assert core.clock.boots == boots + 1
 
 
@@ -310,7 +315,7 @@ def test_a_machine_is_off_and_boots(worlds: list[World]) -> None:
     boots = core.clock.boots
     strike(world, "reboot", "off for")
     assert core not in running(world)
-    world.calm()
+    world.start_quiet_phase()
     assert core in running(world)
     assert core.clock.boots > boots
 
@@ -320,11 +325,11 @@ def test_clocks_are_wrong(worlds: list[World]) -> None:
     clock = world.instances["core"].clock
     strike(world, "clock-skew")
     assert clock.offset_ms != 0
-    world.calm()
+    world.start_quiet_phase()
     assert clock.offset_ms == 0
     world.quiet = False
     strike(world, "clock-jump")
-    world.calm()
+    world.start_quiet_phase()
     assert abs(clock.offset_ms) <= 24 * 3_600_000
 
 
@@ -333,9 +338,9 @@ def test_sides_are_split_and_joined(worlds: list[World]) -> None:
     strike(world, "partition")
     core = world.instances["core"]
     assert core.view.store is not world.drive.store
-    core.view.place("peers/core/note", b"from the other side")
+    core.view.write("peers/core/note", b"from the other side")
     assert "peers/core/note" not in contents(world)
-    world.calm()
+    world.start_quiet_phase()
     assert "peers/core/note" in contents(world)
 
 
@@ -343,10 +348,10 @@ def test_somebody_else_acts_in_between(worlds: list[World]) -> None:
     world = a_world(worlds)
     core = world.instances["core"]
     strike(world, "interleave", r"it sends, too at step \d+(,|$)")
-    before = len(world.held(core))
+    before = len(world.list_own_item_ids(core))
     world.tick(core)
-    assert len(world.held(core)) > before
-    assert core.depth == 0
+    assert len(world.list_own_item_ids(core)) > before
+    assert core.running_processes == 0
 
 
 def test_people_come_and_go(worlds: list[World]) -> None:
@@ -359,19 +364,21 @@ def test_people_come_and_go(worlds: list[World]) -> None:
     assert strike(world, "rejoin", who=scout) == "core is back"
     assert core in running(world)
     strike(world, "twin")
-    assert world.twins["core"].doubled == {homes.epoch(core)}
-    world.calm()
-    assert not world.twins
+    assert world.clones["core"].cloned_epochs == {homes.get_epoch(core)}
+    world.start_quiet_phase()
+    assert not world.clones
 
 
 def dies(world: World, who: Instance, command: str, wanted: str, act: Callable[[], object]) -> None:
     """Let a command die as it is wanted."""
     for number in range(5 * TRIES):
-        with people.dying(world, who, Chance("test", command, number), command) as words:
+        with people.crash_during_command(
+            world, who, SeededRng("test", command, number), command
+        ) as words:
             if words == wanted:
                 act()
-                assert who.failed == "killed"
-                assert who.depth == 0
+                assert who.failure == "killed"
+                assert who.running_processes == 0
                 return
     raise AssertionError(f"no {command} dies {wanted}")
 
@@ -382,17 +389,17 @@ def test_a_repair_dies_before_or_after_its_commit(how: str, worlds: list[World])
     core = world.instances["core"]
     moments = {"at step 1": False, "when it would have committed": False, "when it committed": True}
     for moment, begun in moments.items():
-        epoch = homes.epoch(core)
+        epoch = homes.get_epoch(core)
         dies(world, core, "repair", f"{how} {moment}", lambda: world.repair(core))
-        assert (homes.epoch(core) != epoch) == begun
+        assert (homes.get_epoch(core) != epoch) == begun
 
 
 def test_a_goodbye_dies_before_its_home_knows(worlds: list[World]) -> None:
     world = a_world(worlds)
     core = world.instances["core"]
-    beat = layout.heartbeat("core")
-    dies(world, core, "goodbye", "killed at step 5", lambda: people.say_goodbye(world, core))
-    assert core.member
+    beat = layout.heartbeat_path("core")
+    dies(world, core, "goodbye", "killed at step 5", lambda: people.leave_network(world, core))
+    assert core.is_member
     assert b'"lifecycle":"left"' in contents(world)[beat]
     world.tick(core)
     assert b'"lifecycle":"idle"' in contents(world)[beat]
@@ -402,11 +409,14 @@ def test_whatever_dies_is_tried_again_or_not(worlds: list[World]) -> None:
     world = a_world(worlds)
     core = world.instances["core"]
     tries: list[str] = []
-    told = {people.again(world, core, Chance(n), lambda: tries.append("")) for n in range(9)}
+    told = {
+        people.maybe_retry_command(world, core, SeededRng(n), lambda: tries.append(""))
+        for n in range(9)
+    }
     assert told == {f"tried again {when}" for when in ("at once", "in a while", "never")}
     at_once = len(tries)
     while world.next_event_ms() is not None:
-        world.do_next_event()
+        world.run_next_event()
     assert 0 < at_once < len(tries) < 9
 
 
@@ -417,9 +427,9 @@ def test_a_join_dies_and_is_done_again(
     monkeypatch.setattr(people, "DIED", 1_000)
     strike(world, "join", "dies of it")
     (newcomer,) = (one for name, one in world.instances.items() if "newcomer" in name)
-    assert newcomer not in world.active()
-    world.calm()
-    assert newcomer in world.active()
+    assert newcomer not in world.list_members()
+    world.start_quiet_phase()
+    assert newcomer in world.list_members()
     world.tick(newcomer)
     assert newcomer.report is not None
     assert newcomer.report.state == "idle"
@@ -430,13 +440,13 @@ def test_a_halt_that_its_steward_does_not_remember_is_lifted_all_the_same(
 ) -> None:
     world = a_world(worlds)
     strike(world, "half-signed", "the halt of core@lab died after place")
-    unknown = set(world.ledger.signed.values()) - set(world.steward.archive.everything())
-    assert unknown & set(world.drive.files(layout.ORDERS).values())
+    unknown = set(world.ledger.signed.values()) - set(world.steward.archive.read_all())
+    assert unknown & set(world.drive.list_files(layout.ORDERS).values())
     core = world.instances["core"]
     world.tick(core)
     assert core.report is not None
     assert core.report.state == "paused"
-    world.calm()
+    world.start_quiet_phase()
     world.tick(core)
     assert core.report.state == "idle"
 
@@ -445,7 +455,7 @@ def test_half_an_order_blocks_nobody(worlds: list[World]) -> None:
     world = a_world(worlds)
     for _ in range(2):  # half a file, or none
         strike(world, "half-signed", "the halt of core@lab died before place")
-    world.calm()
+    world.start_quiet_phase()
     for _ in range(3):
         for one in running(world):
             world.tick(one)
@@ -459,11 +469,11 @@ def test_the_steward_acts_in_between(wanted: str, state: str, worlds: list[World
     world = a_world(worlds)
     core = world.instances["core"]
     for number in range(TRIES):
-        text, act = people._steward_acts(world, core, Chance("test", number))
+        text, act = people._choose_steward_action(world, core, SeededRng("test", number))
         if text == f"the steward {wanted}":
-            core.arm(3, people._when_free(core, act))
+            core.arm_action(3, people._defer_until_idle(core, act))
             break
-        world.calm()
+        world.start_quiet_phase()
         world.quiet = False
     assert core.armed
     world.tick(core)
@@ -478,17 +488,17 @@ def test_a_new_machine_has_the_troubles_that_all_have(worlds: list[World]) -> No
     strike(world, "late-files", ", core$")
     strike(world, "slow")
     strike(world, "twin")
-    assert not world.twins["core"].view.troubles
-    assert not world.twins["core"].view.lags
-    world.stop_twin("core")
+    assert not world.clones["core"].view.interceptors
+    assert not world.clones["core"].view.lags
+    world.stop_clone("core")
     strike(world, "full", "for everybody$")
     strike(world, "late-files", ", everybody$")
     strike(world, "twin")
-    view = world.twins["core"].view
-    assert len(view.troubles) == len(view.lags) == 1
+    view = world.clones["core"].view
+    assert len(view.interceptors) == len(view.lags) == 1
     while world.next_event_ms() is not None:
-        world.do_next_event()
-    assert (view.troubles, view.lags) == ({}, [])
+        world.run_next_event()
+    assert (view.interceptors, view.lags) == ({}, [])
 
 
 def test_a_name_is_taken_over(worlds: list[World]) -> None:
@@ -500,8 +510,8 @@ def test_a_name_is_taken_over(worlds: list[World]) -> None:
     assert heir.signer.key != core.signer.key
     about = [x for x in world.ledger.messages.values() if "core" in (x.author, x.to)]
     assert about
-    assert not any(message.sure for message in about)
-    world.calm()
+    assert not any(message.guaranteed for message in about)
+    world.start_quiet_phase()
     world.tick(heir)
     assert heir.report is not None
     assert heir.report.state == "idle"
@@ -511,13 +521,13 @@ def test_a_home_goes_back(worlds: list[World]) -> None:
     world = a_world(worlds)
     core = world.instances["core"]
     strike(world, "restored")
-    seq = homes.number(core, "beat_seq")
+    seq = homes.get_int(core, "beat_seq")
     world.tick(core)
-    assert homes.number(core, "beat_seq") > seq
+    assert homes.get_int(core, "beat_seq") > seq
     while world.next_event_ms() is not None:
-        world.do_next_event()
-    assert homes.number(core, "beat_seq") == seq
-    assert homes.epoch(core) in core.doubled
+        world.run_next_event()
+    assert homes.get_int(core, "beat_seq") == seq
+    assert homes.get_epoch(core) in core.cloned_epochs
 
 
 @pytest.mark.parametrize(
@@ -528,16 +538,16 @@ def test_one_member_turns_hostile(fault: str, worlds: list[World]) -> None:
     strike(world, fault)
     assert [one.name for one in world.instances.values() if not one.honest] == ["core"]
     about = [x for x in world.ledger.messages.values() if "core" in (x.author, x.to)]
-    assert not any(message.sure for message in about)
+    assert not any(message.guaranteed for message in about)
 
 
 def test_orders_are_hidden_until_it_is_over(worlds: list[World]) -> None:
     world = a_world(worlds)
     strike(world, "hide-orders", "all orders are deleted")
     assert world.steward.halt("*")
-    assert world.instances["core"].view.names(layout.ORDERS, 10) == []
-    world.calm()
-    assert len(world.instances["core"].view.names(layout.ORDERS, 10)) == 1
+    assert world.instances["core"].view.list_names(layout.ORDERS, 10) == []
+    world.start_quiet_phase()
+    assert len(world.instances["core"].view.list_names(layout.ORDERS, 10)) == 1
 
 
 def test_a_flood_is_large_and_bounded(worlds: list[World]) -> None:
@@ -550,9 +560,9 @@ def test_a_flood_is_large_and_bounded(worlds: list[World]) -> None:
 def test_receipts_are_deleted(worlds: list[World]) -> None:
     world = a_world(worlds)
     strike(world, "delete-receipts", "of core")
-    world.instances["scout"].view.sees("peers/core/receipts/lab/scout.json")
+    world.instances["scout"].view.peek_file("peers/core/receipts/lab/scout.json")
     left = [p for p in contents(world) if p.startswith("peers/core/receipts")]
-    assert not left or world.instances["scout"].view.troubles
+    assert not left or world.instances["scout"].view.interceptors
 
 
 @pytest.mark.parametrize("fault", ["forge", "foreign-card", "junk", "unreadable"])
@@ -563,7 +573,7 @@ def test_the_share_is_not_what_it_was(fault: str, worlds: list[World]) -> None:
     views = world.drive.views.values()
     assert (
         difference(before, contents(world))
-        or any(view.troubles for view in views)
+        or any(view.interceptors for view in views)
         or (fault == "junk")
     )
 
@@ -574,6 +584,6 @@ def test_a_send_is_cut_short(fault: str, worlds: list[World]) -> None:
     core = world.instances["core"]
     boots = core.clock.boots
     strike(world, fault, "at step [1-4] of a send")
-    assert core.failed == "killed"
+    assert core.failure == "killed"
     assert (core.clock.boots > boots) == (fault == "power-cut")
-    assert core.depth == 0
+    assert core.running_processes == 0

@@ -16,11 +16,15 @@ from typing import Any
 import pytest
 
 from peer.simulation import checkers, levels
-from peer.simulation.chance import Chance
+from peer.simulation.chance import SeededRng
 from peer.simulation.plan import Plan
-from peer.simulation.reading import document, page_file, page_ids
-from peer.simulation.run import run
-from peer.simulation.scenario import Scenario, load, parse
+from peer.simulation.reading import parse_document
+from peer.simulation.reading import parse_page_path
+from peer.simulation.reading import list_page_item_ids
+from peer.simulation.run import run_simulation
+from peer.simulation.scenario import Scenario
+from peer.simulation.scenario import load_scenario
+from peer.simulation.scenario import parse_scenario
 
 CRITICAL = 1.628  # ÷ √n: the level of 1 %
 FIRST = 1  # the round of the first claims: in the one before it peers hear of each other
@@ -40,19 +44,21 @@ class Witness:
         return lambda *_: None
 
     def wrote(self, instance: Any, path: str, data: bytes) -> None:
-        place, page = page_file(path), document(data)
-        if place is not None and place.where == "feed" and page is not None:
-            for id_ in page_ids(page.body):
+        place, page = parse_page_path(path), parse_document(data)
+        if place is not None and place.location == "feed" and page is not None:
+            for id_ in list_page_item_ids(page.body):
                 self.published.setdefault(id_, self.world.now_ms)
                 self.author[id_] = instance.name
 
-    def processed(self, instance: Any, id_: str) -> None:
-        self.known[id_][instance.name] = self.world.now_ms
+    def processed(self, instance: Any, item_id: str) -> None:
+        self.known[item_id][instance.name] = self.world.now_ms
 
     def round_ended(self) -> None:
         for name, instance in self.world.instances.items():
-            chance = Chance(self.world.seed, "misses", name, self.world.round)
-            instance.on = self.world.round < FIRST or not chance.hits(int(1000 * levels.MISSED))
+            chance = SeededRng(self.world.seed, "misses", name, self.world.round)
+            instance.on = self.world.round < FIRST or not chance.roll_permille(
+                int(1000 * levels.MISSED_TICK_RATE)
+            )
 
 
 def ticks_until_known(scenario: Scenario, seed: int, authors: int, rounds: int) -> list[float]:
@@ -63,7 +69,7 @@ def ticks_until_known(scenario: Scenario, seed: int, authors: int, rounds: int) 
     independent of each other.
     """
     plan = Plan(scenario, seed, ticks=FIRST + rounds + SEEN, quiet=0)
-    names = plan.instances()
+    names = plan.list_peer_names()
     slots = {f"{name}:{FIRST + n}" for name in names[:authors] for n in range(rounds)}
     witnesses = list[Witness]()
 
@@ -73,7 +79,7 @@ def ticks_until_known(scenario: Scenario, seed: int, authors: int, rounds: int) 
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(checkers, "make", watched)
-        run(replace(plan, messages=frozenset(slots)))
+        run_simulation(replace(plan, messages=frozenset(slots)))
     seen = witnesses[0]
     turns = max(len(seen.published), len(names))
     pairs = islice(zip(cycle(sorted(seen.published.items())), cycle(names), strict=False), turns)
@@ -90,7 +96,7 @@ def distance(times: Sequence[float], curve: Sequence[float]) -> float:
     That times beyond it are not told apart makes the test milder, never stricter.
     """
     found = sorted(time for time in times if time < SEEN)
-    expected = [curve[round(time * levels.PARTS)] for time in found]
+    expected = [curve[round(time * levels.STEPS_PER_TICK)] for time in found]
     return max(
         max(abs(share - n / len(times)), abs(share - (n + 1) / len(times)))
         for n, share in enumerate(expected)
@@ -100,12 +106,14 @@ def distance(times: Sequence[float], curve: Sequence[float]) -> float:
 def check(scenario: Scenario, seed: int, authors: int, rounds: int, bridges: int = 1) -> None:
     """Whether peers of this scenario come to know claims as the model says, at the level above."""
     times = ticks_until_known(scenario, seed, authors, rounds)
-    found = distance(times, levels.known(scenario.peers[0], bridges))
+    found = distance(times, levels.compute_coverage_curve(scenario.peers[0], bridges))
     assert found < CRITICAL / sqrt(len(times)), f"{found:.3f} apart, {len(times)} times"
 
 
 def cluster(peers: int) -> Scenario:
-    return parse(f'about = "x"\npeers = {peers}\nticks = 1\n[traffic]\ninsight = 100\n', "x")
+    return parse_scenario(
+        f'about = "x"\npeers = {peers}\nticks = 1\n[traffic]\ninsight = 100\n', "x"
+    )
 
 
 @pytest.mark.slow
@@ -121,8 +129,10 @@ def test_and_among_many(peers: int, rounds: int) -> None:
 
 @pytest.mark.parametrize("peers", [5, pytest.param(20, marks=pytest.mark.slow)])
 def test_a_tick_reads_as_much_as_is_reckoned(peers: int) -> None:
-    played = run(Plan(load("five-at-home"), 1, peers=peers, ticks=6, quiet=0, faults={}))
+    played = run_simulation(
+        Plan(load_scenario("five-at-home"), 1, peers=peers, ticks=6, quiet=0, faults={})
+    )
     last = played.rounds[-1]
     assert last.read_bytes / last.ticks == pytest.approx(
-        levels.spread(peers, 3).peer_bytes, rel=0.15
+        levels.estimate_spread(peers, 3).peer_bytes, rel=0.15
     )

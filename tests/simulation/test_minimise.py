@@ -8,10 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.simulation.outcome import Outcome
+from peer.simulation.outcome import RunResult
 from peer.simulation.plan import Plan
-from tests.simulation.fakes import made_up, story, violation
-from tests.simulation.minimise import ddmin, minimise
+from tests.simulation.fakes import make_result
+from tests.simulation.fakes import make_scenario
+from tests.simulation.fakes import make_violation
+from tests.simulation.minimise import ddmin
+from tests.simulation.minimise import minimise_plan
 
 pytestmark = pytest.mark.slow
 
@@ -35,50 +38,54 @@ class Bug:
     checker: str = "nothing-lost"
     runs: list[Plan] = field(default_factory=list)
 
-    def __call__(self, plan: Plan) -> Outcome:
+    def __call__(self, plan: Plan) -> RunResult:
         self.runs.append(plan)
-        ticks, quiet = plan.rounds()
-        names = plan.instances()
+        ticks, quiet = plan.count_rounds()
+        names = plan.list_peer_names()
         struck = [
             key
             for key in STRIKES
-            if plan.strikes(key) and key.split(":")[0] in names and int(key.split(":")[1]) < ticks
+            if plan.allows_fault(key)
+            and key.split(":")[0] in names
+            and int(key.split(":")[1]) < ticks
         ]
         broken = (
             self.strikes <= set(struck)
-            and all(map(plan.writes, self.messages))
+            and all(map(plan.allows_messages, self.messages))
             and self.names <= set(names)
             and ticks >= self.ticks
         )
-        found = violation(self.round if self.round >= 0 else ticks + quiet - 1, self.checker)
-        return made_up(plan, struck, [found] if broken else [])
+        found = make_violation(self.round if self.round >= 0 else ticks + quiet - 1, self.checker)
+        return make_result(plan, struck, [found] if broken else [])
 
 
 def test_the_known_minimum_is_found() -> None:
-    bug, plan = Bug(), Plan(story(), 3)
-    small = minimise(plan, bug)
+    bug, plan = Bug(), Plan(make_scenario(), 3)
+    small = minimise_plan(plan, bug)
     assert small == replace(
         plan, ticks=10, quiet=0, only=bug.strikes, messages=bug.messages, names=("core", "scout")
     )
     assert len(bug.runs) <= 400
-    assert bug(small).violations == (violation(9),)
+    assert bug(small).violations == (make_violation(9),)
 
 
 def test_it_is_deterministic() -> None:
     first, second = Bug(), Bug()
-    assert minimise(Plan(story(), 3), first) == minimise(Plan(story(), 3), second)
+    assert minimise_plan(Plan(make_scenario(), 3), first) == minimise_plan(
+        Plan(make_scenario(), 3), second
+    )
     assert first.runs == second.runs
 
 
 def test_what_does_not_fail_stays_as_it_is() -> None:
-    bug, plan = Bug(ticks=99), Plan(story(), 3)
-    assert minimise(plan, bug) is plan
+    bug, plan = Bug(ticks=99), Plan(make_scenario(), 3)
+    assert minimise_plan(plan, bug) is plan
     assert len(bug.runs) == 1
 
 
 def test_what_is_broken_only_in_the_end_keeps_its_quiet_phase() -> None:
     """A shorter quiet phase would break that promise all by itself."""
-    small = minimise(Plan(story(), 3), Bug(round=-1))
+    small = minimise_plan(Plan(make_scenario(), 3), Bug(round=-1))
     assert small.quiet is None
     assert (small.ticks, small.only) == (10, Bug.strikes)
 
@@ -86,52 +93,62 @@ def test_what_is_broken_only_in_the_end_keeps_its_quiet_phase() -> None:
 def test_a_run_that_fails_only_in_the_end_is_not_the_same() -> None:
     bug = Bug()
 
-    def fails(plan: Plan) -> Outcome:
+    def fails(plan: Plan) -> RunResult:
         outcome = bug(plan)
         if outcome.ok:  # whatever else is left out, something is unsettled
-            ticks, quiet = plan.rounds()
-            return made_up(plan, (), [violation(ticks + quiet - 1)])
+            ticks, quiet = plan.count_rounds()
+            return make_result(plan, (), [make_violation(ticks + quiet - 1)])
         return outcome
 
-    assert minimise(Plan(story(), 3), fails).only == bug.strikes
+    assert minimise_plan(Plan(make_scenario(), 3), fails).only == bug.strikes
 
 
 def test_a_fault_that_does_something_and_denies_it_is_found() -> None:
     """`strike` must do nothing where it returns None; one that does is part of the story."""
-    given = replace(story(), faults={"kill": 10, "torn": 10})
+    given = replace(make_scenario(), faults={"kill": 10, "torn": 10})
     secret = "smith:7:torn"
 
-    def fails(plan: Plan) -> Outcome:
-        struck = [key for key in STRIKES if plan.strikes(key) and key != secret]
-        broken = plan.strikes(secret) and "smith" in plan.instances() and plan.rounds()[0] > 9
-        return made_up(plan, struck, [violation(9)] if broken else [])
+    def fails(plan: Plan) -> RunResult:
+        struck = [key for key in STRIKES if plan.allows_fault(key) and key != secret]
+        broken = (
+            plan.allows_fault(secret)
+            and "smith" in plan.list_peer_names()
+            and plan.count_rounds()[0] > 9
+        )
+        return make_result(plan, struck, [make_violation(9)] if broken else [])
 
-    assert minimise(Plan(given, 3), fails).only == frozenset({secret})
+    assert minimise_plan(Plan(given, 3), fails).only == frozenset({secret})
 
 
 def test_another_checker_is_another_matter() -> None:
     bug = Bug()
 
-    def fails(plan: Plan) -> Outcome:
+    def fails(plan: Plan) -> RunResult:
         outcome = bug(plan)
-        return outcome if not outcome.ok else made_up(plan, (), [violation(1, "nothing-twice")])
+        return (
+            outcome
+            if not outcome.ok
+            else make_result(plan, (), [make_violation(1, "nothing-twice")])
+        )
 
-    assert minimise(Plan(story(), 3), fails).only == bug.strikes
+    assert minimise_plan(Plan(make_scenario(), 3), fails).only == bug.strikes
 
 
 @pytest.mark.parametrize("runs_max", [1, 2, 10, 50])
 def test_no_more_runs_than_allowed_and_still_a_plan_that_fails(runs_max: int) -> None:
     bug = Bug()
     told: list[int] = []
-    small = minimise(Plan(story(), 3), bug, runs_max, lambda runs, best: told.append(runs))
+    small = minimise_plan(
+        Plan(make_scenario(), 3), bug, runs_max, lambda runs, best: told.append(runs)
+    )
     assert len(bug.runs) <= runs_max
     assert told == list(range(2, len(bug.runs) + 1))
     assert not bug(small).ok
 
 
 def test_a_smaller_plan_is_left_as_small() -> None:
-    small = minimise(Plan(story(), 3), Bug())
-    assert minimise(small, Bug()) == small
+    small = minimise_plan(Plan(make_scenario(), 3), Bug())
+    assert minimise_plan(small, Bug()) == small
 
 
 @given(st.integers(0, 60).flatmap(lambda n: st.tuples(st.just(n), st.sets(st.integers(0, 60)))))

@@ -8,9 +8,9 @@ from typing import Any
 import orjson
 import pytest
 
-from peer.simulation.checkers.bounds import Quiet
+from peer.simulation.checkers.bounds import QuiescenceChecker
 from peer.simulation.outcome import Violation
-from peer.simulation.world import Broken
+from peer.simulation.world import InvariantViolation
 from protocol import DAY_MS
 
 PAGE, YOUNGER = (f"peers/core/outbox/feed/aaaaaaaa.{seq}.page" for seq in (1, 2))
@@ -50,23 +50,23 @@ class Small:
             drive=SimpleNamespace(files=self.files),
             violation=lambda checker, who, text: Violation(checker, 0, 0, who, text),
         )
-        self.core, self.world, self.check = core, world, Quiet(world)
-        self.check.wrote(self.core, PAGE, b"")
+        self.core, self.world, self.check = core, world, QuiescenceChecker(world)
+        self.check.on_file_written(self.core, PAGE, b"")
         self.world.now_ms = days * DAY_MS
-        self.check.wrote(self.core, YOUNGER, b"")
+        self.check.on_file_written(self.core, YOUNGER, b"")
         self.world.quiet, self.world.round = True, 3
-        self.check.round_ended()
+        self.check.on_round_end()
         self.world.round = 5
 
     def files(self, below: str = "") -> dict[str, bytes]:
         return {path: data for path, data in self.lying.items() if path.startswith(below)}
 
     def loses(self, *paths: str, calls: int) -> None:
-        self.check.before(self.core, "tick")
+        self.check.before_operation(self.core, "tick")
         for path in paths:
             del self.lying[path]
-        self.check.after(self.core, "tick", calls)
-        self.check.round_ended()
+        self.check.after_operation(self.core, "tick", calls)
+        self.check.on_round_end()
 
 
 @pytest.mark.parametrize("days", [84, 91])
@@ -88,6 +88,6 @@ def test_anything_beyond_that_is_noticed(
     days: int, paths: tuple[str, ...], calls: int, why: str
 ) -> None:
     small = Small(days)
-    with pytest.raises(Broken) as caught:
+    with pytest.raises(InvariantViolation) as caught:
         small.loses(*paths, calls=calls)
     assert why in str(caught.value)

@@ -40,7 +40,7 @@ def minimal(*lines: str) -> str:
 
 
 def test_everything_that_a_file_says_is_read() -> None:
-    found = scenario.parse(GOOD, "mine")
+    found = scenario.parse_scenario(GOOD, "mine")
     assert found == scenario.Scenario(
         name="mine", about="Two, and little goes wrong.", peers=(2, 4), ticks=30, quiet=5,
         every_ms=90_000, drive="synced", names=("ann", "bob"), traffic={"note": 30, "alert": 250},
@@ -50,7 +50,7 @@ def test_everything_that_a_file_says_is_read() -> None:
 
 
 def test_what_a_file_does_not_say_has_a_good_default() -> None:
-    found = scenario.parse(minimal(), "mine")
+    found = scenario.parse_scenario(minimal(), "mine")
     assert (found.peers, found.quiet, found.every_ms) == ((2, 2), 12, 6 * 3_600_000)
     assert (found.drive, found.names, found.traffic) == ("direct", (), {})
     assert (found.faults, found.at) == ({}, ())
@@ -61,12 +61,12 @@ def test_what_a_file_does_not_say_has_a_good_default() -> None:
     [("250ms", 250), ("90s", 90_000), ("15m", 900_000), ("6h", 21_600_000), ("2d", 172_800_000)],
 )
 def test_durations_are_read(text: str, ms: int) -> None:
-    assert scenario.duration_ms(text) == ms
+    assert scenario.parse_duration_ms(text) == ms
 
 
 @pytest.mark.parametrize("text", ["6", "h", "6 h", "6hours", "-1h", "1.5h", "", "6H", "１h"])
 def test_what_is_no_duration_is_none(text: str) -> None:
-    assert scenario.duration_ms(text) is None
+    assert scenario.parse_duration_ms(text) is None
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_what_is_no_duration_is_none(text: str) -> None:
 )
 def test_a_slip_is_told_with_what_would_be_right(line: str, words: list[str]) -> None:
     with pytest.raises(UsageError) as caught:
-        scenario.parse(minimal(line), "mine")
+        scenario.parse_scenario(minimal(line), "mine")
     said = str(caught.value)
     assert said.startswith("scenario mine")
     assert "\n" not in said
@@ -134,66 +134,66 @@ def test_a_slip_is_told_with_what_would_be_right(line: str, words: list[str]) ->
 )
 def test_what_is_missing_is_told(text: str, words: str) -> None:
     with pytest.raises(UsageError, match=words):
-        scenario.parse(text, "mine")
+        scenario.parse_scenario(text, "mine")
 
 
 def test_somebody_who_joins_can_be_named() -> None:
     halted = '[[at]]\nround = 5\nfault = "halt"\nwho = "newcomer-1"'
-    assert scenario.parse(minimal(halted), "mine").at[0]["who"] == "newcomer-1"
+    assert scenario.parse_scenario(minimal(halted), "mine").at[0]["who"] == "newcomer-1"
 
 
 def test_a_file_of_ones_own_is_loaded_by_its_path(tmp_path: Path) -> None:
     file = tmp_path / "mine.toml"
     file.write_text(GOOD)
-    assert scenario.load(str(file)).name == str(file), "what `peer simulate` takes"
+    assert scenario.load_scenario(str(file)).name == str(file), "what `peer simulate` takes"
     file.write_bytes(b"\xff")
     with pytest.raises(UsageError, match="UTF-8"):
-        scenario.load(str(file))
-    file.write_bytes(b"#" * (scenario.file_bytes_max + 1))
+        scenario.load_scenario(str(file))
+    file.write_bytes(b"#" * (scenario.MAX_FILE_BYTES + 1))
     with pytest.raises(UsageError, match="larger"):
-        scenario.load(str(file))
+        scenario.load_scenario(str(file))
     with pytest.raises(UsageError, match="cannot be read"):
-        scenario.load(str(tmp_path / "other.toml"))
+        scenario.load_scenario(str(tmp_path / "other.toml"))
 
 
 def test_an_unknown_scenario_is_told_with_the_nearest() -> None:
     with pytest.raises(UsageError, match="did you mean 'office-of-fifty'"):
-        scenario.load("office-of-fivty")
+        scenario.load_scenario("office-of-fivty")
 
 
 def test_there_are_names_for_everybody() -> None:
-    found = scenario.parse(GOOD, "mine")
-    assert found.instances(3) == ("ann", "bob", "core")
-    many = found.instances(scenario.peers_max)
-    assert len(set(many)) == scenario.peers_max
-    assert many[:50] == found.instances(50), "one more peer renames nobody"
+    found = scenario.parse_scenario(GOOD, "mine")
+    assert found.list_peer_names(3) == ("ann", "bob", "core")
+    many = found.list_peer_names(scenario.MAX_PEERS)
+    assert len(set(many)) == scenario.MAX_PEERS
+    assert many[:50] == found.list_peer_names(50), "one more peer renames nobody"
 
 
-@pytest.mark.parametrize("name", scenario.names())
+@pytest.mark.parametrize("name", scenario.list_scenarios())
 def test_ours_are_sound_short_and_explain_themselves(name: str) -> None:
     lines = (FOLDER / f"{name}.toml").read_text(encoding="utf-8").splitlines()
     assert len(lines) <= 30
     assert lines[0].startswith("# ")
     assert sum("#" in line for line in lines) >= 3
-    found = scenario.load(name)
+    found = scenario.load_scenario(name)
     assert found.name == name
     assert found.about.endswith(".")
 
 
 def test_ours_are_those_that_were_asked_for() -> None:
-    assert scenario.names() == [
+    assert scenario.list_scenarios() == [
         "any-weather", "ask-first", "five-at-home", "flaky-drive", "flash-crowd", "hostile-guest",
         "mail-abroad", "office-of-fifty", "split-brain", "squad", "steward-on-holiday", "talkative",
         "three-clusters", "under-the-weather", "year-of-ticks",
     ]  # fmt: skip
-    year = scenario.load("year-of-ticks")
+    year = scenario.load_scenario("year-of-ticks")
     assert (year.ticks * year.every_ms, year.every_ms) == (365 * 86_400_000, 6 * 3_600_000)
-    weather = scenario.load("any-weather")
+    weather = scenario.load_scenario("any-weather")
     assert (weather.ticks + weather.quiet, weather.peers, weather.faults) == (100, (3, 7), "drawn")
 
 
 def test_all_faults_are_known() -> None:
     with pytest.raises(UsageError):
-        scenario.parse(minimal("[faults]\nno-such = 1"), "mine")
-    for name in faults.known():
-        scenario.parse(minimal(f"[faults]\n{name} = 1"), "mine")
+        scenario.parse_scenario(minimal("[faults]\nno-such = 1"), "mine")
+    for name in faults.load_faults():
+        scenario.parse_scenario(minimal(f"[faults]\n{name} = 1"), "mine")

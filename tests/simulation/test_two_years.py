@@ -14,8 +14,8 @@ import os
 import pytest
 
 from peer.simulation.plan import Plan
-from peer.simulation.run import run
-from peer.simulation.scenario import load
+from peer.simulation.run import run_simulation
+from peer.simulation.scenario import load_scenario
 
 YEAR = 4 * 365
 ALL = YEAR * int(os.environ.get("MONTHS", "0")) // 12 or 400
@@ -25,7 +25,7 @@ files_max, share_bytes_max, home_bytes_max = 600, 500_000, 5 * 5_000_000
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_the_second_year_needs_no_more_room_than_the_first() -> None:
-    outcome = run(Plan(load("five-at-home"), seed=1, ticks=ALL))
+    outcome = run_simulation(Plan(load_scenario("five-at-home"), seed=1, ticks=ALL))
     assert not outcome.violations
     first, second = outcome.rounds[:YEAR], outcome.rounds[YEAR + 100 : ALL]
     for what in ("files", "share_bytes", "home_bytes") if second else ():

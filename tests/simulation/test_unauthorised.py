@@ -7,15 +7,17 @@ from typing import Any
 
 import pytest
 
-from peer.simulation.checkers.rulings import Unauthorised
+from peer.simulation.checkers.rulings import AuthorizationChecker
 from peer.simulation.outcome import Violation
-from peer.simulation.world import Broken
+from peer.simulation.world import InvariantViolation
 from peer.storage import Home
 from protocol.governance import authority
-from protocol.governance.documents import Head
-from protocol.governance.trust import FORMS, StewardBody
+from protocol.governance.documents import DocumentHead
+from protocol.governance.trust import BODY_TYPES
+from protocol.governance.trust import StewardBody
 from tests import homes
-from tests.network import Network, settled
+from tests.network import Network
+from tests.network import make_network
 from tests.samples import (
     CHARTER,
     DECISION,
@@ -43,35 +45,37 @@ class Core:
         return "item" not in tables
 
 
-def watched(network: Network) -> tuple[Unauthorised, Any]:
+def watched(network: Network) -> tuple[AuthorizationChecker, Any]:
     """The checker of a world in which everything that core holds was signed, and core."""
     home = network.peers["core"].home
-    signed = {one.digest: one.data for type_ in FORMS for one in homes.documents_of(home, type_)}
+    signed = {
+        one.digest: one.data for type_ in BODY_TYPES for one in homes.list_documents(home, type_)
+    }
     world: Any = SimpleNamespace(
         ledger=SimpleNamespace(signed=signed),
         violation=lambda checker, who, text: Violation(checker, 0, 0, who, text),
     )
-    return Unauthorised(world), Core(home)
+    return AuthorizationChecker(world), Core(home)
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: body.type.split("/")[1])
 def test_a_forged_document_in_a_home_is_noticed(body: StewardBody) -> None:
-    network = settled()
+    network = make_network()
     check, core = watched(network)
-    check.after(core, "tick", 1)
-    forged = authority.open_document(authority.sign_document(body, NETWORK, STEWARD), TRUST)
+    check.after_operation(core, "tick", 1)
+    forged = authority.verify_document(authority.sign_document(body, NETWORK, STEWARD), TRUST)
     with core.home.transaction():
-        homes.believe(core, forged, 1)
-    with pytest.raises(Broken) as caught:
-        check.after(core, "tick", 1)
+        homes.save_document(core, forged, 1)
+    with pytest.raises(InvariantViolation) as caught:
+        check.after_operation(core, "tick", 1)
     assert f"believes a {body.type}" in str(caught.value.args)
 
 
 def test_a_document_that_nobody_hides_is_noticed() -> None:
-    network = settled()
+    network = make_network()
     check, core = watched(network)
-    lie = Head(network=NETWORK, of="soma/decision/1", scope="*", number=0, hash="a" * 64)
+    lie = DocumentHead(network=NETWORK, of="soma/decision/1", scope="*", number=0, hash="a" * 64)
     with core.home.transaction():
-        homes.miss(core, lie, b"", 1)
-    with pytest.raises(Broken):
-        check.after(core, "tick", 1)
+        homes.record_withheld(core, lie, b"", 1)
+    with pytest.raises(InvariantViolation):
+        check.after_operation(core, "tick", 1)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from peer.simulation import run
-from peer.simulation.plan import ONLY_NAMED, Plan
-from peer.simulation.scenario import load
+from peer.simulation.plan import OPT_IN_FAULTS
+from peer.simulation.plan import Plan
+from peer.simulation.scenario import load_scenario
 from peer.simulation.world import World
 from protocol import canonical
 from tests import homes
@@ -31,13 +32,13 @@ def worlds(monkeypatch: pytest.MonkeyPatch) -> list[World]:
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in (1, 2))])
 def test_what_was_wrong_is_over_for_everybody(seed: int, worlds: list[World]) -> None:
     """CHECK-1, CHECK-3, CHECK-4, CHECK-7: whoever died, was halted or alone meanwhile."""
-    outcome = run.run(Plan(load(SCENARIO), seed, ticks=50))
+    outcome = run.run_simulation(Plan(load_scenario(SCENARIO), seed, ticks=50))
     assert not outcome.violations
     assert sum(strike.fault == "unwell" for strike in outcome.strikes) > 2
     told = [
         canonical.decode(entry.data)
-        for one in worlds[0].honest()
-        for entry in homes.written(one, "alert")
+        for one in worlds[0].list_honest_members()
+        for entry in homes.list_written(one, "alert")
         if entry.auto
     ]
     firsts = [one for one in told if one.get("re") is None]
@@ -49,6 +50,6 @@ def test_what_was_wrong_is_over_for_everybody(seed: int, worlds: list[World]) ->
 
 def test_it_comes_only_where_a_scenario_names_it() -> None:
     for seed in range(40):
-        drawn = Plan(load("any-weather"), seed).faults_in_force()
-        assert not {*ONLY_NAMED} & drawn.keys()
-    assert "unwell" in Plan(load(SCENARIO), 1).faults_in_force()
+        drawn = Plan(load_scenario("any-weather"), seed).get_fault_rates()
+        assert not {*OPT_IN_FAULTS} & drawn.keys()
+    assert "unwell" in Plan(load_scenario(SCENARIO), 1).get_fault_rates()

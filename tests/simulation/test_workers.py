@@ -10,31 +10,31 @@ import os
 
 import pytest
 
-from tests.simulation.worker_world import play
+from tests.simulation.worker_world import run_world
 
 BATCH = 50
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_each_task_ends_once_whatever_happens_to_workers(seed: int) -> None:
-    play(seed)
+    run_world(seed)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 10 * int(os.environ.get("SEEDS", "10")), BATCH))
 def test_each_task_ends_once_in_many_worlds(first: int) -> None:
     for seed in range(first, first + BATCH):
-        play(seed)
+        run_world(seed)
 
 
 def test_a_death_at_any_commit_leaves_each_task_done_once() -> None:
     for dies_at in itertools.count(1):
-        world = play(0, dies_at)
-        assert world.states() == ["done"] * 3
+        world = run_world(0, dies_at)
+        assert world.list_task_states() == ["done"] * 3
         if world.commits < dies_at:
             return
 
 
 @pytest.mark.slow
 def test_a_seed_tells_the_same_story_twice() -> None:
-    assert play(1).story == play(1).story
+    assert run_world(1).event_log == run_world(1).event_log

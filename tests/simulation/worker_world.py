@@ -26,31 +26,34 @@ from types import SimpleNamespace
 from unittest import mock
 
 from peer.core.context import Context
-from peer.simulation.chance import Chance
+from peer.simulation.chance import SeededRng
 from peer.simulation.machine import VirtualClock
 from peer.storage import Home
 from peer.storage.database import Database
-from peer.storage.task_options import Options
+from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import queue, starting
 from peer.worker import loop
-from peer.worker.attempt import name_of
-from peer.worker.methods import doing
-from peer.worker.outcome import Outcome
+from peer.worker.attempt import format_attempt_id
+from peer.worker.methods import make_task_runner
+from peer.worker.outcome import AttemptOutcome
 from protocol import DAY_MS, HOUR_MS
 from protocol.errors import SomaError
 from protocol.records import replace
-from protocol.tasks import AGENT, OVER, PLAIN, tries_max
+from protocol.tasks import AGENT
+from protocol.tasks import FINISHED_STATES
+from protocol.tasks import BUILTIN_METHODS
+from protocol.tasks import MAX_ATTEMPTS
 from registry.faulty import Killed
 from tests import homes
 from tests.network import Network
 
 MINUTE_MS = 60_000
-JUMPS_MS = (5_000, 90_000, HOUR_MS, DAY_MS, 3 * 365 * DAY_MS)
-THREE = ("first", "second", "third")
-cuts_max = 5  # instead of 20, which chance would never reach
-_EVENTS, _CALM_STEPS_MAX = 250, 20_000
-_BY_WORKERS = {
+CLOCK_JUMPS_MS = (5_000, 90_000, HOUR_MS, DAY_MS, 3 * 365 * DAY_MS)
+TASK_KEYS = ("first", "second", "third")
+MAX_INTERRUPTIONS = 5  # instead of 20, which chance would never reach
+_EVENTS, _MAX_QUIET_STEPS = 250, 20_000
+_WORKER_TRANSITIONS = {
     ("waiting", "open"), ("open", "running"), ("running", "waiting"), ("running", "done"),
     ("running", "review"), ("running", "failed"), ("waiting", "failed"),
 }  # fmt: skip
@@ -58,43 +61,43 @@ _BY_WORKERS = {
 Job = Callable[[Context], object]
 
 
-class BrokenError(AssertionError):
+class TaskInvariantError(AssertionError):
     """A promise about tasks was not kept."""
 
 
-class Process(Thread):
+class SimulatedProcess(Thread):
     """One process of the machine; `job` is what it is at, and `kind` says who wants that."""
 
     def __init__(self, world: World) -> None:
         super().__init__(daemon=True)
         self._world = world
-        self._turn, self._back = Semaphore(0), Semaphore(0)
-        self._fault: BaseException | None = None
+        self._turn, self._yielded = Semaphore(0), Semaphore(0)
+        self._error: BaseException | None = None
         self.kind = ""
         self.job: Job | None = None
         self.wakes_ms = 0
         self.killed = self.wrote = self.synced = False
         self.start()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Let it come to its next step, or to its end."""
         self._turn.release()
-        self._back.acquire()
-        if self._fault is not None:
-            raise self._fault
+        self._yielded.acquire()
+        if self._error is not None:
+            raise self._error
 
     def kill(self) -> None:
         """It dies where it stands."""
         self.killed = True
         if self.is_alive():
-            self.go_on()
+            self.resume()
             self.join()
 
     def step(self, ms: int = 0) -> None:
         """Wait for its turn, at least so long: others do something meanwhile."""
         if not self.killed:
             self.wakes_ms = self._world.true_ms + ms
-            self._back.release()
+            self._yielded.release()
             self._turn.acquire()
         if self.killed:
             raise Killed
@@ -102,7 +105,7 @@ class Process(Thread):
     def run(self) -> None:
         self._turn.acquire()
         try:
-            with self._world.opened(self) as peer:
+            with self._world.open_context(self) as peer:
                 while True:
                     if self.job is not None:
                         with suppress(SomaError):  # a full disk, or a command that fits no more
@@ -112,21 +115,21 @@ class Process(Thread):
         except Killed:
             self.killed = True
         except BaseException as error:  # noqa: BLE001 - is raised where the world waits
-            self._fault, self.killed = error, True
+            self._error, self.killed = error, True
         finally:
-            self._back.release()
+            self._yielded.release()
 
 
 class _Database(Database):
     """A connection of one process, which passes steps and may find the disk full."""
 
     world: World
-    process: Process
+    process: SimulatedProcess
 
     @contextmanager
     def transaction(self, *, durable: bool = True) -> Iterator[None]:
         self.process.step()
-        room = 1 if self.world.full else 1 << 30  # pages; SQLite keeps those that are there
+        room = 1 if self.world.disk_full else 1 << 30  # pages; SQLite keeps those that are there
         self._connection.execute(f"PRAGMA max_page_count = {room}")
         with super().transaction(durable=durable):
             yield
@@ -138,7 +141,7 @@ class _Database(Database):
 
 
 @lru_cache(maxsize=1)
-def _member() -> Context:
+def _get_template_context() -> Context:
     return Network(("core",)).peers["core"]
 
 
@@ -150,152 +153,154 @@ class World:
     """
 
     def __init__(self, seed: int, folder: str, dies_at: int | None = None) -> None:
-        self.chance = Chance("workers", seed)
-        self.true_ms, self.full, self.calm, self.commits = 0, False, False, 0
+        self.rng = SeededRng("workers", seed)
+        self.true_ms, self.disk_full, self.quiet, self.commits = 0, False, False, 0
         self.clock = VirtualClock(lambda: self.true_ms)
         self._dies_at = dies_at
         self._folder = os.path.join(folder, "peers", "core.lab.eu.abcdefgh")
         os.makedirs(self._folder)
         self._path = os.path.join(self._folder, "home.db")
-        homes.back_up(_member(), self._path)
+        homes.back_up(_get_template_context(), self._path)
         self._home = Home(Database(self._path))
-        self._processes: list[Process] = []
-        self._made = self._next_tick_ms = 0
+        self._processes: list[SimulatedProcess] = []
+        self._process_count = self._next_tick_ms = 0
         self._rows: dict[int, Task] = {}  # as they were at the last look
         self._durable: tuple[bytes, dict[int, list[str]]] | None = None
-        self._begun: dict[str, Task] = {}  # every attempt that an agent was at
-        self._ended: dict[int, list[str]] = {}  # why its attempts ended, since its owner asked
-        self.story: list[str] = []
+        self._started_attempts: dict[str, Task] = {}  # every attempt that an agent was at
+        self._end_reasons: dict[
+            int, list[str]
+        ] = {}  # why its attempts ended, since its owner asked
+        self.event_log: list[str] = []
 
     # ----------------------------------------------------------------------------- the machine
 
     @contextmanager
-    def opened(self, process: Process) -> Iterator[Context]:
+    def open_context(self, process: SimulatedProcess) -> Iterator[Context]:
         """The peer as a new process opens it."""
         database = _Database(self._path)
         database.world, database.process = self, process
-        self._made += 1
+        self._process_count += 1
         try:
             yield replace(
-                _member(), home=Home(database), clock=self.clock, folder=self._folder, looked={},
-                entropy=self.chance.fork("entropy", self._made),
+                _get_template_context(), home=Home(database), clock=self.clock, folder=self._folder, last_polled_ms={},
+                entropy=self.rng.fork("entropy", self._process_count),
             )  # fmt: skip
         finally:
             database.close()
 
-    def pass_commit(self, process: Process) -> None:
+    def pass_commit(self, process: SimulatedProcess) -> None:
         """Just before or just after a commit."""
         self.commits += 1
         if self._dies_at is None:
-            dies = not self.calm and self.chance.fork("dies", self.commits).hits(15)
+            dies = not self.quiet and self.rng.fork("dies", self.commits).roll_permille(15)
         else:
             dies = self.commits == self._dies_at
         if dies:
-            self.tell(f"{process.kind} dies at commit {self.commits}")
+            self.log(f"{process.kind} dies at commit {self.commits}")
             process.killed = True
             raise Killed
 
-    def begin(self, kind: str, job: Job) -> None:
+    def start_job(self, kind: str, job: Job) -> None:
         """A process does something."""
         self._processes = [one for one in self._processes if not one.killed]
         free = next((one for one in self._processes if one.job is None), None)
         if free is None:
-            free = Process(self)
+            free = SimulatedProcess(self)
             self._processes.append(free)
         free.kind, free.job, free.wakes_ms = kind, job, self.true_ms
 
-    def tell(self, what: str) -> None:
+    def log(self, text: str) -> None:
         """Keep what happened, for whoever replays it."""
-        self.story.append(f"{self.clock.wall_ms()}: {what}")
+        self.event_log.append(f"{self.clock.wall_ms()}: {text}")
 
     @contextmanager
-    def _patched(self) -> Iterator[None]:
+    def _patch_product(self) -> Iterator[None]:
         """Pauses take no time, and what would start a process starts one of this world."""
 
         def pause(ms: int) -> None:
             process = current_thread()
-            assert isinstance(process, Process)
-            process.step(ms + self.chance.below(5 * MINUTE_MS))
+            assert isinstance(process, SimulatedProcess)
+            process.step(ms + self.rng.randrange(5 * MINUTE_MS))
 
         def start(*words: object, **more: object) -> SimpleNamespace:
-            self.begin("worker", lambda peer: loop.work(peer, self._doing))
+            self.start_job("worker", lambda peer: loop.run_worker(peer, self._make_executor))
             return SimpleNamespace(poll=lambda: 0)
 
         with (
             mock.patch.object(loop, "pause", pause),
             mock.patch.object(loop, "end_left"),
-            mock.patch.object(queue, "cuts_max", cuts_max),
+            mock.patch.object(queue, "cuts_max", MAX_INTERRUPTIONS),
             mock.patch.object(starting, "subprocess", SimpleNamespace(Popen=start, DEVNULL=None)),
         ):
             yield
 
     # ----------------------------------------------------------------------------- the story
 
-    def play(self) -> None:
+    def run(self) -> None:
         """Everything that can happen, then quiet days; BrokenError where a promise was not kept."""
         try:
-            with self._patched():
+            with self._patch_product():
                 if self._dies_at is None:
                     for number in range(_EVENTS):
-                        self._happen(self.chance.fork("event", number))
-                        self._go_on(4)
-                self.calm = True
-                while self._dies_at is not None and len(self._rows) < len(THREE):
-                    self.begin("owner", _want_three)  # typed again where that died
-                    self._go_on(40)
-                self._come_to_rest()
+                        self._apply_random_event(self.rng.fork("event", number))
+                        self._run_steps(4)
+                self.quiet = True
+                while self._dies_at is not None and len(self._rows) < len(TASK_KEYS):
+                    self.start_job("owner", _submit_three_tasks)  # typed again where that died
+                    self._run_steps(40)
+                self._drain_tasks()
         except BaseException as error:
-            raise BrokenError(
-                "\n".join([*self.story[-30:], f"{type(error).__name__}: {error}"])
+            raise TaskInvariantError(
+                "\n".join([*self.event_log[-30:], f"{type(error).__name__}: {error}"])
             ) from error
         finally:
             for one in self._processes:
                 one.kill()
             self._home.close()
 
-    def states(self) -> list[str]:
+    def list_task_states(self) -> list[str]:
         """What became of the tasks, in the order in which they were added."""
         return [task.state for _, task in sorted(self._rows.items())]
 
-    def _happen(self, chance: Chance) -> None:
+    def _apply_random_event(self, rng: SeededRng) -> None:
         """What is done to the machine, and by its owner."""
-        what = chance.below(100)
+        what = rng.randrange(100)
         if what < 35:
-            self.begin("owner", self._wish(chance))
+            self.start_job("owner", self._draw_user_job(rng))
         elif what < 40:
-            self.clock.offset_ms += chance.pick(JUMPS_MS) * chance.pick((-1, 1))
-            self.tell("the clock is set")
+            self.clock.offset_ms += rng.choice(CLOCK_JUMPS_MS) * rng.choice((-1, 1))
+            self.log("the clock is set")
         elif what < 43:
-            self.full = not self.full
-            self.tell("the disk is full" if self.full else "the disk has room")
+            self.disk_full = not self.disk_full
+            self.log("the disk is full" if self.disk_full else "the disk has room")
         elif what < 46 and self._processes:
-            one = chance.pick(self._processes)
-            self.tell(f"{one.kind} is killed")
+            one = rng.choice(self._processes)
+            self.log(f"{one.kind} is killed")
             one.kill()
         elif what < 47:
-            self._reboot(lost=chance.hits(700))
+            self._reboot(power_cut=rng.roll_permille(700))
         elif what < 55:
-            self.true_ms += chance.below(3 * HOUR_MS)
+            self.true_ms += rng.randrange(3 * HOUR_MS)
 
-    def _reboot(self, *, lost: bool) -> None:
+    def _reboot(self, *, power_cut: bool) -> None:
         """Everything on the machine ends; `lost`: and what had not reached the disk is gone."""
-        self.tell("the power goes" if lost else "the machine begins anew")
+        self.log("the power goes" if power_cut else "the machine begins anew")
         for one in self._processes:
             one.kill()
         self.clock.reboot()
-        if lost and self._durable is not None:
-            image, self._ended = self._durable
+        if power_cut and self._durable is not None:
+            image, self._end_reasons = self._durable
             self._home.close()  # the last connection takes the log with it
             Path(self._path).write_bytes(image)
             self._home = Home(Database(self._path))
-            self._rows = self._read()
-            self._begun = {
+            self._rows = self._read_tasks()
+            self._started_attempts = {
                 name: task
-                for name, task in self._begun.items()
-                if task.n in self._rows and task.attempt <= self._rows[task.n].attempt
+                for name, task in self._started_attempts.items()
+                if task.row_id in self._rows and task.attempt <= self._rows[task.row_id].attempt
             }
 
-    def _go_on(self, steps: int = 1) -> None:
+    def _run_steps(self, steps: int = 1) -> None:
         """So many times one step of one process; where all sleep, time passes."""
         for _ in range(steps):
             self._step()
@@ -303,217 +308,253 @@ class World:
     def _step(self) -> None:
         if self.true_ms >= self._next_tick_ms:
             self._next_tick_ms = self.true_ms + 30 * MINUTE_MS
-            self.begin("tick", _tick)
+            self.start_job("tick", _finish_tick)
         busy = [one for one in self._processes if one.job is not None and not one.killed]
         ready = [one for one in busy if one.wakes_ms <= self.true_ms]
         if not ready:
             self.true_ms = min([self._next_tick_ms, *(one.wakes_ms for one in busy)])
             return
-        self.true_ms += self.chance.below(1_000)
-        process = self.chance.pick(ready)
-        process.go_on()
+        self.true_ms += self.rng.randrange(1_000)
+        process = self.rng.choice(ready)
+        process.resume()
         if process.wrote:
-            self._look(process.kind)
+            self._check_commit(process.kind)
             if process.synced:
                 self._durable = (
-                    homes.image(self._home),
-                    {n: why[:] for n, why in self._ended.items()},
+                    homes.serialize_database(self._home),
+                    {n: why[:] for n, why in self._end_reasons.items()},
                 )
             process.wrote = process.synced = False
 
-    def _come_to_rest(self) -> None:
+    def _drain_tasks(self) -> None:
         """Nothing more is done to the machine: whatever can be done is done within two days."""
-        self.full = False
-        self.tell("calm")
+        self.disk_full = False
+        self.log("calm")
         until = self.true_ms + 2 * DAY_MS
-        for _ in range(_CALM_STEPS_MAX):
-            left = [one for one in self._rows.values() if not self._rests(one)]
+        for _ in range(_MAX_QUIET_STEPS):
+            left = [one for one in self._rows.values() if not self._is_settled(one)]
             if not left or self.true_ms > until:
                 break
             for one in left:
                 if one.state == "review":
-                    self.begin("owner", partial(_accept, one))
-            self._go_on()
+                    self.start_job("owner", partial(_accept_task, one))
+            self._run_steps()
         if left:
-            raise BrokenError(f"nobody does {[_shown(one) for one in left]}")
+            raise TaskInvariantError(f"nobody does {[_describe_task(one) for one in left]}")
 
-    def _rests(self, task: Task) -> bool:
+    def _is_settled(self, task: Task) -> bool:
         if task.state == "scheduled":
-            return task.not_before <= self.clock.wall_ms() + DAY_MS + HOUR_MS
-        return task.state in OVER
+            return task.not_before_ms <= self.clock.wall_ms() + DAY_MS + HOUR_MS
+        return task.state in FINISHED_STATES
 
-    def _wish(self, chance: Chance) -> Job:
+    def _draw_user_job(self, rng: SeededRng) -> Job:
         """What the owner types, or an agent that nobody watches any more hands in."""
         known = list(self._rows.values())
-        if not known or chance.hits(400):
-            return self._addition(chance, known)
-        task, what = chance.pick(known), chance.below(6)
-        if what == 0 and self._begun:
-            late = chance.pick(list(self._begun.values()))
-            return lambda peer: _hand_in(peer, late)
+        if not known or rng.roll_permille(400):
+            return self._draw_submit_job(rng, known)
+        task, what = rng.choice(known), rng.randrange(6)
+        if what == 0 and self._started_attempts:
+            late = rng.choice(list(self._started_attempts.values()))
+            return lambda peer: _submit_result(peer, late)
         if what == 1:
-            return lambda peer: queue.stop(peer, task.id)
+            return lambda peer: queue.cancel_task(peer, task.id)
         if what == 2:
             return lambda peer: queue.add_note(peer, task.id, "do it well")
         if what == 3:
-            return lambda peer: queue.accept(peer, task.id)
+            return lambda peer: queue.accept_result(peer, task.id)
         if what == 4:
-            return lambda peer: queue.give_back(peer, task.id, "not good enough")
-        return lambda peer: queue.retry(peer, task.id)
+            return lambda peer: queue.return_result(peer, task.id, "not good enough")
+        return lambda peer: queue.retry_task(peer, task.id)
 
-    def _addition(self, chance: Chance, known: list[Task]) -> Job:
-        after = [one.id for one in chance.sample(known, min(len(known), chance.below(3)))]
-        method = chance.pick((AGENT, AGENT, AGENT, "noop", "aggregate" if after else "echo"))
-        every = "0 7 * * *" if chance.hits(50) else ""
-        options = Options(review=chance.hits(200) and method == AGENT, every=every)
-        key = f"key {chance.below(6)}" if chance.hits(300) else None
-        text, priority = "word " * chance.pick((1, 20, 700)), chance.below(5)
+    def _draw_submit_job(self, rng: SeededRng, tasks: list[Task]) -> Job:
+        after = [one.id for one in rng.sample(tasks, min(len(tasks), rng.randrange(3)))]
+        method = rng.choice((AGENT, AGENT, AGENT, "noop", "aggregate" if after else "echo"))
+        every = "0 7 * * *" if rng.roll_permille(50) else ""
+        options = TaskOptions(review=rng.roll_permille(200) and method == AGENT, every=every)
+        key = f"key {rng.randrange(6)}" if rng.roll_permille(300) else None
+        text, priority = "word " * rng.choice((1, 20, 700)), rng.randrange(5)
 
         def add(peer: Context) -> None:
-            task = queue.add(
+            task = queue.add_task(
                 peer, text, method=method, options=options, key=key, priority=priority,
                 after=() if every else after,
             )  # fmt: skip
-            if homes.task(peer, task.id).key != key:
-                raise BrokenError(f"{key} is not the key of {_shown(task)}")
+            if homes.get_task(peer, task.id).key != key:
+                raise TaskInvariantError(f"{key} is not the key of {_describe_task(task)}")
             starting.start_worker(peer)
 
         return add
 
     # ----------------------------------------------------------------------------- its agents
 
-    def _doing(self, place: int) -> loop.Do:
-        plain = doing(place)
+    def _make_executor(self, slot: int) -> loop.TaskRunner:
+        plain = make_task_runner(slot)
 
-        def do(peer: Context, task: Task) -> Outcome:
-            return plain(peer, task) if task.method in PLAIN else self._agent(peer, task)
+        def do(peer: Context, task: Task) -> AttemptOutcome:
+            return (
+                plain(peer, task) if task.method in BUILTIN_METHODS else self._run_agent(peer, task)
+            )
 
         return do
 
-    def _agent(self, peer: Context, task: Task) -> Outcome:
+    def _run_agent(self, peer: Context, task: Task) -> AttemptOutcome:
         """Some turns, notes that are heard, and a result, a fault, or none of it."""
-        name, process = name_of(peer, task), current_thread()
-        assert isinstance(process, Process)
-        if name in self._begun:
-            raise BrokenError(f"{name} begins twice")
-        self._begun[name] = task
-        chance = self.chance.fork(name)
-        for _ in range(chance.below(4)):
-            process.step(chance.below(20 * MINUTE_MS))
-            if notes := homes.task_notes(peer, task, untold=True):
+        name, process = format_attempt_id(peer, task), current_thread()
+        assert isinstance(process, SimulatedProcess)
+        if name in self._started_attempts:
+            raise TaskInvariantError(f"{name} begins twice")
+        self._started_attempts[name] = task
+        chance = self.rng.fork(name)
+        for _ in range(chance.randrange(4)):
+            process.step(chance.randrange(20 * MINUTE_MS))
+            if notes := homes.list_task_notes(peer, task, undelivered=True):
                 with peer.home.transaction():
-                    homes.hear_notes(peer, notes)
-            if homes.task(peer, task.id).attempt != task.attempt and chance.hits(500):
-                return Outcome(fault="stopped", for_good=True)
-            if chance.hits(200):
-                _hand_in(peer, task)
-        fate = 9 if self.calm else chance.below(10)
+                    homes.mark_notes_delivered(peer, notes)
+            if homes.get_task(peer, task.id).attempt != task.attempt and chance.roll_permille(500):
+                return AttemptOutcome(error="stopped", is_permanent=True)
+            if chance.roll_permille(200):
+                _submit_result(peer, task)
+        fate = 9 if self.quiet else chance.randrange(10)
         if fate == 0:
-            return Outcome(fault="halted", rest_ms=0)
+            return AttemptOutcome(error="halted", retry_at_ms=0)
         if fate == 1:
-            return Outcome(fault="rests", rest_ms=peer.clock.wall_ms() + chance.below(HOUR_MS))
-        handed_in = homes.task(peer, task.id).result  # as `peer.worker.agent` does
+            return AttemptOutcome(
+                error="rests", retry_at_ms=peer.clock.wall_ms() + chance.randrange(HOUR_MS)
+            )
+        handed_in = homes.get_task(peer, task.id).result  # as `peer.worker.agent` does
         if fate < 5 and handed_in is None:
-            return Outcome(fault="it failed", for_good=fate == 4 and chance.hits(300))
-        return Outcome(result=handed_in or _result(peer, task))
+            return AttemptOutcome(
+                error="it failed", is_permanent=fate == 4 and chance.roll_permille(300)
+            )
+        return AttemptOutcome(result=handed_in or _format_result(peer, task))
 
     # ----------------------------------------------------------------------------- the promises
 
-    def _read(self) -> dict[int, Task]:
-        return {one.n: one for one in homes.tasks(self._home, *OVER, *queue.OPEN_STATES)}
+    def _read_tasks(self) -> dict[int, Task]:
+        return {
+            one.row_id: one
+            for one in homes.list_tasks(self._home, *FINISHED_STATES, *queue.OPEN_STATES)
+        }
 
-    def _look(self, kind: str) -> None:
+    def _check_commit(self, kind: str) -> None:
         """What a commit changed, and whether it may."""
-        now = self._read()
+        now = self._read_tasks()
         for n, task in sorted(now.items()):
             before = self._rows.get(n)
             if before != task:
-                self.tell(f"{kind}: {_shown(before) if before else 'new'} → {_shown(task)}")
-                self._judge(kind, before, task, now)
+                self.log(
+                    f"{kind}: {_describe_task(before) if before else 'new'} → {_describe_task(task)}"
+                )
+                self._check_transition(kind, before, task, now)
         if missing := self._rows.keys() - now.keys():
-            raise BrokenError(f"{missing} vanished")
+            raise TaskInvariantError(f"{missing} vanished")
         self._rows = now
 
-    def _judge(self, kind: str, before: Task | None, task: Task, now: dict[int, Task]) -> None:
+    def _check_transition(
+        self, kind: str, before: Task | None, task: Task, tasks: dict[int, Task]
+    ) -> None:
         if before is None:
             return
-        if before.state == "done" and before._replace(waits=task.waits) != task:
-            raise BrokenError(f"{_shown(before)} was done, and became {_shown(task)}")
+        if (
+            before.state == "done"
+            and before._replace(open_dependencies=task.open_dependencies) != task
+        ):
+            raise TaskInvariantError(
+                f"{_describe_task(before)} was done, and became {_describe_task(task)}"
+            )
         change = before.state, task.state
-        if kind in ("worker", "tick") and before.state != task.state and change not in _BY_WORKERS:
-            raise BrokenError(f"a worker made {_shown(task)} of {_shown(before)}")
+        if (
+            kind in ("worker", "tick")
+            and before.state != task.state
+            and change not in _WORKER_TRANSITIONS
+        ):
+            raise TaskInvariantError(
+                f"a worker made {_describe_task(task)} of {_describe_task(before)}"
+            )
         if task.attempt != before.attempt + (change == ("open", "running")):
-            raise BrokenError(f"{_shown(before)} became {_shown(task)}")
+            raise TaskInvariantError(f"{_describe_task(before)} became {_describe_task(task)}")
         if change == ("open", "running"):
-            self._judge_order(task, now)
-        if task.result is not None and task.method == AGENT and task.result != _result(None, task):
-            raise BrokenError(f"{_shown(task)} has the result of another attempt")
-        self._judge_tries(before, task)
+            self._check_dependencies(task, tasks)
+        if (
+            task.result is not None
+            and task.method == AGENT
+            and task.result != _format_result(None, task)
+        ):
+            raise TaskInvariantError(f"{_describe_task(task)} has the result of another attempt")
+        self._check_retry_limits(before, task)
 
-    def _judge_tries(self, before: Task, task: Task) -> None:
+    def _check_retry_limits(self, before: Task, task: Task) -> None:
         """A worker gives up after so many attempts that failed or were cut off, no sooner."""
-        ended = self._ended.setdefault(task.n, [])
+        ended = self._end_reasons.setdefault(task.row_id, [])
         if before.state in ("failed", "cancelled"):
             ended.clear()
         if before.state == "running" != task.state:
-            ended.append(task.why)
+            ended.append(task.reason)
         tries = ended.count("it failed")
         cuts = ended.count("interrupted") + 1
-        gave_up = ended[-1:] == [f"it was interrupted {cuts_max} times"]
-        if tries > tries_max or cuts > cuts_max or (gave_up and cuts < cuts_max):
-            raise BrokenError(f"{_shown(task)} had attempts that ended like this: {ended}")
+        gave_up = ended[-1:] == [f"it was interrupted {MAX_INTERRUPTIONS} times"]
+        if (
+            tries > MAX_ATTEMPTS
+            or cuts > MAX_INTERRUPTIONS
+            or (gave_up and cuts < MAX_INTERRUPTIONS)
+        ):
+            raise TaskInvariantError(
+                f"{_describe_task(task)} had attempts that ended like this: {ended}"
+            )
 
-    def _judge_order(self, task: Task, now: dict[int, Task]) -> None:
-        fine = OVER if task.method == "aggregate" else ("done",)
-        for one in homes.awaited_by(self._home, task):
-            if now[one.n].state not in fine:
-                raise BrokenError(f"{_shown(task)} began before {_shown(one)}")
+    def _check_dependencies(self, task: Task, tasks: dict[int, Task]) -> None:
+        fine = FINISHED_STATES if task.method == "aggregate" else ("done",)
+        for one in homes.list_dependencies(self._home, task):
+            if tasks[one.row_id].state not in fine:
+                raise TaskInvariantError(
+                    f"{_describe_task(task)} began before {_describe_task(one)}"
+                )
 
 
-def _accept(task: Task, peer: Context) -> None:
-    queue.accept(peer, task.id)
+def _accept_task(task: Task, peer: Context) -> None:
+    queue.accept_result(peer, task.id)
 
 
-def _want_three(peer: Context) -> None:
+def _submit_three_tasks(peer: Context) -> None:
     """An agent's, which its owner looks at, a plain one, and a report of both."""
-    first = queue.add(peer, "think", key=THREE[0], options=Options(review=True))
-    second = queue.add(peer, "noop", key=THREE[1])
+    first = queue.add_task(peer, "think", key=TASK_KEYS[0], options=TaskOptions(review=True))
+    second = queue.add_task(peer, "noop", key=TASK_KEYS[1])
     after = [first.id, second.id]
-    queue.add(peer, "report", method="aggregate", key=THREE[2], after=after)
+    queue.add_task(peer, "report", method="aggregate", key=TASK_KEYS[2], after=after)
     starting.start_worker(peer)
 
 
-def _shown(task: Task) -> str:
+def _describe_task(task: Task) -> str:
     said = f"{task.result}"[:60].replace("\n", " ")
     return (
-        f"{task.n} {task.method} {task.state}:{task.attempt} tries {task.tries} waits {task.waits}"
-        f" until {task.not_before} since {task.since} [{said}] {task.why}"
+        f"{task.row_id} {task.method} {task.state}:{task.attempt} tries {task.failed_attempts} waits {task.open_dependencies}"
+        f" until {task.not_before_ms} since {task.since_ms} [{said}] {task.reason}"
     )
 
 
-def _tick(peer: Context) -> None:
+def _finish_tick(peer: Context) -> None:
     """The end of a tick."""
-    if homes.is_work_left(peer):
+    if homes.has_unfinished_tasks(peer):
         starting.start_worker(peer)
 
 
-def _result(peer: Context | None, task: Task) -> str:
+def _format_result(peer: Context | None, task: Task) -> str:
     return f"result of {task.id}:{task.attempt}"
 
 
-def _hand_in(peer: Context, task: Task) -> None:
+def _submit_result(peer: Context, task: Task) -> None:
     with peer.home.transaction():
-        homes.hand_in(peer, task, _result(peer, task), "{}")
+        homes.submit_result(peer, task, _format_result(peer, task), "{}")
 
 
-def play(seed: int, dies_at: int | None = None) -> World:
+def run_world(seed: int, dies_at: int | None = None) -> World:
     """A world after its story, without its files; BrokenError where a promise was not kept."""
     memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
     with tempfile.TemporaryDirectory(prefix="workers-", dir=memory) as folder:
         world = World(seed, folder, dies_at)
-        world.play()
+        world.run()
         return world
 
 
 if __name__ == "__main__":
-    print("\n".join(play(int(sys.argv[1])).story))
+    print("\n".join(run_world(int(sys.argv[1])).event_log))

@@ -7,29 +7,29 @@ from pathlib import Path
 
 import pytest
 
-from peer.scheduling.machine import Machine
-from peer.scheduling.plan import Plan
-from tests.integration.scheduling import Tools
+from peer.scheduling.machine import Host
+from peer.scheduling.plan import SchedulePlan
+from tests.integration.scheduling import FakeSchedulerTools
 
 
 @pytest.fixture
-def tools(tmp_path: Path) -> Tools:
-    return Tools(tmp_path)
+def tools(tmp_path: Path) -> FakeSchedulerTools:
+    return FakeSchedulerTools(tmp_path)
 
 
 @pytest.fixture
-def machine(tools: Tools) -> Machine:
-    return Machine(tools.environment)
+def machine(tools: FakeSchedulerTools) -> Host:
+    return Host(tools.environment)
 
 
 @pytest.fixture
-def plan(tmp_path: Path) -> Plan:
+def plan(tmp_path: Path) -> SchedulePlan:
     folder = tmp_path / "peers" / "core"
     folder.mkdir(parents=True)
-    return Plan(
+    return SchedulePlan(
         name="core", address="core@lab", network="46e1a798" * 8,
         command=(sys.executable, "-P", "-m", "peer", "tick", "--spread"),
-        trial=(sys.executable, "-P", "-m", "peer", "tick"),
-        cron="0 */6 * * *", zone="", active_hours="", resident=False, folder=str(folder),
+        test_command=(sys.executable, "-P", "-m", "peer", "tick"),
+        cron="0 */6 * * *", zone="", active_hours="", is_daemon=False, folder=str(folder),
         log=str(folder / "schedule.log"),
     )  # fmt: skip

@@ -9,20 +9,21 @@ import pytest
 from peer.mail.inbox import Mailbox
 from peer.storage import statistics
 from registry.faulty import Fault
-from tests.network import FIVE, Network
+from tests.network import FIVE_PEERS
+from tests.network import Network
 
 
 @pytest.fixture
 def network() -> Network:
-    made = Network(FIVE)
-    made.round()
+    made = Network(FIVE_PEERS)
+    made.run_rounds()
     return made
 
 
 def check(network: Network) -> dict[str, int]:
     core = network.peers["core"]
-    counted = statistics.messages(core.home.db)
-    seen = Counter(row.state for row in Mailbox(core.home, core.identity).outbox())
+    counted = statistics.count_unacknowledged_messages(core.home.db)
+    seen = Counter(row.state for row in Mailbox(core.home, core.identity).list_unacknowledged())
     assert counted == {state: seen[state] for state in ("queued", "delivered", "expired")}
     return counted
 
@@ -35,18 +36,25 @@ def test_messages_are_counted_as_the_outbox_shows_them(network: Network) -> None
     network.send("core", "scout", "queued", away)
     network.send("core", "all", "published messages are not counted")
     assert check(network)["queued"] >= 1
-    network.round(1)
+    network.run_rounds(1)
     assert check(network)["delivered"] > 0
     network.send("core", "librarian", "for nobody")
-    others = [name for name in FIVE if name != "librarian"]
-    network.round(34, hours=24, only=others)
+    others = [name for name in FIVE_PEERS if name != "librarian"]
+    network.run_rounds(34, hours=24, only=others)
     assert check(network)["expired"] >= 1
 
 
 SMALL = [f"SCAN item USING INDEX item_{part}" for part in ("waiting", "new", "expired")]
 
 
-@pytest.mark.parametrize("count", [statistics.messages, statistics.unprocessed, statistics.formed])
+@pytest.mark.parametrize(
+    "count",
+    [
+        statistics.count_unacknowledged_messages,
+        statistics.count_unprocessed_items,
+        statistics.count_built_pages,
+    ],
+)
 def test_no_count_reads_every_item(network: Network, count: object) -> None:
     """A home keeps items for a year, and every tick counts."""
     plans: list[str] = []
@@ -68,7 +76,7 @@ def test_no_count_reads_every_item(network: Network, count: object) -> None:
 def test_totals_only_grow(network: Network) -> None:
     core = network.peers["core"]
     with core.home.transaction():
-        statistics.add(core.home.state, {"received": 2, "processed": 0})
-        statistics.add(core.home.state, {"received": 3})
-    assert statistics.total(core.home.state, "received") == 5
-    assert statistics.total(core.home.state, "processed") == 0
+        statistics.increment_counters(core.home.state, {"received": 2, "processed": 0})
+        statistics.increment_counters(core.home.state, {"received": 3})
+    assert statistics.get_counter(core.home.state, "received") == 5
+    assert statistics.get_counter(core.home.state, "processed") == 0

@@ -16,21 +16,28 @@ import pytest
 from peer.core import subprocesses
 from peer.core.clock import SystemClock
 from peer.core.context import Context
-from peer.core.settings import Checks, Schedule, Settings, parse
+from peer.core.settings import CheckSettings
+from peer.core.settings import ScheduleSettings
+from peer.core.settings import Settings
+from peer.core.settings import parse_setting
 from peer.health import checks
-from peer.health.checks import CheckFailedError, examine
-from peer.health.default_checks import CHECKS
+from peer.health.checks import CheckFailedError
+from peer.health.checks import run_check
+from peer.health.default_checks import BUILTIN_CHECK_NAMES
 from protocol.errors import HomeError, UsageError
-from protocol.trouble import Trouble
+from protocol.trouble import HealthIssue
 from tests import homes
-from tests.network import DAY_MS, SIX_HOURS_MS, Network, settled
+from tests.network import DAY_MS
+from tests.network import SIX_HOURS_MS
+from tests.network import Network
+from tests.network import make_network
 
 MIB = 1 << 20
 
 
 @pytest.fixture
 def network() -> Network:
-    return settled()
+    return make_network()
 
 
 @pytest.fixture
@@ -40,7 +47,7 @@ def core(network: Network) -> Context:
 
 def bound(peer: Context, **settings: str | int) -> None:
     """These settings of checks."""
-    peer.settings = Settings(checks=Checks(**settings))  # type: ignore[arg-type]
+    peer.settings = Settings(checks=CheckSettings(**settings))  # type: ignore[arg-type]
 
 
 # ------------------------------------------------------------------------------- of any kind
@@ -48,46 +55,48 @@ def bound(peer: Context, **settings: str | int) -> None:
 
 def test_every_peer_makes_the_same_checks(core: Context) -> None:
     made = checks.builtin_checks(core)
-    assert sorted(made) == sorted(CHECKS)
+    assert sorted(made) == sorted(BUILTIN_CHECK_NAMES)
     bound(core, disk_warn_percent=0)
     assert [list(look()) for look in made.values()] == [[], [], []]
 
 
 def test_keys_belong_to_their_check() -> None:
-    found = examine("model", lambda: [Trouble("slow", "warn", "x"), Trouble("", "critical", "y")])
-    assert list(found.troubles) == ["model/slow", "model"]
-    assert found.whole
+    found = run_check(
+        "model", lambda: [HealthIssue("slow", "warn", "x"), HealthIssue("", "critical", "y")]
+    )
+    assert list(found.issues) == ["model/slow", "model"]
+    assert found.is_complete
 
 
 def test_a_check_that_raises_is_a_trouble_and_knows_of_no_end() -> None:
     """CHECK-6: the tick goes on; what it says to everybody is not what it raised."""
 
-    def look() -> Iterable[Trouble]:
-        yield Trouble("slow", "warn", "x")
+    def look() -> Iterable[HealthIssue]:
+        yield HealthIssue("slow", "warn", "x")
         raise RuntimeError("secret /path")
 
-    found = examine("model", look)
-    assert [one.text for one in found.troubles.values()] == ["the check model raised RuntimeError"]
-    assert not found.whole
-    assert not examine("model", lambda: [Trouble("Slow!", "warn", "x")]).whole
-    none: list[Trouble] | None = None
-    assert not examine("model", lambda: none).whole  # type: ignore[arg-type, return-value]
+    found = run_check("model", look)
+    assert [one.text for one in found.issues.values()] == ["the check model raised RuntimeError"]
+    assert not found.is_complete
+    assert not run_check("model", lambda: [HealthIssue("Slow!", "warn", "x")]).is_complete
+    none: list[HealthIssue] | None = None
+    assert not run_check("model", lambda: none).is_complete  # type: ignore[arg-type, return-value]
 
 
 def test_a_home_that_fails_is_no_trouble_of_the_check() -> None:
-    def look() -> Iterable[Trouble]:
+    def look() -> Iterable[HealthIssue]:
         raise HomeError("gone")
 
     with pytest.raises(HomeError):
-        examine("model", look)
+        run_check("model", look)
 
 
 def test_what_finds_too_much_is_cut() -> None:
     """CHECK-6."""
-    endless = (Trouble(f"t{n}", "warn", "x") for n in range(10**9))
-    found = examine("model", lambda: endless)
-    assert len(found.troubles) == checks.found_max + 1
-    assert "more than 16" in found.troubles["model/more"].text
+    endless = (HealthIssue(f"t{n}", "warn", "x") for n in range(10**9))
+    found = run_check("model", lambda: endless)
+    assert len(found.issues) == checks.MAX_ISSUES_PER_CHECK + 1
+    assert "more than 16" in found.issues["model/more"].text
 
 
 # -------------------------------------------------------------------------------------- disks
@@ -127,13 +136,13 @@ def test_a_disk_that_is_nearly_full(
 ) -> None:
     core.folder = "/secret/home"
     disk(monkeypatch, used, free)
-    found = checks.full_disks(core)
+    found = checks.check_disk_space(core)
     assert [one.severity for one in found] == ([severity] if severity else [])
     for one in found:
         assert one.key == "home"
         assert "home and shared folder" in one.text
         assert "secret" not in one.text, "what everybody reads names no path"
-        assert "secret" in one.mend
+        assert "secret" in one.remedy
 
 
 def test_the_disk_of_the_share_is_told_of_by_one_peer(
@@ -144,21 +153,21 @@ def test_the_disk_of_the_share_is_told_of_by_one_peer(
     for name, peer in network.peers.items():
         peer.folder = "/home"
         peer.identity = replace(peer.identity, share="/drive")
-        told[name] = [one.text for one in checks.full_disks(peer)]
+        told[name] = [one.text for one in checks.check_disk_space(peer)]
     assert told == {
         "core": ["the disk of the shared folder is 97 % full, 3 MiB are free"],
         "scout": [],
     }
     with network.peers["scout"].home.transaction():
-        homes.judge(network.peers["scout"], "core", "dead")
+        homes.set_neighbour_state(network.peers["scout"], "core", "dead")
     scout = network.peers["scout"]
-    assert len(checks.full_disks(scout)) == 1, "then the next one speaks"
-    scout.checks = {"disk": lambda: checks.full_disks(scout)}
+    assert len(checks.check_disk_space(scout)) == 1, "then the next one speaks"
+    scout.checks = {"disk": lambda: checks.check_disk_space(scout)}
     network.tick("scout")
-    (lasting,) = homes.troubles(scout)
+    (lasting,) = homes.list_health_issues(scout)
     assert (lasting.key, lasting.alert is None) == ("disk/share", False)
-    network.round(2)  # core beats again
-    assert checks.full_disks(scout), "and goes on, or it would tell that it is over"
+    network.run_rounds(2)  # core beats again
+    assert checks.check_disk_space(scout), "and goes on, or it would tell that it is over"
 
 
 def test_a_share_that_stands_still_is_not_waited_for(
@@ -167,7 +176,7 @@ def test_a_share_that_stands_still_is_not_waited_for(
     core.folder = str(tmp_path)
     bound(core, disk_warn_percent=1)
     monkeypatch.setattr(checks, "share_seconds", 0.01)
-    room = checks._room
+    room = checks._get_disk_usage
 
     def late(path: str) -> object:
         if path != core.folder:
@@ -175,23 +184,23 @@ def test_a_share_that_stands_still_is_not_waited_for(
         return room(path)
 
     monkeypatch.setattr(checks, "_room", late)
-    assert [one.key for one in checks.full_disks(core)] == ["home"]
+    assert [one.key for one in checks.check_disk_space(core)] == ["home"]
 
 
 def test_a_disk_of_which_nothing_is_known_is_no_trouble(
     core: Context, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     core.folder = str(tmp_path / "nowhere")
-    assert checks.full_disks(core) == []
+    assert checks.check_disk_space(core) == []
     core.folder = "/home"
     disk(monkeypatch, 0, 0)
-    assert checks.full_disks(core) == []
+    assert checks.check_disk_space(core) == []
     disk(monkeypatch, 99, 1)
     bound(core, disk_warn_percent=0)
-    assert checks.full_disks(core) == []
+    assert checks.check_disk_space(core) == []
     core.folder = None
     bound(core)
-    assert checks.full_disks(core) == []
+    assert checks.check_disk_space(core) == []
 
 
 # -------------------------------------------------------------------------------------- beats
@@ -200,37 +209,37 @@ def test_a_disk_of_which_nothing_is_known_is_no_trouble(
 @pytest.mark.parametrize(("days", "missed"), [(0.25, 0), (1, 0), (1.25, 4), (3, 11)])
 def test_beats_that_no_tick_kept(network: Network, core: Context, days: float, missed: int) -> None:
     """Six hours apart: after a day three were missed, and the fourth is that of this tick."""
-    network.clock.go(round(days * DAY_MS))
-    found = checks.missed_ticks(core)
+    network.clock.advance(round(days * DAY_MS))
+    found = checks.check_missed_ticks(core)
     assert [one.text.split()[0] for one in found] == ([str(missed)] if missed else [])
 
 
 def test_no_wrong_date_makes_beats_missed(network: Network, core: Context) -> None:
-    network.clock.jump(400 * DAY_MS)
-    assert checks.missed_ticks(core) == []
+    network.clock.shift_wall_clock(400 * DAY_MS)
+    assert checks.check_missed_ticks(core) == []
     network.clock.reboot(400 * DAY_MS)
-    (one,) = checks.missed_ticks(core)
+    (one,) = checks.check_missed_ticks(core)
     assert one.text.startswith("27 ticks"), "across a boot a week at most is believed"
 
 
 def test_hours_in_which_nobody_beats_are_not_missed(network: Network, core: Context) -> None:
-    hours = Schedule(cron="0 * * * *", zone="UTC", active_hours="08:00-12:00")
+    hours = ScheduleSettings(cron="0 * * * *", zone="UTC", active_hours="08:00-12:00")
     core.settings, core.next_beat_ms = Settings(schedule=hours), SIX_HOURS_MS // 6
-    network.clock.go(DAY_MS)
-    assert checks.missed_ticks(core) == [], "four slots, of which this tick keeps one"
+    network.clock.advance(DAY_MS)
+    assert checks.check_missed_ticks(core) == [], "four slots, of which this tick keeps one"
     bound(core, missed_ticks=0)
-    network.clock.go(7 * DAY_MS)
-    assert checks.missed_ticks(core) == []
+    network.clock.advance(7 * DAY_MS)
+    assert checks.check_missed_ticks(core) == []
 
 
 def test_beats_missed_in_an_outage_say_so_and_are_not_counted_for_ever(
     network: Network, core: Context
 ) -> None:
-    core.settings, core.next_beat_ms = Settings(schedule=Schedule(cron="* * * * *")), 60_000
+    core.settings, core.next_beat_ms = Settings(schedule=ScheduleSettings(cron="* * * * *")), 60_000
     with core.home.transaction():
-        homes.begin_outage(core, network.clock.wall_ms(), "away", told=True)
-    network.clock.go(3 * DAY_MS)
-    (one,) = checks.missed_ticks(core)
+        homes.record_outage(core, network.clock.wall_ms(), "away", reported=True)
+    network.clock.advance(3 * DAY_MS)
+    (one,) = checks.check_missed_ticks(core)
     assert one.text.startswith("more than 1000 ticks were missed since 2026-")
     assert "the shared folder was away since 2026-" in one.text
 
@@ -238,11 +247,11 @@ def test_beats_missed_in_an_outage_say_so_and_are_not_counted_for_ever(
 # ------------------------------------------------------------------------------------ command
 
 
-def command(core: Context, tmp_path: Path, program: str, **more: int) -> list[Trouble]:
+def command(core: Context, tmp_path: Path, program: str, **more: int) -> list[HealthIssue]:
     """What the check makes of a Python program."""
     core.folder = str(tmp_path)
     bound(core, command=shlex.join([sys.executable, "-c", program]), **more)
-    return checks.of_command(core)
+    return checks.run_check_command(core)
 
 
 def test_a_line_is_a_trouble(core: Context, tmp_path: Path) -> None:
@@ -250,16 +259,16 @@ def test_a_line_is_a_trouble(core: Context, tmp_path: Path) -> None:
         r"print('warn model answers take 40 s\n\nok disk\ninfo all well\ncritical gpu/0 is gone')"
     )
     assert command(core, tmp_path, program) == [
-        Trouble("model", "warn", "answers take 40 s"), Trouble("gpu/0", "critical", "is gone"),
+        HealthIssue("model", "warn", "answers take 40 s"), HealthIssue("gpu/0", "critical", "is gone"),
     ]  # fmt: skip
     assert command(core, tmp_path, "") == []
     bound(core)
-    assert checks.of_command(core) == []
+    assert checks.run_check_command(core) == []
 
 
 def test_the_command_knows_whom_it_looks_after(core: Context, tmp_path: Path) -> None:
     program = "import os; print('warn', os.environ['PEER_NAME'], os.path.basename(os.getcwd()))"
-    assert command(core, tmp_path, program) == [Trouble("core", "warn", tmp_path.name)]
+    assert command(core, tmp_path, program) == [HealthIssue("core", "warn", tmp_path.name)]
 
 
 @pytest.mark.parametrize(
@@ -290,11 +299,11 @@ def test_a_command_that_fails_is_a_trouble_beside_what_it_found(
     with pytest.raises(CheckFailedError, match=fault) as caught:
         command(core, tmp_path, program, timeout_s=1)
     assert time.monotonic() - began < 10
-    assert caught.value.found[0] == Trouble("a", "warn", "b")
-    found = examine("command", lambda: checks.of_command(core))
-    assert fault in found.troubles["command/failed"].text
-    assert "command/a" in found.troubles
-    assert not found.whole
+    assert caught.value.issues[0] == HealthIssue("a", "warn", "b")
+    found = run_check("command", lambda: checks.run_check_command(core))
+    assert fault in found.issues["command/failed"].text
+    assert "command/a" in found.issues
+    assert not found.is_complete
 
 
 def test_what_a_hanging_command_began_ends_with_it(core: Context, tmp_path: Path) -> None:
@@ -328,17 +337,17 @@ def test_what_is_no_program_is_a_trouble(core: Context, tmp_path: Path) -> None:
         core.folder = str(tmp_path)
         bound(core, command=text)
         with pytest.raises(CheckFailedError, match=f"cannot be run.*{why}"):
-            checks.of_command(core)
+            checks.run_check_command(core)
     with pytest.raises(UsageError, match="quote is open"):
-        parse("checks.command", "say 'hello")
+        parse_setting("checks.command", "say 'hello")
 
 
 def test_bytes_that_are_no_text_are_harmless() -> None:
     """CHECK-6."""
-    ran = subprocesses.run(
+    ran = subprocesses.run_command(
         [sys.executable, "-c", r"import os; os.write(1, b'warn a \xff\x1b[31m')"],
         5_000, SystemClock(), None, os.environ,
     )  # fmt: skip
-    assert ran == subprocesses.Ran("warn a \ufffd\x1b[31m")
-    found = examine("command", lambda: [Trouble("a", "warn", ran.output)])
-    assert found.troubles["command/a"].text == "warn a \ufffd?[31m"
+    assert ran == subprocesses.CommandResult("warn a \ufffd\x1b[31m")
+    found = run_check("command", lambda: [HealthIssue("a", "warn", ran.output)])
+    assert found.issues["command/a"].text == "warn a \ufffd?[31m"

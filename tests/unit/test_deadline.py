@@ -10,12 +10,15 @@ from typing import Any, cast
 
 import pytest
 
-from peer.core.share import WatchedShare, stalled_ms_max
+from peer.core.share import WatchdogShare
+from peer.core.share import MAX_STALL_MS
 from peer.simulation.machine import VirtualClock
 from protocol.errors import MissingError, ShareError
 from registry.folder import FolderShare
 from registry.memory import MemoryShare
-from registry.share import Entry, Share, digest
+from registry.share import Entry
+from registry.share import Share
+from registry.share import content_digest
 from tests.network import FakeClock
 
 NAMES = [f"peers/{number:03}" for number in range(200)]
@@ -27,11 +30,11 @@ class SlowShare(MemoryShare):
     def __init__(self, ms: int) -> None:
         super().__init__()
         self.ms, self.now, self.asked = ms, 0, 0
-        self.watched: WatchedShare | None = None
+        self.watched: WatchdogShare | None = None
         self.stalled: list[tuple[int, str]] = []
         self.make_folder("peers")
         for name in NAMES:
-            self.place(name, name.encode())
+            self.write(name, name.encode())
 
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
@@ -39,13 +42,13 @@ class SlowShare(MemoryShare):
         self.asked += 1
         self.now += self.ms * len(paths)
         assert self.watched is not None
-        self.stalled.append((self.watched.stalled_ms(), self.watched.doing))
+        self.stalled.append((self.watched.stalled_ms(), self.watched.current_operation))
         return super().read_many(paths, bytes_max, known)
 
 
 def slow(ms: int) -> SlowShare:
     share = SlowShare(ms)
-    share.watched = WatchedShare(share, VirtualClock(lambda: share.now))
+    share.watched = WatchdogShare(share, VirtualClock(lambda: share.now))
     return share
 
 
@@ -57,7 +60,7 @@ def test_a_slow_drive_is_not_frozen_however_many_files_are_read(ms: int) -> None
     read = share.watched.read_many([*NAMES, "peers/none"], 100)
     assert read[:-1] == [name.encode() for name in NAMES]
     assert isinstance(read[-1], MissingError)
-    assert max(stalled for stalled, _ in share.stalled) < stalled_ms_max
+    assert max(stalled for stalled, _ in share.stalled) < MAX_STALL_MS
     assert share.watched.stalled_ms() == 0
 
 
@@ -71,7 +74,9 @@ def test_a_quick_drive_is_asked_for_many_at_one_go() -> None:
 def test_what_is_known_stays_with_its_path_in_every_part() -> None:
     share = slow(700)
     assert share.watched is not None
-    known = [digest(name.encode()) if number % 2 else None for number, name in enumerate(NAMES)]
+    known = [
+        content_digest(name.encode()) if number % 2 else None for number, name in enumerate(NAMES)
+    ]
     read = share.watched.read_many(NAMES, 100, known)
     assert read == [None if number % 2 else name.encode() for number, name in enumerate(NAMES)]
 
@@ -90,11 +95,11 @@ class SlowFolder:
     def __init__(self, clock: FakeClock) -> None:
         self.clock, self.seen = clock, list[int]()
         self.moved: Callable[[], object] = list
-        self.watched = WatchedShare(cast(Share, self), clock)
+        self.watched = WatchdogShare(cast(Share, self), clock)
 
     def names(self, folder: str, names_max: int, rank: Any = None) -> list[str]:
         for _ in "abcd":
-            self.clock.go(30_000)
+            self.clock.advance(30_000)
             self.seen.append(self.watched.stalled_ms())
             self.moved()
         return []
@@ -108,21 +113,21 @@ def test_every_name_of_a_listing_is_progress() -> None:
     """TICK-6: a folder of 200,000 names on a slow drive ends no tick; a frozen drive does."""
     clock = FakeClock()
     slow = SlowFolder(clock)
-    slow.watched.names("", 9)
-    slow.watched.entries("", 9, lambda name: None)
+    slow.watched.list_names("", 9)
+    slow.watched.list_entries("", 9, lambda name: None)
     assert slow.seen == [30_000] * 8
-    assert sum(slow.seen) > stalled_ms_max
+    assert sum(slow.seen) > MAX_STALL_MS
     assert slow.watched.stalled_ms() == 0
 
 
 def test_a_watched_listing_is_that_of_the_share() -> None:
     share = MemoryShare()
     for name in ("b", "a", "c"):
-        share.place(name, b"x")
-    watched = WatchedShare(share, FakeClock())
-    assert watched.names("", 2) == ["a", "b"]
-    assert watched.names("", 2, lambda name: None if name == "a" else name) == ["b", "c"]
-    assert watched.entries("", 1) == [Entry("a", 1)]
+        share.write(name, b"x")
+    watched = WatchdogShare(share, FakeClock())
+    assert watched.list_names("", 2) == ["a", "b"]
+    assert watched.list_names("", 2, lambda name: None if name == "a" else name) == ["b", "c"]
+    assert watched.list_entries("", 1) == [Entry("a", 1)]
 
 
 def test_hidden_names_and_sizes_are_progress(tmp_path: Path) -> None:
@@ -131,16 +136,16 @@ def test_hidden_names_and_sizes_are_progress(tmp_path: Path) -> None:
     share = FolderShare(str(tmp_path), "core", lambda: "2")
     for name in (".a", ".b", "c d", "e", "f"):
         (tmp_path / name).write_bytes(b"x")
-    watched, stalled = WatchedShare(share, clock), list[int]()
+    watched, stalled = WatchdogShare(share, clock), list[int]()
 
     def slowly(moved: Callable[[], object]) -> None:
-        clock.go(50_000)
+        clock.advance(50_000)
         stalled.append(watched.stalled_ms())
         moved()
 
-    share.moved = partial(slowly, share.moved)
-    assert watched.names("", 9) == ["e", "f"]
-    assert watched.entries("", 9) == [Entry("e", 1), Entry("f", 1)]
+    share.on_progress = partial(slowly, share.on_progress)
+    assert watched.list_names("", 9) == ["e", "f"]
+    assert watched.list_entries("", 9) == [Entry("e", 1), Entry("f", 1)]
     assert stalled == [50_000] * (5 + 5 + 2)
     assert watched.stalled_ms() == 0
 
@@ -148,18 +153,18 @@ def test_hidden_names_and_sizes_are_progress(tmp_path: Path) -> None:
 def test_every_part_of_a_file_is_progress() -> None:
     """TICK-6: a large file on a slow drive ends no tick."""
     clock, share = FakeClock(), MemoryShare()
-    watched, stalled = WatchedShare(share, clock), list[int]()
+    watched, stalled = WatchdogShare(share, clock), list[int]()
 
     def parts() -> Iterator[bytes]:
         for part in (b"ab", b"cd", b"ef"):
-            clock.go(50_000)
+            clock.advance(50_000)
             stalled.append(watched.stalled_ms())
             yield part
 
-    watched.place_file("a", parts())
+    watched.write_chunks("a", parts())
     assert stalled == [50_000] * 3
     assert watched.stalled_ms() == 0
-    assert [watched.read_part("a", at, 4) for at in (0, 4)] == [b"abcd", b"ef"]
+    assert [watched.read_range("a", at, 4) for at in (0, 4)] == [b"abcd", b"ef"]
 
 
 def test_every_open_of_a_file_is_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -168,16 +173,16 @@ def test_every_open_of_a_file_is_progress(tmp_path: Path, monkeypatch: pytest.Mo
     share = FolderShare(str(tmp_path), "core", lambda: "2")
     (tmp_path / "a").write_bytes(b"new")
     (tmp_path / "b").write_bytes(b"new")
-    watched, stalled = WatchedShare(share, clock), list[int]()
+    watched, stalled = WatchdogShare(share, clock), list[int]()
     real = os.open
 
     def slowly(path: Any, *rest: Any, **more: Any) -> int:
-        clock.go(35_000)
+        clock.advance(35_000)
         stalled.append(watched.stalled_ms())
         return real(path, *rest, **more)
 
     monkeypatch.setattr(os, "open", slowly)
-    known = [digest(b"old"), digest(b"old")]
+    known = [content_digest(b"old"), content_digest(b"old")]
     assert watched.read_many(["a", "b"], 9, known) == [b"new", b"new"]
     assert len(stalled) >= 4
-    assert max(stalled) < stalled_ms_max
+    assert max(stalled) < MAX_STALL_MS

@@ -9,7 +9,9 @@ import pytest
 from peer.knowledge import embedding
 from protocol.errors import SomaError
 
-needed = pytest.mark.skipif(bool(embedding.missing()), reason="needs the extra `embed`")
+needed = pytest.mark.skipif(
+    bool(embedding.list_missing_requirements()), reason="needs the extra `embed`"
+)
 
 # Every 24th of 384 values, as PyTorch computes them (sentence-transformers 6, normalised, one text
 # at a time).
@@ -45,7 +47,7 @@ KNOWN = {
 def test_vectors_are_those_of_another_library() -> None:
     import numpy as np
 
-    found = embedding.embedder().embed(list(KNOWN))
+    found = embedding.load_embedder().embed(list(KNOWN))
     assert found.shape == (len(KNOWN), 384)
     assert np.abs(found[:, ::24] - np.array(list(KNOWN.values()))).max() < 1e-5
     assert np.abs(np.linalg.norm(found, axis=1) - 1).max() < 1e-5
@@ -57,14 +59,14 @@ def test_a_text_alone_has_the_vector_that_it_has_among_others() -> None:
     import numpy as np
 
     texts = list(KNOWN)
-    together = embedding.embedder().embed(texts)
-    alone = np.concatenate([embedding.embedder().embed([text]) for text in texts])
+    together = embedding.load_embedder().embed(texts)
+    alone = np.concatenate([embedding.load_embedder().embed([text]) for text in texts])
     assert np.abs(together - alone).max() < 1e-5
 
 
 @needed
 def test_what_means_the_same_is_nearer() -> None:
-    one, same, other = embedding.embedder().embed(
+    one, same, other = embedding.load_embedder().embed(
         ["the drive is full", "no space is left on the disk", "a poem about the sea"]
     )
     assert one @ same > 0.5 > one @ other
@@ -75,8 +77,8 @@ def test_the_nearest_by_code_come_first_and_everything_once() -> None:
     from peer.knowledge.embedding import near
 
     vectors = np.random.default_rng(1).standard_normal((300, 384)).astype(np.float32)
-    stored = b"".join(near.codes(vectors))
-    parts = list(near.by_code(vectors[7], stored, 10))
+    stored = b"".join(near.encode_sign_bits(vectors))
+    parts = list(near.rank_by_hamming_distance(vectors[7], stored, 10))
     assert [len(part) for part in parts] == [10, 80, 210]
     told = [place for part in parts for place in part]
     assert sorted(told) == list(range(300))
@@ -92,22 +94,22 @@ def test_half_as_many_bits_keep_the_angle() -> None:
 
     vectors = np.random.default_rng(2).standard_normal((50, 384)).astype(np.float32)
     vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)
-    found = near.cosines(vectors[3], near.halves(vectors))
+    found = near.compute_cosines(vectors[3], near.encode_float16(vectors))
     assert np.abs(np.array(found) - vectors @ vectors[3]).max() < 2e-3
-    assert near.cosines(vectors[3], []) == []
+    assert near.compute_cosines(vectors[3], []) == []
 
 
 def test_without_the_extra_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(embedding, "missing", lambda: ["tokenizers", "huggingface_hub"])
-    embedding.embedder.cache_clear()
+    embedding.load_embedder.cache_clear()
     with pytest.raises(SomaError, match=r"huggingface-hub.*pip install 'soma-network\[embed\]'"):
-        embedding.embedder()
+        embedding.load_embedder()
 
 
 def test_without_the_model_it_says_how_to_fetch_it(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(tmp_path))
-    embedding.embedder.cache_clear()
+    embedding.load_embedder.cache_clear()
     with pytest.raises(SomaError, match=r"MiniLM.* -m peer\.knowledge\.embedding`"):
-        embedding.embedder()
+        embedding.load_embedder()

@@ -7,11 +7,11 @@ from datetime import datetime
 
 import pytest
 
-from peer.worker.engines.claude import Claude
-from peer.worker.engines.codex import Codex
-from peer.worker.engines.engine import Heard
-from peer.worker.engines.program import Program
-from peer.worker.resting import rest_ms
+from peer.worker.engines.claude import ClaudeEngine
+from peer.worker.engines.codex import CodexEngine
+from peer.worker.engines.engine import EngineEvent
+from peer.worker.engines.program import CommandEngine
+from peer.worker.resting import cooldown_end_ms
 
 NOON = round(datetime(2026, 12, 21, 12).astimezone().timestamp() * 1000)
 MINUTE = 60_000
@@ -31,23 +31,25 @@ MINUTE = 60_000
     ],
 )
 def test_what_passes_by_itself_lets_an_engine_rest(said: str, minutes: int) -> None:
-    assert rest_ms(said, NOON) == NOON + minutes * MINUTE
+    assert cooldown_end_ms(said, NOON) == NOON + minutes * MINUTE
 
 
 @pytest.mark.parametrize(
     "said", ["ended with 1, without a result", "I could not find port 5000", "max turns reached"]
 )
 def test_other_faults_count_as_tries(said: str) -> None:
-    assert rest_ms(said, NOON) is None
+    assert cooldown_end_ms(said, NOON) is None
 
 
 def test_claude_tells_errors_by_a_flag_whatever_else_it_says() -> None:
     event = {"type": "result", "subtype": "success", "is_error": True, "result": "Invalid API key"}
-    assert Claude().hear(json.dumps(event)) == Heard(ended=True, fault="Invalid API key")
+    assert ClaudeEngine().parse_line(json.dumps(event)) == EngineEvent(
+        ended=True, error="Invalid API key"
+    )
     usage = {"input_tokens": 10, "output_tokens": 5, "cache_read_input_tokens": 900}
     event |= {"is_error": False, "result": "Yes.", "total_cost_usd": 0.0125, "usage": usage}
-    assert Claude().hear(json.dumps(event)) == Heard(
-        ended=True, answer="Yes.", tokens=15, micros=12_500
+    assert ClaudeEngine().parse_line(json.dumps(event)) == EngineEvent(
+        ended=True, answer="Yes.", tokens=15, micro_usd=12_500
     )
 
 
@@ -55,11 +57,13 @@ def test_tools_at_work_are_counted() -> None:
     use = {"type": "tool_use", "name": "Bash", "input": {"command": "ls"}}
     begun = {"type": "assistant", "message": {"content": [{"type": "text", "text": "So."}, use]}}
     ended = {"type": "user", "message": {"content": [{"type": "tool_result"}]}}
-    assert Claude().hear(json.dumps(begun)) == Heard(text='So.\n> Bash {"command": "ls"}', calls=1)
-    assert Claude().hear(json.dumps(ended)).calls == -1
+    assert ClaudeEngine().parse_line(json.dumps(begun)) == EngineEvent(
+        text='So.\n> Bash {"command": "ls"}', calls=1
+    )
+    assert ClaudeEngine().parse_line(json.dumps(ended)).calls == -1
     for kind, calls in (("item.started", 1), ("item.completed", -1)):
         item = {"type": "command_execution", "command": "ls"}
-        assert Codex().hear(json.dumps({"type": kind, "item": item})).calls == calls
+        assert CodexEngine().parse_line(json.dumps({"type": kind, "item": item})).calls == calls
 
 
 STRANGE = (
@@ -70,8 +74,8 @@ STRANGE = (
 
 @pytest.mark.parametrize("line", STRANGE)
 def test_no_line_is_a_surprise(line: str) -> None:
-    for engine in (Claude(), Codex(), Program("any")):
-        assert not engine.hear(line).ended
+    for engine in (ClaudeEngine(), CodexEngine(), CommandEngine("any")):
+        assert not engine.parse_line(line).ended
 
 
 def test_any_program_answers_in_text_or_in_json() -> None:
@@ -80,15 +84,15 @@ def test_any_program_answers_in_text_or_in_json() -> None:
         (['{"response": "Hello", "stats": {}}'], "Hello"),
         (['{"other": 1}'], '{"other": 1}'),
     ):
-        program = Program("any --flag")
+        program = CommandEngine("any --flag")
         for line in lines:
-            program.hear(line)
-        assert program.last(0).answer == answer
-        assert program.last(3).fault.startswith("it ended with 3")
+            program.parse_line(line)
+        assert program.handle_exit(0).answer == answer
+        assert program.handle_exit(3).error.startswith("it ended with 3")
 
 
 def test_codex_that_cannot_begin_says_why() -> None:
-    codex = Codex()
+    codex = CodexEngine()
     for line in ("Error: no server of tools", "Stack backtrace:", "   0: <unknown>"):
-        codex.hear(line)
-    assert codex.last(1).fault == "it ended with 1: no server of tools"
+        codex.parse_line(line)
+    assert codex.handle_exit(1).error == "it ended with 1: no server of tools"

@@ -13,17 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from peer.core.lock import held
-from peer.core.settings_editor import save
-from peer.membership.join import rekey
-from peer.stewards.signed_documents import DocumentFolder
+from peer.core.lock import try_acquire
+from peer.core.settings_editor import save_setting
+from peer.membership.join import request_new_key
+from peer.stewards.signed_documents import FolderArchive
 from peer.storage import create_home
-from peer.storage.paths import (
-    make_private_file,
-    make_private_folder,
-    set_aside,
-    write_private,
-)
+from peer.storage.paths import make_private_file
+from peer.storage.paths import make_private_folder
+from peer.storage.paths import archive_database
+from peer.storage.paths import write_private
 from protocol.errors import DamagedHomeError, HomeError
 from tests.network import FolderNetwork
 
@@ -66,7 +64,7 @@ def test_a_bare_name_is_a_file_in_the_current_folder(
 
 def test_a_lock_that_cannot_be_opened_is_a_fault_of_the_home(tmp_path: Path) -> None:
     (tmp_path / "lock").mkdir()
-    with pytest.raises(HomeError, match="cannot be written"), held(str(tmp_path)):
+    with pytest.raises(HomeError, match="cannot be written"), try_acquire(str(tmp_path)):
         pass
 
 
@@ -77,20 +75,20 @@ def test_a_folder_that_cannot_be_made_is_a_fault_of_the_home(tmp_path: Path) -> 
 
 
 def test_a_shelf_that_cannot_be_listed_is_not_an_empty_one(tmp_path: Path) -> None:
-    archive = DocumentFolder(str(tmp_path))
-    assert list(archive.everything()) == []
+    archive = FolderArchive(str(tmp_path))
+    assert list(archive.read_all()) == []
     (tmp_path / "documents").write_bytes(b"")
     with pytest.raises(HomeError, match="cannot be read"):
-        list(archive.everything())
+        list(archive.read_all())
 
 
 def test_a_log_without_its_database_is_set_aside_too(tmp_path: Path) -> None:
     """A new database at this place must not find the log of another one."""
     path = tmp_path / "home.db"
     (tmp_path / "home.db-wal").write_bytes(b"log")
-    assert set_aside(str(path), "damaged") == f"{path}.damaged-1"
+    assert archive_database(str(path), "damaged") == f"{path}.damaged-1"
     assert os.listdir(tmp_path) == ["home.db.damaged-1-wal"]
-    assert set_aside(str(path), "damaged") is None
+    assert archive_database(str(path), "damaged") is None
 
 
 @pytest.mark.parametrize(
@@ -162,12 +160,12 @@ def test_whatever_the_umask_says_a_home_is_of_its_owner_alone(tmp_path: Path, ma
     before = os.umask(mask)
     try:
         network = FolderNetwork(tmp_path, names=("core",))
-        network.round()
-        rekey(network.peers["core"])
+        network.run_rounds()
+        request_new_key(network.peers["core"])
         core = Path(network.folder("core"))
-        save(str(core), "run.poll_s", 3)
+        save_setting(str(core), "run.poll_s", 3)
         network.peers["core"].blobs.put([b"an attachment"])
-        network.peers["core"].blobs.begin("5d" * 32, "scout").pause()
+        network.peers["core"].blobs.open_partial("5d" * 32, "scout").close()
         network.peers["core"].home.db.copy_to(str(core / "copy.db"))
         found = {path: path.stat().st_mode & 0o777 for path in Path(network.home).rglob("*")}
     finally:
@@ -188,7 +186,7 @@ def test_a_umask_that_takes_rights_from_the_owner_takes_none_here(tmp_path: Path
         make_private_folder(str(folder))
         write_private(str(folder / "written"), b"")
         make_private_file(str(folder / "made"))
-        with held(str(folder)):
+        with try_acquire(str(folder)):
             modes = {path.name: path.stat().st_mode & 0o777 for path in tmp_path.rglob("*")}
     finally:
         os.umask(before)

@@ -15,7 +15,7 @@ from tests.network import SeededEntropy
 def test_each_guess_of_a_passphrase_costs_what_rfc_9106_recommends(tmp_path: Path) -> None:
     """Three passes over 64 MiB: the second recommended option, for machines with little memory."""
     signer = keys.store_encrypted_key(str(tmp_path), bytes(32), b"four words", SeededEntropy("key"))
-    written = json.loads((tmp_path / keys.KEY).read_text())
+    written = json.loads((tmp_path / keys.KEY_FILE).read_text())
     assert (written["iterations"], written["memory_kib"], written["lanes"]) == (3, 64 * 1024, 4)
     assert keys.load_encrypted_key(str(tmp_path), b"four words").key == signer.key
     with pytest.raises(HumanNeededError, match="wrong passphrase"):

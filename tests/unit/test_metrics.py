@@ -14,13 +14,16 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from peer.core.context import Context
-from peer.core.settings import Metrics, Settings
+from peer.core.settings import MetricsSettings
+from peer.core.settings import Settings
 from peer.health import metrics
-from peer.health.log import newest
-from peer.tick.monitored import monitored_tick
+from peer.health.log import read_recent_entries
+from peer.tick.monitored import run_monitored_tick
 from protocol.errors import ShareUnavailableError
 from registry.faulty import Fault
-from tests.network import FIVE, FolderNetwork, Network
+from tests.network import FIVE_PEERS
+from tests.network import FolderNetwork
+from tests.network import Network
 
 # https://prometheus.io/docs/practices/naming/ and what promtool's `check metrics` complains about.
 NAME = re.compile(r"soma_peer_[a-z][a-z0-9]*(_[a-z0-9]+)*\Z")
@@ -32,7 +35,7 @@ RESERVED = re.compile(r"_(count|sum|bucket|info)$")
 
 
 def shown(peer: Context) -> str:
-    return metrics.text(peer, metrics.families(peer))
+    return metrics.format_metrics(peer, metrics.collect_metrics(peer))
 
 
 def values(text: str) -> dict[tuple[str, frozenset[str]], float]:
@@ -53,7 +56,7 @@ def get(text: str, name: str, *words: str) -> float:
 
 @pytest.fixture
 def network() -> Network:
-    return Network(FIVE)
+    return Network(FIVE_PEERS)
 
 
 def check(text: str) -> None:
@@ -88,7 +91,7 @@ def test_a_peer_before_and_after_its_first_tick_keeps_the_rules(network: Network
     check(before)
     assert "last_tick_timestamp" not in {name for name, _ in values(before)}
     assert get(before, "ticks_total", "ok") == 0
-    monitored_tick(core)
+    run_monitored_tick(core)
     after = shown(core)
     check(after)
     assert get(after, "ticks_total", "ok") == 1
@@ -105,32 +108,32 @@ def test_the_rules_are_not_empty() -> None:
 
 def test_counters_grow_and_gauges_tell_what_is(network: Network) -> None:
     core, librarian = network.peers["core"], network.peers["librarian"]
-    network.round(1)
+    network.run_rounds(1)
     network.send("core", "librarian", "one")
     text = shown(core)
     assert get(text, "outbox_messages", "delivered") == 1
     assert get(text, "pages_formed_total", "messages") == 1
-    monitored_tick(librarian)
+    run_monitored_tick(librarian)
     heard = shown(librarian)
     assert get(heard, "items_received_total") == 1
     assert get(heard, "items_processed_total") == 1
     assert get(heard, "unread_messages") == 1
     assert get(heard, "unprocessed_items") == 0
-    monitored_tick(librarian)
+    run_monitored_tick(librarian)
     assert get(shown(librarian), "items_received_total") == 1
     assert get(shown(librarian), "ticks_total", "ok") == 2
-    monitored_tick(core)
+    run_monitored_tick(core)
     assert get(shown(core), "outbox_messages", "delivered") == 0
     assert get(shown(core), "neighbours", "alive") == 4
 
 
 def test_a_tick_that_failed_counts_what_it_did_and_says_so(network: Network) -> None:
-    network.round(1)
+    network.run_rounds(1)
     network.send("core", "librarian", "one")
     librarian = network.peers["librarian"]
     gone = Fault(name="unavailable", op="place", path="*/heartbeat.json")
-    with pytest.raises(ShareUnavailableError), network.faulty("librarian", gone):
-        monitored_tick(librarian)
+    with pytest.raises(ShareUnavailableError), network.inject_faults("librarian", gone):
+        run_monitored_tick(librarian)
     text = shown(librarian)
     assert get(text, "last_tick_success") == 0
     assert get(text, "ticks_total", "failed") == 1
@@ -138,8 +141,8 @@ def test_a_tick_that_failed_counts_what_it_did_and_says_so(network: Network) -> 
 
 
 def test_words_of_labels_are_escaped(network: Network) -> None:
-    family = metrics.Family("x", "gauge", "An x.", [({"state": 'a"b\\c\nd'}, 1)])
-    text = metrics.text(network.peers["core"], [family])
+    family = metrics.MetricFamily("x", "gauge", "An x.", [({"state": 'a"b\\c\nd'}, 1)])
+    text = metrics.format_metrics(network.peers["core"], [family])
     assert get(text, "x", 'a"b\\c\nd') == 1
 
 
@@ -154,7 +157,7 @@ def settled(tmp_path: Path) -> Iterator[FolderNetwork]:
 
 
 def with_textfile(peer: Context, path: Path | str) -> Context:
-    peer.settings = Settings(metrics=Metrics(textfile=str(path)))
+    peer.settings = Settings(metrics=MetricsSettings(textfile=str(path)))
     return peer
 
 
@@ -164,9 +167,9 @@ def test_a_textfile_is_there_after_each_tick_for_others_to_read(
     core = with_textfile(settled.peers["core"], tmp_path / "core.prom")
     before = os.umask(0o077)
     try:
-        monitored_tick(core)
+        run_monitored_tick(core)
         first = (tmp_path / "core.prom").read_text()
-        monitored_tick(core)
+        run_monitored_tick(core)
     finally:
         os.umask(before)
     check(first)
@@ -179,7 +182,7 @@ def test_a_textfile_is_there_after_each_tick_for_others_to_read(
 def test_a_folder_has_a_file_for_each_identity(settled: FolderNetwork, tmp_path: Path) -> None:
     (tmp_path / "collected").mkdir()
     for peer in settled.peers.values():
-        monitored_tick(with_textfile(peer, tmp_path / "collected"))
+        run_monitored_tick(with_textfile(peer, tmp_path / "collected"))
     files = sorted((tmp_path / "collected").iterdir())
     assert [p.name.partition(".")[0] for p in files] == ["soma-core", "soma-scout"]
     assert all(p.suffix == ".prom" for p in files)
@@ -188,7 +191,7 @@ def test_a_folder_has_a_file_for_each_identity(settled: FolderNetwork, tmp_path:
 
 
 def test_a_relative_path_begins_at_the_identity(settled: FolderNetwork) -> None:
-    monitored_tick(with_textfile(settled.peers["core"], "core.prom"))
+    run_monitored_tick(with_textfile(settled.peers["core"], "core.prom"))
     assert (Path(settled.folder("core")) / "core.prom").exists()
 
 
@@ -202,7 +205,7 @@ def test_a_death_while_it_is_written_leaves_the_old_one(
 ) -> None:
     path = tmp_path / "core.prom"
     core = with_textfile(settled.peers["core"], path)
-    monitored_tick(core)
+    run_monitored_tick(core)
     old = path.read_text()
 
     def die(*words: object) -> None:
@@ -235,7 +238,7 @@ def test_a_death_while_it_is_written_leaves_the_old_one(
             metrics.write_textfile(core, str(path))
     assert path.read_text() == old
     assert [p.name for p in tmp_path.glob("*.prom")] == ["core.prom"]
-    monitored_tick(core)
+    run_monitored_tick(core)
     check(path.read_text())
     assert path.read_text() != old
     assert not list(tmp_path.glob(".*.new"))
@@ -245,6 +248,6 @@ def test_a_textfile_that_cannot_be_written_is_a_warning(
     settled: FolderNetwork, tmp_path: Path
 ) -> None:
     core = with_textfile(settled.peers["core"], tmp_path / "nowhere" / "core.prom")
-    assert monitored_tick(core).state == "idle"
-    (entry,) = newest(settled.folder("core"), 9, "warning")
+    assert run_monitored_tick(core).state == "idle"
+    (entry,) = read_recent_entries(settled.folder("core"), 9, "warning")
     assert "metrics.textfile is not written: No such file" in entry["text"]

@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 
 from peer.health import pings
-from peer.health.pings import Ping, body_chars_max
+from peer.health.pings import Ping
+from peer.health.pings import MAX_BODY_CHARS
 
 
 class Server(ThreadingHTTPServer):
@@ -102,7 +103,7 @@ def test_a_failure_posts_the_beginning_of_what_went_wrong(serving: Server) -> No
     ((method, _, body),) = serving.seen
     assert method == "POST"
     assert body.startswith("the drive \\ud800 xxx")
-    assert len(body) == body_chars_max + len("\\ud800") - 1
+    assert len(body) == MAX_BODY_CHARS + len("\\ud800") - 1
 
 
 def test_a_bad_answer_and_nobody_there_are_told_without_the_address(serving: Server) -> None:
@@ -171,7 +172,7 @@ def test_there_is_an_end_to_calls_under_way(serving: Server, monkeypatch: Any) -
     with hanging() as url:
         first = Ping(url, 0.5, told.append)
         Ping(f"{serving.url}/2", 5, told.append).wait()
-        assert told == [f"not called, {pings.calls_max} calls are still under way"]
+        assert told == [f"not called, {pings.MAX_CONCURRENT_PINGS} calls are still under way"]
         first.wait()
     assert serving.seen == []
     assert call(f"{serving.url}/3")[0] == []

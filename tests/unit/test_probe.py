@@ -10,42 +10,46 @@ from typing import Any
 
 import pytest
 
-from peer.health.drives import kind_of_drive, watching, weaknesses
+from peer.health.drives import classify_drive
+from peer.health.drives import select_watch_mode
+from peer.health.drives import list_drive_weaknesses
 from protocol.errors import ShareDeniedError, ShareError
 from registry import probe as probing
-from registry.probe import PLACE, Probe, probe
+from registry.probe import PROBE_FOLDER
+from registry.probe import DriveCapabilities
+from registry.probe import probe_drive
 
-GOOD = Probe(
-    replaces=True, exclusive=True, syncs_files=True, syncs_folders=True, case_blind=False,
-    step_ns=1, place_ms=0, list_ms=0, tells=True,
+GOOD = DriveCapabilities(
+    supports_replace=True, supports_exclusive_create=True, syncs_files=True, syncs_folders=True, case_insensitive=False,
+    mtime_resolution_ns=1, write_ms=0, list_ms=0, supports_change_events=True,
 )  # fmt: skip
 
 
-def tried(folder: Path) -> Probe:
-    return probe(str(folder), count().__next__)
+def tried(folder: Path) -> DriveCapabilities:
+    return probe_drive(str(folder), count().__next__)
 
 
 def test_a_local_disk_has_nothing_to_tell(tmp_path: Path) -> None:
     found = tried(tmp_path)
-    assert found.step_ns <= 1_000
-    assert found.tells
-    assert weaknesses(found) == []
+    assert found.mtime_resolution_ns <= 1_000
+    assert found.supports_change_events
+    assert list_drive_weaknesses(found) == []
     assert list(tmp_path.iterdir()) == []
 
 
 def test_what_a_probe_that_died_left_is_no_obstacle(tmp_path: Path) -> None:
-    (tmp_path / PLACE).mkdir()
-    (tmp_path / PLACE / "file-0").write_bytes(b"old")
-    assert weaknesses(tried(tmp_path)) == []
+    (tmp_path / PROBE_FOLDER).mkdir()
+    (tmp_path / PROBE_FOLDER / "file-0").write_bytes(b"old")
+    assert list_drive_weaknesses(tried(tmp_path)) == []
     assert list(tmp_path.iterdir()) == []
 
 
 def test_a_drive_that_refuses_is_an_error_of_the_share(tmp_path: Path) -> None:
-    (tmp_path / PLACE).write_bytes(b"in the way")
+    (tmp_path / PROBE_FOLDER).write_bytes(b"in the way")
     with pytest.raises(OSError, match="File exists") as raised:
-        os.mkdir(tmp_path / PLACE)
+        os.mkdir(tmp_path / PROBE_FOLDER)
     assert raised.value.errno == errno.EEXIST
-    with pytest.raises(Exception, match=PLACE):
+    with pytest.raises(Exception, match=PROBE_FOLDER):
         tried(tmp_path)
 
 
@@ -67,7 +71,7 @@ def refuses(code: int) -> Any:
 
 def test_a_drive_that_knows_no_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "fsync", refuses(errno.EINVAL))
-    assert weaknesses(tried(tmp_path)) == ["it does not say when data is safe"]
+    assert list_drive_weaknesses(tried(tmp_path)) == ["it does not say when data is safe"]
 
 
 def test_a_drive_with_coarse_dates_that_ignores_case(
@@ -76,7 +80,7 @@ def test_a_drive_with_coarse_dates_that_ignores_case(
     real, exists = os.utime, os.path.exists
     monkeypatch.setattr(os, "utime", lambda path, ns: real(path, ns=(0, ns[1] // 10**10 * 10**10)))
     monkeypatch.setattr(os.path, "exists", lambda path: exists(str(path).replace("FILE", "file")))
-    assert weaknesses(tried(tmp_path)) == [
+    assert list_drive_weaknesses(tried(tmp_path)) == [
         "names that differ in case only are one",
         "files are dated to 2 s",
     ]
@@ -84,12 +88,12 @@ def test_a_drive_with_coarse_dates_that_ignores_case(
 
 def test_a_drive_on_which_both_win(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(probing, "_flags", os.O_WRONLY | os.O_CREAT)
-    assert weaknesses(tried(tmp_path)) == ["two machines can create one file at once"]
+    assert list_drive_weaknesses(tried(tmp_path)) == ["two machines can create one file at once"]
 
 
 def test_a_slow_drive(tmp_path: Path) -> None:
-    found = probe(str(tmp_path), count(0, 150).__next__)
-    assert weaknesses(found) == ["a file takes 150 ms to place, a listing 150 ms"]
+    found = probe_drive(str(tmp_path), count(0, 150).__next__)
+    assert list_drive_weaknesses(found) == ["a file takes 150 ms to place, a listing 150 ms"]
 
 
 @pytest.mark.parametrize(
@@ -110,13 +114,13 @@ def test_a_slow_drive(tmp_path: Path) -> None:
     ],
 )
 def test_kinds(tmp_path: Path, type_: str, called: str, watching: str) -> None:
-    kind = kind_of_drive(type_, str(tmp_path))
-    assert (kind.called, kind.watching) == (called, watching)
+    kind = classify_drive(type_, str(tmp_path))
+    assert (kind.label, kind.watch_mode) == (called, watching)
 
 
 def test_a_synchronised_folder_is_known_by_its_marker(tmp_path: Path) -> None:
     (tmp_path / ".stfolder").mkdir()
-    assert kind_of_drive("ext4", str(tmp_path)).called == "a Syncthing folder"
+    assert classify_drive("ext4", str(tmp_path)).label == "a Syncthing folder"
 
 
 def test_a_sync_that_fails_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -135,7 +139,7 @@ def test_a_drive_that_cannot_replace(tmp_path: Path, monkeypatch: pytest.MonkeyP
         real(source, target)
 
     monkeypatch.setattr(os, "replace", replace)
-    assert weaknesses(tried(tmp_path)) == ["a file cannot be replaced in one step"]
+    assert list_drive_weaknesses(tried(tmp_path)) == ["a file cannot be replaced in one step"]
 
 
 def test_whoever_loses_may_be_told_so_in_other_words(
@@ -150,7 +154,7 @@ def test_whoever_loses_may_be_told_so_in_other_words(
             raise PermissionError(errno.EPERM, "Operation not permitted") from error
 
     monkeypatch.setattr(os, "open", opened)
-    assert tried(tmp_path).exclusive
+    assert tried(tmp_path).supports_exclusive_create
 
 
 def test_where_folders_cannot_be_opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -168,6 +172,6 @@ def test_where_no_more_folders_can_be_watched_changes_are_looked_for(
 
     monkeypatch.setattr(Observer, "start", refuse)
     found = tried(tmp_path)
-    assert not found.tells
-    assert watching(kind_of_drive("ext4", str(tmp_path)), found) == "polling"
-    assert watching(kind_of_drive("ext4", str(tmp_path)), GOOD) == "native"
+    assert not found.supports_change_events
+    assert select_watch_mode(classify_drive("ext4", str(tmp_path)), found) == "polling"
+    assert select_watch_mode(classify_drive("ext4", str(tmp_path)), GOOD) == "native"

@@ -16,7 +16,7 @@ from peer.core.programs import (
     require_program,
     restrict_search_path,
 )
-from peer.scheduling.machine import Machine
+from peer.scheduling.machine import Host
 
 RELATIVE_ENTRIES = ["", ".", "planted", "./planted"]
 
@@ -113,15 +113,15 @@ def test_scheduler_tools_and_checks_never_run_a_planted_program(
     installed: Path, entry: str, name: str
 ) -> None:
     environment = {"PATH": f"{entry}:{installed}", "HOME": str(installed)}
-    assert not Machine(environment).has("tool")
+    assert not Host(environment).has_tool("tool")
     write_program(installed / "tool")
     write_program(installed / "wrapper", "tool")
-    assert Machine(environment).ask([name]).out == "installed\n"
-    check = subprocesses.run([name], 60_000, SystemClock(), None, environment)
-    assert check == subprocesses.Ran("installed\n")
+    assert Host(environment).run_tool([name]).stdout == "installed\n"
+    check = subprocesses.run_command([name], 60_000, SystemClock(), None, environment)
+    assert check == subprocesses.CommandResult("installed\n")
 
 
 def test_check_runs_a_relative_path_that_the_user_configured(installed: Path) -> None:
     write_program(installed / "tool")
-    check = subprocesses.run(["./tool"], 60_000, SystemClock(), str(installed), {})
-    assert check == subprocesses.Ran("installed\n")
+    check = subprocesses.run_command(["./tool"], 60_000, SystemClock(), str(installed), {})
+    assert check == subprocesses.CommandResult("installed\n")

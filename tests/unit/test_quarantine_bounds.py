@@ -17,7 +17,7 @@ def test_the_oldest_bytes_go_first_and_their_reasons_stay(monkeypatch: pytest.Mo
             error = RuleError("PAGE-4", f"reason {number}")
             home.quarantine.add(f"file {number}", bytes([number]) * 100, error, number)
         home.quarantine.trim(1)
-    kept = home.quarantine.all()
+    kept = home.quarantine.list_all()
     assert [(one.reason, len(one.data), one.size) for one in kept] == [
         ("reason 2", 0, 100),
         ("reason 3", 0, 100),
@@ -32,7 +32,7 @@ def test_what_was_unreadable_once_and_is_gone_is_forgotten(
     monkeypatch.setattr(quarantine, "unripe_ticks", 1)
     home = create_home(":memory:", bytes)
     with home.transaction():
-        assert not home.quarantine.ripe("file", b"half", 1)
+        assert not home.quarantine.confirm_unchanged("file", b"half", 1)
         home.quarantine.trim(3)
-        assert not home.quarantine.ripe("file", b"half", 4), "seen anew"
-        assert home.quarantine.ripe("file", b"half", 5)
+        assert not home.quarantine.confirm_unchanged("file", b"half", 4), "seen anew"
+        assert home.quarantine.confirm_unchanged("file", b"half", 5)

@@ -7,13 +7,13 @@ import threading
 import pytest
 
 from peer.core import share
-from peer.core.share import quick_look
+from peer.core.share import call_with_timeout
 from protocol.errors import MissingError, ShareUnavailableError
 
 
 def test_what_is_seen_comes_back() -> None:
-    assert quick_look(lambda: [1, 2]) == [1, 2]
-    assert quick_look(lambda: None) is None
+    assert call_with_timeout(lambda: [1, 2]) == [1, 2]
+    assert call_with_timeout(lambda: None) is None
 
 
 def test_a_fault_of_the_share_is_raised() -> None:
@@ -21,12 +21,12 @@ def test_a_fault_of_the_share_is_raised() -> None:
         raise MissingError("no such file")
 
     with pytest.raises(MissingError, match="no such file"):
-        quick_look(missing)
+        call_with_timeout(missing)
 
 
 def test_a_share_that_stands_still_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(share, "quick_look_seconds", 0.1)
     done = threading.Event()
     with pytest.raises(ShareUnavailableError, match="does not answer"):
-        quick_look(done.wait)
+        call_with_timeout(done.wait)
     done.set()

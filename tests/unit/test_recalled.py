@@ -9,25 +9,36 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.knowledge.beliefs import Beliefs, query_words
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.beliefs import split_query_words
 from peer.storage import Home, create_home, knowledge_index, open_home
-from peer.storage.knowledge_index import RECALLABLE, Filter
-from protocol.messages import Body, Dispute, Endorsement, Head, Insight, Item, Question, compose
+from peer.storage.knowledge_index import SEARCHABLE_KINDS
+from peer.storage.knowledge_index import NodeFilter
+from protocol.messages import Body
+from protocol.messages import Dispute
+from protocol.messages import Endorsement
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import Item
+from protocol.messages import Question
+from protocol.messages import build_item
 from tests.network import SeededEntropy
 
 SCOUT, SMITH, FAR, ME = "scout@lab.eu", "smith@lab.eu", "scout@lab.us", "core@lab.eu"
 
 
 def fold(where: Home, n: int, body: Body, author: str = SCOUT, re: str | None = None) -> Item:
-    item = compose(Head(author=author, kind=body.kind, salt=f"{n:022}", at=n * 1000, re=re), body)
+    item = build_item(
+        ItemHead(author=author, kind=body.kind, salt=f"{n:022}", at=n * 1000, re=re), body
+    )
     with where.transaction():
         topics = getattr(body, "topics", ())
-        where.knowledge.fold(item, "all" if n % 5 else ME, topics, 0)
+        where.knowledge.add(item, "all" if n % 5 else ME, topics, 0)
     return item
 
 
 def home() -> Home:
-    return create_home(":memory:", SeededEntropy("recalled").draw)
+    return create_home(":memory:", SeededEntropy("recalled").random_bytes)
 
 
 @pytest.fixture(scope="module")
@@ -43,21 +54,21 @@ def known() -> Home:
     return where
 
 
-def find(where: Home, text: str, which: Filter | None = None, hits_max: int = 500) -> list[int]:
-    return where.knowledge_index.find(query_words(text), which or Filter(), hits_max)
+def find(where: Home, text: str, which: NodeFilter | None = None, max_hits: int = 500) -> list[int]:
+    return where.knowledge_index.search(split_query_words(text), which or NodeFilter(), max_hits)
 
 
 def test_not_all_words_need_to_match_and_stems_do(known: Home) -> None:
     """RECALL-3."""
-    assert find(known, "conducting zeugma", hits_max=1)
+    assert find(known, "conducting zeugma", max_hits=1)
     assert len(find(known, "copper tin")) > len(find(known, "copper"))
     assert find(known, "zeugma") == []
 
 
 def test_languages_without_spaces_are_found_by_their_characters(known: Home) -> None:
     """RECALL-3."""
-    n = find(known, "電気", hits_max=1)
-    assert "電気" in known.knowledge.by_number(n)[n[0]].data.decode()
+    n = find(known, "電気", max_hits=1)
+    assert "電気" in known.knowledge.get_by_row_ids(n)[n[0]].data.decode()
 
 
 @given(st.text(max_size=60))
@@ -80,19 +91,19 @@ def test_syntax_of_the_index_means_nothing(known: Home, typed: str) -> None:
 def test_filters_leave_what_passes_them(known: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also where they leave few, which is another way through the index."""
     monkeypatch.setattr(knowledge_index, "turn_hits", 1_000)
-    nodes = known.knowledge.by_number(range(1, 201))
-    topics = known.knowledge.topics_of(range(1, 201))
+    nodes = known.knowledge.get_by_row_ids(range(1, 201))
+    topics = known.knowledge.get_topics(range(1, 201))
     filters = [
-        (Filter(topic="roof"), lambda n: "roof" in topics[n]),
-        (Filter(author=SMITH), lambda n: nodes[n].author == SMITH),
-        (Filter(cluster="lab.us"), lambda n: nodes[n].author == FAR),
-        (Filter(kinds=("question",)), lambda n: nodes[n].kind == "question"),
-        (Filter(since_ms=50_000), lambda n: nodes[n].at >= 50_000),
-        (Filter(until_ms=50_000), lambda n: nodes[n].at < 50_000),
-        (Filter(above=190), lambda n: n > 190),
-        (Filter(public=True), lambda n: nodes[n].audience == "all"),
-        (Filter(kinds=RECALLABLE, topic="metal", until_ms=90_000, author=SCOUT),
-         lambda n: "metal" in topics[n] and nodes[n].at < 90_000 and nodes[n].author == SCOUT),
+        (NodeFilter(topic="roof"), lambda n: "roof" in topics[n]),
+        (NodeFilter(author=SMITH), lambda n: nodes[n].author == SMITH),
+        (NodeFilter(cluster="lab.us"), lambda n: nodes[n].author == FAR),
+        (NodeFilter(kinds=("question",)), lambda n: nodes[n].kind == "question"),
+        (NodeFilter(since_ms=50_000), lambda n: nodes[n].timestamp_ms >= 50_000),
+        (NodeFilter(until_ms=50_000), lambda n: nodes[n].timestamp_ms < 50_000),
+        (NodeFilter(above=190), lambda n: n > 190),
+        (NodeFilter(public=True), lambda n: nodes[n].audience == "all"),
+        (NodeFilter(kinds=SEARCHABLE_KINDS, topic="metal", until_ms=90_000, author=SCOUT),
+         lambda n: "metal" in topics[n] and nodes[n].timestamp_ms < 90_000 and nodes[n].author == SCOUT),
     ]  # fmt: skip
     everything = find(known, "copper conducts tin best")
     assert len(everything) > 100
@@ -109,11 +120,11 @@ def test_words_that_stand_nearly_everywhere_cost_no_more_than_the_bound(
     known: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(knowledge_index, "looked_at_max", 20)
-    known.knowledge_index._told = None, ([], 0)
+    known.knowledge_index._cached_terms = None, ([], 0)
     assert len(find(known, "conducts")) == 20
     assert min(find(known, "conducts")) > 150, "the newest of them"
     assert find(known, "conducts best") == find(known, "best"), "the rarer ones are there"
-    assert min(find(known, "conducts", Filter(above=0, topic="roof"))) < 20
+    assert min(find(known, "conducts", NodeFilter(above=0, topic="roof"))) < 20
 
 
 def test_a_flood_of_one_author_hides_nothing_of_others(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,19 +134,21 @@ def test_a_flood_of_one_author_hides_nothing_of_others(monkeypatch: pytest.Monke
     wanted = fold(where, 1, Insight(text=text), SMITH)
     with where.transaction():
         for n in range(2, 4_002):
-            item = compose(
-                Head(author=FAR, kind="insight", salt=f"{n:022}", at=n), Insight(text="copper")
+            item = build_item(
+                ItemHead(author=FAR, kind="insight", salt=f"{n:022}", at=n), Insight(text="copper")
             )
-            where.knowledge.fold(item, "all", (), 0)
+            where.knowledge.add(item, "all", (), 0)
     for n, witness in enumerate((ME, SCOUT), 5_001):
         fold(where, n, Endorsement(), witness, re=wanted.id)
-    (node,) = where.knowledge.many([wanted.id]).values()
-    hits = Beliefs(where, ME, 86_400_000).recall("copper conducts", Filter(), 20)
+    (node,) = where.knowledge.get_many([wanted.id]).values()
+    hits = Beliefs(where, ME, 86_400_000).search("copper conducts", NodeFilter(), 20)
     assert wanted.id in [hit.node.id for hit in hits]
-    assert node.n in find(where, "copper", hits_max=knowledge_index.turn_hits + 1)
-    assert node.n in find(where, "copper", Filter(public=True), knowledge_index.turn_hits + 1)
+    assert node.row_id in find(where, "copper", max_hits=knowledge_index.HITS_PER_ROUND + 1)
+    assert node.row_id in find(
+        where, "copper", NodeFilter(public=True), knowledge_index.HITS_PER_ROUND + 1
+    )
     monkeypatch.setattr(knowledge_index, "below_max", 100)
-    assert node.n not in find(where, "copper"), "so far, and no further"
+    assert node.row_id not in find(where, "copper"), "so far, and no further"
 
 
 def test_authors_take_turns() -> None:
@@ -148,7 +161,7 @@ def test_authors_take_turns() -> None:
     assert sorted(found[:9]) == [1, 2, 3, 4, 5, 9, 10, 11, 12]
     assert sorted(found[:5]) == [1, 2, 3, 4, 5]
     assert sorted(found[9:]) == [6, 7, 8]
-    assert find(where, "copper", hits_max=7) == found[:7]
+    assert find(where, "copper", max_hits=7) == found[:7]
 
 
 def test_what_another_process_erases_meanwhile_does_not_come_into_the_index(
@@ -156,11 +169,11 @@ def test_what_another_process_erases_meanwhile_does_not_come_into_the_index(
 ) -> None:
     """RECALL-1."""
     path = str(tmp_path / "home.db")
-    where = create_home(path, SeededEntropy("erased").draw)
+    where = create_home(path, SeededEntropy("erased").random_bytes)
     fold(where, 1, Insight(text="a mirror shines"))
     find(where, "mirror")
     item = fold(where, 2, Insight(text="the vault is behind the mirror"))
-    part = where.db.part
+    part = where.db.atomic
 
     def erased_first() -> AbstractContextManager[None]:
         monkeypatch.undo()
@@ -183,9 +196,9 @@ def test_what_fits_much_less_than_the_best_can_be_left_out() -> None:
     fold(where, 2, Insight(text="a roof conducts"))
     for n in range(3, 30):
         fold(where, n, Insight(text=f"something else {n}"))
-    words = query_words("copper wire conducts")
-    assert where.knowledge_index.find(words, Filter(), 10) == [1, 2]
-    assert where.knowledge_index.find(words, Filter(), 10, least=0.7) == [1]
+    words = split_query_words("copper wire conducts")
+    assert where.knowledge_index.search(words, NodeFilter(), 10) == [1, 2]
+    assert where.knowledge_index.search(words, NodeFilter(), 10, min_relative_score=0.7) == [1]
 
 
 def test_opinions_are_not_recalled_and_the_index_goes_past_them() -> None:
@@ -196,18 +209,20 @@ def test_opinions_are_not_recalled_and_the_index_goes_past_them() -> None:
     fold(where, 3, Endorsement(), FAR, re=claim.id)
     assert find(where, "zinc conducts") == [1]
     assert (
-        where.knowledge_index.newest(Filter(), 10)
-        == where.knowledge_index.oldest(Filter(), 10)
+        where.knowledge_index.list_newest(NodeFilter(), 10)
+        == where.knowledge_index.list_oldest(NodeFilter(), 10)
         == [1]
     )
-    assert where.knowledge_index.count(Filter()) == 1
-    changes = where.db.stamp("known_words")
-    where.knowledge_index.catch_up()
-    assert where.db.stamp("known_words") == changes, "nothing is new"
+    assert where.knowledge_index.count(NodeFilter()) == 1
+    changes = where.db.get_change_stamp("known_words")
+    where.knowledge_index.update()
+    assert where.db.get_change_stamp("known_words") == changes, "nothing is new"
 
 
 def test_which_words_stand_in_it(known: Home) -> None:
-    found = known.knowledge_index.standing_in(["conducting", "copper", "tin", "銅"], [1, 2, 3])
+    found = known.knowledge_index.get_matched_words(
+        ["conducting", "copper", "tin", "銅"], [1, 2, 3]
+    )
     assert found == {1: ["銅"], 2: ["conducting", "tin"], 3: ["conducting", "copper"]}
 
 
@@ -245,8 +260,8 @@ def test_trust_is_the_expectation_of_the_reputation(
         fold(where, 100 + n, body, witness, re=claims[about].id)
         with where.transaction():
             if n % 4 == 3:
-                where.proofs.add(proved, "fork", f"key {n}", b"", 1)
+                where.misbehaviour.add(proved, "fork", f"key {n}", b"", 1)
     knowing = Beliefs(where, ME, 86_400_000)
     for author in (SCOUT, SMITH, FAR, "stranger@lab.eu"):
-        assert knowing.trust(author) == knowing.reputation(author).expectation
-    assert knowing.trust(ME) == 1.0
+        assert knowing.get_trust(author) == knowing.get_reputation(author).expectation
+    assert knowing.get_trust(ME) == 1.0

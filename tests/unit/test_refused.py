@@ -6,8 +6,10 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from peer.mail.quarantine import looks_like, what_to_do, who
-from peer.storage.quarantine import Caught
+from peer.mail.quarantine import describe_content
+from peer.mail.quarantine import suggest_remedy
+from peer.mail.quarantine import get_claimed_author
+from peer.storage.quarantine import QuarantineEntry
 from protocol import canonical
 
 ME = "scout@lab"
@@ -25,9 +27,9 @@ class Entry:
     item: str | None = None
 
     @property
-    def caught(self) -> Caught:
+    def caught(self) -> QuarantineEntry:
         size = len(self.data) if self.size < 0 else self.size
-        return Caught(
+        return QuarantineEntry(
             7, self.file, self.author, self.rule, "because", size, self.data, self.item, 0, 1
         )
 
@@ -52,23 +54,26 @@ LOOKS = [
 
 @pytest.mark.parametrize(("data", "words"), LOOKS)
 def test_what_it_looks_like(data: bytes, words: str) -> None:
-    assert looks_like(Entry(data=data).caught) == words
+    assert describe_content(Entry(data=data).caught) == words
 
 
 def test_what_was_not_kept() -> None:
-    assert looks_like(Entry(data=b"", rule="PAGE-13").caught) == "nothing was kept of it"
-    assert "512 bytes, which made room" in looks_like(Entry(data=b"", size=512).caught)
+    assert describe_content(Entry(data=b"", rule="PAGE-13").caught) == "nothing was kept of it"
+    assert "512 bytes, which made room" in describe_content(Entry(data=b"", size=512).caught)
 
 
 def test_a_claim_is_never_long() -> None:
     data = canonical.encode({"signed": {"type": "x" * 5_000, "author": "y" * 5_000}})
-    assert len(looks_like(Entry(data=data).caught)) < 400
+    assert len(describe_content(Entry(data=data).caught)) < 400
 
 
 def test_who_is_said_to_have_written_it() -> None:
-    assert who(Entry().caught) == "core@lab"
-    assert who(Entry(author=None, file="orders/0123456789abcdef.json").caught) == "a steward"
-    assert who(Entry(author=None, file="elsewhere").caught) == "nobody knows whom"
+    assert get_claimed_author(Entry().caught) == "core@lab"
+    assert (
+        get_claimed_author(Entry(author=None, file="orders/0123456789abcdef.json").caught)
+        == "a steward"
+    )
+    assert get_claimed_author(Entry(author=None, file="elsewhere").caught) == "nobody knows whom"
 
 
 TO_DO = [
@@ -92,5 +97,5 @@ TO_DO = [
 
 @pytest.mark.parametrize(("entry", "words"), TO_DO, ids=lambda value: str(value)[:60])
 def test_what_to_do(entry: Entry, words: str) -> None:
-    assert words in what_to_do(entry.caught, ME)
-    assert "\n" not in what_to_do(replace(entry, rule="X-1").caught, ME)
+    assert words in suggest_remedy(entry.caught, ME)
+    assert "\n" not in suggest_remedy(replace(entry, rule="X-1").caught, ME)

@@ -16,8 +16,8 @@ from xml.etree import ElementTree
 import pytest
 
 from peer.scheduling import choice, crontab, launchd, systemd, windows
-from peer.scheduling.machine import Machine
-from peer.scheduling.plan import Plan
+from peer.scheduling.machine import Host
+from peer.scheduling.plan import SchedulePlan
 
 STRANGE = (
     "a b", "100%", 'q"uote', "it's", "$HOME ${PATH}", "back\\slash", "end\\", "ünï→", "", "%%",
@@ -26,9 +26,9 @@ STRANGE = (
 UNIT = "soma-peer-core.lab.46e1a798"
 
 
-def test_words_survive_systemd(plan: Plan) -> None:
+def test_words_survive_systemd(plan: SchedulePlan) -> None:
     program = "/opt/my $py 100%/python"
-    text = systemd.service_text(replace(plan, command=(program, *STRANGE)))
+    text = systemd.render_service(replace(plan, command=(program, *STRANGE)))
     line = next(line for line in text.splitlines() if line.startswith("ExecStart="))
     path, seen, *rest = _systemd_words(line.removeprefix("ExecStart=").removeprefix("@"))
     assert path == program
@@ -42,23 +42,23 @@ def _systemd_words(line: str) -> list[str]:
     return [re.sub(r"\\(.)", r"\1", word).replace("%%", "%") for word in words]
 
 
-def test_words_survive_cron_and_its_shell(plan: Plan, tmp_path: Path) -> None:
+def test_words_survive_cron_and_its_shell(plan: SchedulePlan, tmp_path: Path) -> None:
     program = tmp_path / "a b%" / "it's"
     program.parent.mkdir()
     program.write_text(f"#!{sys.executable} -IS\nimport sys\nprint(sys.argv)")
     program.chmod(0o755)
     log = str(tmp_path / "lo g%.txt")
     made = replace(plan, command=(str(program), *STRANGE), log=log)
-    line = crontab.block(made).splitlines()[1].split(None, 5)[5]
+    line = crontab.render_block(made).splitlines()[1].split(None, 5)[5]
     assert not re.search(r"(?<!\\)%", line)
     subprocess.run(["/bin/sh", "-c", line.replace("\\%", "%")], check=True, cwd=tmp_path)
     assert ast.literal_eval(Path(log).read_text()) == [str(program), *STRANGE]
 
 
-def test_words_survive_launchd_and_every_field_is_known(plan: Plan, machine: Machine) -> None:
+def test_words_survive_launchd_and_every_field_is_known(plan: SchedulePlan, machine: Host) -> None:
     made = replace(plan, command=("/o p/<&>", *STRANGE), cron="5 6 * * 1,3")
-    one = choice.scheduler("launchd", machine, plan.folder)
-    ((path, text),) = one.units(made).items()
+    one = choice.get_scheduler("launchd", machine, plan.folder)
+    ((path, text),) = one.render_units(made).items()
     assert path.endswith(f"/Library/LaunchAgents/{UNIT}.plist")
     assert plistlib.loads(text.encode()) == {
         "Label": UNIT,
@@ -71,13 +71,13 @@ def test_words_survive_launchd_and_every_field_is_known(plan: Plan, machine: Mac
             {"Weekday": 1, "Hour": 6, "Minute": 5}, {"Weekday": 3, "Hour": 6, "Minute": 5},
         ],
     }  # fmt: skip
-    stays = launchd.agent(replace(plan, resident=True))
+    stays = launchd.build_plist(replace(plan, is_daemon=True))
     assert stays["KeepAlive"] == {"SuccessfulExit": False}
     assert stays["RunAtLoad"] is True
     assert "StartCalendarInterval" not in stays
 
 
-def test_words_survive_windows(plan: Plan) -> None:
+def test_words_survive_windows(plan: SchedulePlan) -> None:
     root = _task(replace(plan, command=("C:\\my py\\python.exe", *STRANGE)))
     action = root.find(f"{{{windows.NAMESPACE}}}Actions/*")
     assert action is not None
@@ -86,7 +86,9 @@ def test_words_survive_windows(plan: Plan) -> None:
     assert _windows_words(arguments or "") == list(STRANGE)
 
 
-def test_a_task_of_windows_opens_no_console(plan: Plan, machine: Machine, tmp_path: Path) -> None:
+def test_a_task_of_windows_opens_no_console(
+    plan: SchedulePlan, machine: Host, tmp_path: Path
+) -> None:
     """But it is tried in one, and its log is the peer's own."""
 
     def program(name: str) -> str | None:
@@ -99,15 +101,15 @@ def test_a_task_of_windows_opens_no_console(plan: Plan, machine: Machine, tmp_pa
     (tmp_path / "pythonw.exe").touch()
     assert program("python.exe") == str(tmp_path / "pythonw.exe")
     assert program("peer.exe") == str(tmp_path / "peer.exe")
-    said = choice.scheduler("windows", machine, plan.folder).advice(plan)
-    assert _windows_words(said.test) == list(plan.trial)
+    said = choice.get_scheduler("windows", machine, plan.folder).build_advice(plan)
+    assert _windows_words(said.test) == list(plan.test_command)
     assert "`peer log --as core`" in said.log
     assert "TaskScheduler/Operational" in said.log
 
 
-def _task(plan: Plan) -> ElementTree.Element:
+def _task(plan: SchedulePlan) -> ElementTree.Element:
     """The document as Windows reads it: UTF-16 with a mark."""
-    return ElementTree.fromstring(windows.document(plan).encode("utf-16"))
+    return ElementTree.fromstring(windows.render_task_xml(plan).encode("utf-16"))
 
 
 def _windows_words(line: str) -> list[str]:
@@ -176,9 +178,9 @@ CHILDREN = {
 )
 @pytest.mark.parametrize("resident", [False, True])
 def test_a_task_has_the_elements_of_the_schema_in_their_order(
-    cron: str, resident: bool, plan: Plan
+    cron: str, resident: bool, plan: SchedulePlan
 ) -> None:
-    root = _task(replace(plan, cron=cron, resident=resident))
+    root = _task(replace(plan, cron=cron, is_daemon=resident))
     assert root.tag == f"{{{windows.NAMESPACE}}}Task"
     assert root.get("version") == "1.2"
     for parent in root.iter():
@@ -199,20 +201,22 @@ def test_a_task_has_the_elements_of_the_schema_in_their_order(
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="no systemd-analyze here")
 @pytest.mark.parametrize("resident", [False, True])
 @pytest.mark.parametrize("cron", ["0 */6 * * *", "*/7 1-5,9 1,15 jan-mar mon"])
-def test_systemd_verifies_the_units(cron: str, resident: bool, plan: Plan, tmp_path: Path) -> None:
+def test_systemd_verifies_the_units(
+    cron: str, resident: bool, plan: SchedulePlan, tmp_path: Path
+) -> None:
     program = tmp_path / "my $py 100% ü" / "python"
     program.parent.mkdir()
     program.symlink_to(sys.executable)
     made = replace(
         plan, command=(str(program), *STRANGE), cron=cron,
-        resident=resident, zone="Europe/Berlin", active_hours="08:30-20:00",
+        is_daemon=resident, zone="Europe/Berlin", active_hours="08:30-20:00",
     )  # fmt: skip
-    one = systemd.Systemd(Machine({"HOME": str(tmp_path), "PATH": os.environ["PATH"]}))
-    for path, text in one.units(made).items():
+    one = systemd.Systemd(Host({"HOME": str(tmp_path), "PATH": os.environ["PATH"]}))
+    for path, text in one.render_units(made).items():
         Path(path).parent.mkdir(parents=True, exist_ok=True)
         Path(path).write_text(text)
     done = subprocess.run(
-        ["systemd-analyze", "verify", "--user", *one.units(made)],
+        ["systemd-analyze", "verify", "--user", *one.render_units(made)],
         capture_output=True, text=True, timeout=60,
         env={"XDG_RUNTIME_DIR": str(tmp_path), "HOME": str(tmp_path), "PATH": os.environ["PATH"]},
     )  # fmt: skip

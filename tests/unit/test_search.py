@@ -7,29 +7,32 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.storage import mail_index
-from peer.storage.tokens import plain_words, snippet
+from peer.storage.tokens import tokenize_query
+from peer.storage.tokens import make_snippet
 from protocol.errors import SomaError, UsageError
 from protocol.messages import Question
-from tests.network import Network, insight, settled
+from tests.network import Network
+from tests.network import make_insight
+from tests.network import make_network
 
 
 def found(network: Network, name: str, text: str, **more: object) -> list[str]:
     """The texts that a search gives, best first."""
     home = network.peers[name].home
-    home.mail_index.catch_up(lambda done, of, what: None)
-    ns = home.mail_index.find(
-        plain_words(text),
+    home.mail_index.update(lambda done, of, what: None)
+    ns = home.mail_index.search(
+        tokenize_query(text),
         author=more.get("author"),  # type: ignore[arg-type]
         since_ms=more.get("since_ms", 0),  # type: ignore[arg-type]
-        hits_max=more.get("hits_max", 100),  # type: ignore[arg-type]
+        max_hits=more.get("hits_max", 100),  # type: ignore[arg-type]
     )
-    rows = {message.n: message.data.decode() for message in home.messages.by_number(ns)}
+    rows = {message.row_id: message.data.decode() for message in home.messages.get_by_row_ids(ns)}
     return [rows[n].split('"text":"')[1].split('"')[0] for n in ns]
 
 
 @pytest.fixture
 def network() -> Network:
-    network = settled("core", "scout", "smith")
+    network = make_network("core", "scout", "smith")
     for text in (
         "copper conducts heat",
         "Copper, copper and copper",
@@ -38,7 +41,7 @@ def network() -> Network:
     ):
         network.send("core", "scout", text)
     network.send("scout", "core", "what about copper wire?")
-    network.round(2)
+    network.run_rounds(2)
     return network
 
 
@@ -60,19 +63,19 @@ def test_it_is_narrowed_down(network: Network) -> None:
 
 
 def test_languages_without_spaces_are_found() -> None:
-    network = settled()
+    network = make_network()
     network.send("core", "scout", "この電池は危険です")
     network.send("core", "scout", "電気の池")
-    network.round(2)
+    network.run_rounds(2)
     assert found(network, "scout", "電池") == ["この電池は危険です"]
     assert found(network, "scout", "危険") == ["この電池は危険です"]
 
 
 def test_the_topics_count_too() -> None:
-    network = settled()
-    network.send("core", "all", insight("it conducts", "metal/copper"))
+    network = make_network()
+    network.send("core", "all", make_insight("it conducts", "metal/copper"))
     network.send("core", "scout", Question(text="and this?", topics=("copper",)))
-    network.round(2)
+    network.run_rounds(2)
     assert len(found(network, "scout", "copper")) == 2
 
 
@@ -97,19 +100,19 @@ def test_the_daily_retirement_trims_it(network: Network, monkeypatch: pytest.Mon
     monkeypatch.setattr(retention, "item_days", 5)
     home = network.peers["scout"].home
     assert len(found(network, "scout", "copper")) == 3
-    network.round(10, hours=24)
+    network.run_rounds(10, hours=24)
     assert home.db.read("SELECT count(*) FROM indexed") == [(0,)]
     assert home.db.read("SELECT count(*) FROM words") == [(0,)]
 
 
 def test_many_items_are_indexed_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    network = settled()
+    network = make_network()
     network.send("core", "scout", Question(text="why?"))
     for number in range(7):
         network.send("core", "scout", f"word{number}")
     monkeypatch.setattr(mail_index, "_BATCH", 3)
     said: list[tuple[int, int, str]] = []
-    network.peers["core"].home.mail_index.catch_up(lambda *what: said.append(what))
+    network.peers["core"].home.mail_index.update(lambda *what: said.append(what))
     assert [done for done, _, _ in said] == [3, 6, 8]
     assert found(network, "core", "word6") == ["word6"]
 
@@ -120,7 +123,7 @@ def test_a_sqlite_without_full_text_says_so(
     home = network.peers["scout"].home
     monkeypatch.setattr(home.db, "one", lambda sql, *values: None)
     with pytest.raises(SomaError, match="FTS5"):
-        home.mail_index.catch_up(lambda done, of, what: None)
+        home.mail_index.update(lambda done, of, what: None)
 
 
 @given(st.text(max_size=60))
@@ -128,10 +131,10 @@ def test_nothing_typed_is_an_error_of_the_database(text: str) -> None:
     """Quotes, operators, emoji, NUL, surrogates: they are words, or a usage error."""
     home = shared().peers["scout"].home
     try:
-        words = plain_words(text)
+        words = tokenize_query(text)
     except UsageError:
         return
-    home.mail_index.find(words, author=None, since_ms=0, hits_max=5)
+    home.mail_index.search(words, author=None, since_ms=0, max_hits=5)
 
 
 @pytest.mark.parametrize(
@@ -140,7 +143,7 @@ def test_nothing_typed_is_an_error_of_the_database(text: str) -> None:
 def test_operators_are_plain_words(text: str) -> None:
     home = shared().peers["scout"].home
     try:
-        home.mail_index.find(plain_words(text), author=None, since_ms=0, hits_max=5)
+        home.mail_index.search(tokenize_query(text), author=None, since_ms=0, max_hits=5)
     except UsageError:
         assert not any(c.isalnum() for c in text)
 
@@ -148,16 +151,16 @@ def test_operators_are_plain_words(text: str) -> None:
 def test_nothing_and_too_much_are_usage_errors() -> None:
     for text in ("", "   ", "🙂", "___", "a " * 40, "x" * 2_000):
         with pytest.raises(UsageError):
-            plain_words(text)
+            tokenize_query(text)
 
 
 def test_a_snippet_shows_the_word() -> None:
     text = "begin\n" + "much " * 100 + "needle " + "more " * 100
-    shown = snippet(text, ["Needle"])
+    shown = make_snippet(text, ["Needle"])
     assert "needle" in shown
     assert len(shown) < 180
     assert (shown[0], shown[-1]) == ("…", "…")
-    assert snippet("short\nline", ["nowhere"]) == "short line"
+    assert make_snippet("short\nline", ["nowhere"]) == "short line"
 
 
 _shared: list[Network] = []
@@ -166,9 +169,9 @@ _shared: list[Network] = []
 def shared() -> Network:
     """One network for all examples, its index made."""
     if not _shared:
-        network = settled()
+        network = make_network()
         network.send("core", "scout", "a b c NEAR AND x")
-        network.round(2)
-        network.peers["scout"].home.mail_index.catch_up(lambda done, of, what: None)
+        network.run_rounds(2)
+        network.peers["scout"].home.mail_index.update(lambda done, of, what: None)
         _shared.append(network)
     return _shared[0]

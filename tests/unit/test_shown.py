@@ -10,7 +10,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.cli.shown import columns_min, escaped, fold, harmless, padded, width
+from peer.cli.shown import MIN_COLUMNS
+from peer.cli.shown import escape_json
+from peer.cli.shown import wrap_line
+from peer.cli.shown import sanitize_text
+from peer.cli.shown import pad_to_width
+from peer.cli.shown import display_width
 
 NASTY = (
     "\x1b[2J\x1b]0;title\x07", "a\rb", "a\x08b", "a\tb", "\x9b31m", "\u202egnp.exe",
@@ -27,14 +32,14 @@ texts = st.text(
 
 @pytest.mark.parametrize("text", NASTY)
 def test_what_acts_or_hides_is_shown_as_a_code(text: str) -> None:
-    shown = harmless(text)
+    shown = sanitize_text(text)
     assert "<" in shown or text == "a\tb"
     check(shown)
 
 
 @given(texts)
 def test_nothing_that_reaches_a_terminal_acts_there(text: str) -> None:
-    check(harmless(text))
+    check(sanitize_text(text))
 
 
 def check(shown: str) -> None:
@@ -63,11 +68,11 @@ def test_writing_of_people_stays_as_it_is() -> None:
         "é",
         "a\nb",
     ):
-        assert harmless(text) == text
+        assert sanitize_text(text) == text
 
 
 def test_tabs_become_spaces() -> None:
-    assert harmless("a\tb") == "a       b"
+    assert sanitize_text("a\tb") == "a       b"
 
 
 @given(texts)
@@ -76,13 +81,13 @@ def test_json_says_exactly_the_text(text: str) -> None:
         document = orjson.dumps({"text": text}).decode()
     except TypeError:
         return
-    told = escaped(document)
+    told = escape_json(document)
     assert json.loads(told) == {"text": text}
     check(told)
 
 
 def test_widths() -> None:
-    assert [width(t) for t in ("abc", "日本", "é", "e\u0301", "🙂", "ｱ", "")] == [
+    assert [display_width(t) for t in ("abc", "日本", "é", "e\u0301", "🙂", "ｱ", "")] == [
         3,
         4,
         1,
@@ -91,23 +96,26 @@ def test_widths() -> None:
         1,
         0,
     ]
-    assert padded("日本", 6) == "日本  "
+    assert pad_to_width("日本", 6) == "日本  "
 
 
 @given(texts, st.integers(1, 120))
 def test_every_row_fits_and_nothing_is_lost(text: str, columns: int) -> None:
-    shown = harmless(text.replace("\n", " "))
-    rows = fold(shown, columns)
+    shown = sanitize_text(text.replace("\n", " "))
+    rows = wrap_line(shown, columns)
     assert rows
-    assert all(width(row) <= max(columns, columns_min) for row in rows)
+    assert all(display_width(row) <= max(columns, MIN_COLUMNS) for row in rows)
     assert "".join(rows).replace(" ", "") == shown.replace(" ", "")
 
 
 def test_rows_are_broken_at_spaces_where_there_are_some() -> None:
-    assert fold("the quick brown fox jumps over it", 20) == ["the quick brown fox", "jumps over it"]
-    assert fold("x" * 45, 20) == ["x" * 20, "x" * 20, "x" * 5]
-    assert fold("日本語" * 7, 20) == ["日本語日本語日本語日", "本語日本語日本語日本", "語"]
-    assert fold("a " + "x" * 25 + " b", 20) == ["a", "x" * 20, "xxxxx b"]
-    assert fold("short", None) == ["short"]
-    assert fold("e\u0301" * 21, 20) == ["e\u0301" * 20, "e\u0301"]
-    assert fold(" " * 50, 20) == [""]
+    assert wrap_line("the quick brown fox jumps over it", 20) == [
+        "the quick brown fox",
+        "jumps over it",
+    ]
+    assert wrap_line("x" * 45, 20) == ["x" * 20, "x" * 20, "x" * 5]
+    assert wrap_line("日本語" * 7, 20) == ["日本語日本語日本語日", "本語日本語日本語日本", "語"]
+    assert wrap_line("a " + "x" * 25 + " b", 20) == ["a", "x" * 20, "xxxxx b"]
+    assert wrap_line("short", None) == ["short"]
+    assert wrap_line("e\u0301" * 21, 20) == ["e\u0301" * 20, "e\u0301"]
+    assert wrap_line(" " * 50, 20) == [""]

@@ -5,17 +5,18 @@ from __future__ import annotations
 import pytest
 
 from protocol import tasks
-from protocol.tasks import NEXT, OVER
+from protocol.tasks import TRANSITIONS
+from protocol.tasks import FINISHED_STATES
 
 
 def test_every_task_can_end_and_nothing_leaves_its_end_but_a_new_try() -> None:
-    reached = set(OVER)
-    for _ in NEXT:
-        reached |= {state for (state, _), becomes in NEXT.items() if becomes in reached}
-    assert reached == {state for state, _ in NEXT} | set(OVER)
-    left = {event for (state, event) in NEXT if state in OVER}
+    reached = set(FINISHED_STATES)
+    for _ in TRANSITIONS:
+        reached |= {state for (state, _), becomes in TRANSITIONS.items() if becomes in reached}
+    assert reached == {state for state, _ in TRANSITIONS} | set(FINISHED_STATES)
+    left = {event for (state, event) in TRANSITIONS if state in FINISHED_STATES}
     assert left == {"retried", "cancelled", "given again"}
-    assert tasks.after("done", "retried") is None
+    assert tasks.next_state("done", "retried") is None
 
 
 @pytest.mark.parametrize(
@@ -35,13 +36,13 @@ def test_every_task_can_end_and_nothing_leaves_its_end_but_a_new_try() -> None:
 def test_a_method_is_named_by_the_whole_text_or_not_at_all(
     text: str, method: str, seconds: int | None
 ) -> None:
-    assert tasks.method_of(text) == method
-    assert tasks.seconds_of(text) == seconds
+    assert tasks.infer_method(text) == method
+    assert tasks.parse_sleep_seconds(text) == seconds
 
 
 def test_each_failed_try_waits_longer_and_asks_for_more() -> None:
-    pauses = [tasks.pause_ms(tries) for tries in (1, 2, 3, 4)]
+    pauses = [tasks.retry_backoff_ms(tries) for tries in (1, 2, 3, 4)]
     assert pauses == [60_000, 300_000, 1_500_000, 1_500_000]
-    assert [tasks.level_after("light", tries) for tries in range(4)] == [
+    assert [tasks.escalate_level("light", tries) for tries in range(4)] == [
         "light", "normal", "hard", "hard",
     ]  # fmt: skip

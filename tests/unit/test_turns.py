@@ -9,11 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.storage.received import New
-from peer.tick.dispatch import handlers_of
-from peer.tick.turns import in_turn, turn_items
+from peer.storage.received import UnprocessedItem
+from peer.tick.dispatch import get_handlers
+from peer.tick.turns import iter_fair_order
+from peer.tick.turns import ITEMS_PER_TURN
 from tests import homes
-from tests.network import Network, settled
+from tests.network import Network
+from tests.network import make_network
 
 Items = dict[
     tuple[str, int], list[int]
@@ -33,18 +35,24 @@ class FakeJournal:
             for priority, count in Counter(priorities).items()
         ]
 
-    def next_items(self, stream: int, after: tuple[int, int], items_max: int) -> list[New]:
+    def next_items(
+        self, stream: int, after: tuple[int, int], max_items: int
+    ) -> list[UnprocessedItem]:
         ((author, priorities),) = [(a, p) for (a, s), p in self.items.items() if s == stream]
         return [
-            New(stream * 100_000 + seq, "", author, "", "note", b"", 1, seq, 0, priority)
+            UnprocessedItem(
+                stream * 100_000 + seq, "", author, "", "note", b"", 1, seq, 0, priority
+            )
             for seq, priority in enumerate(priorities, 1)
             if (seq, 0) > after
-        ][:items_max]
+        ][:max_items]
 
 
 def order(items: Items) -> list[tuple[str, int, int]]:
     """(author, stream, seq) in the order of acting."""
-    return [(new.author, new.n // 100_000, new.seq) for new in in_turn(FakeJournal(items))]  # type: ignore[arg-type]
+    return [
+        (new.author, new.row_id // 100_000, new.seq) for new in iter_fair_order(FakeJournal(items))
+    ]  # type: ignore[arg-type]
 
 
 def test_the_most_urgent_item_brings_its_stream_forward() -> None:
@@ -97,11 +105,11 @@ def test_every_item_comes_once_in_the_order_of_its_stream_and_in_time(items: Ite
     for author in authors:
         mine = [place for place, (a, _, _) in enumerate(found) if a == author]
         gaps = [b - a for a, b in pairwise(mine)]
-        assert max(gaps, default=1) <= 2 * (len(authors) - 1) * turn_items[0] + 1
+        assert max(gaps, default=1) <= 2 * (len(authors) - 1) * ITEMS_PER_TURN[0] + 1
 
 
 def processed_in_order(network: Network, name: str) -> list[str]:
-    done = [one for one in homes.received(network.peers[name]) if one.processed]
+    done = [one for one in homes.list_received(network.peers[name]) if one.processed]
     return [one.body["text"] for one in sorted(done, key=lambda one: (one.processed_at, one.n))]
 
 
@@ -111,21 +119,21 @@ def test_a_tick_acts_on_what_is_urgent_first(monkeypatch: pytest.MonkeyPatch) ->
 
     monkeypatch.setattr(act, "tick_items_max", 1)
     monkeypatch.setattr(act, "batch_items_max", 1)
-    network = settled("core", "scout", "smith")
+    network = make_network("core", "scout", "smith")
     network.peers["scout"].handlers = {"note": lambda received, view: []}
     network.send("core", "scout", "whenever", priority=4)
     network.send("smith", "scout", "now", priority=0)
     report = network.tick("scout")
     assert any("more items than I act on" in line for line in report.problems)
     assert processed_in_order(network, "scout") == ["now"]
-    network.clock.go(1_000)
+    network.clock.advance(1_000)
     network.tick("scout")
     assert processed_in_order(network, "scout") == ["now", "whenever"]
 
 
 def test_an_item_that_failed_is_not_tried_twice_in_a_tick(monkeypatch: pytest.MonkeyPatch) -> None:
     """ACT-3: nor does it keep others of its stream waiting."""
-    network = settled()
+    network = make_network()
     tried: list[str] = []
 
     def fail(received: object, view: object) -> list[object]:
@@ -133,7 +141,7 @@ def test_an_item_that_failed_is_not_tried_twice_in_a_tick(monkeypatch: pytest.Mo
         raise ValueError("no")
 
     scout = network.peers["scout"]
-    scout.handlers = {**handlers_of(scout), "note": fail}  # type: ignore[dict-item]
+    scout.handlers = {**get_handlers(scout), "note": fail}  # type: ignore[dict-item]
     network.send("core", "scout", "bad")
     network.tick("scout")
     assert tried == ["once"]

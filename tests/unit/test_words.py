@@ -8,22 +8,24 @@ from typing import Any
 
 import pytest
 
-from peer.stewards.words import WARNING, describe, describe_next, key_fingerprint
+from peer.stewards.words import WARNING
+from peer.stewards.words import describe_document
+from peer.stewards.words import describe_new_version
+from peer.stewards.words import format_key_fingerprint
 from protocol.governance import authority
-from protocol.governance.documents import (
-    Budget,
-    Charter,
-    Goal,
-    Linked,
-    Member,
-    MemberKey,
-    Role,
-    Rule,
-    Steward,
-    Votable,
-)
+from protocol.governance.documents import Budget
+from protocol.governance.documents import Charter
+from protocol.governance.documents import Goal
+from protocol.governance.documents import LinkedCluster
+from protocol.governance.documents import Member
+from protocol.governance.documents import MemberKey
+from protocol.governance.documents import Role
+from protocol.governance.documents import Rule
+from protocol.governance.documents import Steward
+from protocol.governance.documents import VotableKey
 from protocol.governance.in_force import STRICTNESS, Policy
-from protocol.governance.trust import FORMS, StewardBody
+from protocol.governance.trust import BODY_TYPES
+from protocol.governance.trust import StewardBody
 from tests.samples import (
     AT,
     CHARTER,
@@ -44,7 +46,7 @@ from tests.samples import (
 
 RULE = Rule(effect="publish", kind="insight", verdict="approve")
 BUDGET = Budget(what="send", amount=30, ms=3_600_000)
-VOTABLE = Votable(key="retry.ms", cluster="lab.eu", roster=4)
+VOTABLE = VotableKey(key="retry.ms", cluster="lab.eu", roster=4)
 FULL = replace(CHARTER, policy=(RULE,), budgets=(BUDGET,), votable=(VOTABLE,))
 BOTH = (STEWARD.key, DEPUTY.key)
 BODIES: tuple[StewardBody, ...] = (
@@ -55,7 +57,7 @@ BODIES: tuple[StewardBody, ...] = (
 
 def changes(new: StewardBody, old: StewardBody) -> list[str]:
     """What is said but for the first line."""
-    return describe(new, old)[1:]
+    return describe_document(new, old)[1:]
 
 
 def warned(lines: list[str]) -> list[str]:
@@ -70,7 +72,7 @@ OTHERWISE: dict[str, Any] = {
     "of": "1" * 64,
     "decision": "deny", "order": "halt", "because": "why not", "verdict": "free", "kind": "*",
     "cluster": "other", "share": "/mnt/new", "lifts": ("1" * 64,), "stewards": ROOT.stewards[:1],
-    "linked": (Linked(cluster="eu", root="a" * 26),), "disowned": ("1" * 64,),
+    "linked": (LinkedCluster(cluster="eu", root="a" * 26),), "disowned": ("1" * 64,),
 }  # fmt: skip
 
 
@@ -97,8 +99,8 @@ def otherwise(part: Any) -> Iterator[tuple[str, Any]]:
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: type(body).__name__)
 def test_nothing_that_a_document_says_is_left_out(body: StewardBody) -> None:
     """GOAL-3: but times of signing, salts and hashes of former versions."""
-    assert {type(one) for one in BODIES} == set(FORMS.values())
-    lines = describe(body)
+    assert {type(one) for one in BODIES} == set(BODY_TYPES.values())
+    lines = describe_document(body)
     assert not [line for line in lines if "\n" in line]
     said = dict(otherwise(body))
     assert {name.partition(".")[0] for name in said} >= {
@@ -107,14 +109,14 @@ def test_nothing_that_a_document_says_is_left_out(body: StewardBody) -> None:
     for name, other in said.items():
         if other == body or getattr(other, "fault", lambda: None)():
             continue
-        assert describe(other) != lines, name
+        assert describe_document(other) != lines, name
         if hasattr(body, "version") and name not in ("version", "scope", "cluster"):
             assert changes(other, body) != changes(body, body), name
 
 
 def test_texts_of_others_stay_on_their_line() -> None:
     body = replace(CHARTER, goals=(Goal(id="a", text="A.\nvalue: B."),), values=("C.\n\nD.",))
-    assert describe(body)[1:] == ["goal a: A. value: B.", "value: C. D."]
+    assert describe_document(body)[1:] == ["goal a: A. value: B.", "value: C. D."]
 
 
 def test_a_new_version_is_told_by_its_differences() -> None:
@@ -122,7 +124,7 @@ def test_a_new_version_is_told_by_its_differences() -> None:
         FULL, version=2, goals=(replace(CHARTER.goals[0], state="retired", because="done"),),
         values=("Kindness.", "Honesty."), policy=(Rule(effect="*", verdict="approve"), RULE),
     )  # fmt: skip
-    assert describe(new, FULL) == [
+    assert describe_document(new, FULL) == [
         "charter of the whole network, version 2",
         "changed: goal understand: Understand drives. (retired because done);"
         " before: Understand drives.",
@@ -133,7 +135,7 @@ def test_a_new_version_is_told_by_its_differences() -> None:
     (turned,) = changes(replace(new, policy=new.policy[::-1]), new)
     assert "another order" in turned
     assert changes(replace(FULL, version=2), FULL) == ["it says the same as version 1"]
-    assert describe(replace(ROSTER, members=()))[1:] == ["it says nothing yet"]
+    assert describe_document(replace(ROSTER, members=()))[1:] == ["it says nothing yet"]
 
 
 def test_two_of_one_name_are_told_apart() -> None:
@@ -216,8 +218,8 @@ def test_two_who_must_sign_together_are_no_more_than_one_of_them() -> None:
 
 
 def test_who_gets_rights_for_the_first_time_is_marked_but_not_who_founds_a_network() -> None:
-    assert warned(describe(DELEGATION))
-    assert not warned(describe(ROOT))
+    assert warned(describe_document(DELEGATION))
+    assert not warned(describe_document(ROOT))
 
 
 @pytest.mark.parametrize(
@@ -247,8 +249,8 @@ def test_a_warning_comes_exactly_where_the_policy_itself_is_milder() -> None:
         for new in lists[::7]:
             before, after = (Policy((charter(*rules),)) for rules in (old, new))
             milder = any(
-                STRICTNESS.index(after.rule(*case).verdict)
-                < STRICTNESS.index(before.rule(*case).verdict)
+                STRICTNESS.index(after.evaluate(*case).verdict)
+                < STRICTNESS.index(before.evaluate(*case).verdict)
                 for case in cases
             )
             assert bool(warned(changes(charter(*new), charter(*old)))) is milder
@@ -259,33 +261,33 @@ def test_a_warning_comes_exactly_where_the_policy_itself_is_milder() -> None:
 def test_what_binds_nothing_is_marked() -> None:
     slips = charter("pubish * forbidden", "publish insigt forbidden")
     slips = replace(slips, budgets=(replace(BUDGET, what="sned"), replace(BUDGET, what="tokens")))
-    found = warned(describe(slips))
+    found = warned(describe_document(slips))
     assert [word for word in ("pubish", "insigt", "sned") if word in " ".join(found)]
     assert len(found) == 3
-    assert not warned(describe(charter("carry insight forbidden"))), "links obey that"
+    assert not warned(describe_document(charter("carry insight forbidden"))), "links obey that"
 
 
 # ------------------------------------------------------------------------------- by its name
 
 
 def made(body: StewardBody) -> authority.StewardDocument:
-    return authority.open_document(authority.sign_document(body, NETWORK, STEWARD), TRUST)
+    return authority.verify_document(authority.sign_document(body, NETWORK, STEWARD), TRUST)
 
 
 def test_keys_and_orders_are_called_by_what_they_are() -> None:
     documents = [made(ROSTER), made(HALT)]
     revoked = replace(REVOCATION, key=CORE.key, because="stolen")
-    assert describe_next(revoked, documents)[0] == (
-        f"revokes the key {key_fingerprint(CORE.key)} of core@lab.eu for the whole network: stolen"
+    assert describe_new_version(revoked, documents)[0] == (
+        f"revokes the key {format_key_fingerprint(CORE.key)} of core@lab.eu for the whole network: stolen"
     )
     resume = replace(HALT, order="resume", scope="*", because="", lifts=(documents[1].digest, HASH))
-    assert describe_next(resume, documents) == [
+    assert describe_new_version(resume, documents) == [
         "resumes the whole network",
         "lifts the halt of lab.eu: rest",
         "lifts the order 0000000000000000",
     ]
     denied = replace(DECISION, decision="deny", because="too dear")
-    assert describe_next(denied, documents, named={DECISION.of: "the message 6mzn53hr"}) == [
+    assert describe_new_version(denied, documents, labels={DECISION.of: "the message 6mzn53hr"}) == [
         "denies for core@lab.eu: too dear", "it is the message 6mzn53hr"
     ]  # fmt: skip
 
@@ -294,8 +296,8 @@ def test_the_last_version_of_its_type_and_scope_is_what_a_document_is_measured_b
     second = replace(FULL, version=2, prev=HASH, goals=())
     documents = [made(FULL), made(second), made(replace(FULL, scope="eu")), made(ROSTER)]
     third = replace(second, version=3, goals=(Goal(id="new", text="New."),))
-    assert describe_next(third, documents)[1:] == ["new: goal new: New."]
-    assert describe_next(replace(FULL, scope="us"), documents) == describe(
+    assert describe_new_version(third, documents)[1:] == ["new: goal new: New."]
+    assert describe_new_version(replace(FULL, scope="us"), documents) == describe_document(
         replace(FULL, scope="us")
     )
-    assert describe_next(ROSTER, documents) == describe(ROSTER), "never by itself"
+    assert describe_new_version(ROSTER, documents) == describe_document(ROSTER), "never by itself"

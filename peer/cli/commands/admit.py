@@ -10,17 +10,17 @@ from functools import cache
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option
-from peer.cli.typed import checked_name
-from peer.cli.where import Where
-from peer.core.keys import own_keys
-from peer.storage.paths import directory
+from peer.cli.typed import parse_name
+from peer.cli.where import Invocation
+from peer.core.keys import list_public_keys
+from peer.storage.paths import get_identity_dir
 from protocol.errors import UsageError
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer admit",
         "peer admit core",
         "peer admit core --fingerprint abcde-fghi-jklm-nopqr-stuv-wxyz",
@@ -43,9 +43,9 @@ from protocol.errors import UsageError
 @link_option
 @click.option("--root", metavar="FP", help="The fingerprint of the network in that cluster")
 @passphrase_option
-@common
+@common_options
 def command(
-    where: Where, *, name: str | None, fingerprint: str | None, rekey: bool, compromised: bool,
+    invocation: Invocation, *, name: str | None, fingerprint: str | None, rekey: bool, compromised: bool,
     reuse: bool, steward: bool, link: str | None, root: str | None, passphrase_file: str | None,
 ) -> None:  # fmt: skip
     """Make the peer NAME, which has joined, a member; without NAME, list who waits for that.
@@ -57,8 +57,8 @@ def command(
     With --link and --root that other cluster's stewards say who its members are, so that what comes
     from there can be checked, and nobody who carries it can make it up.
     """
-    from peer.stewards.admission import admit
-    from peer.stewards.words import key_fingerprint
+    from peer.stewards.admission import admit_peer
+    from peer.stewards.words import format_key_fingerprint
 
     if reuse and (rekey or compromised):
         raise UsageError(
@@ -67,20 +67,20 @@ def command(
     if name is None:
         if fingerprint or rekey or compromised or reuse or steward or link or root:
             raise UsageError("name the peer; `peer admit` alone lists who waits")
-        _list(where)
+        _list_applicants(invocation)
         return
     if root and not link:
         raise UsageError("--root is that of another cluster; name it with --link")
-    name = checked_name(name)
-    signing = open_signing(where, passphrase_file)
-    confirm, distinct = cache(_confirm(name)), cache(_distinct(name))
-    roster, changed = signing.settled(
-        lambda: admit(
+    name = parse_name(name)
+    signing = open_signing(invocation, passphrase_file)
+    confirm, distinct = cache(_make_fingerprint_prompt(name)), cache(_make_lookalike_prompt(name))
+    roster, changed = signing.retry_on_conflict(
+        lambda: admit_peer(
             signing,
             name,
             fingerprint,
             confirm=confirm,
-            distinct=distinct,
+            confirm_similar_name=distinct,
             reuse=reuse,
             rekey=rekey,
             compromised=compromised,
@@ -89,29 +89,31 @@ def command(
             root=root,
         )
     )
-    member = roster.member(name)
+    member = roster.get_member(name)
     assert member is not None
     key = next(k.key for k in member.keys if k.state == "active")
-    shown = key_fingerprint(key)
+    shown = format_key_fingerprint(key)
     value = {"name": name, "fingerprint": shown, "roster": roster.version, "changed": changed}
     said = "is now a member" if changed else "already is a member"
     lines = [f"{output.bold(name)} {said}  {shown}"]
     me = signing.identity
-    folder = directory(where.home, "peers", f"{name}@{me.cluster}", me.network)
-    if os.path.exists(folder) and key in own_keys(folder):  # else its owner ticks, elsewhere
+    folder = get_identity_dir(invocation.home, "peers", f"{name}@{me.cluster}", me.network)
+    if os.path.exists(folder) and key in list_public_keys(
+        folder
+    ):  # else its owner ticks, elsewhere
         lines.append(f"next: peer tick --as {name}")
-    output.done(where, value, lambda: lines)
+    output.print_committed(invocation, value, lambda: lines)
 
 
-def _list(where: Where) -> None:
-    from peer.stewards.applicants import applicants
-    from peer.stewards.signing import newest_roster
+def _list_applicants(invocation: Invocation) -> None:
+    from peer.stewards.applicants import list_applicants
+    from peer.stewards.signing import load_current_roster
     from protocol.governance.documents import Roster
 
-    signing = open_signing(where, None)
-    roster = newest_roster(signing).body
+    signing = open_signing(invocation, None)
+    roster = load_current_roster(signing).body
     assert isinstance(roster, Roster)
-    found = applicants(signing.share, signing.identity, roster)
+    found = list_applicants(signing.share, signing.identity, roster)
     value = [
         {"name": one.name, "fingerprint": one.fingerprint, "member": one.member} for one in found
     ]
@@ -119,10 +121,12 @@ def _list(where: Where) -> None:
     lines += [f"  {one.command}" for one in found]
     if not all(one.member for one in found):
         lines += ["For a link, type the line with --link that `peer link` shows its owner"]
-    output.answer(where, value, lambda: lines if found else ["Nobody waits to be admitted"])
+    output.print_result(
+        invocation, value, lambda: lines if found else ["Nobody waits to be admitted"]
+    )
 
 
-def _confirm(name: str) -> Callable[[str], bool]:
+def _make_fingerprint_prompt(name: str) -> Callable[[str], bool]:
     def ask(shown: str) -> bool:
         if not sys.stdin.isatty():
             return False
@@ -131,7 +135,7 @@ def _confirm(name: str) -> Callable[[str], bool]:
     return ask
 
 
-def _distinct(name: str) -> Callable[[str], bool]:
+def _make_lookalike_prompt(name: str) -> Callable[[str], bool]:
     """Ask at a terminal; elsewhere the warning beside what is signed has to do."""
 
     def ask(other: str) -> bool:

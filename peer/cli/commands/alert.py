@@ -7,16 +7,18 @@ from typing import TYPE_CHECKING, cast
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import item_id, text_options, whole_text
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.typed import parse_item_id
+from peer.cli.typed import text_options
+from peer.cli.typed import require_text
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
     from protocol.messages import Severity
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         'peer alert "my disk is full" --severity critical', "peer alert --over 3543pxfg"
     )
 )
@@ -26,19 +28,21 @@ if TYPE_CHECKING:
     help="How bad it is  [default: warn]",
 )  # fmt: skip
 @click.option(
-    "--over", "over", metavar="ID", callback=item_id,
+    "--over", "over", metavar="ID", callback=parse_item_id,
     help="Say that the trouble of this earlier alert is over",
 )  # fmt: skip
-@common
-def command(where: Where, text: str | None, severity: str, over: str | None) -> None:
+@common_options
+def command(invocation: Invocation, text: str | None, severity: str, over: str | None) -> None:
     """Tell everybody that you are in trouble, or (--over ID) that it is over.
 
     The others see it in `peer status` until it is over; a critical alert needs a person. What your
     own checks find (settings `checks.*`) is published, and ended, automatically.
     """
     if over is not None:
-        said = "it is over" if text is None else whole_text(text)
-        output.sent(where, where.peer().alert_over(over, said))
+        said = "it is over" if text is None else require_text(text)
+        output.print_sent(invocation, invocation.open_peer().resolve_alert(over, said))
         return
-    said = whole_text(text)
-    output.sent(where, where.peer().alert(said, severity=cast("Severity", severity)))
+    said = require_text(text)
+    output.print_sent(
+        invocation, invocation.open_peer().alert(said, severity=cast("Severity", severity))
+    )

@@ -5,13 +5,16 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import checked_topics, text_options, topic_option, whole_text
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.typed import validate_topics
+from peer.cli.typed import text_options
+from peer.cli.typed import topic_option
+from peer.cli.typed import require_text
+from peer.cli.where import Invocation
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         'peer announce "I sort the alloys" --topic metal',
         'peer announce "I sort the alloys" --goal clean-stock',
     )
@@ -22,22 +25,24 @@ from peer.cli.where import Where
     "--goal", "goals", multiple=True, metavar="ID",
     help="Which goal it serves (`peer goal list`); repeat it for several",
 )  # fmt: skip
-@common
+@common_options
 def command(
-    where: Where, text: str | None, topics: tuple[str, ...],
+    invocation: Invocation, text: str | None, topics: tuple[str, ...],
     goals: tuple[str, ...],
 ) -> None:  # fmt: skip
     """Publish what you are working on, so that nobody does it twice.
 
     If the network has goals, work that serves none of them is published as well, but marked.
     """
-    from peer.core.validation import checked_goals
+    from peer.core.validation import validate_goal_ids
 
-    said, about, serves = whole_text(text), checked_topics(topics), checked_goals(goals)
-    peer = where.peer()
+    said, about, serves = require_text(text), validate_topics(topics), validate_goal_ids(goals)
+    peer = invocation.open_peer()
     what = peer.announce(said, topics=about, goals=serves)
-    output.sent(where, what, flag=what.flag)
+    output.print_sent(invocation, what, flag=what.flag)
     if what.flag is not None:
         known = ", ".join(goal.id for goal in peer.goals())
         odd = "it serves no goal" if what.flag == "no-goal" else "it names an unknown goal"
-        output.aside(f"marked, because {odd}; name one with --goal: {output.line(known)}")
+        output.print_note(
+            f"marked, because {odd}; name one with --goal: {output.sanitize_line(known)}"
+        )

@@ -8,39 +8,42 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.shown import fold
+from peer.cli.options import common_options
+from peer.cli.shown import wrap_line
 from peer.cli.signing import open_signing, passphrase_option
 from peer.cli.typed import id_argument
-from peer.cli.where import Where
+from peer.cli.where import Invocation
 from protocol.errors import NotFoundError
 
 if TYPE_CHECKING:
-    from peer.stewards.approvals import Answerable
+    from peer.stewards.approvals import DecisionSubject
 
 
 @click.command(
-    epilog=output.examples("peer approve k3vab2c7", "peer approve k3va --passphrase-file F")
+    epilog=output.format_examples("peer approve k3vab2c7", "peer approve k3va --passphrase-file F")
 )
 @id_argument
 @passphrase_option
-@common
-def command(where: Where, id: str, passphrase_file: str | None) -> None:
+@common_options
+def command(invocation: Invocation, id: str, passphrase_file: str | None) -> None:
     """Approve the request ID of `peer approvals`; needs a home with a steward's key and mailbox.
 
     What you approve is shown first: exactly this text, from this peer, to these readers, for 7
     days. The peer sends it at its next tick.
     """
-    decide(where, id, passphrase_file, yes=True, because="")
+    decide_request(invocation, id, passphrase_file, approve=True, reason="")
 
 
-def decide(where: Where, id: str, passphrase_file: str | None, *, yes: bool, because: str) -> None:
+def decide_request(
+    invocation: Invocation, id: str, passphrase_file: str | None, *, approve: bool, reason: str
+) -> None:
     """Find what the id means, show it, sign the answer and place it."""
     from peer.api.peer import Peer
-    from peer.stewards.approvals import find_answerable, sign_answer
+    from peer.stewards.approvals import find_decision_subject
+    from peer.stewards.approvals import sign_decision
 
-    signing = open_signing(where, passphrase_file)
-    there = where.steward_mailbox()
+    signing = open_signing(invocation, passphrase_file)
+    there = invocation.steward_mailbox()
     if there is None:
         steward = signing.identity.name
         join = f"peer join {quote(signing.identity.share)} --name {steward}"
@@ -48,31 +51,31 @@ def decide(where: Where, id: str, passphrase_file: str | None, *, yes: bool, bec
             f"this home has no mailbox of {steward} that peers could ask; run `{join}`, then"
             f" `peer admit {steward} --steward`"
         )
-    mailbox = Peer(*there, ends_when_frozen=True).running
-    what = find_answerable(mailbox, id)
-    _show(what, yes=yes)
-    done = sign_answer(signing, mailbox, what, yes=yes, because=because)
+    mailbox = Peer(*there, exit_on_hang=True).context
+    what = find_decision_subject(mailbox, id)
+    _show_request(what, approve=approve)
+    done = sign_decision(signing, mailbox, what, approve=approve, reason=reason)
     value = {
         "id": what.id, "decision": done.decision, "scope": what.scope, "of": what.hash,
-        "because": because, "digest": done.digest, "changed": not done.again,
+        "because": reason, "digest": done.digest, "changed": not done.already_signed,
     }  # fmt: skip
-    before = " already" if done.again else ""
-    word = "approved" if yes else "denied"
-    late = "" if yes or what.votes else ", unless it was sent before"
-    output.done(
-        where,
+    before = " already" if done.already_signed else ""
+    word = "approved" if approve else "denied"
+    late = "" if approve or what.is_proposal else ", unless it was sent before"
+    output.print_committed(
+        invocation,
         value,
         lambda: [f"{what.id} is {word}{before}; {what.scope} sees it at its next tick{late}"],
     )
 
 
-def _show(what: Answerable, *, yes: bool) -> None:
-    output.aside("to be approved:" if yes else "to be denied:")
-    for line in what.words:
-        output.aside(f"  {output.line(line)}")
-    if what.quoted:
-        output.aside(f"  {output.line(what.scope)} wrote:")
-    columns = output.screen(err=True)
-    for line in what.quoted:
-        for row in fold(output.harmless(line), columns and columns - len(output.MARGIN)):
-            output.say(output.MARGIN + row, err=True)  # no command in it is ours to complete
+def _show_request(request: DecisionSubject, *, approve: bool) -> None:
+    output.print_note("to be approved:" if approve else "to be denied:")
+    for line in request.description:
+        output.print_note(f"  {output.sanitize_line(line)}")
+    if request.quoted:
+        output.print_note(f"  {output.sanitize_line(request.scope)} wrote:")
+    columns = output.get_terminal_width(err=True)
+    for line in request.quoted:
+        for row in wrap_line(output.sanitize_text(line), columns and columns - len(output.MARGIN)):
+            output.print_line(output.MARGIN + row, err=True)  # no command in it is ours to complete

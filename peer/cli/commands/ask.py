@@ -5,21 +5,25 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import checked_peer, checked_topics, text_options, topic_option, whole_text
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.typed import parse_peer
+from peer.cli.typed import validate_topics
+from peer.cli.typed import text_options
+from peer.cli.typed import topic_option
+from peer.cli.typed import require_text
+from peer.cli.where import Invocation
 
 
-@click.command(epilog=output.examples('peer ask "what conducts?" --topic metal'))
+@click.command(epilog=output.format_examples('peer ask "what conducts?" --topic metal'))
 @text_options
 @topic_option
 @click.option(
     "--first", multiple=True, metavar="NAME",
     help="Whom to ask first; by default those who most likely know",
 )  # fmt: skip
-@common
+@common_options
 def command(
-    where: Where,
+    invocation: Invocation,
     text: str | None,
     topics: tuple[str, ...],
     first: tuple[str, ...],
@@ -29,10 +33,14 @@ def command(
     Peers that know something about its topics answer automatically. `peer knowledge experts TOPIC`
     shows who would be asked first.
     """
-    said, about = whole_text(text), checked_topics(topics)
-    names = [checked_peer(name) for name in first] or None
-    sent = where.writing().ask(said, topics=about, first=names)
-    output.sent(where, sent, first=list(sent.first))
-    if not where.json:
-        asked = f"asked first: {', '.join(map(output.line, sent.first))}; " if sent.first else ""
-        output.aside(f"{asked}answers come to `peer inbox`")
+    said, about = require_text(text), validate_topics(topics)
+    names = [parse_peer(name) for name in first] or None
+    sent = invocation.open_outbox().ask(said, topics=about, first=names)
+    output.print_sent(invocation, sent, first=list(sent.first))
+    if not invocation.json:
+        asked = (
+            f"asked first: {', '.join(map(output.sanitize_line, sent.first))}; "
+            if sent.first
+            else ""
+        )
+        output.print_note(f"{asked}answers come to `peer inbox`")

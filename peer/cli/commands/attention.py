@@ -8,75 +8,81 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where, now
-from peer.core.rows import minute
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
+from peer.cli.where import read_wall_clock_ms
+from peer.core.rows import format_minute
 from protocol.errors import SomaError
 from protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.api.states import Concern
+    from peer.api.states import Notice
 
 
-@click.command(epilog=output.examples("peer attention", "peer attention --as core --json"))
-@common
-def command(where: Where) -> None:
+@click.command(epilog=output.format_examples("peer attention", "peer attention --as core --json"))
+@common_options
+def command(invocation: Invocation) -> None:
     """List what needs you (!), then what is only worth knowing (-), and what to do about each."""
-    concerns = with_steward(where, where.peer().concerns())
-    output.answer(where, concerns, lambda: _lines(concerns))
+    concerns = add_steward_notices(invocation, invocation.open_peer().notices())
+    output.print_result(invocation, concerns, lambda: _format_notices(concerns))
 
 
-def with_steward(where: Where, concerns: Iterable[Concern]) -> list[Concern]:
+def add_steward_notices(invocation: Invocation, notices: Iterable[Notice]) -> list[Notice]:
     """The concerns of the peer that is meant, after those of this home's steward that it lacks."""
-    own = list(concerns)
-    return [*for_steward(where, [one.key for one in own]), *own]
+    own = list(notices)
+    return [*collect_steward_notices(invocation, [one.key for one in own]), *own]
 
 
-def for_steward(where: Where, told: Collection[str]) -> list[Concern]:
+def collect_steward_notices(invocation: Invocation, known_keys: Collection[str]) -> list[Notice]:
     """What waits for the steward of this home; `told`: the keys of what is said already."""
-    from peer.api.overview import SIGNATURES
+    from peer.api.overview import SIGNATURES_NOTICE_KEY
 
-    return [*([] if SIGNATURES in told else _unsigned(where)), *_in_mailbox(where)]
+    return [
+        *([] if SIGNATURES_NOTICE_KEY in known_keys else _collect_signature_notices(invocation)),
+        *_collect_mailbox_notices(invocation),
+    ]
 
 
-def _unsigned(where: Where) -> list[Concern]:
+def _collect_signature_notices(invocation: Invocation) -> list[Notice]:
     """Documents that wait for signatures, also where the steward has no mailbox."""
-    from peer.api.overview import signatures
-    from peer.api.states import Concern
+    from peer.api.overview import list_signature_notices
+    from peer.api.states import Notice
     from peer.core.share import open_share
 
     try:
-        folder, steward = where.steward()
+        folder, steward = invocation.steward()
         share = open_share(steward.share, steward.name)
     except SomaError:
         return []  # none lives here
-    return list(map(Concern.from_row, signatures(folder, steward, share, now())))
+    return list(
+        map(Notice.from_row, list_signature_notices(folder, steward, share, read_wall_clock_ms()))
+    )
 
 
-def _in_mailbox(where: Where) -> list[Concern]:
+def _collect_mailbox_notices(invocation: Invocation) -> list[Notice]:
     """A script that names nobody means the agent: that something waits for the person beside it."""
-    from peer.api.overview import SIGNATURES
+    from peer.api.overview import SIGNATURES_NOTICE_KEY
     from peer.api.peer import Peer
 
     try:
-        mailbox = where.asker()
-        if mailbox[0] == where.identity()[0]:
+        mailbox = invocation.find_approval_identity()
+        if mailbox[0] == invocation.identity()[0]:
             return []
         with Peer(*mailbox) as person:
-            concerns = person.concerns()
+            concerns = person.notices()
     except SomaError:
         return []  # what the agent has to say is told all the same
-    urgent = [one for one in concerns if one.level == "human" and one.key != SIGNATURES]
-    text = f"{output.counted(len(urgent), 'thing waits', 'things wait')} for {person.name}"
+    urgent = [one for one in concerns if one.level == "human" and one.key != SIGNATURES_NOTICE_KEY]
+    text = f"{output.format_count(len(urgent), 'thing waits', 'things wait')} for {person.name}"
     mend = f"`peer attention --as {person.name}`"
     return [replace(one, key="steward", text=text, mend=mend) for one in urgent[:1]]
 
 
-def _lines(concerns: list[Concern]) -> Iterator[str]:
-    if not concerns:
+def _format_notices(notices: list[Notice]) -> Iterator[str]:
+    if not notices:
         yield "Nothing needs you"
-    for one in concerns:
-        mark = output.bad("!") if one.level == "human" else "-"
-        yield f"  {mark} {output.line(one.text)}"
-        since = minute(one.since)
-        yield output.dim(f"    → {output.line(one.mend)} (since {since} UTC)")
+    for one in notices:
+        mark = output.style_error("!") if one.level == "human" else "-"
+        yield f"  {mark} {output.sanitize_line(one.text)}"
+        since = format_minute(one.since)
+        yield output.dim(f"    → {output.sanitize_line(one.mend)} (since {since} UTC)")

@@ -8,14 +8,14 @@ from typing import Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
-from peer.governance.refresh import read_signed_here
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
+from peer.governance.refresh import read_local_documents
 
 
-@click.command(epilog=output.examples("peer brain", "peer config set brain.every 60"))
-@common
-def command(where: Where) -> None:
+@click.command(epilog=output.format_examples("peer brain", "peer config set brain.every 60"))
+@common_options
+def command(invocation: Invocation) -> None:
     """Show who this peer is, what it is after, and what it can do.
 
     These are files in a folder of yours: edit them. All agents of this peer are told IDENTITY.md
@@ -24,24 +24,24 @@ def command(where: Where) -> None:
     """
     from peer.tasks import brain, queue
 
-    peer = where.running()
-    read_signed_here(peer)  # a goal of a moment ago
-    folder = brain.begin(peer)
+    peer = invocation.open_context()
+    read_local_documents(peer)  # a goal of a moment ago
+    folder = brain.initialize_brain(peer)
     value = {
-        "folder": folder, "goals": brain.goals(peer), "skills": queue.skills(peer),
+        "folder": folder, "goals": brain.load_goals(peer), "skills": queue.list_skills(peer),
         "every": peer.settings.brain.every,
-        "empty": [name for name in brain.FILES if not brain.text_of(peer, name)],
+        "empty": [name for name in brain.FILES if not brain.read_brain_file(peer, name)],
     }  # fmt: skip
-    output.answer(where, value, lambda: _lines(value))
+    output.print_result(invocation, value, lambda: _format_brain(value))
 
 
-def _lines(value: dict[str, Any]) -> Iterator[str]:
-    yield output.bold(value["folder"])
-    if value["empty"]:
-        yield f"  empty   {', '.join(value['empty'])}: write into them in plain words"
-    for id_, text in value["goals"].items():
-        yield f"  goal    {id_}: {output.line(text)}"
-    yield f"  skills  {', '.join(value['skills']) or 'none'}"
-    every = value["every"]
+def _format_brain(summary: dict[str, Any]) -> Iterator[str]:
+    yield output.bold(summary["folder"])
+    if summary["empty"]:
+        yield f"  empty   {', '.join(summary['empty'])}: write into them in plain words"
+    for id_, text in summary["goals"].items():
+        yield f"  goal    {id_}: {output.sanitize_line(text)}"
+    yield f"  skills  {', '.join(summary['skills']) or 'none'}"
+    every = summary["every"]
     thinks = f"at most every {every} minutes" if every else "when asked: `peer think`"
-    yield f"  thinks  {thinks if value['goals'] else 'once it has a goal'}"
+    yield f"  thinks  {thinks if summary['goals'] else 'once it has a goal'}"

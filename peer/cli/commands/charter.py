@@ -10,23 +10,21 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.signing import (
-    known_charters,
-    open_documents,
-    open_signing,
-    passphrase_option,
-    scope_option,
-)
-from peer.cli.where import Where
-from peer.stewards.words import title
-from peer.storage.paths import expanded
+from peer.cli.options import common_options
+from peer.cli.signing import load_charters
+from peer.cli.signing import open_documents
+from peer.cli.signing import open_signing
+from peer.cli.signing import passphrase_option
+from peer.cli.signing import scope_option
+from peer.cli.where import Invocation
+from peer.stewards.words import format_title
+from peer.storage.paths import expand_user_path
 from protocol import limits
 from protocol.errors import NotFoundError, RuleError, UsageError
 from protocol.names import describe_scope
 
 if TYPE_CHECKING:
-    from peer.stewards.charter_toml import Draft
+    from peer.stewards.charter_toml import CharterDraft
     from protocol.governance.authority import StewardDocument
     from protocol.governance.documents import Charter
 
@@ -34,19 +32,19 @@ Json = dict[str, Any]
 
 
 @click.group(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer charter show --toml > charter.toml",
         "peer charter diff charter.toml",
         "peer charter sign charter.toml",
     )
 )
-@common
-def command(where: Where) -> None:
+@common_options
+def command(invocation: Invocation) -> None:
     """Show, compare and sign charters: goals, values, and what agents may do."""
 
 
 @command.command(
-    epilog=output.examples("peer charter show", "peer charter show --toml > charter.toml")
+    epilog=output.format_examples("peer charter show", "peer charter show --toml > charter.toml")
 )
 @click.option(
     "--toml",
@@ -54,71 +52,73 @@ def command(where: Where) -> None:
     help="As a draft that you can edit",
 )
 @scope_option
-@common
-def show(where: Where, toml: bool, scope: str | None) -> None:
+@common_options
+def show(invocation: Invocation, toml: bool, scope: str | None) -> None:
     """Show the charter in force, of the whole network or of --scope.
 
     A steward's home looks at the shared folder; a peer's home shows what its last tick saw.
     """
-    from peer.stewards.charter_toml import render
-    from peer.stewards.charters import nothing_said
+    from peer.stewards.charter_toml import render_charter
+    from peer.stewards.charters import make_empty_charter
 
-    if toml and where.json:
+    if toml and invocation.json:
         raise UsageError("--toml and --json contradict each other")
-    charters, named = known_charters(where, scope)
+    charters, named = load_charters(invocation, scope)
     found = next((one for one in charters if one.scope == named), None)
     if toml:
-        click.echo(render(found or nothing_said(named)), nl=False)
+        click.echo(render_charter(found or make_empty_charter(named)), nl=False)
         return
     others = [one.scope for one in charters if one.scope != named]
     if found is None:
         there = f"there are those of {', '.join(map(describe_scope, others))}"
         there = there if others else "none is known here yet"
         raise NotFoundError(f"no charter of {describe_scope(named)} is in force; {there}")
-    value = _value(found, others)
-    output.answer(where, value, lambda: _lines(found, others))
+    value = _charter_to_json(found, others)
+    output.print_result(invocation, value, lambda: _format_charter(found, others))
 
 
 @command.command(
-    epilog=output.examples("peer charter diff charter.toml", "peer charter diff lab.toml --json")
+    epilog=output.format_examples(
+        "peer charter diff charter.toml", "peer charter diff lab.toml --json"
+    )
 )
-@click.argument("file", type=expanded)
+@click.argument("file", type=expand_user_path)
 @scope_option
-@common
-def diff(where: Where, file: str, scope: str | None) -> None:
+@common_options
+def diff(invocation: Invocation, file: str, scope: str | None) -> None:
     """Show what would change if FILE was signed; nothing is signed.
 
     Lines that begin with WARNING show where agents may do more than before.
     """
     from peer.stewards.charters import compare_charters
 
-    draft = _draft(file)
-    charters, named = known_charters(where, _one_scope(draft, scope))
+    draft = _read_draft(file)
+    charters, named = load_charters(invocation, _resolve_draft_scope(draft, scope))
     former = next((one for one in charters if one.scope == named), None)
-    found = compare_charters(draft, former, where.anybody()[2].network, named)
-    output.answer(where, found, lambda: _compared(found))
+    found = compare_charters(draft, former, invocation.find_network_identity()[2].network, named)
+    output.print_result(invocation, found, lambda: _format_diff(found))
 
 
 @command.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer charter sign charter.toml",
         "peer charter sign",
         "peer charter sign 3.roster.0a1b2c3d.4e5f6a7b.sig --to signed.sig",
     )
 )
-@click.argument("file", required=False, type=expanded)
+@click.argument("file", required=False, type=expand_user_path)
 @scope_option
 @click.option("--only", multiple=True, metavar="HASH", help="Sign only this one; repeatable")
 @click.option(
     "--to",
     metavar="F",
-    type=expanded,
+    type=expand_user_path,
     help="Save the signed document in this file, to carry it to others",
 )
 @passphrase_option
-@common
+@common_options
 def sign(
-    where: Where, *, file: str | None, scope: str | None, only: tuple[str, ...], to: str | None,
+    invocation: Invocation, *, file: str | None, scope: str | None, only: tuple[str, ...], to: str | None,
     passphrase_file: str | None,
 ) -> None:  # fmt: skip
     """Sign FILE as the next charter, or all that waits for you.
@@ -130,20 +130,22 @@ def sign(
     if file is None:
         if scope or to:
             raise UsageError("--scope and --to go with FILE")
-        _sign_waiting(where, only, passphrase_file)
-    elif (carried := _carried(file)) is not None:
-        _sign_carried(where, carried, to, passphrase_file)
+        _sign_pending(invocation, only, passphrase_file)
+    elif (carried := _read_signed_document(file)) is not None:
+        _cosign_file(invocation, carried, to, passphrase_file)
     else:
-        _sign_draft(where, file, scope, passphrase_file)
+        _sign_draft(invocation, file, scope, passphrase_file)
 
 
-def _sign_draft(where: Where, file: str, scope: str | None, passphrase_file: str | None) -> None:
+def _sign_draft(
+    invocation: Invocation, file: str, scope: str | None, passphrase_file: str | None
+) -> None:
     from peer.stewards.charters import sign_draft
-    from peer.stewards.halts import find_scope
+    from peer.stewards.halts import resolve_scope
 
-    draft = _draft(file)
-    signing = open_signing(where, passphrase_file)
-    named = find_scope(signing, _one_scope(draft, scope))
+    draft = _read_draft(file)
+    signing = open_signing(invocation, passphrase_file)
+    named = resolve_scope(signing, _resolve_draft_scope(draft, scope))
     charter, changed = sign_draft(signing, named, draft)
     value = {"scope": named, "version": charter.version, "changed": changed}
     whom = "the network" if named == "*" else named
@@ -151,27 +153,35 @@ def _sign_draft(where: Where, file: str, scope: str | None, passphrase_file: str
     lines = [f"charter {charter.version} of {whom} {done}"]
     if changed:
         lines.append("peers obey it from their next tick")
-    output.done(where, value, lambda: lines)
+    output.print_committed(invocation, value, lambda: lines)
 
 
-def _sign_waiting(where: Where, only: tuple[str, ...], passphrase_file: str | None) -> None:
-    from peer.stewards.cosigning import cosign
+def _sign_pending(
+    invocation: Invocation, only: tuple[str, ...], passphrase_file: str | None
+) -> None:
+    from peer.stewards.cosigning import cosign_pending
 
     def agree(document: StewardDocument) -> bool:
-        return not sys.stdin.isatty() or click.confirm(f"Sign {title(document.body)}?", err=True)
+        return not sys.stdin.isatty() or click.confirm(
+            f"Sign {format_title(document.body)}?", err=True
+        )
 
-    done = cosign(open_signing(where, passphrase_file), only, agree)
+    done = cosign_pending(open_signing(invocation, passphrase_file), only, agree)
     rows = [
-        {"document": title(one.document.body), "hash": one.document.digest, "waits": one.waits_for}
+        {
+            "document": format_title(one.document.body),
+            "hash": one.document.digest,
+            "waits": one.waits_for,
+        }
         for one in done
     ]
     lines = [
         f"{row['document']}: {row['waits'] or 'signed by enough, and in force'}" for row in rows
     ]
-    output.done(where, rows, lambda: lines or ["Nothing waits for your signature"])
+    output.print_committed(invocation, rows, lambda: lines or ["Nothing waits for your signature"])
 
 
-def _carried(file: str) -> bytes | None:
+def _read_signed_document(file: str) -> bytes | None:
     """The bytes of a signed document; None where FILE is a draft."""
     try:
         with open(file, "rb") as opened:
@@ -181,13 +191,15 @@ def _carried(file: str) -> bytes | None:
     return data if data.startswith(b'{"head":') else None
 
 
-def _sign_carried(where: Where, data: bytes, to: str | None, passphrase_file: str | None) -> None:
+def _cosign_file(
+    invocation: Invocation, data: bytes, to: str | None, passphrase_file: str | None
+) -> None:
     from peer.stewards.cosigning import cosign_file
 
     if to is None:
         raise UsageError("give --to F, the file for the signed document")
     try:
-        document, lacking = cosign_file(open_signing(where, passphrase_file), data)
+        document, lacking = cosign_file(open_signing(invocation, passphrase_file), data)
     except RuleError as error:
         raise UsageError(f"this document cannot be signed here: {error}") from error
     try:
@@ -197,60 +209,62 @@ def _sign_carried(where: Where, data: bytes, to: str | None, passphrase_file: st
         raise UsageError(f"{to} cannot be written ({error.strerror}); check the path") from error
     missing = sorted(lacking.names) if lacking.more else []
     value = {
-        "document": title(document.body), "hash": document.digest, "file": to,
+        "document": format_title(document.body), "hash": document.digest, "file": to,
         "more": lacking.more, "missing": missing,
     }  # fmt: skip
     rest = f"{lacking.more} more of {', '.join(missing)} must sign it; carry it to them"
     done = f"signed by enough; next: peer charter place {quote(to)}"
-    said = f"{title(document.body)} is in {to}: {rest if lacking.more else done}"
-    output.done(where, value, lambda: [said])
+    said = f"{format_title(document.body)} is in {to}: {rest if lacking.more else done}"
+    output.print_committed(invocation, value, lambda: [said])
 
 
-@command.command(epilog=output.examples("peer charter place signed.sig"))
-@click.argument("file", type=expanded)
-@common
-def place(where: Where, file: str) -> None:
+@command.command(epilog=output.format_examples("peer charter place signed.sig"))
+@click.argument("file", type=expand_user_path)
+@common_options
+def place(invocation: Invocation, file: str) -> None:
     """Put a signed document from FILE into the shared folder."""
-    from peer.stewards.cosigning import place_file
+    from peer.stewards.cosigning import publish_signed_file
 
-    data = _carried(file)
+    data = _read_signed_document(file)
     if data is None:
         raise UsageError(f"{file} is not signed; `peer charter sign` does it")
     try:
-        document, whole = place_file(open_signing(where, None), data)
+        document, whole = publish_signed_file(open_signing(invocation, None), data)
     except RuleError as error:
         raise UsageError(f"nobody would accept this document: {error}") from error
-    value = {"document": title(document.body), "hash": document.digest, "whole": whole}
+    value = {"document": format_title(document.body), "hash": document.digest, "whole": whole}
     done = "in force; peers see it at their next tick" if whole else "waits for more signatures"
-    output.done(where, value, lambda: [f"{title(document.body)}: {done}"])
+    output.print_committed(invocation, value, lambda: [f"{format_title(document.body)}: {done}"])
 
 
-@command.command(epilog=output.examples("peer charter waiting", "peer charter waiting --json"))
-@common
-def waiting(where: Where) -> None:
+@command.command(
+    epilog=output.format_examples("peer charter waiting", "peer charter waiting --json")
+)
+@common_options
+def waiting(invocation: Invocation) -> None:
     """List the documents that wait for signatures, and who can sign."""
-    from peer.stewards.cosigning import waiting_rows
+    from peer.stewards.cosigning import list_pending_rows
 
-    rows = waiting_rows(open_documents(where))
-    output.answer(where, rows, lambda: _waiting_lines(rows))
+    rows = list_pending_rows(open_documents(invocation))
+    output.print_result(invocation, rows, lambda: _format_pending(rows))
 
 
-def _waiting_lines(rows: list[Json]) -> Iterator[str]:
+def _format_pending(rows: list[Json]) -> Iterator[str]:
     for row in rows:
         more = f"{row['more']} more of {', '.join(row['missing'])}" if row["more"] else "the root"
         by = ", ".join(row["signed"]) or "nobody"
         head = f"{row['document']}  {row['hash'][:8]}"
-        yield output.bold(output.line(head))
+        yield output.bold(output.sanitize_line(head))
         yield f"  signed by {by}, waits for {more}"
         lines = [text for text in row["lines"] if text != row["document"]]
-        yield from (f"  {output.line(text)}" for text in lines)
+        yield from (f"  {output.sanitize_line(text)}" for text in lines)
     if not rows:
         yield "No documents wait for signatures"
 
 
-def _draft(file: str) -> Draft:
+def _read_draft(file: str) -> CharterDraft:
     """The draft in a file; UsageError that names the file where it is none."""
-    from peer.stewards.charter_toml import read
+    from peer.stewards.charter_toml import parse_draft
 
     try:
         with open(file, "rb") as opened:
@@ -258,7 +272,9 @@ def _draft(file: str) -> Draft:
     except OSError as error:
         raise UsageError(f"{file} cannot be read ({error.strerror}); check the path") from error
     try:
-        return read(data.decode("utf-8-sig"))  # some editors put a mark before the first line
+        return parse_draft(
+            data.decode("utf-8-sig")
+        )  # some editors put a mark before the first line
     except UnicodeDecodeError as error:
         raise UsageError(
             f"{file} is not valid UTF-8 (byte {error.start}); convert it first, e.g. with iconv"
@@ -267,36 +283,38 @@ def _draft(file: str) -> Draft:
         raise UsageError(f"{file}: {error}") from error
 
 
-def _one_scope(draft: Draft, typed: str | None) -> str | None:
+def _resolve_draft_scope(draft: CharterDraft, scope_option_value: str | None) -> str | None:
     """The scope that draft and option agree on."""
-    if typed is None or draft.scope is None or typed == draft.scope:
-        return typed or draft.scope
+    if scope_option_value is None or draft.scope is None or scope_option_value == draft.scope:
+        return scope_option_value or draft.scope
     raise UsageError(
-        f"the draft is for {draft.scope}, and --scope says {typed}; change one of them"
+        f"the draft is for {draft.scope}, and --scope says {scope_option_value}; change one of them"
     )
 
 
-def _value(charter: Charter, others: list[str]) -> Json:
+def _charter_to_json(charter: Charter, other_scopes: list[str]) -> Json:
     from protocol import wire
 
     said = wire.dump(charter)
     names = ("scope", "version", "goals", "values", "policy", "budgets", "votable")
-    return {name: said[name] for name in names} | {"others": others}
+    return {name: said[name] for name in names} | {"others": other_scopes}
 
 
-def _lines(charter: Charter, others: list[str]) -> Iterator[str]:
-    from peer.stewards.words import describe
+def _format_charter(charter: Charter, other_scopes: list[str]) -> Iterator[str]:
+    from peer.stewards.words import describe_document
 
-    head, *said = describe(charter)
-    yield output.bold(output.line(head))
-    yield from (f"  {output.line(text)}" for text in said)
-    if others:
-        yield output.dim(f"also for {', '.join(others)}: peer charter show --scope {others[0]}")
+    head, *said = describe_document(charter)
+    yield output.bold(output.sanitize_line(head))
+    yield from (f"  {output.sanitize_line(text)}" for text in said)
+    if other_scopes:
+        yield output.dim(
+            f"also for {', '.join(other_scopes)}: peer charter show --scope {other_scopes[0]}"
+        )
 
 
-def _compared(found: Json) -> Iterator[str]:
-    for text in found["lines"]:
-        said = output.line(text)
-        yield output.bad(said) if text.startswith("WARNING") else said
-    if found["stale"]:
-        yield output.bad("the draft was not made from the newest version")
+def _format_diff(comparison: Json) -> Iterator[str]:
+    for text in comparison["lines"]:
+        said = output.sanitize_line(text)
+        yield output.style_error(said) if text.startswith("WARNING") else said
+    if comparison["stale"]:
+        yield output.style_error("the draft was not made from the newest version")

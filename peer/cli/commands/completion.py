@@ -5,20 +5,20 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer completion bash > ~/.local/share/bash-completion/completions/peer",
         'peer completion zsh > "${fpath[1]}/_peer"',
         "peer completion fish > ~/.config/fish/completions/peer.fish",
     )
 )
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
-@common
-def command(where: Where, shell: str) -> None:
+@common_options
+def command(invocation: Invocation, shell: str) -> None:
     """Print the completion script of SHELL, to be saved where the shell looks for it."""
     from click.shell_completion import get_completion_class
 
@@ -28,4 +28,6 @@ def command(where: Where, shell: str) -> None:
     assert form is not None
     variable = f"_{program.replace('-', '_').upper()}_COMPLETE"
     script = form(root.command, {}, program, variable).source()
-    output.answer(where, {"shell": shell, "script": script}, lambda: [output.Verbatim(script)])
+    output.print_result(
+        invocation, {"shell": shell, "script": script}, lambda: [output.Verbatim(script)]
+    )

@@ -9,41 +9,43 @@ from typing import Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 from peer.core import settings, settings_editor
-from peer.core.settings import Setting
+from peer.core.settings import ResolvedSetting
 from protocol.errors import UsageError
 
-COLUMNS = 80
-_OF_AGENTS = ("work.light", "work.normal", "work.hard", "answer.with")
+MAX_COLUMNS = 80
+_ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "answer.with")
 
 
 @click.group(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer config show", 'peer config set schedule.cron "0 */2 * * *"', "peer config path"
     )
 )
-@common
-def command(where: Where) -> None:
+@common_options
+def command(invocation: Invocation) -> None:
     """Show and change the settings of a peer.
 
     An option of a command wins over the environment, that over settings.toml, that over defaults.
     """
 
 
-@command.command(epilog=output.examples("peer config show", "peer config show --as core --json"))
-@common
-def show(where: Where) -> None:
+@command.command(
+    epilog=output.format_examples("peer config show", "peer config show --as core --json")
+)
+@common_options
+def show(invocation: Invocation) -> None:
     """List every setting, what it means, and where its value is from."""
-    folder, _ = where.identity()
-    rows = [_row(setting) for setting in settings.explain(folder, os.environ)]
-    output.answer(where, rows, lambda: _lines(folder, rows))
+    folder, _ = invocation.identity()
+    rows = [_setting_to_json(setting) for setting in settings.resolve_settings(folder, os.environ)]
+    output.print_result(invocation, rows, lambda: _format_settings(folder, rows))
 
 
 @command.command(
     "set",
-    epilog=output.examples(
+    epilog=output.format_examples(
         'peer config set schedule.cron "0 */2 * * *"',
         "peer config set run.poll_s 5 --as core",
         "peer config set run.poll_s --default",
@@ -52,76 +54,82 @@ def show(where: Where) -> None:
 @click.argument("name")
 @click.argument("value", required=False)
 @click.option("--default", "default", is_flag=True, help="Remove the line from settings.toml")
-@common
-def set_(where: Where, name: str, value: str | None, default: bool) -> None:
+@common_options
+def set_(invocation: Invocation, name: str, value: str | None, default: bool) -> None:
     """Set NAME to VALUE in settings.toml; every other line stays as it is."""
     if (value is None) != default:
         raise UsageError(f"give a value, `peer config set {name} VALUE`, or --default to remove it")
-    from peer.cli.commands.schedule import installed_with
+    from peer.cli.commands.schedule import find_installed_scheduler
 
-    folder, identity = where.identity()
+    folder, identity = invocation.identity()
     if value is None:
-        path = settings_editor.unset(folder, name)
+        path = settings_editor.unset_setting(folder, name)
     else:
-        path = settings_editor.save(folder, name, settings.parse(name, value))
+        path = settings_editor.save_setting(folder, name, settings.parse_setting(name, value))
     if name in ("brain.every", "telegram.chat", "answer.with"):  # then ticks alone add tasks
-        from peer.tasks.starting import note_path
+        from peer.tasks.starting import record_user_path
 
-        note_path(where.running())
-    row = next(_row(s) for s in settings.explain(folder, os.environ) if s.name == name)
-    output.done(where, row, lambda: [f"{name} is now {_shown(row['value'])}, in {path}"])
-    if where.json:
+        record_user_path(invocation.open_context())
+    row = next(
+        _setting_to_json(s) for s in settings.resolve_settings(folder, os.environ) if s.name == name
+    )
+    output.print_committed(
+        invocation, row, lambda: [f"{name} is now {_format_value(row['value'])}, in {path}"]
+    )
+    if invocation.json:
         return
     if row["origin"] == "environment":
-        output.aside(f"but the environment variable {row['environment']} is set, and wins")
-    if name in _OF_AGENTS:
-        for doubt in _doubts(where, name, str(row["value"])):
-            output.aside(doubt)
+        output.print_note(f"but the environment variable {row['environment']} is set, and wins")
+    if name in _ENGINE_SETTINGS:
+        for doubt in _check_engine_setting(invocation, name, str(row["value"])):
+            output.print_note(doubt)
     timed = name in ("schedule.cron", "schedule.zone", "schedule.active_hours")
-    if timed and installed_with(folder, identity) is not None:
-        output.aside("run `peer schedule install` to tell the scheduler")
+    if timed and find_installed_scheduler(folder, identity) is not None:
+        output.print_note("run `peer schedule install` to tell the scheduler")
 
 
-def _doubts(where: Where, name: str, value: str) -> Iterator[str]:
+def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iterator[str]:
     """Why a setting that names agents will not do what somebody may expect of it."""
-    from peer.governance.in_force import authorization
+    from peer.governance.in_force import get_authorization
     from peer.worker import choice
 
-    peer = where.running()
+    peer = invocation.open_context()
     for agent in (one.partition(":")[0] for one in value.split()):
-        if agent not in choice.names(peer):
+        if agent not in choice.list_engine_names(peer):
             yield f"but no agent is called {agent}; `peer engines` lists them"
-    if name == "answer.with" and value and authorization(peer).is_mailbox:
+    if name == "answer.with" and value and get_authorization(peer).is_mailbox:
         yield f"but {peer.name} is a steward, for whom no agent answers; --as names another peer"
 
 
-@command.command(epilog=output.examples("peer config path", "peer config path --as core"))
-@common
-def path(where: Where) -> None:
+@command.command(epilog=output.format_examples("peer config path", "peer config path --as core"))
+@common_options
+def path(invocation: Invocation) -> None:
     """Print the path of settings.toml, whether it exists or not."""
-    folder, _ = where.identity()
-    file = os.path.join(folder, settings.FILE)
+    folder, _ = invocation.identity()
+    file = os.path.join(folder, settings.SETTINGS_FILE)
     value = {"path": file, "exists": os.path.exists(file)}
-    output.answer(where, value, lambda: [output.Verbatim(file)])
+    output.print_result(invocation, value, lambda: [output.Verbatim(file)])
 
 
-def _row(setting: Setting) -> dict[str, Any]:
+def _setting_to_json(setting: ResolvedSetting) -> dict[str, Any]:
     return setting._asdict() | {"environment": settings.environment_name(setting.name)}
 
 
-def _lines(folder: str, rows: list[dict[str, Any]]) -> Iterator[str]:
-    from peer.cli.shown import fold
+def _format_settings(folder: str, rows: list[dict[str, Any]]) -> Iterator[str]:
+    from peer.cli.shown import wrap_line
 
-    columns = min(output.screen() or COLUMNS, COLUMNS) - 4
+    columns = min(output.get_terminal_width() or MAX_COLUMNS, MAX_COLUMNS) - 4
     for row in rows:
         origin = "" if row["origin"] == "default" else f"  from {row['origin']}"
-        usual = "" if row["value"] == row["default"] else f", default {_shown(row['default'])}"
-        value = output.line(_shown(row["value"]))
+        usual = (
+            "" if row["value"] == row["default"] else f", default {_format_value(row['default'])}"
+        )
+        value = output.sanitize_line(_format_value(row["value"]))
         yield f"{output.bold(row['name'])}  {value}{output.dim(origin + usual)}"
-        yield from (f"    {text}" for text in fold(row["means"], columns))
+        yield from (f"    {text}" for text in wrap_line(row["means"], columns))
     yield "to change one: peer config set NAME VALUE"
-    yield f"they are in {os.path.join(folder, settings.FILE)}"
+    yield f"they are in {os.path.join(folder, settings.SETTINGS_FILE)}"
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     return str(value) if value != "" else "-"

@@ -12,12 +12,13 @@ import click
 
 from peer.cli import output
 from peer.cli.commands import schedule
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.signing import open_signing, passphrase_option
-from peer.cli.typed import checked_peer
-from peer.cli.where import Where
+from peer.cli.typed import parse_peer
+from peer.cli.where import Invocation
 from peer.connect import plug
-from peer.connect.agents import AGENTS, Agent
+from peer.connect.agents import AGENTS
+from peer.connect.agents import AgentProgram
 from peer.core import keys, settings
 from peer.core.programs import find_program
 from peer.storage import paths
@@ -26,12 +27,12 @@ from protocol.errors import HumanNeededError, NotFoundError, UsageError
 from protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.stewards.signing import Signing
+    from peer.stewards.signing import SigningSession
     from peer.storage.paths import Identity
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer connect claude",
         "peer connect codex --as reviewer --dry-run",
         "peer connect",
@@ -40,16 +41,16 @@ if TYPE_CHECKING:
     )
 )
 @click.argument("agent", required=False, type=click.Choice([one.name for one in AGENTS]))
-@schedule.EVERY
+@schedule.EVERY_OPTION
 @click.option(
     "--dry-run", "dry", is_flag=True, help="Only show what would be changed, line by line"
 )
 @click.option("--remove", is_flag=True, help="Take out what this command put in; the peer stays")
 @click.option("--print", "shown", is_flag=True, help="Print what any other client of MCP needs")
 @passphrase_option
-@common
+@common_options
 def command(
-    where: Where, *, agent: str | None, every: str | None, dry: bool, remove: bool, shown: bool,
+    invocation: Invocation, *, agent: str | None, every: str | None, dry: bool, remove: bool, shown: bool,
     passphrase_file: str | None,
 ) -> None:  # fmt: skip
     """Plug AGENT in as a peer of its own; without AGENT, every one that is installed here.
@@ -59,101 +60,122 @@ def command(
     an agent's commands: those of stewards refuse it. `cron` is for a peer without a program.
     """
     if shown:
-        _print(where)
+        _print_mcp_config(invocation)
         return
-    chosen = [one for one in AGENTS if one.name == agent] if agent else plug.installed()
+    chosen = [one for one in AGENTS if one.name == agent] if agent else plug.list_installed_agents()
     if remove and not chosen:
-        output.done(where, [], lambda: ["no agent is connected here; nothing to do"])
+        output.print_committed(
+            invocation, [], lambda: ["no agent is connected here; nothing to do"]
+        )
         return
     if not chosen:
         names = ", ".join(one.name for one in AGENTS)
         raise NotFoundError(f"no agent that is known was found here; name one: {names}")
-    if len(chosen) > 1 and where.name_typed:
-        raise UsageError(f"name the agent that is to be {where.name}: `peer connect AGENT --as …`")
-    sign = cache(lambda: open_signing(_unnamed(where), passphrase_file))  # one at a time may
+    if len(chosen) > 1 and invocation.is_name_explicit:
+        raise UsageError(
+            f"name the agent that is to be {invocation.name}: `peer connect AGENT --as …`"
+        )
+    sign = cache(
+        lambda: open_signing(_without_name(invocation), passphrase_file)
+    )  # one at a time may
     found, lacking = list[dict[str, Any]](), list[HumanNeededError]()
     for one in chosen:
         try:
             found.append(
-                _remove(where, one, dry=dry)
+                _disconnect_agent(invocation, one, dry_run=dry)
                 if remove
-                else _connect(where, one, every, sign, dry=dry)
+                else _connect_agent(invocation, one, every, sign, dry_run=dry)
             )
         except HumanNeededError as error:
             lacking.append(error)
     if not found:
         raise lacking[0]
     for why in lacking:  # there was a peer for another one
-        output.aside(f"peer: {output.line(str(why))}")
+        output.print_note(f"peer: {output.sanitize_line(str(why))}")
     if not remove:
-        _warn_of_keys(where)
-    output.done(where, found, lambda: (line for one in found for line in _lines(one)))
+        _warn_about_unencrypted_keys(invocation)
+    output.print_committed(
+        invocation, found, lambda: (line for one in found for line in _format_result(one))
+    )
 
 
-def _connect(
-    where: Where, agent: Agent, every: str | None, sign: Callable[[], Signing], *, dry: bool
+def _connect_agent(
+    invocation: Invocation,
+    agent: AgentProgram,
+    every: str | None,
+    get_signing: Callable[[], SigningSession],
+    *,
+    dry_run: bool,
 ) -> dict[str, Any]:
-    name = checked_peer(_name(where, agent))
+    name = parse_peer(_choose_peer_name(invocation, agent))
     if every == schedule.NEVER and not agent.parts:
         raise UsageError("that would connect nothing; `peer connect cron --remove` ends its ticks")
-    mine = Where(home=where.home, network=where.network, name=name, json=where.json)
-    stewards = paths.identities(where.home, "stewards")
-    exists = bool(_called(where, name))
+    mine = Invocation(
+        home=invocation.home, network=invocation.network, name=name, json=invocation.json
+    )
+    stewards = paths.list_identities(invocation.home, "stewards")
+    exists = bool(_find_peers(invocation, name))
     if exists or not stewards:
         there = mine.identity()[1]
     else:
-        there = _new(where, agent, name)
-        mine = Where(home=where.home, network=there.share, name=there.address, json=where.json)
-    known = plug.words(where.home, there)
+        there = _plan_identity(invocation, agent, name)
+        mine = Invocation(
+            home=invocation.home, network=there.share, name=there.address, json=invocation.json
+        )
+    known = plug.build_placeholders(invocation.home, there)
     # What cannot be changed is found before anybody is made a member.
-    changes, notes = plug.changes(agent, known)
+    changes, notes = plug.plan_changes(agent, known)
     if agent.parts and find_program("peer") is None:
         folder = os.path.dirname(sys.executable)
         notes.append(f"its shell finds no `peer`: put {folder} into the PATH of your login shell")
     ticks = None
-    if not dry:
-        _member(where, mine, there, sign, exists=exists)
+    if not dry_run:
+        _ensure_member(invocation, mine, there, get_signing, exists=exists)
         # Once more: the program may have written its files while a passphrase was typed.
-        changes, _ = plug.changes(agent, known)
+        changes, _ = plug.plan_changes(agent, known)
         for change in changes:
-            change.make()
+            change.apply()
         if agent.parts:
-            ticks = schedule.begun(where, mine.identity()[1], every)
+            ticks = schedule.schedule_and_tick(invocation, mine.identity()[1], every)
         else:  # then that is all there is to do
-            ticks, notes = schedule.kept_in_step(mine, every)
-    name = _shown(where, there)
-    if not dry and agent.name in ENGINES and not _answers(mine):
+            ticks, notes = schedule.install_default_schedule(mine, every)
+    name = _get_display_name(invocation, there)
+    if not dry_run and agent.name in ENGINES and not _has_auto_answer(mine):
         answers = f"`peer config set answer.with {agent.name} --as {name}`"
         notes.append(f"it answers only while it is open, unless you say: {answers}")
-    return _about(agent, name, changes, dry) | {"every": ticks, "notes": notes, "made": not exists}
+    return _summarize_changes(agent, name, changes, dry_run) | {
+        "every": ticks,
+        "notes": notes,
+        "made": not exists,
+    }
 
 
-def _answers(where: Where) -> bool:
+def _has_auto_answer(invocation: Invocation) -> bool:
     """Whether an agent answers questions to this peer."""
-    return bool(settings.load(where.identity()[0], os.environ).answer.with_)
+    return bool(settings.load_settings(invocation.identity()[0], os.environ).answer.with_)
 
 
-def _called(where: Where, name: str) -> list[tuple[str, Identity]]:
+def _find_peers(invocation: Invocation, name: str) -> list[tuple[str, Identity]]:
     """The peers of this home that a name or an address means, with their directories."""
-    found = paths.identities(where.home, "peers", name.partition("@")[0], faults=[])
+    found = paths.list_identities(invocation.home, "peers", name.partition("@")[0], errors=[])
     return [one for one in found if name in (one[1].name, one[1].address)]
 
 
-def _shown(where: Where, identity: Identity) -> str:
+def _get_display_name(invocation: Invocation, identity: Identity) -> str:
     """What a peer of this home is called there: its name, where no other one has that."""
-    return identity.address if len(_called(where, identity.name)) > 1 else identity.name
+    return identity.address if len(_find_peers(invocation, identity.name)) > 1 else identity.name
 
 
-def _new(where: Where, agent: Agent, name: str) -> Identity:
+def _plan_identity(invocation: Invocation, agent: AgentProgram, name: str) -> Identity:
     """Who a steward of this home is about to make; UsageError where the name is somebody's."""
     from peer.core.clock import SystemClock, SystemEntropy
-    from peer.membership.join import taken
+    from peer.membership.join import find_name_conflict
 
-    steward = _steward(where)[1]
+    steward = _find_steward(invocation)[1]
     new = replace(steward, name=name.partition("@")[0])
     if name not in (new.name, new.address):
         raise UsageError(f"the steward here makes peers of {new.cluster}; leave out the cluster")
-    said = taken(where.home, new.share, new.name, SystemClock(), SystemEntropy())
+    said = find_name_conflict(invocation.home, new.share, new.name, SystemClock(), SystemEntropy())
     if said is not None:
         raise UsageError(
             f"{new.name} {said}, on another machine or in another home; give {agent.title} here"
@@ -162,28 +184,28 @@ def _new(where: Where, agent: Agent, name: str) -> Identity:
     return new
 
 
-def _warn_of_keys(where: Where) -> None:
+def _warn_about_unencrypted_keys(invocation: Invocation) -> None:
     """What an agent with a shell can do, whatever its commands refuse."""
-    for folder, steward in paths.identities(where.home, "stewards"):
-        if not keys.is_encrypted(folder):
-            output.aside(
+    for folder, steward in paths.list_identities(invocation.home, "stewards"):
+        if not keys.is_key_encrypted(folder):
+            output.print_note(
                 f"peer: the key of {steward.name} has no passphrase, so agents here can sign with"
                 f" it; for real work move {folder} to an account that no agent uses"
             )
 
 
-def _name(where: Where, agent: Agent) -> str:
+def _choose_peer_name(invocation: Invocation, agent: AgentProgram) -> str:
     """As whom a program is to be connected; HumanNeededError where there is no peer for it."""
-    if where.name_typed and where.name:
-        return where.name
+    if invocation.is_name_explicit and invocation.name:
+        return invocation.name
     if not agent.parts:
-        return where.identity()[1].name
-    peers = [identity for _, identity in paths.identities(where.home, "peers", faults=[])]
-    before = plug.connected_as(agent)
-    if before is not None and _called(where, before):
+        return invocation.identity()[1].name
+    peers = [identity for _, identity in paths.list_identities(invocation.home, "peers", errors=[])]
+    before = plug.find_connected_address(agent)
+    if before is not None and _find_peers(invocation, before):
         return before
-    stewards = {identity.name for _, identity in paths.identities(where.home, "stewards")}
-    others = {plug.connected_as(one) or one.name for one in AGENTS if one != agent}
+    stewards = {identity.name for _, identity in paths.list_identities(invocation.home, "stewards")}
+    others = {plug.find_connected_address(one) or one.name for one in AGENTS if one != agent}
     free = sorted({
         one.name for one in peers if others.isdisjoint({one.name, one.address})
     } - stewards)  # fmt: skip
@@ -201,101 +223,122 @@ def _name(where: Where, agent: Agent) -> str:
             f" `peer connect {agent.name} --as {one}`"
         )
     raise HumanNeededError(
-        f"{found}, or ask {_whom(where)} for `peer invite {agent.name}`, and type here"
+        f"{found}, or ask {_describe_stewards(invocation)} for `peer invite {agent.name}`, and type here"
         " `peer join DIR --code CODE` with the code that it prints"
     )
 
 
-def _whom(where: Where) -> str:
+def _describe_stewards(invocation: Invocation) -> str:
     """The stewards of the networks that this home knows."""
-    from peer.governance.in_force import ruling
-    from peer.storage import home_in
+    from peer.governance.in_force import load_effective_documents
+    from peer.storage import open_home_in
 
     names: set[str] = set()
-    for folder, identity in paths.identities(where.home, "peers", faults=[]):
-        home = home_in(folder)
-        names |= {one.name for one in ruling(home, identity.network).trust.root.stewards}
+    for folder, identity in paths.list_identities(invocation.home, "peers", errors=[]):
+        home = open_home_in(folder)
+        names |= {
+            one.name for one in load_effective_documents(home, identity.network).trust.root.stewards
+        }
         home.close()
     return " or ".join(sorted(names)) or "a steward of the network"
 
 
-def _steward(where: Where) -> tuple[str, Identity]:
+def _find_steward(invocation: Invocation) -> tuple[str, Identity]:
     """The one steward of this home; --as names the peer, not the steward."""
-    return _unnamed(where).steward()
+    return _without_name(invocation).steward()
 
 
-def _unnamed(where: Where) -> Where:
-    return Where(home=where.home, network=where.network, name=None, json=where.json)
+def _without_name(invocation: Invocation) -> Invocation:
+    return Invocation(
+        home=invocation.home, network=invocation.network, name=None, json=invocation.json
+    )
 
 
-def _member(
-    where: Where, mine: Where, new: Identity, sign: Callable[[], Signing], *, exists: bool
+def _ensure_member(
+    invocation: Invocation,
+    peer_invocation: Invocation,
+    identity: Identity,
+    get_signing: Callable[[], SigningSession],
+    *,
+    exists: bool,
 ) -> None:
     """Make the peer of a name where it is missing, and admit it where a steward's key is here."""
     from peer.core.clock import SystemClock, SystemEntropy
-    from peer.governance.in_force import authorization
-    from peer.membership.join import join
-    from peer.stewards.admission import admit
+    from peer.governance.in_force import get_authorization
+    from peer.membership.join import join_network
+    from peer.stewards.admission import admit_peer
 
-    if exists and authorization(mine.running()).member is not None:
+    if exists and get_authorization(peer_invocation.open_context()).member is not None:
         return
-    stewards = paths.identities(where.home, "stewards")
-    if stewards and _steward(where)[1].cluster == new.cluster:
-        join(where.home, new.share, new.name, None, SystemClock(), SystemEntropy())
-        signing = sign()
-        signing.settled(
-            lambda: admit(signing, new.name, None, reuse=False, confirm=lambda fingerprint: False)
+    stewards = paths.list_identities(invocation.home, "stewards")
+    if stewards and _find_steward(invocation)[1].cluster == identity.cluster:
+        join_network(
+            invocation.home, identity.share, identity.name, None, SystemClock(), SystemEntropy()
+        )
+        signing = get_signing()
+        signing.retry_on_conflict(
+            lambda: admit_peer(
+                signing, identity.name, None, reuse=False, confirm=lambda fingerprint: False
+            )
         )
 
 
-def _remove(where: Where, agent: Agent, *, dry: bool) -> dict[str, Any]:
-    name = plug.connected_as(agent) or where.name or agent.name
+def _disconnect_agent(
+    invocation: Invocation, agent: AgentProgram, *, dry_run: bool
+) -> dict[str, Any]:
+    name = plug.find_connected_address(agent) or invocation.name or agent.name
     if not agent.parts:
-        name = where.identity()[1].name
-    found = _called(where, name)
+        name = invocation.identity()[1].name
+    found = _find_peers(invocation, name)
     nobody = paths.Identity(name=name, cluster="", network="", share="", key="")
-    known = plug.words(where.home, found[0][1] if found else nobody)
-    name = _shown(where, found[0][1]) if found else name
-    changes, _ = plug.changes(agent, known, remove=True)
-    if not dry:
+    known = plug.build_placeholders(invocation.home, found[0][1] if found else nobody)
+    name = _get_display_name(invocation, found[0][1]) if found else name
+    changes, _ = plug.plan_changes(agent, known, remove=True)
+    if not dry_run:
         for change in changes:
-            change.make()
+            change.apply()
         for folder, identity in found if changes or not agent.parts else []:
-            schedule.removed(where, folder, identity)
+            schedule.remove_schedule(invocation, folder, identity)
     notes = [f"{name} stays a member; `peer leave --as {name}` ends that"]
     if not found:
-        notes = [f"no {name} lives in {where.home}; name its home with --home to end its ticks too"]
-    return _about(agent, name, changes, dry) | {"removed": True, "notes": notes}
+        notes = [
+            f"no {name} lives in {invocation.home}; name its home with --home to end its ticks too"
+        ]
+    return _summarize_changes(agent, name, changes, dry_run) | {"removed": True, "notes": notes}
 
 
-def _about(agent: Agent, name: str, changes: list[plug.Change], dry: bool) -> dict[str, Any]:
-    files = [{"path": one.path, "lines": list(one.lines())} for one in changes]
-    return {"agent": agent.name, "peer": name, "dry_run": dry, "files": files}
+def _summarize_changes(
+    agent: AgentProgram, name: str, changes: list[plug.FileChange], dry_run: bool
+) -> dict[str, Any]:
+    files = [{"path": one.path, "lines": list(one.diff())} for one in changes]
+    return {"agent": agent.name, "peer": name, "dry_run": dry_run, "files": files}
 
 
-def _lines(found: dict[str, Any]) -> Iterator[str]:
-    agent = next(one for one in AGENTS if one.name == found["agent"])
-    verb = "would be" if found["dry_run"] else "is"
-    how = "no longer connected" if found.get("removed") else "connected"
-    when = f", and syncs {schedule.in_words(found['every'])}" if found.get("every") else ""
-    yield f"{agent.title} {verb} {how} as {output.bold(found['peer'])}{when}"
-    for file in found["files"]:
+def _format_result(result: dict[str, Any]) -> Iterator[str]:
+    agent = next(one for one in AGENTS if one.name == result["agent"])
+    verb = "would be" if result["dry_run"] else "is"
+    how = "no longer connected" if result.get("removed") else "connected"
+    when = f", and syncs {schedule.describe_cron(result['every'])}" if result.get("every") else ""
+    yield f"{agent.title} {verb} {how} as {output.bold(result['peer'])}{when}"
+    for file in result["files"]:
         came = sum(1 for line in file["lines"] if line.startswith("+"))
-        yield f"  {output.line(file['path'])}  +{came} -{len(file['lines']) - came}"
-        if found["dry_run"]:
-            yield from (output.Verbatim(f"    {output.harmless(one)}") for one in file["lines"])
-    if not found["files"] and agent.parts:
+        yield f"  {output.sanitize_line(file['path'])}  +{came} -{len(file['lines']) - came}"
+        if result["dry_run"]:
+            yield from (
+                output.Verbatim(f"    {output.sanitize_text(one)}") for one in file["lines"]
+            )
+    if not result["files"] and agent.parts:
         yield "  its files are as they should be"
-    for note in found["notes"]:
-        yield f"  ! {output.line(note)}"
+    for note in result["notes"]:
+        yield f"  ! {output.sanitize_line(note)}"
 
 
-def _print(where: Where) -> None:
+def _print_mcp_config(invocation: Invocation) -> None:
     """The entry of the MCP server, for any client."""
-    identity = where.identity()[1]
-    known = plug.words(where.home, identity)
+    identity = invocation.identity()[1]
+    known = plug.build_placeholders(invocation.home, identity)
     server = {
         "command": known["command"], "args": known["arguments"],
         "env": {"PEER_AGENT": known["name"], "PEER_HOME": known["home"]},
     }  # fmt: skip
-    output.document({"mcpServers": {"peer": server}})
+    output.print_json({"mcpServers": {"peer": server}})

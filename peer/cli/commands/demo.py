@@ -5,13 +5,15 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 from protocol.errors import UsageError
 
 
 @click.command(
-    epilog=output.examples("peer demo", "peer demo /tmp/try-it", "peer demo --clusters 3 --nats")
+    epilog=output.format_examples(
+        "peer demo", "peer demo /tmp/try-it", "peer demo --clusters 3 --nats"
+    )
 )
 @click.argument("dir", required=False)
 @click.option(
@@ -19,29 +21,29 @@ from protocol.errors import UsageError
     help="1: five peers in one folder; 3: three teams that help each other  [1]",
 )  # fmt: skip
 @click.option("--nats", is_flag=True, help="The three teams meet on a NATS server, not in folders")
-@common
-def command(where: Where, dir: str | None, clusters: str, nats: bool) -> None:
+@common_options
+def command(invocation: Invocation, dir: str | None, clusters: str, nats: bool) -> None:
     """Let five peers work for a while in a new folder DIR, and show what happens.
 
     Without DIR a temporary folder is used, and kept for you to look at. Your own home is not
     touched.
     """
-    from peer.cli.typed import directory
+    from peer.cli.typed import parse_directory
 
     folder, say = (
-        None if dir is None else directory(dir),
-        output.aside if where.json else click.echo,
+        None if dir is None else parse_directory(dir),
+        output.print_note if invocation.json else click.echo,
     )
     if clusters == "3":
         from peer.demo import clusters as teams
 
-        code = teams.run(folder, say, nats=nats)
+        code = teams.run_cluster_demo(folder, say, nats=nats)
     elif nats:
         raise UsageError("--nats belongs to --clusters 3")
     else:
         from peer.demo import play
 
-        code = play.run(folder, say)
-    if where.json:
-        output.document({"ok": code == 0})
+        code = play.run_demo(folder, say)
+    if invocation.json:
+        output.print_json({"ok": code == 0})
     raise click.exceptions.Exit(code)

@@ -7,24 +7,28 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import seconds, text_options
-from peer.cli.where import Where
-from peer.storage.paths import expanded
+from peer.cli.options import common_options
+from peer.cli.typed import validate_timeout
+from peer.cli.typed import text_options
+from peer.cli.where import Invocation
+from peer.storage.paths import expand_user_path
 from protocol.errors import HumanNeededError, SomaError, UsageError
-from protocol.tasks import OVER, SHELL, WITHOUT_TEXT, method_of
+from protocol.tasks import FINISHED_STATES
+from protocol.tasks import SHELL
+from protocol.tasks import TEXTLESS_METHODS
+from protocol.tasks import infer_method
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
     from peer.api.states import Task
-    from peer.storage.task_options import Options
+    from peer.storage.task_options import TaskOptions
     from protocol.tasks import Level
 
-budget_dollars_max = 1_000_000
+MAX_BUDGET_DOLLARS = 1_000_000
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         'peer do --repo . "audit all plans for stale version numbers"',
         'peer do --wait --attach page.py "which inputs does this module reject?"',
         'peer do "sleep 5 seconds"',
@@ -56,11 +60,11 @@ budget_dollars_max = 1_000_000
 @click.option("--every", default="", metavar="CRON", help="Do it again and again, at these times")
 @click.option("--key", metavar="KEY", help="Typed twice with the same key, it is the same task")
 @click.option(
-    "--attach", "paths", multiple=True, metavar="FILE", type=expanded,
+    "--attach", "paths", multiple=True, metavar="FILE", type=expand_user_path,
     help="Give it a file; repeat it for several",
 )  # fmt: skip
 @click.option(
-    "--repo", default="", metavar="DIR", type=expanded,
+    "--repo", default="", metavar="DIR", type=expand_user_path,
     help="Work on a branch of this git repository",
 )  # fmt: skip
 @click.option("--check", default="", metavar="COMMAND", help="What has to accept the result")
@@ -68,12 +72,12 @@ budget_dollars_max = 1_000_000
 @click.option("--review", is_flag=True, help="You accept or return the result")
 @click.option("--label", "labels", multiple=True, metavar="L", help="To find and count it by")
 @click.option(
-    "--budget", type=click.FloatRange(0, budget_dollars_max), default=0.0, metavar="DOLLARS",
+    "--budget", type=click.FloatRange(0, MAX_BUDGET_DOLLARS), default=0.0, metavar="DOLLARS",
     help="What it may cost",
 )  # fmt: skip
-@common
+@common_options
 def command(
-    where: Where, *, text: str | None, wait: bool, timeout: float, method: str, engine: str,
+    invocation: Invocation, *, text: str | None, wait: bool, timeout: float, method: str, engine: str,
     model: str, level: Level, priority: int, after: str, every: str, key: str | None,
     paths: tuple[str, ...], repo: str, check: str, review: bool, labels: tuple[str, ...],
     budget: float, on: str, squad: str, no_sandbox: bool,
@@ -87,82 +91,92 @@ def command(
     with --repo or --attach.
     """
     from peer.cli.progress import Progress
-    from peer.governance.refresh import read_signed_here
-    from peer.storage.task_options import Options
+    from peer.governance.refresh import read_local_documents
+    from peer.storage.task_options import TaskOptions
 
-    patience = seconds(timeout)
-    if text is None and method not in WITHOUT_TEXT:
+    patience = validate_timeout(timeout)
+    if text is None and method not in TEXTLESS_METHODS:
         raise UsageError("say what is to be done, or name a file with --file F")
     if wait and every:
         raise UsageError("what comes again and again has no end to wait for; leave out --wait")
-    options = Options(
+    options = TaskOptions(
         engine=engine, model=model, level=level, repo=repo, check=check,
         review=review, labels=labels, budget=round(budget * 1_000_000), every=every,
         on=on, squad=squad, no_sandbox=no_sandbox,
     )  # fmt: skip
-    peer = where.peer()
-    read_signed_here(peer.running)  # a squad or a halt of a moment ago
-    who = _who(peer, text or "", method, options, key)
-    hindrance = _hindrance(peer, method or method_of(text or ""), options)
-    warnings = _collect_warnings(peer, method or method_of(text or ""), options, who)
+    peer = invocation.open_peer()
+    read_local_documents(peer.context)  # a squad or a halt of a moment ago
+    who = _predict_assignee(peer, text or "", method, options, key)
+    hindrance = _describe_blocker(peer, method or infer_method(text or ""), options)
+    warnings = _collect_warnings(peer, method or infer_method(text or ""), options, who)
     task = peer.do(
         text or "", method=method, options=options, key=key, priority=priority,
         after=[one.strip().lower() for one in after.split(",") if one.strip()], attach=paths,
     )  # fmt: skip
     for warning in warnings:
-        output.aside(warning)
-    if repo and not where.json:
-        _tell_of_changes(repo)
-    if hindrance and task.state not in OVER:
-        output.aside(hindrance)
+        output.print_note(warning)
+    if repo and not invocation.json:
+        _warn_about_uncommitted_files(repo)
+    if hindrance and task.state not in FINISHED_STATES:
+        output.print_note(hindrance)
     if wait:
         with Progress() as live:
-            live.say(_said(task, who))
+            live.update(_format_submission(task, who))
             try:
                 task = peer.wait_for(task, patience)
             except KeyboardInterrupt:
                 short = task.id[: output.ID_CHARS]
                 raise KeyboardInterrupt(f"{short} goes on; `peer task watch {short}`") from None
-        if options.for_others:
+        if options.is_remote:
             _report_remote_sandbox(peer, task)
-        _print(where, task)
+        _print_result(invocation, task)
         return
-    output.done(where, task, lambda: [task.id])
+    output.print_committed(invocation, task, lambda: [task.id])
     if task.held and task.state == "waiting":
         raise HumanNeededError("a steward has to approve this first; `peer approvals` lists it")
-    if not where.json and (not hindrance or task.state in OVER):
-        output.aside(_said(task, who))
+    if not invocation.json and (not hindrance or task.state in FINISHED_STATES):
+        output.print_note(_format_submission(task, who))
 
 
-def _who(peer: Peer, text: str, method: str, options: Options, key: str | None) -> str | None:
+def _predict_assignee(
+    peer: Peer, text: str, method: str, options: TaskOptions, key: str | None
+) -> str | None:
     """The agent that will do it, None: it needs none; HumanNeededError where none is here."""
-    from peer.tasks.queue import is_for_agents, methods
-    from peer.worker.choice import expected
+    from peer.tasks.queue import uses_agent
+    from peer.tasks.queue import list_methods
+    from peer.worker.choice import predict_engine
 
-    method, running = method or method_of(text), peer.running
-    if not text.strip() or method not in methods(running):
+    method, running = method or infer_method(text), peer.context
+    if not text.strip() or method not in list_methods(running):
         return None  # what cannot be meant is told when it is added
-    if key is not None and peer.home.tasks.of_key(key) is not None:
+    if key is not None and peer.home.tasks.get_by_key(key) is not None:
         return None
-    if options.for_others:
+    if options.is_remote:
         return options.on or f"whoever of {options.squad} is free"
-    return expected(running, options) if is_for_agents(running, method) else None
+    return predict_engine(running, options) if uses_agent(running, method) else None
 
 
-def _hindrance(peer: Peer, method: str, options: Options) -> str | None:
+def _describe_blocker(peer: Peer, method: str, options: TaskOptions) -> str | None:
     """What a steward will have to do before a new task begins, as far as is known here."""
-    from peer.governance.in_force import authorization
-    from peer.tasks.queue import is_for_agents
-    from peer.tasks.rights import squads_with
-    from peer.tasks.team import members_of
+    from peer.governance.in_force import get_authorization
+    from peer.tasks.queue import uses_agent
+    from peer.tasks.rights import list_shared_squads
+    from peer.tasks.team import list_squad_members
 
-    me = peer.running
-    if authorization(me).halts:
+    me = peer.context
+    if get_authorization(me).halts:
         return f"{me.name} is halted; it begins after a steward's `peer resume`"
-    if not options.for_others or not is_for_agents(me, method):
+    if not options.is_remote or not uses_agent(me, method):
         return None
-    meant = [me.bare(me.full(options.on))] if options.on else members_of(me, options.squad)
-    if any(one == me.name or "@" in one or squads_with(me, me.full(one)) for one in meant):
+    meant = (
+        [me.short_name(me.full_address(options.on))]
+        if options.on
+        else list_squad_members(me, options.squad)
+    )
+    if any(
+        one == me.name or "@" in one or list_shared_squads(me, me.full_address(one))
+        for one in meant
+    ):
         return None
     squad = f"{options.squad} {me.name}" if options.squad else f"team {me.name} {meant[0]}"
     return (
@@ -171,21 +185,23 @@ def _hindrance(peer: Peer, method: str, options: Options) -> str | None:
     )
 
 
-def _collect_warnings(peer: Peer, method: str, options: Options, engine: str | None) -> list[str]:
+def _collect_warnings(
+    peer: Peer, method: str, options: TaskOptions, engine: str | None
+) -> list[str]:
     """Return warnings about a local task: that it will not be confined, or who will be billed."""
-    from peer.tasks.queue import is_for_agents
+    from peer.tasks.queue import uses_agent
 
-    runs_agent = engine is not None and is_for_agents(peer.running, method)
-    if options.for_others or not (runs_agent or method == SHELL or options.check):
+    runs_agent = engine is not None and uses_agent(peer.context, method)
+    if options.is_remote or not (runs_agent or method == SHELL or options.check):
         return []
     # Deferred: plain tasks start faster without these.
     from peer.tasks.confinement import describe_missing_confinement
     from peer.worker import billing, choice
 
-    warnings = [describe_missing_confinement(peer.running, options)]
+    warnings = [describe_missing_confinement(peer.context, options)]
     if engine is not None and runs_agent:
-        program = choice.engine(peer.running, engine)
-        warnings.append(billing.describe_api_keys(peer.running, engine, program))
+        program = choice.get_engine(peer.context, engine)
+        warnings.append(billing.describe_api_keys(peer.context, engine, program))
     return [warning for warning in warnings if warning]
 
 
@@ -195,35 +211,44 @@ def _report_remote_sandbox(peer: Peer, task: Task) -> None:
 
     mode = peer.task(task.id).more["made"].get("sandbox")
     if mode in SANDBOX_MODES:
-        output.aside(f"the sandbox on {output.line(task.who)} is {SANDBOX_MODES[mode]}")
+        output.print_note(
+            f"the sandbox on {output.sanitize_line(task.who)} is {SANDBOX_MODES[mode]}"
+        )
 
 
-def _tell_of_changes(repo: str) -> None:
+def _warn_about_uncommitted_files(repo: str) -> None:
     """An agent begins with the last commit, and a person may think that it sees more."""
     from peer.tasks.user_repository import count_uncommitted_files
 
     if count := count_uncommitted_files(repo):
-        files = output.counted(count, "file")
-        output.aside(f"it begins with your last commit, without {files} that you changed since")
+        files = output.format_count(count, "file")
+        output.print_note(
+            f"it begins with your last commit, without {files} that you changed since"
+        )
 
 
-def _said(task: Task, who: str | None) -> str:
+def _format_submission(task: Task, assignee: str | None) -> str:
     """What becomes of a task that was just added, and how to see and steer it."""
-    from peer.cli.task_lines import words
+    from peer.cli.task_lines import describe_task_state
 
     short = task.id[: output.ID_CHARS]
     begins = task.state in ("open", "running")
-    said = [f"{who} does it" if who and begins else words(task), f"`peer task watch {short}`"]
-    return " · ".join([*said, f"`peer task tell {short} TEXT`"] if who else said)
+    said = [
+        f"{assignee} does it" if assignee and begins else describe_task_state(task),
+        f"`peer task watch {short}`",
+    ]
+    return " · ".join([*said, f"`peer task tell {short} TEXT`"] if assignee else said)
 
 
-def _print(where: Where, task: Task) -> None:
+def _print_result(invocation: Invocation, task: Task) -> None:
     """The answer alone; what keeps it from being there is an error."""
     short = task.id[: output.ID_CHARS]
-    if where.json:
-        output.document(task)
+    if invocation.json:
+        output.print_json(task)
     elif task.state == "done":
-        click.echo(output.harmless(task.result or ""))  # as it stands: no command in it is ours
+        click.echo(
+            output.sanitize_text(task.result or "")
+        )  # as it stands: no command in it is ours
     if task.state == "review":
         raise HumanNeededError(
             f"{short} has a result that waits for you; `peer task show {short}` shows it"

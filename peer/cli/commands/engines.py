@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
     from peer.core.context import Context
@@ -17,61 +17,63 @@ if TYPE_CHECKING:
 Json = dict[str, Any]
 
 
-@click.command(epilog=output.examples("peer engines", "peer engines --as core --json"))
+@click.command(epilog=output.format_examples("peer engines", "peer engines --as core --json"))
 @click.option("--retry", is_flag=True, help="Try now those that rest, and what waits for them")
-@common
-def command(where: Where, retry: bool) -> None:
+@common_options
+def command(invocation: Invocation, retry: bool) -> None:
     """Show which agents can do tasks here, who does light, normal and hard ones, and what to do.
 
     Another program becomes an agent by `peer config set engines.NAME COMMAND`.
     """
-    peer = where.peer().running
+    peer = invocation.open_peer().context
     if retry:
-        _retry(peer)
-    value = {"engines": _engines(peer), "levels": _levels(peer)}
-    output.answer(where, value, lambda: _lines(value))
+        _clear_cooldowns(peer)
+    value = {"engines": _describe_engines(peer), "levels": _select_engines_by_level(peer)}
+    output.print_result(invocation, value, lambda: _format_engines(value))
 
 
-def _retry(peer: Context) -> None:
-    from peer.tasks.agents import REST, end_rest
+def _clear_cooldowns(peer: Context) -> None:
+    from peer.tasks.agents import COOLDOWN_KEY_PREFIX
+    from peer.tasks.agents import clear_cooldown
     from peer.tasks.starting import start_worker
 
-    for name in [*peer.home.state.flags(REST)]:
-        end_rest(peer, name)
+    for name in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
+        clear_cooldown(peer, name)
     with peer.home.transaction():
-        peer.home.tasks.hurry(peer.clock.wall_ms())
+        peer.home.tasks.cancel_delays(peer.clock.wall_ms())
     start_worker(peer)
 
 
-def _engines(peer: Context) -> list[Json]:
-    from peer.core.rows import moment
-    from peer.tasks.agents import resting
+def _describe_engines(peer: Context) -> list[Json]:
+    from peer.core.rows import format_timestamp
+    from peer.tasks.agents import get_cooldown
     from peer.worker import billing, choice
 
     found = list[Json]()
-    for name in choice.names(peer):
-        one, rests = choice.engine(peer, name), resting(peer, name)
+    for name in choice.list_engine_names(peer):
+        one, rests = choice.get_engine(peer, name), get_cooldown(peer, name)
         found.append({
-            "name": name, "program": one.program, "here": choice.is_here(peer, name),
-            "install": one.install, "login": one.login,
+            "name": name, "program": one.program, "here": choice.is_engine_installed(peer, name),
+            "install": one.install_hint, "login": one.login_command,
             "api_key_notice": billing.describe_api_keys(peer, name, one),
-            "rests_until": moment(rests[0]) if rests else None, "why": rests[1] if rests else "",
+            "rests_until": format_timestamp(rests[0]) if rests else None, "why": rests[1] if rests else "",
         })  # fmt: skip
     return found
 
 
-def _levels(peer: Context) -> Json:
+def _select_engines_by_level(peer: Context) -> Json:
     """Level → who does its tasks now, or None."""
-    from peer.storage.task_options import Options
-    from peer.worker.choice import can, wanted
+    from peer.storage.task_options import TaskOptions
+    from peer.worker.choice import is_engine_available
+    from peer.worker.choice import list_candidates
     from protocol.tasks import LEVELS
 
     return {
         level: next(
             (
                 f"{name} {model}".rstrip()
-                for name, model in wanted(peer, Options(level=level))
-                if can(peer, name)
+                for name, model in list_candidates(peer, TaskOptions(level=level))
+                if is_engine_available(peer, name)
             ),
             None,
         )
@@ -79,21 +81,21 @@ def _levels(peer: Context) -> Json:
     }
 
 
-def _lines(value: Json) -> Iterator[str]:
-    from peer.core.rows import minute
+def _format_engines(summary: Json) -> Iterator[str]:
+    from peer.core.rows import format_minute
 
-    for one in value["engines"]:
-        name, state = f"{one['name']:<8}", output.good("ready")
+    for one in summary["engines"]:
+        name, state = f"{one['name']:<8}", output.style_success("ready")
         if not one["here"]:
-            state = f"not installed: {output.line(one['install'])}"
+            state = f"not installed: {output.sanitize_line(one['install'])}"
         elif one["rests_until"]:
-            state = f"rests until {minute(one['rests_until'])} UTC: {output.line(one['why'])}"
+            state = f"rests until {format_minute(one['rests_until'])} UTC: {output.sanitize_line(one['why'])}"
         yield f"{output.bold(name)}  {state}"
         if one["here"] and one["login"]:
             yield output.dim(f"          if it is not logged in: {one['login']}")
         if one["here"] and one["api_key_notice"]:
             yield f"          {one['api_key_notice']}"
     yield ""
-    for level, who in value["levels"].items():
-        yield f"{level:<8}  {output.line(who) if who else output.bad('nobody')}"
+    for level, who in summary["levels"].items():
+        yield f"{level:<8}  {output.sanitize_line(who) if who else output.style_error('nobody')}"
     yield output.dim('`peer config set work.normal "codex claude:haiku"` would ask these, in turn')

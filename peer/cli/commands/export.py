@@ -7,15 +7,15 @@ from shlex import quote
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
-from peer.storage.paths import expanded
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
+from peer.storage.paths import expand_user_path
 
 
-@click.command(epilog=output.examples("peer export core.peer --as core"))
-@click.argument("file", type=expanded)
-@common
-def command(where: Where, file: str) -> None:
+@click.command(epilog=output.format_examples("peer export core.peer --as core"))
+@click.argument("file", type=expand_user_path)
+@common_options
+def command(invocation: Invocation, file: str) -> None:
     """Put a peer into FILE, with its key and all that it knows, and stop it here.
 
     Protect FILE like a key: whoever has it is this peer. Import it on one machine, then delete it.
@@ -25,14 +25,14 @@ def command(where: Where, file: str) -> None:
     from peer.core.clock import SystemClock
     from peer.membership.transfer import export_peer
 
-    folder, identity = where.identity()
+    folder, identity = invocation.identity()
     export_peer(folder, identity, file, SystemClock())
     lines = [
-        f"{output.bold(identity.name)} is in {output.line(file)}, and stopped here",
+        f"{output.bold(identity.name)} is in {output.sanitize_line(file)}, and stopped here",
         f"next, on the other machine: peer import {quote(file)} --network DIR",
     ]
-    output.done(
-        where,
+    output.print_committed(
+        invocation,
         {"peer": identity.name, "file": file},
-        lambda: [*lines, *schedule.reminder(where, folder, identity)],
+        lambda: [*lines, *schedule.format_removal_reminder(invocation, folder, identity)],
     )

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import checked_peer
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.typed import parse_peer
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
     from peer.mail.message import Message
@@ -19,25 +19,25 @@ PREVIEW_LINES = 6
 
 
 @click.command(
-    epilog=output.examples("peer feed", "peer feed librarian --limit 5", "peer feed --json")
+    epilog=output.format_examples("peer feed", "peer feed librarian --limit 5", "peer feed --json")
 )
 @click.argument("name", required=False)
 @click.option(
     "--limit", type=click.IntRange(1, 10_000), default=50, help="At most so many  [default: 50]"
 )
-@common
-def command(where: Where, name: str | None, limit: int) -> None:
+@common_options
+def command(invocation: Invocation, name: str | None, limit: int) -> None:
     """List what everybody, or NAME, published, newest first, as of your last tick."""
-    author = None if name is None else checked_peer(name)
-    messages = where.peer().feed(author, limit=limit)
-    output.answer(where, messages, lambda: _lines(messages, author))
+    author = None if name is None else parse_peer(name)
+    messages = invocation.open_peer().feed(author, limit=limit)
+    output.print_result(invocation, messages, lambda: _format_feed(messages, author))
 
 
-def _lines(messages: list[Message], author: str | None) -> Iterator[str]:
+def _format_feed(messages: list[Message], author: str | None) -> Iterator[str]:
     if not messages:
         yield f"Nothing published by {author} yet" if author else "Nothing published yet"
         return
-    from peer.cli.items import message_lines
+    from peer.cli.items import format_message
 
     erased = {one.id for one in messages if one.erased}
     # What was erased says so itself; that somebody said so need not stand beside it.
@@ -49,4 +49,4 @@ def _lines(messages: list[Message], author: str | None) -> Iterator[str]:
     for number, message in enumerate(shown):
         if number:
             yield ""
-        yield from message_lines(message, PREVIEW_LINES)
+        yield from format_message(message, PREVIEW_LINES)

@@ -7,15 +7,19 @@ import shlex
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.signing import key_ring, passphrase_option, signing_of
-from peer.cli.typed import because_option, duration, one_line
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.signing import open_key_ring
+from peer.cli.signing import passphrase_option
+from peer.cli.signing import open_signing_with_ring
+from peer.cli.typed import because_option
+from peer.cli.typed import parse_duration_ms
+from peer.cli.typed import require_single_line
+from peer.cli.where import Invocation
 from protocol.names import describe_scope
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         'peer halt --because "wrong data"', "peer halt core", "peer halt '*.eu' --for 2h"
     )
 )
@@ -28,22 +32,29 @@ from protocol.names import describe_scope
     help="For how long, such as 90m or 12h  [default: until `peer resume`]",
 )
 @passphrase_option
-@common
+@common_options
 def command(
-    where: Where, scope: str | None, because: str, span: str | None, passphrase_file: str | None
+    invocation: Invocation,
+    scope: str | None,
+    because: str,
+    span: str | None,
+    passphrase_file: str | None,
 ) -> None:
     """Stop SCOPE (a peer, a cluster or a region) or, without it, the whole network.
 
     Halted peers still receive messages, but process and send nothing until `peer resume`. With
     --for, each peer goes on after that time, counted from the tick in which it saw the order.
     """
-    from peer.stewards.halts import find_scope, halt
+    from peer.stewards.halts import resolve_scope
+    from peer.stewards.halts import sign_halt
 
-    why = one_line(because, "the reason")
-    ms = None if span is None else duration(span, "the pause")
-    signing = signing_of(where, key_ring(where, passphrase_file), halts=True)
-    named = find_scope(signing, scope)
-    order = halt(signing, named, why, ms)
+    why = require_single_line(because, "the reason")
+    ms = None if span is None else parse_duration_ms(span, "the pause")
+    signing = open_signing_with_ring(
+        invocation, open_key_ring(invocation, passphrase_file), allow_offline=True
+    )
+    named = resolve_scope(signing, scope)
+    order = sign_halt(signing, named, why, ms)
     value = {
         "order": "halt" if ms is None else "pause",
         "scope": named,
@@ -58,9 +69,9 @@ def command(
         "who has confirmed it: peer network show",
         f"to lift it: {lift}",
     ]
-    if signing.is_away:
+    if signing.is_offline:
         lines[:1] = [
             f"{whom} {how} for the peers of this machine",
             "the shared folder is away or damaged; their next tick there tells the others",
         ]
-    output.done(where, value, lambda: lines)
+    output.print_committed(invocation, value, lambda: lines)

@@ -8,66 +8,69 @@ from typing import Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
-from peer.core.rows import minute
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
+from peer.core.rows import format_minute
 
 
-@click.command(epilog=output.examples("peer heartbeat", "peer heartbeat librarian --json"))
+@click.command(epilog=output.format_examples("peer heartbeat", "peer heartbeat librarian --json"))
 @click.argument("name", required=False)
-@common
-def command(where: Where, name: str | None) -> None:
+@common_options
+def command(invocation: Invocation, name: str | None) -> None:
     """Show the heartbeat of NAME, or yours: what every tick leaves for the others to see.
 
     It is read from the shared folder now; where that is impossible, this shows what your last tick
     saw.
     """
-    from peer.health.heartbeats import heartbeat
+    from peer.health.heartbeats import describe_heartbeat
 
-    found = heartbeat(where.running(), name)
+    found = describe_heartbeat(invocation.open_context(), name)
     if found["fault"]:
-        output.aside(f"peer: {output.line(found['fault'])}")
-    output.answer(where, found, lambda: _lines(found))
+        output.print_note(f"peer: {output.sanitize_line(found['fault'])}")
+    output.print_result(invocation, found, lambda: _format_heartbeat(found))
 
 
-def _lines(found: dict[str, Any]) -> Iterator[str]:
-    name, due = output.bold(found["name"]), coming(found["next_tick"], found["next_tick_s"])
-    if found["seq"] is None:
+def _format_heartbeat(heartbeat: dict[str, Any]) -> Iterator[str]:
+    name, due = (
+        output.bold(heartbeat["name"]),
+        format_next_tick(heartbeat["next_tick"], heartbeat["next_tick_s"]),
+    )
+    if heartbeat["seq"] is None:
         yield f"{name}  has never synced, as far as this home knows"
         yield f"  next tick  {due}"
         return
-    state = f", seems {found['state']}" if "state" in found else ""
-    yield f"{name}  tick {found['seq']}: {output.line(found['lifecycle'])}{state}"
-    yield f"  last tick  {shown(found['last_tick'])}, {output.age(found['last_tick_s'])}"
+    state = f", seems {heartbeat['state']}" if "state" in heartbeat else ""
+    yield f"{name}  tick {heartbeat['seq']}: {output.sanitize_line(heartbeat['lifecycle'])}{state}"
+    yield f"  last tick  {format_tick_time(heartbeat['last_tick'])}, {output.format_age(heartbeat['last_tick_s'])}"
     yield f"  next tick  {due}"
-    yield f"  epoch      {found['epoch']}"
-    if found["source"] == "remembered":
+    yield f"  epoch      {heartbeat['epoch']}"
+    if heartbeat["source"] == "remembered":
         yield "  (as your last tick saw it; the shared folder has none to believe now)"
         return
-    if found["halted"]:
+    if heartbeat["halted"]:
         yield "  halted     by a steward"
-    feed = found["feed"]
+    feed = heartbeat["feed"]
     yield f"  feed       {'page ' + str(feed['seq']) if feed else 'nothing published yet'}"
-    yield f"  mail for   {output.line(' '.join(found['mail'])) or 'nobody to fetch here'}"
-    heads = ", ".join(f"{_kind(head)} {head['number']}" for head in found["heads"])
-    yield f"  knows      {output.line(heads) or 'no documents of stewards'}"
-    yield f"  software   {output.line(found['software'])}"
+    yield f"  mail for   {output.sanitize_line(' '.join(heartbeat['mail'])) or 'nobody to fetch here'}"
+    heads = ", ".join(f"{_get_document_kind(head)} {head['number']}" for head in heartbeat["heads"])
+    yield f"  knows      {output.sanitize_line(heads) or 'no documents of stewards'}"
+    yield f"  software   {output.sanitize_line(heartbeat['software'])}"
 
 
-def _kind(head: dict[str, Any]) -> str:
+def _get_document_kind(head: dict[str, Any]) -> str:
     """`roster` of `soma/roster/1`."""
     return str(head["of"]).removeprefix("soma/").partition("/")[0]
 
 
-def coming(at: str | None, seconds: int | None) -> str:
+def format_next_tick(timestamp: str | None, seconds: int | None) -> str:
     """When the next tick is due, and in how many seconds that is, as a person says it."""
     if seconds is None:
         return "not announced yet"
     if seconds < 0:
-        return f"was due {shown(at)}, {output.age(-seconds)}"
-    return f"by {shown(at)}, in {output.span(seconds)}"
+        return f"was due {format_tick_time(timestamp)}, {output.format_age(-seconds)}"
+    return f"by {format_tick_time(timestamp)}, in {output.format_duration(seconds)}"
 
 
-def shown(at: str | None) -> str:
+def format_tick_time(timestamp: str | None) -> str:
     """An instant of JSON, to the minute."""
-    return "never" if at is None else f"{minute(at)} UTC"
+    return "never" if timestamp is None else f"{format_minute(timestamp)} UTC"

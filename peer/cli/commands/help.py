@@ -5,15 +5,17 @@ from __future__ import annotations
 import click
 
 from peer.cli import RootGroup, output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 
 
-@click.command(epilog=output.examples("peer help --all", "peer help send", "peer help vote cast"))
+@click.command(
+    epilog=output.format_examples("peer help --all", "peer help send", "peer help vote cast")
+)
 @click.argument("words", metavar="[COMMAND]", nargs=-1)
 @click.option("--all", "everything", is_flag=True, help="List all commands")
-@common
-def command(where: Where, words: tuple[str, ...], everything: bool) -> None:
+@common_options
+def command(invocation: Invocation, words: tuple[str, ...], everything: bool) -> None:
     """Explain COMMAND; without one, show the first steps."""
     context = click.get_current_context().find_root()
     if everything:
@@ -30,4 +32,4 @@ def command(where: Where, words: tuple[str, ...], everything: bool) -> None:
             assert found is not None
             context = click.Context(found, info_name=name, parent=context)
         text = context.get_help()
-    output.answer(where, {"help": text}, lambda: [text])
+    output.print_result(invocation, {"help": text}, lambda: [text])

@@ -11,8 +11,9 @@ from typing import Any
 import click
 
 from peer.cli import output
-from peer.cli.options import GIVEN, common
-from peer.cli.where import Where
+from peer.cli.options import GIVEN_OPTIONS_KEY
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 from peer.connect import hooks
 from peer.connect.before_tool import BEFORE_TOOL_EVENTS
 from protocol.errors import UsageError
@@ -24,28 +25,30 @@ HALT_CHECK_TIMEOUT_SECONDS = 15
 _CALLER_VARIABLES = ("PEER_AGENT", "PEER_TASK")
 
 
-@click.command(epilog=output.examples("peer hook Stop --as claude"))
+@click.command(epilog=output.format_examples("peer hook Stop --as claude"))
 @click.argument("event", type=click.Choice(list(hooks.EVENTS)))
-@common
-def command(where: Where, event: str) -> None:
+@common_options
+def command(invocation: Invocation, event: str) -> None:
     """Answer a hook of an agent's program; `peer connect` writes these commands into its settings.
 
     The program's JSON comes on stdin, the answer goes to stdout, and nothing where there is nothing
     to say. A session starts with what there is to know, a turn that ends with unread messages goes
     on with them, and no tool of a halted agent is called.
     """
-    from peer.tasks.starting import TASK
+    from peer.tasks.starting import TASK_VARIABLE
 
     if event in BEFORE_TOOL_EVENTS:
         watchdog = threading.Timer(HALT_CHECK_TIMEOUT_SECONDS, _abort_halt_check)
         watchdog.start()
         try:
-            _answer_hook(where, event)
+            _answer_hook(invocation, event)
         finally:
             watchdog.cancel()
             watchdog.join()
-    elif TASK not in os.environ:  # An agent that runs a task is not shown the peer's messages.
-        _answer_hook(where, event)
+    elif (
+        TASK_VARIABLE not in os.environ
+    ):  # An agent that runs a task is not shown the peer's messages.
+        _answer_hook(invocation, event)
 
 
 def _abort_halt_check() -> None:
@@ -55,7 +58,7 @@ def _abort_halt_check() -> None:
         os._exit(1)
 
 
-def _ignore_inherited_settings(where: Where) -> None:
+def _ignore_inherited_settings(invocation: Invocation) -> None:
     """Drop the settings and the network that the agent's environment names.
 
     An agent inherits them from a shell, or from the worker of another network. They could make the
@@ -64,33 +67,33 @@ def _ignore_inherited_settings(where: Where) -> None:
     for name in list(os.environ):
         if name.startswith("PEER_") and name not in _CALLER_VARIABLES:
             del os.environ[name]
-    if "network_option" in click.get_current_context().meta.get(GIVEN, {}):
+    if "network_option" in click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {}):
         return
-    inherited_network = where.network
-    where.network = None
+    inherited_network = invocation.network
+    invocation.network = None
     try:
-        where.identity()
+        invocation.identity()
     except UsageError:  # Only PEER_NETWORK can select one of several peers with the same address.
-        where.network = inherited_network
+        invocation.network = inherited_network
 
 
-def _answer_hook(where: Where, event: str) -> None:
+def _answer_hook(invocation: Invocation, event: str) -> None:
     from peer.core import lock
 
-    _ignore_inherited_settings(where)
-    peer, said = where.peer(), _said()
+    _ignore_inherited_settings(invocation)
+    peer, said = invocation.open_peer(), _read_hook_input()
     shows = event in ("Stop", "AfterAgent")
-    with lock.held(peer.folder if shows else None, "hook.lock") as alone:
+    with lock.try_acquire(peer.folder if shows else None, "hook.lock") as alone:
         if not alone:
             return  # another session of this agent is being shown the same
-        found = hooks.answer(peer, event, said)
-        if found.value is not None:
-            output.document(found.value)
-            output.seen()
-            peer.mark_read(found.read)
+        found = hooks.handle_hook(peer, event, said)
+        if found.output is not None:
+            output.print_json(found.output)
+            output.ensure_output_written()
+            peer.mark_read(found.shown_messages)
 
 
-def _said() -> dict[str, Any]:
+def _read_hook_input() -> dict[str, Any]:
     """What the client says; nothing of it is needed where it cannot be understood."""
     if sys.stdin.isatty():
         return {}

@@ -5,23 +5,23 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
-from peer.storage.paths import expanded
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
+from peer.storage.paths import expand_user_path
 
 
-@click.command(epilog=output.examples("peer import core.peer --network /mnt/team"))
-@click.argument("file", type=expanded)
-@common
-def command(where: Where, file: str) -> None:
+@click.command(epilog=output.format_examples("peer import core.peer --network /mnt/team"))
+@click.argument("file", type=expand_user_path)
+@common_options
+def command(invocation: Invocation, file: str) -> None:
     """Continue the peer in FILE on this machine; --network names the shared folder here."""
     from peer.membership.transfer import import_peer
 
-    _, identity = import_peer(where.home, file, where.network)
+    _, identity = import_peer(invocation.home, file, invocation.network)
     lines = [
-        f"{output.bold(identity.name)} continues here, in {output.line(identity.share)}",
-        f"delete {output.line(file)} now, which holds its key",
+        f"{output.bold(identity.name)} continues here, in {output.sanitize_line(identity.share)}",
+        f"delete {output.sanitize_line(file)} now, which holds its key",
         f"next: peer tick --as {identity.name}",
     ]
     value = {"peer": identity.name, "share": identity.share}
-    output.done(where, value, lambda: lines)
+    output.print_committed(invocation, value, lambda: lines)

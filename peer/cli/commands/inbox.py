@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
     from peer.mail.message import Message
@@ -18,7 +18,9 @@ PREVIEW_LINES = 6
 
 
 @click.command(
-    epilog=output.examples("peer inbox", "peer inbox --as librarian --json", "peer inbox --all")
+    epilog=output.format_examples(
+        "peer inbox", "peer inbox --as librarian --json", "peer inbox --all"
+    )
 )
 @click.option("--all", "everything", is_flag=True, help="Also messages that were read before")
 @click.option(
@@ -27,40 +29,49 @@ PREVIEW_LINES = 6
 )  # fmt: skip
 @click.option("--mark-read", is_flag=True, help="Mark what is shown as read")
 @click.option("--offline", is_flag=True, help="Do not look into the shared folder first")
-@common
-def command(where: Where, everything: bool, limit: int, mark_read: bool, offline: bool) -> None:
+@common_options
+def command(
+    invocation: Invocation, everything: bool, limit: int, mark_read: bool, offline: bool
+) -> None:
     """List unread messages to you, and to all; urgent ones first, then the oldest.
 
     What has arrived is taken in first. Listing marks nothing as read: `peer read`, `peer reply` and
     --mark-read do. What others published is in `peer feed`. With --json the oldest come first.
     """
-    peer = where.reading()
+    peer = invocation.open_inbox()
     messages = peer.inbox(unread=not everything, limit=limit, offline=offline)
     if peer.warning is not None:
-        output.aside(f"peer: {output.line(peer.warning)}")
+        output.print_note(f"peer: {output.sanitize_line(peer.warning)}")
     left = 0
     if len(messages) == limit:
-        left = peer.home.messages.count(everything=everything) - limit
-    output.answer(where, messages, lambda: _lines(messages, peer.name, everything, left))
-    if left > 0 and where.json:
-        output.aside(f"peer: {output.counted(left, 'older message')} left out; see --limit")
+        left = peer.home.messages.count_inbox(include_read=everything) - limit
+    output.print_result(
+        invocation, messages, lambda: _format_inbox(messages, peer.name, everything, left)
+    )
+    if left > 0 and invocation.json:
+        output.print_note(
+            f"peer: {output.format_count(left, 'older message')} left out; see --limit"
+        )
     if mark_read:
-        output.seen()
+        output.ensure_output_written()
         peer.mark_read(messages)
 
 
-def _lines(messages: list[Message], name: str, everything: bool, left: int) -> Iterator[str]:
-    what = "message" if everything else "unread message"
+def _format_inbox(
+    messages: list[Message], name: str, include_read: bool, omitted: int
+) -> Iterator[str]:
+    what = "message" if include_read else "unread message"
     if not messages:
         yield f"No {what}s for {name}"
         return
-    from peer.cli.items import is_urgent, message_lines
+    from peer.cli.items import is_urgent
+    from peer.cli.items import format_message
 
-    newest = f"; the {len(messages)} newest:" if left else ""
-    yield f"{output.counted(len(messages) + left, what)} for {name}{newest}"
+    newest = f"; the {len(messages)} newest:" if omitted else ""
+    yield f"{output.format_count(len(messages) + omitted, what)} for {name}{newest}"
     for message in sorted(messages, key=lambda message: not is_urgent(message)):
         yield ""
-        yield from message_lines(message, PREVIEW_LINES)
+        yield from format_message(message, PREVIEW_LINES)
     first = messages[0].id[: output.ID_CHARS]
     yield ""
     if any(message.kind == "request" for message in messages):

@@ -13,23 +13,25 @@ import click
 
 from peer.cli import output
 from peer.cli.commands import schedule
-from peer.cli.commands.network import founded
-from peer.cli.options import common
+from peer.cli.commands.network import create_and_describe_network
+from peer.cli.options import common_options
 from peer.cli.signing import new_passphrase_options
-from peer.cli.typed import folder
-from peer.cli.where import Where
+from peer.cli.typed import parse_shared_folder
+from peer.cli.where import Invocation
 from protocol import limits
 from protocol.errors import UsageError
 
 
-@click.command(epilog=output.examples("peer init /mnt/team/peers", "peer init --no-passphrase"))
+@click.command(
+    epilog=output.format_examples("peer init /mnt/team/peers", "peer init --no-passphrase")
+)
 @click.argument("dir", required=False)
 @click.option("--cluster", metavar="C", help="The network's name  [default: folder and person]")
-@schedule.EVERY
+@schedule.EVERY_OPTION
 @new_passphrase_options
-@common
+@common_options
 def command(
-    where: Where, dir: str | None, cluster: str | None, every: str | None,
+    invocation: Invocation, dir: str | None, cluster: str | None, every: str | None,
     no_passphrase: bool, passphrase_file: str | None,
 ) -> None:  # fmt: skip
     """Create a network in DIR, with you as its steward, and a mailbox for you that syncs by itself.
@@ -38,32 +40,37 @@ def command(
     in. A steward's key decides who belongs to the network: you are asked for a passphrase for it,
     unless you give one of the options.
     """
-    share, me = folder(dir or where.network or "."), where.name or _login()
-    cluster = cluster or _word(f"{os.path.basename(share)}-{me}")
-    value = founded(where, share, cluster, me, none=no_passphrase, file=passphrase_file)
-    there = Where(home=where.home, network=share, name=me, json=where.json)
-    value["every"] = schedule.begun(where, there.identity()[1], every)
-    output.done(where, value, lambda: _lines(value))
+    share, me = (
+        parse_shared_folder(dir or invocation.network or "."),
+        invocation.name or _get_login_name(),
+    )
+    cluster = cluster or _slugify_label(f"{os.path.basename(share)}-{me}")
+    value = create_and_describe_network(
+        invocation, share, cluster, me, no_passphrase=no_passphrase, passphrase_file=passphrase_file
+    )
+    there = Invocation(home=invocation.home, network=share, name=me, json=invocation.json)
+    value["every"] = schedule.schedule_and_tick(invocation, there.identity()[1], every)
+    output.print_committed(invocation, value, lambda: _format_network(value))
 
 
-def _lines(value: dict[str, Any]) -> Iterator[str]:
-    me = value["steward"]
-    yield f"{output.bold(value['cluster'])} is a network now, in {value['share']}"
-    syncs = f" that syncs {schedule.in_words(value['every'])}" if value["every"] else ""
+def _format_network(network: dict[str, Any]) -> Iterator[str]:
+    me = network["steward"]
+    yield f"{output.bold(network['cluster'])} is a network now, in {network['share']}"
+    syncs = f" that syncs {schedule.describe_cron(network['every'])}" if network["every"] else ""
     yield f"you are {me}, its steward, with a mailbox{syncs}: `peer inbox --as {me}`"
     yield "without your key nobody is admitted or stopped; to back it up: `peer steward backup DIR`"
     yield "next, for each other machine: peer invite NAME"
 
 
-def _login() -> str:
+def _get_login_name() -> str:
     """What this person is called on this machine, as a name."""
     try:
-        return _word(getpass.getuser())
+        return _slugify_label(getpass.getuser())
     except (OSError, KeyError) as error:  # the latter before Python 3.13
         raise UsageError("this machine does not know your name; give one with --as NAME") from error
 
 
-def _word(text: str) -> str:
+def _slugify_label(text: str) -> str:
     """A text as one label of an address: what may not stand there is a hyphen."""
     plain = unicodedata.normalize("NFKD", text).encode("ascii", "ignore").decode().lower()
     return re.sub("[^a-z0-9]+", "-", plain)[: limits.name_chars_max].strip("-")

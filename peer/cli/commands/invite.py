@@ -7,17 +7,18 @@ from shlex import quote
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option, settle_invitations
-from peer.cli.typed import checked_name, duration
-from peer.cli.where import Where
-from peer.core.rows import moment
-from peer.storage.paths import is_stream
+from peer.cli.typed import parse_name
+from peer.cli.typed import parse_duration_ms
+from peer.cli.where import Invocation
+from peer.core.rows import format_timestamp
+from peer.storage.paths import is_nats_url
 from protocol.errors import HumanNeededError, UsageError
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer invite codex",
         "peer invite codex --for 2h",
         "peer invite plant --link plant.eu",
@@ -29,9 +30,9 @@ from protocol.errors import HumanNeededError, UsageError
 @link_option
 @click.option("--cancel", is_flag=True, help="End the code for NAME, which nobody has used")
 @passphrase_option
-@common
+@common_options
 def command(
-    where: Where, *, name: str, time: str | None, link: str | None, cancel: bool,
+    invocation: Invocation, *, name: str, time: str | None, link: str | None, cancel: bool,
     passphrase_file: str | None,
 ) -> None:  # fmt: skip
     """Make NAME a member, and print the line that adds it on another machine.
@@ -42,29 +43,34 @@ def command(
     """
     from peer.stewards import invitations
 
-    name = checked_name(name)
+    name = parse_name(name)
     if cancel and (time or link):
         raise UsageError("--for and --link belong to a new code; leave them out beside --cancel")
-    for_ms = duration(time or "1d", "--for")
-    folder, _ = where.steward()
-    signing = open_signing(where, passphrase_file)
-    settle_invitations(signing, folder, over=name)  # an earlier code ends with a new one
+    for_ms = parse_duration_ms(time or "1d", "--for")
+    folder, _ = invocation.steward()
+    signing = open_signing(invocation, passphrase_file)
+    settle_invitations(signing, folder, cancel_name=name)  # an earlier code ends with a new one
     if cancel:
-        if (shown := invitations.active_key(signing, name)) is not None:
+        if (shown := invitations.get_active_fingerprint(signing, name)) is not None:
             raise HumanNeededError(
                 f"no code for {name} counts any more, but {name} is a member, with the key {shown};"
                 f" `peer revoke {name}` takes it out"
             )
         said = f"no code for {name} counts any more"
-        output.done(where, {"name": name, "cancelled": True}, lambda: [said])
+        output.print_committed(invocation, {"name": name, "cancelled": True}, lambda: [said])
         return
-    code, waits = invitations.invite(signing, folder, name, for_ms, link)
+    code, waits = invitations.create_invitation(signing, folder, name, for_ms, link)
     share = signing.identity.share
-    there = is_stream(share)  # no machine is in such a folder
+    there = is_nats_url(share)  # no machine is in such a folder
     line = f"peer join {f'{quote(share)} ' if there else ''}--code {code}"
-    value = {"name": name, "code": str(code), "until": moment(code.until), "command": line}
+    value = {
+        "name": name,
+        "code": str(code),
+        "until": format_timestamp(code.expires_ms),
+        "command": line,
+    }
     inside = "" if there else ", in the shared folder"
-    output.aside(f"on the other machine{inside}, within {time or '1d'}:")
-    output.done(where, value, lambda: [line])
+    output.print_note(f"on the other machine{inside}, within {time or '1d'}:")
+    output.print_committed(invocation, value, lambda: [line])
     if waits is not None:
         raise waits

@@ -7,31 +7,31 @@ from shlex import quote
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 
 
-@click.command(epilog=output.examples("peer leave --as core"))
-@common
-def command(where: Where) -> None:
+@click.command(epilog=output.format_examples("peer leave --as core"))
+@common_options
+def command(invocation: Invocation) -> None:
     """Leave the network, and tell the others, so that nobody takes you for dead.
 
     This home keeps everything; `peer join` brings you back.
     """
     from peer.cli.commands import schedule
-    from peer.membership.join import leave
+    from peer.membership.join import leave_network
 
-    folder, identity = where.identity()
-    peer = where.running()
-    seq = leave(peer)
+    folder, identity = invocation.identity()
+    peer = invocation.open_context()
+    seq = leave_network(peer)
     value = {"peer": peer.name, "seq": seq, "state": "left"}
     back = f"peer join {quote(peer.identity.share)} --name {peer.name}"
-    output.done(
-        where,
+    output.print_committed(
+        invocation,
         value,
         lambda: [
             f"{output.bold(peer.name)} has left the network",
-            *schedule.reminder(where, folder, identity),
+            *schedule.format_removal_reminder(invocation, folder, identity),
             f"to come back: {back}",
         ],
     )

@@ -10,44 +10,48 @@ import click
 
 from peer.cli import output
 from peer.cli.commands import schedule
-from peer.cli.commands.join import ask_for_root
-from peer.cli.options import common
-from peer.cli.signing import key_ring, open_signing, passphrase_option, signing_of
-from peer.cli.typed import checked_name, folder
-from peer.cli.where import Where
+from peer.cli.commands.join import warn_unverified_root
+from peer.cli.options import common_options
+from peer.cli.signing import open_key_ring
+from peer.cli.signing import open_signing
+from peer.cli.signing import passphrase_option
+from peer.cli.signing import open_signing_with_ring
+from peer.cli.typed import parse_name
+from peer.cli.typed import parse_shared_folder
+from peer.cli.where import Invocation
 from peer.core import settings
 from protocol.errors import NotFoundError, SomaError, UsageError
 
 if TYPE_CHECKING:
-    from peer.links.ends import End
+    from peer.links.ends import LinkStatus
     from peer.stewards.keyring import KeyRing
     from peer.storage.paths import Identity
 
-_TEXT_CHARS = 60
+_PREVIEW_CHARS = 60
 
 
 @click.group(
     invoke_without_command=True,
-    epilog=output.examples("peer link add /mnt/plant/peers", "peer link list"),
+    epilog=output.format_examples("peer link add /mnt/plant/peers", "peer link list"),
 )
 @click.pass_context
-@common
-def command(where: Where, ctx: click.Context) -> None:
+@common_options
+def command(invocation: Invocation, ctx: click.Context) -> None:
     """Link two clusters, so that knowledge and messages cross.
 
     A link is a peer of yours in each of the two, and a steward of each says yes. Without a command
     it lists your links.
     """
     if ctx.invoked_subcommand is None:
-        _list(where)
+        _print_links(invocation)
 
 
-@command.command(epilog=output.examples("peer link add /mnt/plant/peers --as gate"))
+@command.command(epilog=output.format_examples("peer link add /mnt/plant/peers --as gate"))
 @click.argument("dir")
 @click.option("--name", metavar="NAME", help="What your peer is called there  [default: cluster]")
 @passphrase_option
-@common
-def add(where: Where, *, dir: str, name: str | None, passphrase_file: str | None) -> None:
+@common_options
+def add(invocation: Invocation, *, dir: str, name: str | None, passphrase_file: str | None) -> None:
     """Link your cluster with the one in DIR.
 
     Your agent joins there, and a steward of each cluster admits it: at once where the steward's key
@@ -56,59 +60,82 @@ def add(where: Where, *, dir: str, name: str | None, passphrase_file: str | None
     does. Again does no harm.
     """
     from peer.api.identity import Locator
-    from peer.governance.pinning import root_fingerprint
-    from peer.links.ends import begin, ends
+    from peer.governance.pinning import format_root_fingerprint
+    from peer.links.ends import create_link
+    from peer.links.ends import list_link_statuses
 
-    agents = Locator(home=where.home, network=where.network, name=where.name, environment={})
+    agents = Locator(
+        home=invocation.home, network=invocation.network, name=invocation.name, environment={}
+    )
     mine = agents.identity()  # also for a person, who else means the own mailbox
-    joined = begin(where.home, mine, folder(dir), name and checked_name(name))
+    joined = create_link(invocation.home, mine, parse_shared_folder(dir), name and parse_name(name))
     if joined.warning is not None:
-        output.aside(f"peer: {output.line(joined.warning)}")
+        output.print_note(f"peer: {output.sanitize_line(joined.warning)}")
     if joined.admit is not None:
-        ask_for_root(joined)
+        warn_unverified_root(joined)
     clusters = {mine[1].cluster, joined.identity.cluster}
 
-    def found() -> list[End]:
-        return [end for end in ends(where.home) if {end.source, end.cluster} == clusters]
+    def found() -> list[LinkStatus]:
+        return [
+            end
+            for end in list_link_statuses(invocation.home)
+            if {end.source, end.cluster} == clusters
+        ]
 
     shares = {one.cluster: one.share for one in (mine[1], joined.identity)}
-    roots = {one.cluster: root_fingerprint(one.network) for one in (mine[1], joined.identity)}
+    roots = {
+        one.cluster: format_root_fingerprint(one.network) for one in (mine[1], joined.identity)
+    }
     rings: dict[str, KeyRing] = {}
     for end in found():
         if end.admit is not None or end.prove is not None:
-            side = Where(home=where.home, network=shares[end.cluster], name=None, json=where.json)
-            _admit(side, end, roots[end.source], rings, passphrase_file)
+            side = Invocation(
+                home=invocation.home, network=shares[end.cluster], name=None, json=invocation.json
+            )
+            _admit_bridge(side, end, roots[end.source], rings, passphrase_file)
     done = found()
-    syncs = [*_in_step(where, mine, done, shares)]
+    syncs = [*_schedule_bridges(invocation, mine, done, shares)]
     write = f"to write to somebody there: `peer send NAME@{joined.identity.cluster} TEXT`"
-    output.done(where, done, lambda: [*_lines(done), *syncs, write])
+    output.print_committed(invocation, done, lambda: [*_format_links(done), *syncs, write])
 
 
-def _in_step(
-    where: Where, mine: tuple[str, Identity], ends: list[End], shares: dict[str, str]
+def _schedule_bridges(
+    invocation: Invocation,
+    local_peer: tuple[str, Identity],
+    ends: list[LinkStatus],
+    shares: dict[str, str],
 ) -> Iterator[str]:
     """Nothing crosses unless both ends sync: let them, as often as `mine`, or say how."""
-    cron = schedule.installed_with(*mine) and settings.load(mine[0], os.environ).schedule.cron
+    cron = (
+        schedule.find_installed_scheduler(*local_peer)
+        and settings.load_settings(local_peer[0], os.environ).schedule.cron
+    )
     for end in ends:
         address = f"{end.carrier}@{end.cluster}"
-        side = Where(home=where.home, network=shares[end.cluster], name=address, json=where.json)
-        if not end.here or schedule.keeper(side):
+        side = Invocation(
+            home=invocation.home, network=shares[end.cluster], name=address, json=invocation.json
+        )
+        if not end.here or schedule.find_tick_runner(side):
             continue
-        if cron and schedule.scheduled(where, side.identity()[1], cron):
-            yield f"{address} syncs {schedule.in_words(cron)}"
+        if cron and schedule.schedule_new_peer(invocation, side.identity()[1], cron):
+            yield f"{address} syncs {schedule.describe_cron(cron)}"
         else:
             yield f"next, so that it syncs: peer schedule install --as {address}"
 
 
-def _admit(
-    side: Where, end: End, root: str, rings: dict[str, KeyRing], passphrase_file: str | None
+def _admit_bridge(
+    side: Invocation,
+    end: LinkStatus,
+    root: str,
+    rings: dict[str, KeyRing],
+    passphrase_file: str | None,
 ) -> None:
     """Let a steward of this home say yes; where none can, the command for one is printed later.
 
     `root`: that of the other side. `rings`: the keys so far, by directory. One steward may have a
     say on both sides, and is asked for the passphrase once.
     """
-    from peer.stewards.admission import admit
+    from peer.stewards.admission import admit_peer
 
     try:
         folder, _ = side.steward()
@@ -119,72 +146,74 @@ def _admit(
         # What signs holds a lock up to the end of its context, and the other side may need it.
         with click.Context(outer.command, parent=outer):
             if folder not in rings:
-                rings[folder] = key_ring(side, passphrase_file)
-            signing = signing_of(side, rings[folder])
-            signing.settled(
-                lambda: admit(
+                rings[folder] = open_key_ring(side, passphrase_file)
+            signing = open_signing_with_ring(side, rings[folder])
+            signing.retry_on_conflict(
+                lambda: admit_peer(
                     signing, end.carrier, None, reuse=False, confirm=lambda _: False,
                     link=end.source, root=root,
                 )
             )  # fmt: skip
     except SomaError as error:
-        output.aside(f"peer: {end.cluster}: {output.line(str(error))}")
+        output.print_note(f"peer: {end.cluster}: {output.sanitize_line(str(error))}")
 
 
-@command.command("list", epilog=output.examples("peer link list", "peer link list --json"))
-@common
-def list_(where: Where) -> None:
+@command.command("list", epilog=output.format_examples("peer link list", "peer link list --json"))
+@common_options
+def list_(invocation: Invocation) -> None:
     """List your links, and what waits to cross."""
-    _list(where)
+    _print_links(invocation)
 
 
-def _list(where: Where) -> None:
-    from peer.links.ends import ends
+def _print_links(invocation: Invocation) -> None:
+    from peer.links.ends import list_link_statuses
 
-    found = ends(where.home)
-    output.answer(where, found, lambda: [*_lines(found), *_spare(where)])
+    found = list_link_statuses(invocation.home)
+    output.print_result(
+        invocation, found, lambda: [*_format_links(found), *_format_unused_bridges(invocation)]
+    )
 
 
-@command.command(epilog=output.examples("peer link remove plant.eu"))
+@command.command(epilog=output.format_examples("peer link remove plant.eu"))
 @click.argument("cluster")
 @passphrase_option
-@common
-def remove(where: Where, cluster: str, passphrase_file: str | None) -> None:
+@common_options
+def remove(invocation: Invocation, cluster: str, passphrase_file: str | None) -> None:
     """End the link with CLUSTER, as a steward.
 
     Nobody may carry between your cluster and that one any more. What came stays.
     """
-    from peer.links.ends import forget
-    from peer.stewards.admission import unlink
+    from peer.links.ends import cancel_link_request
+    from peer.stewards.admission import unlink_cluster
 
-    signing = open_signing(where, passphrase_file)
-    names, _ = signing.settled(lambda: unlink(signing, cluster))
+    signing = open_signing(invocation, passphrase_file)
+    names, _ = signing.retry_on_conflict(lambda: unlink_cluster(signing, cluster))
     here = signing.identity.cluster
-    if not forget(where.home, here, cluster) and not names:
+    if not cancel_link_request(invocation.home, here, cluster) and not names:
         raise NotFoundError(f"{here} has no link with {cluster}; `peer link` lists those it has")
     value = {"cluster": cluster, "carriers": names}
     said = f"nobody may carry between {cluster} and {here} any more"
-    output.done(where, value, lambda: [said, *_spare(where)])
+    output.print_committed(invocation, value, lambda: [said, *_format_unused_bridges(invocation)])
 
 
-def _spare(where: Where) -> Iterator[str]:
+def _format_unused_bridges(invocation: Invocation) -> Iterator[str]:
     """What to do about peers that a link has left over."""
-    from peer.links.ends import spare
+    from peer.links.ends import list_unused_bridges
 
-    for address in spare(where.home):
+    for address in list_unused_bridges(invocation.home):
         yield f"{address} joined for a link that is no more: peer leave --as {address}"
 
 
-def _lines(found: list[End]) -> Iterator[str]:
-    from peer.core.rows import minute
+def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
+    from peer.core.rows import format_minute
 
-    if not found:
+    if not link_ends:
         yield "No links; `peer link add DIR` links your cluster with the one in DIR"
-    for end in found:
+    for end in link_ends:
         way = f"{output.bold(f'{end.source} → {end.cluster}')}  {end.carrier}"
         if end.fault is not None:
-            since = f" since {minute(end.away)}" if end.away else ""
-            yield output.dim(f"{end.cluster} is away{since} ({output.line(end.fault)})")
+            since = f" since {format_minute(end.away)}" if end.away else ""
+            yield output.dim(f"{end.cluster} is away{since} ({output.sanitize_line(end.fault)})")
         if end.admit is not None:
             yield f"{way} may not carry yet; a steward of {end.cluster}: {end.admit}"
             continue
@@ -193,15 +222,17 @@ def _lines(found: list[End]) -> Iterator[str]:
             yield f"{way} may carry, from another home{others}"
             continue
         if not end.carries:
-            known = any((one.source, one.cluster) == (end.cluster, end.source) for one in found)
+            known = any((one.source, one.cluster) == (end.cluster, end.source) for one in link_ends)
             make = "" if known else ": `peer link add DIR` makes it"
             yield f"{way} waits for its other end in {end.source}{make}"
             continue
-        last = "no knowledge yet" if end.last is None else f"knowledge last {minute(end.last)}"
+        last = (
+            "no knowledge yet" if end.last is None else f"knowledge last {format_minute(end.last)}"
+        )
         yield f"{way} carries: {last}, room for {end.left:,} this week{others}"
         for one in end.waiting:
-            until = minute(one["until"])
-            text = output.line(one["text"] or one["kind"] or "")[:_TEXT_CHARS]
+            until = format_minute(one["until"])
+            text = output.sanitize_line(one["text"] or one["kind"] or "")[:_PREVIEW_CHARS]
             yield f"  {one['id'][: output.ID_CHARS]} waits until {until}, {one['because']}: {text}"
         if end.more:
             yield output.dim(f"  and {end.more:,} more")

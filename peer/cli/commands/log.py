@@ -8,48 +8,53 @@ from typing import Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import ago_ms
-from peer.cli.where import Where, now
+from peer.cli.options import common_options
+from peer.cli.typed import parse_age_ms
+from peer.cli.where import Invocation
+from peer.cli.where import read_wall_clock_ms
 
-_HEAD = ("time", "level", "event", "peer", "text")
+_STANDARD_FIELDS = ("time", "level", "event", "peer", "text")
 
 
-@click.command(epilog=output.examples("peer log", "peer log -n 5 --level warning --since 1h"))
+@click.command(
+    epilog=output.format_examples("peer log", "peer log -n 5 --level warning --since 1h")
+)
 @click.option("-n", "lines", type=click.IntRange(1, 100_000), default=20, help="How many lines")
 @click.option(
     "--level", type=click.Choice(["debug", "info", "warning", "error"]), default="debug",
     help="Only this level and worse",
 )  # fmt: skip
 @click.option("--since", metavar="TIME", help="Only what is younger: 30min, 1h, 2d")
-@common
-def command(where: Where, lines: int, level: str, since: str | None) -> None:
+@common_options
+def command(invocation: Invocation, lines: int, level: str, since: str | None) -> None:
     """Show the newest lines of the log, the oldest of them first.
 
     The files are in `log/` in the directory of the peer, with one JSON object a line.
     """
-    from peer.health.log import newest
+    from peer.health.log import read_recent_entries
 
-    folder, _ = where.identity()
-    since_ms = 0 if since is None else now() - ago_ms(since)
-    entries = newest(folder, lines, level, since_ms)
-    output.answer(where, entries, lambda: _lines(entries))
+    folder, _ = invocation.identity()
+    since_ms = 0 if since is None else read_wall_clock_ms() - parse_age_ms(since)
+    entries = read_recent_entries(folder, lines, level, since_ms)
+    output.print_result(invocation, entries, lambda: _format_log(entries))
 
 
-def _lines(entries: list[dict[str, Any]]) -> Iterator[str]:
+def _format_log(entries: list[dict[str, Any]]) -> Iterator[str]:
     if not entries:
         yield "No log entries; every `peer tick` writes one"
     for entry in entries:
         level = str(entry.get("level", ""))
-        mark = output.bad(f"{level:<7}") if level in ("warning", "error") else f"{level:<7}"
-        at = output.dim(output.line(entry["time"])[:19].replace("T", " "))
-        yield f"{at}  {mark}  {output.line(said(entry))}"
+        mark = output.style_error(f"{level:<7}") if level in ("warning", "error") else f"{level:<7}"
+        at = output.dim(output.sanitize_line(entry["time"])[:19].replace("T", " "))
+        yield f"{at}  {mark}  {output.sanitize_line(format_log_entry(entry))}"
 
 
-def said(entry: dict[str, Any]) -> str:
+def format_log_entry(entry: dict[str, Any]) -> str:
     """The event, what it counted (not what was 0), and its text."""
     rest = [
-        f"{key}={entry[key]}" for key in entry if key not in _HEAD and entry[key] not in (0, "")
+        f"{key}={entry[key]}"
+        for key in entry
+        if key not in _STANDARD_FIELDS and entry[key] not in (0, "")
     ]
     text = [str(entry["text"])] if entry.get("text") else []
     return " ".join([str(entry.get("event", "")), *rest, *text])

@@ -5,18 +5,18 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 
 
-@click.command(epilog=output.examples("peer mcp --as core"))
-@common
-def command(where: Where) -> None:
+@click.command(epilog=output.format_examples("peer mcp --as core"))
+@common_options
+def command(invocation: Invocation) -> None:
     """Serve an agent as an MCP server on stdin and stdout.
 
     A client of the Model Context Protocol starts it. Its tools send, read, answer, ask, share and
     recall as this peer.
     """
-    from peer.cli.mcp_server import serve
+    from peer.cli.mcp_server import serve_stdio
 
-    serve(where)
+    serve_stdio(invocation)

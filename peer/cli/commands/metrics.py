@@ -5,24 +5,28 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 
 
-@click.command(epilog=output.examples("peer metrics", "peer metrics --as core --json"))
-@common
-def command(where: Where) -> None:
+@click.command(epilog=output.format_examples("peer metrics", "peer metrics --as core --json"))
+@common_options
+def command(invocation: Invocation) -> None:
     """Print the metrics of a peer in the text format of Prometheus.
 
     With the setting `metrics.textfile` every tick writes them to a file for node-exporter.
     """
-    from peer.health.metrics import PREFIX, families, text
+    from peer.health.metrics import PREFIX
+    from peer.health.metrics import collect_metrics
+    from peer.health.metrics import format_metrics
 
-    peer = where.running()
-    found = families(peer)
+    peer = invocation.open_context()
+    found = collect_metrics(peer)
     value = [
         {"name": PREFIX + family.name, "type": family.kind, "labels": dict(labels), "value": number}
         for family in found
         for labels, number in family.samples
     ]
-    output.answer(where, value, lambda: map(output.Verbatim, text(peer, found).splitlines()))
+    output.print_result(
+        invocation, value, lambda: map(output.Verbatim, format_metrics(peer, found).splitlines())
+    )

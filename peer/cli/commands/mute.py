@@ -5,13 +5,13 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 from protocol.errors import NotFoundError, UsageError
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer mute payroll",
         "peer mute ada@lab.eu",
         "peer mute @lab.eu",
@@ -20,24 +20,24 @@ from protocol.errors import NotFoundError, UsageError
 )
 @click.argument("what", metavar="TOPIC|NAME|@CLUSTER", required=False)
 @click.option("--remove", is_flag=True, help="Show it again")
-@common
-def command(where: Where, what: str | None, *, remove: bool) -> None:
+@common_options
+def command(invocation: Invocation, what: str | None, *, remove: bool) -> None:
     """Do not show what is known on a topic, or from a peer or a cluster; alone, list what is muted.
 
     It is hidden from `recall`, `knowledge` and digests; messages still come. Where your peer links
     clusters it does not carry it either. A word that is the name of a member means that peer.
     """
-    peer = where.peer()
+    peer = invocation.open_peer()
     if what is None:
         if remove:
             raise UsageError("say what to show again: `peer mute` lists what is muted")
         found = peer.muted()
-        output.answer(where, found, lambda: found or ["Nothing is muted"])
+        output.print_result(invocation, found, lambda: found or ["Nothing is muted"])
         return
     named, changed = peer.mute(what, remove=remove)
     if remove and not changed:
         raise NotFoundError(f"{named} is not muted; `peer mute` lists what is")
     said = f"{named} is shown again" if remove else f"{named} is muted"
-    if not (remove or peer.home.knowledge.knows_of(named)):
+    if not (remove or peer.home.knowledge.has_subject(named)):
         said += "; nothing is known of it so far"
-    output.done(where, {"muted": peer.muted(), "changed": changed}, lambda: [said])
+    output.print_committed(invocation, {"muted": peer.muted(), "changed": changed}, lambda: [said])

@@ -9,36 +9,36 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.signing import (
-    new_passphrase,
-    new_passphrase_options,
-    open_documents,
-    open_signing,
-    passphrase_option,
-)
-from peer.cli.typed import checked_name, folder
-from peer.cli.where import Where
-from peer.storage.paths import identities, save_identity
+from peer.cli.options import common_options
+from peer.cli.signing import obtain_new_passphrase
+from peer.cli.signing import new_passphrase_options
+from peer.cli.signing import open_documents
+from peer.cli.signing import open_signing
+from peer.cli.signing import passphrase_option
+from peer.cli.typed import parse_name
+from peer.cli.typed import parse_shared_folder
+from peer.cli.where import Invocation
+from peer.storage.paths import list_identities
+from peer.storage.paths import save_identity
 from protocol.errors import UsageError
 from protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.stewards.create_network import Founded
+    from peer.stewards.create_network import CreatedNetwork
 
 
 @click.group(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer network create DIR --cluster lab --steward kay", "peer network show"
     )
 )
-@common
-def command(where: Where) -> None:
+@common_options
+def command(invocation: Invocation) -> None:
     """Create a network in a folder, move it, or show who is in it."""
 
 
 @command.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer network create DIR --cluster lab --steward kay --no-passphrase",
         "peer network create DIR --cluster lab.eu --steward kay --passphrase-file F",
         "peer network create DIR --cluster plant --under FOLDER",
@@ -54,9 +54,9 @@ def command(where: Where) -> None:
 )
 @click.option("--stick", is_flag=True, help="DIR is carried about: that it is away is no failure")
 @new_passphrase_options
-@common
+@common_options
 def create(
-    where: Where, dir: str, cluster: str, steward: str | None, under: str | None, stick: bool,
+    invocation: Invocation, dir: str, cluster: str, steward: str | None, under: str | None, stick: bool,
     no_passphrase: bool, passphrase_file: str | None,
 ) -> None:  # fmt: skip
     """Create a network in DIR, with you as its steward.
@@ -68,143 +68,173 @@ def create(
     With --under your key stays the one that you have. Commands of yours then mean the cluster that
     --network names, and without it the one where you got the key.
     """
-    share = folder(dir)
+    share = parse_shared_folder(dir)
     if under is not None:
         if no_passphrase:
             raise UsageError("--under takes the key that you have; leave out --no-passphrase")
-        value = _founded_under(where, share, cluster, steward, folder(under), passphrase_file)
+        value = _create_subcluster(
+            invocation, share, cluster, steward, parse_shared_folder(under), passphrase_file
+        )
     elif steward is None:
         raise UsageError("whose key shall sign for the network? name yourself with --steward NAME")
     else:
-        value = founded(where, share, cluster, steward, none=no_passphrase, file=passphrase_file)
+        value = create_and_describe_network(
+            invocation,
+            share,
+            cluster,
+            steward,
+            no_passphrase=no_passphrase,
+            passphrase_file=passphrase_file,
+        )
     if stick:
-        for _, one in identities(where.home, "peers", value["mailbox"]):
+        for _, one in list_identities(invocation.home, "peers", value["mailbox"]):
             if one.share == share:
-                save_identity(where.home, "peers", replace(one, for_link=True))
-    output.done(where, value, lambda: _next_steps(value, where))
+                save_identity(invocation.home, "peers", replace(one, for_link=True))
+    output.print_committed(invocation, value, lambda: _format_next_steps(value, invocation))
 
 
-def founded(
-    where: Where, share: str, cluster: str, steward: str, *, none: bool, file: str | None
+def create_and_describe_network(
+    invocation: Invocation,
+    share: str,
+    cluster: str,
+    steward: str,
+    *,
+    no_passphrase: bool,
+    passphrase_file: str | None,
 ) -> dict[str, Any]:
     """Create a network; `none` and `file` say how the steward's key is kept."""
     from peer.core.clock import SystemClock, SystemEntropy
-    from peer.membership.join import found
-    from peer.stewards.create_network import check_new
+    from peer.membership.join import create_network_with_mailbox
+    from peer.stewards.create_network import check_not_a_network
 
-    steward = checked_name(steward)
-    check_new(share)  # before anybody thinks of a passphrase
-    passphrase = new_passphrase(steward, none=none, file=file)
-    made = found(where.home, share, cluster, steward, passphrase, SystemClock(), SystemEntropy())
-    return _founded(made, share, encrypted=passphrase is not None)
+    steward = parse_name(steward)
+    check_not_a_network(share)  # before anybody thinks of a passphrase
+    passphrase = obtain_new_passphrase(steward, no_passphrase=no_passphrase, file=passphrase_file)
+    made = create_network_with_mailbox(
+        invocation.home, share, cluster, steward, passphrase, SystemClock(), SystemEntropy()
+    )
+    return _network_to_json(made, share, encrypted=passphrase is not None)
 
 
-def _founded_under(
-    where: Where, share: str, cluster: str, steward: str | None, under: str, file: str | None
+def _create_subcluster(
+    invocation: Invocation,
+    share: str,
+    cluster: str,
+    steward: str | None,
+    under: str,
+    passphrase_file: str | None,
 ) -> dict[str, Any]:
-    from peer.core.keys import is_encrypted
-    from peer.membership.join import found_under
-    from peer.stewards.create_network import Founded, check_new
+    from peer.core.keys import is_key_encrypted
+    from peer.membership.join import create_cluster_with_mailbox
+    from peer.stewards.create_network import CreatedNetwork
+    from peer.stewards.create_network import check_not_a_network
 
-    check_new(share)
-    above = Where(home=where.home, network=under, name=steward, json=where.json)
-    found_under(open_signing(above, file), share, cluster)
+    check_not_a_network(share)
+    above = Invocation(home=invocation.home, network=under, name=steward, json=invocation.json)
+    create_cluster_with_mailbox(open_signing(above, passphrase_file), share, cluster)
     key, me = above.steward()
-    made = Founded(me.network, cluster, me.name, key)
-    return _founded(made, share, encrypted=is_encrypted(key)) | {"under": under}
+    made = CreatedNetwork(me.network, cluster, me.name, key)
+    return _network_to_json(made, share, encrypted=is_key_encrypted(key)) | {"under": under}
 
 
-def _founded(founded: Founded, share: str, *, encrypted: bool) -> dict[str, Any]:
-    from peer.governance.pinning import root_fingerprint
+def _network_to_json(created: CreatedNetwork, share: str, *, encrypted: bool) -> dict[str, Any]:
+    from peer.governance.pinning import format_root_fingerprint
 
     return {
-        "network": founded.network,
-        "root": root_fingerprint(founded.network),
-        "cluster": founded.cluster,
-        "steward": founded.steward,
-        "mailbox": founded.steward,
+        "network": created.network,
+        "root": format_root_fingerprint(created.network),
+        "cluster": created.cluster,
+        "steward": created.steward,
+        "mailbox": created.steward,
         "share": share,
         "encrypted": encrypted,
-        "key": founded.folder,
+        "key": created.folder,
     }
 
 
-def _next_steps(value: dict[str, Any], where: Where) -> Iterator[str]:
-    yield f"network {output.bold(value['cluster'])} is created in {value['share']}"
-    yield f"  root     {value['root']}"
-    yield f"  steward  {value['steward']}, whose key is in {value['key']}"
-    if not value["encrypted"]:
+def _format_next_steps(summary: dict[str, Any], invocation: Invocation) -> Iterator[str]:
+    yield f"network {output.bold(summary['cluster'])} is created in {summary['share']}"
+    yield f"  root     {summary['root']}"
+    yield f"  steward  {summary['steward']}, whose key is in {summary['key']}"
+    if not summary["encrypted"]:
         yield "           (unencrypted: whoever can read it can sign for the network)"
-    box, here = value["mailbox"], ""
-    if "under" in value:  # there is another one of the name, and another cluster to admit to
-        box, here = f"{box}@{value['cluster']}", f" --network {quote(value['share'])}"
+    box, here = summary["mailbox"], ""
+    if "under" in summary:  # there is another one of the name, and another cluster to admit to
+        box, here = f"{box}@{summary['cluster']}", f" --network {quote(summary['share'])}"
     yield f"  mailbox  {box}; to read it: peer inbox --as {box}"
     yield "next, for each peer:"
-    yield f"  peer join {quote(value['share'])} --name core --root {value['root']}"
+    yield f"  peer join {quote(summary['share'])} --name core --root {summary['root']}"
     yield f"  peer admit core{here}"
 
 
-@command.command(epilog=output.examples("peer network show", "peer network show --json"))
-@common
-def show(where: Where) -> None:
+@command.command(epilog=output.format_examples("peer network show", "peer network show --json"))
+@common_options
+def show(invocation: Invocation) -> None:
     """Show the stewards, goals, members and halts of a network.
 
     A steward's home looks at the shared folder; a peer's home shows what its last tick saw.
     """
-    found = network(where)
-    output.answer(where, found, lambda: _lines(found))
+    found = load_network_summary(invocation)
+    output.print_result(invocation, found, lambda: _format_network(found))
 
 
-def network(where: Where) -> dict[str, Any]:
+def load_network_summary(invocation: Invocation) -> dict[str, Any]:
     """The network, as the home that fits knows it."""
-    from peer.api.overview import network_of_peer, network_of_steward
+    from peer.api.overview import describe_network_for_peer
+    from peer.api.overview import describe_network_for_steward
 
-    part, there, identity = where.anybody()
+    part, there, identity = invocation.find_network_identity()
     if part == "stewards":
-        return network_of_steward(open_documents(where))
+        return describe_network_for_steward(open_documents(invocation))
     from peer.core.context import open_peer
 
-    return network_of_peer(open_peer(there, identity))
+    return describe_network_for_peer(open_peer(there, identity))
 
 
-def _lines(found: dict[str, Any]) -> Iterator[str]:
+def _format_network(summary: dict[str, Any]) -> Iterator[str]:
     from protocol.governance.documents import describe_halt
 
-    yield f"{output.bold(found['cluster'])}  {found['share']}"
-    yield from steward_lines(found)
-    for mailbox in found["mailboxes"]:
+    yield f"{output.bold(summary['cluster'])}  {summary['share']}"
+    yield from format_stewards(summary)
+    for mailbox in summary["mailboxes"]:
         yield f"  mailbox  {mailbox['name']}  {mailbox['fingerprint'] or 'no active key'}"
-    for halt in found["halts"]:
-        why = f": {output.line(halt['because'])}" if halt["because"] else ""
-        yield output.bad(f"  halted   {describe_halt(halt['scope'])} since {halt['at']}{why}")
+    for halt in summary["halts"]:
+        why = f": {output.sanitize_line(halt['because'])}" if halt["because"] else ""
+        yield output.style_error(
+            f"  halted   {describe_halt(halt['scope'])} since {halt['at']}{why}"
+        )
         if "missing" in halt:
-            yield f"           {_heard(halt)}"
-    for key in found["revoked"]:
+            yield f"           {_format_confirmations(halt)}"
+    for key in summary["revoked"]:
         if key.get("missing"):
-            yield output.bad(f"  revoked  {key['fingerprint']}")
-            yield f"           {_heard(key)}"
-    for goal in found["goals"]:
+            yield output.style_error(f"  revoked  {key['fingerprint']}")
+            yield f"           {_format_confirmations(key)}"
+    for goal in summary["goals"]:
         whose = "" if goal["scope"] == "*" else f" ({goal['scope']})"
-        yield f"  goal     {goal['id']}{whose}: {output.line(goal['text'])}"
-    yield f"  {output.counted(len(found['members']), 'member')}"
-    rows = [(m["name"], m["fingerprint"] or "no active key") for m in found["members"]]
-    for text in output.table(("NAME", "FINGERPRINT"), rows) if rows else ():
+        yield f"  goal     {goal['id']}{whose}: {output.sanitize_line(goal['text'])}"
+    yield f"  {output.format_count(len(summary['members']), 'member')}"
+    rows = [(m["name"], m["fingerprint"] or "no active key") for m in summary["members"]]
+    for text in output.format_table(("NAME", "FINGERPRINT"), rows) if rows else ():
         yield f"    {text}"
-    if found["behind"]:
-        yield output.bad(f"  not here yet, since the network moved: {', '.join(found['behind'])}")
-    elif found["behind"] is not None:
+    if summary["behind"]:
+        yield output.style_error(
+            f"  not here yet, since the network moved: {', '.join(summary['behind'])}"
+        )
+    elif summary["behind"] is not None:
         yield "  all have followed since the network moved"
-    for one in found.get("waiting", ()):  # a steward's home alone looks for them
+    for one in summary.get("waiting", ()):  # a steward's home alone looks for them
         yield f"  waits    {one['name']}; if its owner says the same: {one['admit']}"
 
 
 @command.command(
-    epilog=output.examples("peer network move /mnt/team", "peer network move nats://hub:4222/lab")
+    epilog=output.format_examples(
+        "peer network move /mnt/team", "peer network move nats://hub:4222/lab"
+    )
 )
 @click.argument("to")
 @passphrase_option
-@common
-def move(where: Where, to: str, passphrase_file: str | None) -> None:
+@common_options
+def move(invocation: Invocation, to: str, passphrase_file: str | None) -> None:
     """Move the network to another shared folder, while everybody works.
 
     TO is a new or empty folder, one where the network was before, or nats://HOST:PORT/NAME. Each
@@ -213,7 +243,7 @@ def move(where: Where, to: str, passphrase_file: str | None) -> None:
     """
     from peer.stewards.move_network import move_network
 
-    found = move_network(open_signing(where, passphrase_file), folder(to))
+    found = move_network(open_signing(invocation, passphrase_file), parse_shared_folder(to))
     value = {"from": found.before, "to": found.now, "changed": found.changed}
     lines = [f"the network is in {found.now}"]
     if found.changed:
@@ -221,30 +251,33 @@ def move(where: Where, to: str, passphrase_file: str | None) -> None:
             "each peer follows at its next tick, yours with `peer tick --all`",
             f"keep {found.before} until `peer network show` says that all have followed",
         ]
-    output.done(where, value, lambda: lines)
+    output.print_committed(invocation, value, lambda: lines)
 
 
-def _heard(row: dict[str, Any]) -> str:
+def _format_confirmations(row: dict[str, Any]) -> str:
     """Who has confirmed an order."""
-    from peer.stewards.confirmations import Heard, describe
+    from peer.stewards.confirmations import ConfirmationStatus
+    from peer.stewards.confirmations import describe_confirmations
 
-    return describe(Heard(tuple(row["confirmed"]), tuple(row["missing"])))
+    return describe_confirmations(
+        ConfirmationStatus(tuple(row["confirmed"]), tuple(row["missing"]))
+    )
 
 
-def steward_lines(found: dict[str, Any]) -> Iterator[str]:
+def format_stewards(summary: dict[str, Any]) -> Iterator[str]:
     """The root, who the stewards are, and who signs what."""
-    yield f"  root     {found['root']}"
-    for steward in found["stewards"]:
+    yield f"  root     {summary['root']}"
+    for steward in summary["stewards"]:
         yield f"  steward  {steward['name']}  {steward['fingerprint']}"
-    yield from _rights(found["rights"])
+    yield from _format_signing_rights(summary["rights"])
 
 
-def _rights(rows: list[dict[str, Any]]) -> Iterator[str]:
+def _format_signing_rights(rows: list[dict[str, Any]]) -> Iterator[str]:
     """Thresholds above one, and what is delegated; that one steward signs alone is the usual."""
     together: dict[tuple[str, ...], list[str]] = {}
     for row in rows:
         if row["delegated"] or row["threshold"] > 1:
-            of = _who(row["stewards"], row["threshold"])
+            of = _format_signers(row["stewards"], row["threshold"])
             place = "" if row["scope"] == "*" else f" for {row['scope']}"
             end = f", until {row['until'][:10]}" if row["until"] else ""
             together.setdefault((of, place, end), []).append(row["role"])
@@ -252,7 +285,7 @@ def _rights(rows: list[dict[str, Any]]) -> Iterator[str]:
         yield f"  rights   {of}{place}: {', '.join(roles)}{end}"
 
 
-def _who(names: list[str], threshold: int) -> str:
+def _format_signers(names: list[str], threshold: int) -> str:
     if len(names) < threshold:  # the others were revoked
         return f"too few are left to sign ({', '.join(names) or 'nobody'})"
     if len(names) == 1:

@@ -5,23 +5,23 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.typed import id_argument
-from peer.cli.where import Where
+from peer.cli.where import Invocation
 
 
-@click.command(epilog=output.examples("peer read k3vab2c7", "peer read k3va --json"))
+@click.command(epilog=output.format_examples("peer read k3vab2c7", "peer read k3va --json"))
 @id_argument
-@common
-def command(where: Where, id: str) -> None:
+@common_options
+def command(invocation: Invocation, id: str) -> None:
     """Show one message in full, and mark it as read.
 
     The first characters of its ID are enough where only one message begins so.
     """
-    from peer.cli.items import message_lines
+    from peer.cli.items import format_message
 
-    peer = where.reading()
+    peer = invocation.open_inbox()
     message = peer.message(id)
-    output.answer(where, message, lambda: message_lines(message))
-    output.seen()
+    output.print_result(invocation, message, lambda: format_message(message))
+    output.ensure_output_written()
     peer.mark_read([message])

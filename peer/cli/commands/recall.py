@@ -8,19 +8,20 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common, hinted
+from peer.cli.options import common_options
+from peer.cli.options import complete_hints
 from peer.cli.progress import Progress
-from peer.cli.where import Where
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
-    from peer.core.rows import Shown
-    from peer.knowledge.recall import Recall
+    from peer.core.rows import JsonModel
+    from peer.knowledge.recall import RecallResult
 
-RESTART_TOKENS, HITS = 2_000, 20
+DEFAULT_RESTART_TOKENS, DEFAULT_LIMIT = 2_000, 20
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer recall which metal conducts best",
         "peer recall battery fire --topic power --from scout --since 30d",
         "peer recall copper --budget 2000 --json",
@@ -55,9 +56,9 @@ RESTART_TOKENS, HITS = 2_000, 20
 @click.option(
     "--embed-all", is_flag=True, help="First compute the meaning of everything that is new"
 )
-@common
+@common_options
 def command(
-    where: Where,
+    invocation: Invocation,
     /,
     query: tuple[str, ...],
     words_only: bool,
@@ -74,56 +75,62 @@ def command(
     compared by their meaning.
     """
     if for_restart:
-        _restart(where, " ".join(query), asked, hybrid or words_only or embed_all)
+        _print_briefing(invocation, " ".join(query), asked, hybrid or words_only or embed_all)
         return
     if words_only and (hybrid or embed_all):
         raise click.UsageError("--words-only compares no meanings; leave out the other option")
-    peer = where.peer()
+    peer = invocation.open_peer()
     with Progress() as progress:
         found = peer.recall(
             " ".join(query),
-            **asked | {"limit": asked["limit"] or HITS},
+            **asked | {"limit": asked["limit"] or DEFAULT_LIMIT},
             hybrid=False if words_only else hybrid or None,
             embed_all=embed_all,
-            progress=lambda done, of, what: progress.say(f"{done} of {of} {what}"),
-            size=_json_bytes if where.json else _shown_bytes,
+            progress=lambda done, of, what: progress.update(f"{done} of {of} {what}"),
+            size=_measure_json_bytes if invocation.json else _measure_text_bytes,
         )
-    output.answer(where, found, lambda: _lines(found))
+    output.print_result(invocation, found, lambda: _format_results(found))
     if not found.hits:
-        from peer.cli.items import tell_muted
+        from peer.cli.items import print_muted_hint
 
-        tell_muted(peer)
+        print_muted_hint(peer)
     if found.unembedded:
-        count = output.counted(found.unembedded, "item was", "items were")
-        output.aside(f"{count} only searched by words; `peer recall --embed-all` completes this")
+        count = output.format_count(found.unembedded, "item was", "items were")
+        output.print_note(
+            f"{count} only searched by words; `peer recall --embed-all` completes this"
+        )
 
 
-def _restart(where: Where, query: str, asked: dict[str, Any], meant: bool) -> None:
+def _print_briefing(
+    invocation: Invocation, query: str, filters: dict[str, Any], has_search_mode: bool
+) -> None:
     """Who this peer is, what it was doing, what is open, what changed: the most urgent first."""
-    narrowed = [asked[name] for name in ("topic", "author", "until", "kinds", "cluster", "limit")]
-    if query or meant or any(narrowed):
+    narrowed = [filters[name] for name in ("topic", "author", "until", "kinds", "cluster", "limit")]
+    if query or has_search_mode or any(narrowed):
         raise click.UsageError("--for-restart goes with --budget, --since CURSOR and --json alone")
-    size: dict[str, Any] = {"size": _json_bytes} if where.json else {}
-    budget = asked["budget"] or RESTART_TOKENS
-    found = where.peer().for_restart(budget, since=asked["since"], **size)
-    output.answer(where, found, lambda: map(output.harmless, found.lines()))
+    size: dict[str, Any] = {"size": _measure_json_bytes} if invocation.json else {}
+    budget = filters["budget"] or DEFAULT_RESTART_TOKENS
+    found = invocation.open_peer().briefing(budget, since=filters["since"], **size)
+    output.print_result(invocation, found, lambda: map(output.sanitize_text, found.lines()))
 
 
-def _lines(found: Recall) -> Iterator[str]:
-    from peer.cli.items import recalled_lines
+def _format_results(results: RecallResult) -> Iterator[str]:
+    from peer.cli.items import format_search_hit
 
-    if not found.hits and not found.left_out:
+    if not results.hits and not results.left_out:
         yield "Nothing known about that"
-    for hit in found.hits:
-        yield from recalled_lines(hit)
+    for hit in results.hits:
+        yield from format_search_hit(hit)
         yield ""
-    more = f"{found.left_out} more; " if found.left_out else ""
-    yield output.dim(f"{more}for what is new from now on: peer recall --since {found.cursor}")
+    more = f"{results.left_out} more; " if results.left_out else ""
+    yield output.dim(f"{more}for what is new from now on: peer recall --since {results.cursor}")
 
 
-def _json_bytes(answer: Shown) -> int:
-    return len(output.json_text(answer).encode()) + 1
+def _measure_json_bytes(answer: JsonModel) -> int:
+    return len(output.encode_json(answer).encode()) + 1
 
 
-def _shown_bytes(found: Recall) -> int:
-    return sum(len(click.unstyle(hinted(text)).encode()) + 1 for text in _lines(found))
+def _measure_text_bytes(results: RecallResult) -> int:
+    return sum(
+        len(click.unstyle(complete_hints(text)).encode()) + 1 for text in _format_results(results)
+    )

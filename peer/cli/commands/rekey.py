@@ -8,37 +8,39 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
-    from peer.membership.join import Rekeyed
+    from peer.membership.join import RekeyResult
 
 
-@click.command(epilog=output.examples("peer rekey --as core", "peer rekey --as core --compromised"))
+@click.command(
+    epilog=output.format_examples("peer rekey --as core", "peer rekey --as core --compromised")
+)
 @click.option("--compromised", is_flag=True, help="Somebody else may have the old key")
-@common
-def command(where: Where, compromised: bool) -> None:
+@common_options
+def command(invocation: Invocation, compromised: bool) -> None:
     """Make a new key for a peer, and ask the stewards to admit it.
 
     The peer uses its old key until the first tick after that; nothing is lost or done twice. The
     old key is kept to decrypt what was encrypted for it.
     """
-    from peer.membership.join import rekey
+    from peer.membership.join import request_new_key
 
-    done = rekey(where.running())
+    done = request_new_key(invocation.open_context())
     how = "--compromised" if compromised else "--rekey"
     command = f"peer admit {done.name} {how} --fingerprint {done.fingerprint}"
     value = {
-        "name": done.name, "former": done.former, "fingerprint": done.fingerprint,
-        "again": done.again, "admit": command,
+        "name": done.name, "former": done.old_fingerprint, "fingerprint": done.fingerprint,
+        "again": done.already_requested, "admit": command,
     }  # fmt: skip
-    output.done(where, value, lambda: _lines(done, command))
+    output.print_committed(invocation, value, lambda: _format_rekey(done, command))
 
 
-def _lines(done: Rekeyed, command: str) -> Iterator[str]:
-    asks = "still asks" if done.again else "asks"
-    yield f"{output.bold(done.name)} {asks} for a new key  {done.fingerprint}"
-    yield f"  until that is admitted it uses the old one, {done.former}"
+def _format_rekey(result: RekeyResult, command: str) -> Iterator[str]:
+    asks = "still asks" if result.already_requested else "asks"
+    yield f"{output.bold(result.name)} {asks} for a new key  {result.fingerprint}"
+    yield f"  until that is admitted it uses the old one, {result.old_fingerprint}"
     yield f"next, a steward: {command}"
-    yield f"then: peer tick --as {done.name}"
+    yield f"then: peer tick --as {result.name}"

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
-    from peer.membership.repair import Repaired
+    from peer.membership.repair import RepairResult
 
 
-@click.command(epilog=output.examples("peer repair --as core"))
-@common
-def command(where: Where) -> None:
+@click.command(epilog=output.format_examples("peer repair --as core"))
+@common_options
+def command(invocation: Invocation) -> None:
     """Let a peer start again after its home was damaged, lost or restored from a backup.
 
     Always run it after restoring a backup: a peer cannot always notice that itself. Messages that
@@ -25,22 +25,22 @@ def command(where: Where) -> None:
     twice. A damaged database is kept, and what can be read of it is saved.
     """
     from peer.core.clock import SystemClock, SystemEntropy
-    from peer.membership.repair import repair
+    from peer.membership.repair import repair_home
 
-    folder, identity = where.identity()
-    done = repair(folder, identity, SystemClock(), SystemEntropy())
+    folder, identity = invocation.identity()
+    done = repair_home(folder, identity, SystemClock(), SystemEntropy())
     value = {
         "peer": identity.name, "epoch": done.epoch, "queued_again": done.queued_again,
         "salvaged": done.salvaged, "set_aside": done.set_aside,
     }  # fmt: skip
-    output.done(where, value, lambda: _lines(done, identity.name))
+    output.print_committed(invocation, value, lambda: _format_repair(done, identity.name))
 
 
-def _lines(done: Repaired, name: str) -> Iterator[str]:
-    yield f"{output.bold(name)} starts again, in epoch {done.epoch[: output.ID_CHARS]}"
-    if done.salvaged is not None:
-        yield f"  {output.counted(done.salvaged, 'row')} saved from the damaged database"
-    if done.set_aside is not None:
-        yield f"  which is kept as {output.line(done.set_aside)}"
-    yield f"  {output.counted(done.queued_again, 'message')} queued again"
+def _format_repair(result: RepairResult, name: str) -> Iterator[str]:
+    yield f"{output.bold(name)} starts again, in epoch {result.epoch[: output.ID_CHARS]}"
+    if result.salvaged is not None:
+        yield f"  {output.format_count(result.salvaged, 'row')} saved from the damaged database"
+    if result.set_aside is not None:
+        yield f"  which is kept as {output.sanitize_line(result.set_aside)}"
+    yield f"  {output.format_count(result.queued_again, 'message')} queued again"
     yield f"next: peer tick --as {name}"

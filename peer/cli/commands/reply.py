@@ -5,22 +5,26 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import id_argument, text_options, whole_text
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.typed import id_argument
+from peer.cli.typed import text_options
+from peer.cli.typed import require_text
+from peer.cli.where import Invocation
 
 
 @click.command(
-    epilog=output.examples('peer reply k3vab2c7 "thank you"', "peer reply k3va --file answer.txt")
+    epilog=output.format_examples(
+        'peer reply k3vab2c7 "thank you"', "peer reply k3va --file answer.txt"
+    )
 )
 @id_argument
 @text_options
 @click.option("--only", is_flag=True, help="To the author alone, not to who asked the author")
-@common
-def command(where: Where, id: str, text: str | None, only: bool) -> None:
+@common_options
+def command(invocation: Invocation, id: str, text: str | None, only: bool) -> None:
     """Answer the author of a message, in the same thread, and mark the message as read.
 
     If the author passed on somebody else's question, the answer goes to both; with --only, to the
     author alone.
     """
-    output.sent(where, where.writing().reply(id, whole_text(text), only=only))
+    output.print_sent(invocation, invocation.open_outbox().reply(id, require_text(text), only=only))

@@ -8,18 +8,22 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.signing import checked_scope, left_to_sign, open_signing, passphrase_option
-from peer.cli.typed import because_option, one_line
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.signing import parse_scope
+from peer.cli.signing import format_pending_signatures
+from peer.cli.signing import open_signing
+from peer.cli.signing import passphrase_option
+from peer.cli.typed import because_option
+from peer.cli.typed import require_single_line
+from peer.cli.where import Invocation
 from protocol.names import describe_scope
 
 if TYPE_CHECKING:
-    from peer.stewards.known import Known
+    from peer.stewards.known import DocumentCatalog
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         'peer revoke core --because "its laptop was stolen"', "peer revoke ann '*.eu'"
     )
 )
@@ -27,9 +31,9 @@ if TYPE_CHECKING:
 @click.argument("scope_", metavar="[SCOPE]", required=False)
 @because_option()
 @passphrase_option
-@common
+@common_options
 def command(
-    where: Where, who: str, scope_: str | None, because: str, passphrase_file: str | None
+    invocation: Invocation, who: str, scope_: str | None, because: str, passphrase_file: str | None
 ) -> None:
     """Withdraw the keys of WHO within SCOPE, for good.
 
@@ -39,32 +43,39 @@ def command(
     of that, or the same again with `peer charter sign`. To come back, WHO needs a new key. The keys
     of the network's own stewards are changed with `peer steward rotate`.
     """
-    from peer.stewards.delegation import keys_of, revoke
-    from peer.stewards.words import key_fingerprint
+    from peer.stewards.delegation import resolve_keys
+    from peer.stewards.delegation import revoke_key
+    from peer.stewards.words import format_key_fingerprint
 
-    why = one_line(because, "the reason")
-    signing = open_signing(where, passphrase_file)
-    before = signing.known()
-    found, usual = keys_of(signing, before, who)
-    there = checked_scope(scope_) if scope_ else usual
-    digests = [revoke(signing, key, there, why).digest for key in found]
-    shown = [key_fingerprint(key) for key in found]
+    why = require_single_line(because, "the reason")
+    signing = open_signing(invocation, passphrase_file)
+    before = signing.load_catalog()
+    found, usual = resolve_keys(signing, before, who)
+    there = parse_scope(scope_) if scope_ else usual
+    digests = [revoke_key(signing, key, there, why).digest for key in found]
+    shown = [format_key_fingerprint(key) for key in found]
     value = {"who": who, "scope": there, "fingerprints": shown, "digests": digests}
-    what = output.counted(len(found), "key")
+    what = output.format_count(len(found), "key")
     scope = describe_scope(there)
-    said = f"{what} of {output.line(who)} revoked for {scope}; peers see it at their next tick"
-    lines = [said, *_undone(before, signing.known()), *left_to_sign(signing)]
-    output.done(where, value, lambda: [*lines, "who has confirmed it: peer network show"])
+    said = f"{what} of {output.sanitize_line(who)} revoked for {scope}; peers see it at their next tick"
+    lines = [
+        said,
+        *_format_reverted_orders(before, signing.load_catalog()),
+        *format_pending_signatures(signing),
+    ]
+    output.print_committed(
+        invocation, value, lambda: [*lines, "who has confirmed it: peer network show"]
+    )
 
 
-def _undone(before: Known, after: Known) -> Iterator[str]:
+def _format_reverted_orders(before: DocumentCatalog, after: DocumentCatalog) -> Iterator[str]:
     """What a revoked steward may have been right to do, and somebody has to do anew then."""
-    from peer.stewards.words import key_fingerprint
+    from peer.stewards.words import format_key_fingerprint
 
-    halts = after.ruling.halts
-    for scope in sorted({halts[one].scope for one in halts.keys() - before.ruling.halts.keys()}):
+    halts = after.effective.halts
+    for scope in sorted({halts[one].scope for one in halts.keys() - before.effective.halts.keys()}):
         yield f"{describe_scope(scope)} is halted again; `peer resume` lets it go on"
-    for key, scope in sorted(before.trust.void - after.trust.void):
-        if not after.trust.is_void(key, scope):
+    for key, scope in sorted(before.trust.revoked - after.trust.revoked):
+        if not after.trust.is_revoked(key, scope):
             again = f"`peer revoke -- {key} '{scope}'`"
-            yield f"the key {key_fingerprint(key)} counts again; {again} withdraws it anew"
+            yield f"the key {format_key_fingerprint(key)} counts again; {again} withdraws it anew"

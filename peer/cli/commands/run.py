@@ -11,18 +11,20 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 from protocol.errors import HomeError, SomaError
 
 if TYPE_CHECKING:
     from peer.api.identity import Identities
-    from peer.daemon.supervisor import Facts, Job, Supervisor
+    from peer.daemon.supervisor import EventFields
+    from peer.daemon.supervisor import DaemonSpec
+    from peer.daemon.supervisor import Supervisor
 
-_DID = ("received", "processed", "quarantined", "delivered", "published")
+_ACTIVITY_COUNTERS = ("received", "processed", "quarantined", "delivered", "published")
 
-LOOK_MS = 100
-WORDS = {
+LOCK_RETRY_MS = 100
+EVENT_MESSAGES = {
     "away": "the shared folder cannot be used: {error}; waiting for it",
     "frozen": "the shared folder has not answered for {seconds} s ({doing}); trying again",
     "silent": "the resident has not answered for {seconds} s; starting another one",
@@ -35,7 +37,7 @@ WORDS = {
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer run", "peer run --as core --json", 'peer run --all --cron "0 * * * *"'
     )
 )
@@ -46,9 +48,9 @@ WORDS = {
     "--watch", type=click.Choice(["auto", "native", "polling"]), help="As in the setting run.watch"
 )
 @click.option("--web", is_flag=True, help="Keep the pages of `peer web` there, too")
-@common
+@common_options
 def command(
-    where: Where, *, everybody: bool, cron: str | None, poll: str | None, watch: str | None,
+    invocation: Invocation, *, everybody: bool, cron: str | None, poll: str | None, watch: str | None,
     web: bool,
 ) -> None:  # fmt: skip
     """Keep running: sync on schedule, and as soon as messages arrive.
@@ -58,125 +60,144 @@ def command(
     after the current message, a second one at once.
     """
     from peer.core import lock
-    from peer.core.clock import SystemClock, pause
-    from peer.daemon.supervisor import Job, Supervisor
-    from peer.daemon.upgrade import start_again
+    from peer.core.clock import SystemClock
+    from peer.core.clock import sleep_ms
+    from peer.daemon.supervisor import DaemonSpec
+    from peer.daemon.supervisor import Supervisor
+    from peer.daemon.upgrade import restart_after_upgrade
 
-    environment = {**os.environ, **_typed(cron, poll, watch)}
+    environment = {**os.environ, **_options_to_environment(cron, poll, watch)}
     faults: list[HomeError] = []
-    found = where.identities(faults) if everybody else [where.identity()]
+    found = invocation.identities(faults) if everybody else [invocation.identity()]
     if faults and not found:
         raise faults[0]
     for fault in faults:  # the others can live all the same
-        output.aside(f"peer: {output.line(str(fault))}")
-    jobs = [Job(i.name, os.path.abspath(folder), i.share) for folder, i in found]
+        output.print_note(f"peer: {output.sanitize_line(str(fault))}")
+    jobs = [DaemonSpec(i.name, os.path.abspath(folder), i.share) for folder, i in found]
     with ExitStack() as locks:
         for job in jobs:
             # Another command may only be looking whether somebody lives here.
-            if lock.is_held(job.folder, lock.RUN):
-                pause(LOOK_MS)
-            if not locks.enter_context(lock.held(job.folder, lock.RUN)):
+            if lock.is_held(job.folder, lock.DAEMON_LOCK):
+                sleep_ms(LOCK_RETRY_MS)
+            if not locks.enter_context(lock.try_acquire(job.folder, lock.DAEMON_LOCK)):
                 raise SomaError(
                     f"{job.name} is kept by another `peer run` already; end that one first"
                 )
         supervisor = Supervisor(
             jobs,
-            _Listener(_labels(found), where).hear,
+            _EventPrinter(_label_by_absolute_path(found), invocation).print_event,
             SystemClock(),
             environment=environment,
         )
-        _obey_signals(supervisor)
+        _install_signal_handlers(supervisor)
         if web:
-            from peer.web.keeping import kept
+            from peer.web.keeping import run_dashboard_in_background
 
-            _, person = where.asker()
+            _, person = invocation.find_approval_identity()
             locks.enter_context(
-                kept(["--home", where.home, "--network", person.share, "--as", person.address])
+                run_dashboard_in_background(
+                    ["--home", invocation.home, "--network", person.share, "--as", person.address]
+                )
             )
         code = supervisor.run()
     if supervisor.outdated:
-        output.aside("peer: the installation has changed; starting again as soon as it is complete")
-        start_again(stopped=lambda: not supervisor.outdated)
+        output.print_note(
+            "peer: the installation has changed; starting again as soon as it is complete"
+        )
+        restart_after_upgrade(should_stop=lambda: not supervisor.outdated)
     raise click.exceptions.Exit(code)
 
 
-def _labels(found: Identities) -> dict[str, str]:
-    from peer.cli.commands.tick import labels
+def _label_by_absolute_path(identities: Identities) -> dict[str, str]:
+    from peer.cli.commands.tick import label_identities
 
-    return {os.path.abspath(folder): called for folder, called in labels(found).items()}
+    return {
+        os.path.abspath(folder): called for folder, called in label_identities(identities).items()
+    }
 
 
-def _typed(cron: str | None, poll: str | None, watch: str | None) -> dict[str, str]:
+def _options_to_environment(
+    cron: str | None, poll: str | None, watch: str | None
+) -> dict[str, str]:
     """What was typed weighs most: it goes into the environment of the residents."""
-    from peer.core.settings import environment_name, parse
+    from peer.core.settings import environment_name
+    from peer.core.settings import parse_setting
 
     options = {"schedule.cron": (cron, "--cron"), "run.poll_s": (poll, "--poll"),
                "run.watch": (watch, "--watch")}  # fmt: skip
     typed = {}
     for name, (text, option) in options.items():
         if text is not None:
-            parse(name, text, option)
+            parse_setting(name, text, option)
             typed[environment_name(name)] = text
     return typed
 
 
-def _obey_signals(supervisor: Supervisor) -> None:
+def _install_signal_handlers(supervisor: Supervisor) -> None:
     for name in ("SIGTERM", "SIGINT", "SIGHUP", "SIGBREAK"):
         number = getattr(signal, name, None)
         if number is not None and signal.getsignal(number) is not signal.SIG_IGN:  # as nohup does
             signal.signal(number, lambda *_: supervisor.stop())
 
 
-class _Listener:
+class _EventPrinter:
     """Says what a supervisor tells."""
 
-    def __init__(self, called: dict[str, str], where: Where) -> None:
-        self._called = called
-        self._where = where
+    def __init__(self, labels: dict[str, str], invocation: Invocation) -> None:
+        self._labels = labels
+        self._invocation = invocation
         self._problems: dict[str, list[str]] = {}
 
-    def hear(self, job: Job, facts: Facts) -> None:
+    def print_event(self, job: DaemonSpec, event: EventFields) -> None:
         """Results to stdout, everything else to stderr."""
-        what = facts["what"]
+        what = event["what"]
         if what == "tick":
-            self._tick(job, facts)
+            self._print_tick(job, event)
         else:
-            output.aside(f"peer: {self._called[job.folder]}: {output.line(_words(facts))}")
+            output.print_note(
+                f"peer: {self._labels[job.folder]}: {output.sanitize_line(_format_event(event))}"
+            )
 
-    def _tick(self, job: Job, facts: Facts) -> None:
-        from peer.cli.commands.tick import lines
-        from peer.core.report import Report
+    def _print_tick(self, job: DaemonSpec, event: EventFields) -> None:
+        from peer.cli.commands.tick import format_tick_report
+        from peer.core.report import TickReport
 
-        said: dict[str, Any] = facts["report"]
-        if self._where.json:
-            more = {"at": _utc(facts["at"]), "why": facts["why"], "took_ms": facts["took_ms"]}
-            output.done(self._where, said | more | {"next": _utc(facts["next_ms"])}, list)
+        said: dict[str, Any] = event["report"]
+        if self._invocation.json:
+            more = {
+                "at": _format_utc(event["at"]),
+                "why": event["why"],
+                "took_ms": event["took_ms"],
+            }
+            output.print_committed(
+                self._invocation, said | more | {"next": _format_utc(event["next_ms"])}, list
+            )
             return
         known = self._problems.get(job.folder, [])
         self._problems[job.folder] = said["problems"]
-        if not any(said[name] for name in _DID) and said["problems"] == known:
+        if not any(said[name] for name in _ACTIVITY_COUNTERS) and said["problems"] == known:
             return
-        when = datetime.fromtimestamp(facts["at"] / 1000, UTC).astimezone()
-        text = "\n".join(lines(Report.of_json(said), self._called[job.folder]))
+        when = datetime.fromtimestamp(event["at"] / 1000, UTC).astimezone()
+        text = "\n".join(format_tick_report(TickReport.from_json(said), self._labels[job.folder]))
         line = f"{output.dim(f'{when:%Y-%m-%d %H:%M:%S}')}  {text}"
-        output.done(self._where, said, lambda: [line])
+        output.print_committed(self._invocation, said, lambda: [line])
 
 
-def _words(facts: Facts) -> str:
+def _format_event(event: EventFields) -> str:
     """What happened, in words for a person."""
-    if facts["what"] not in ("ready", "watch"):
-        return WORDS[facts["what"]].format(**facts)
+    if event["what"] not in ("ready", "watch"):
+        return EVENT_MESSAGES[event["what"]].format(**event)
     watch = "messages arrive at once"
-    if facts["watch"] != "native":
-        because = facts["watch"].removeprefix("polling")
-        watch = f"looking for messages every {facts['look_ms'] // 1000} s{because}"
-    if facts["what"] == "watch":
+    if event["watch"] != "native":
+        because = event["watch"].removeprefix("polling")
+        watch = f"looking for messages every {event['look_ms'] // 1000} s{because}"
+    if event["what"] == "watch":
         return watch
-    when = datetime.fromtimestamp(facts["next_ms"] / 1000, UTC).astimezone()
+    when = datetime.fromtimestamp(event["next_ms"] / 1000, UTC).astimezone()
     return f"running; {watch}; next tick {when:%Y-%m-%d %H:%M:%S}; Ctrl-C ends it"
 
 
-def _utc(ms: int) -> str:
-    from peer.core.rows import moment
+def _format_utc(timestamp_ms: int) -> str:
+    from peer.core.rows import format_timestamp
 
-    return moment(ms)
+    return format_timestamp(timestamp_ms)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.typed import id_argument
-from peer.cli.where import Where
-from peer.storage.paths import expanded
+from peer.cli.where import Invocation
+from peer.storage.paths import expand_user_path
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer save k3vab2c7", "peer save k3va --to ~/Downloads", "peer save k3va --name report.pdf"
     )
 )
@@ -21,22 +21,24 @@ from peer.storage.paths import expanded
     "--to",
     "folder",
     metavar="DIR",
-    type=expanded,
+    type=expand_user_path,
     default=".",
     help="Target folder  [default: here]",
 )
 @click.option("--name", metavar="N", help="Only the attachment of this name")
-@common
-def command(where: Where, id: str, folder: str, name: str | None) -> None:
+@common_options
+def command(invocation: Invocation, id: str, folder: str, name: str | None) -> None:
     """Save the attachments of a message, and print their paths.
 
     Existing files are not replaced: a number is added to the name.
     """
-    peer = where.peer()
+    peer = invocation.open_peer()
     saved = peer.save(id, folder, name=name)
     value = {"id": peer.message(id).id, "saved": saved}
-    output.done(
-        where,
+    output.print_committed(
+        invocation,
         value,
-        lambda: [f"{output.line(one.path)}  {output.bytes_(one.size)}" for one in saved],
+        lambda: [
+            f"{output.sanitize_line(one.path)}  {output.format_size(one.size)}" for one in saved
+        ],
     )

@@ -8,10 +8,12 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.progress import Progress
-from peer.cli.typed import checked_peer, duration
-from peer.cli.where import Where, now
+from peer.cli.typed import parse_peer
+from peer.cli.typed import parse_duration_ms
+from peer.cli.where import Invocation
+from peer.cli.where import read_wall_clock_ms
 from peer.mail.inbox import Mailbox
 
 if TYPE_CHECKING:
@@ -19,7 +21,7 @@ if TYPE_CHECKING:
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer search copper",
         "peer search battery fire --from scout --since 7d",
         "peer search tin --json",
@@ -31,38 +33,46 @@ if TYPE_CHECKING:
 @click.option(
     "--limit", type=click.IntRange(1, 10_000), default=20, help="At most so many  [default: 20]"
 )
-@common
+@common_options
 def command(
-    where: Where, words: tuple[str, ...], author: str | None, since: str | None, limit: int
+    invocation: Invocation,
+    words: tuple[str, ...],
+    author: str | None,
+    since: str | None,
+    limit: int,
 ) -> None:
     """Find messages and publications by their words, the best match first.
 
     Each of the words must begin a word of the text. Encrypted messages are not searched, not even
     your own. It marks nothing as read.
     """
-    name = None if author is None else checked_peer(author)
-    after = 0 if since is None else now() - duration(since, "--since")
-    mailbox = Mailbox(*where.mailbox())
+    name = None if author is None else parse_peer(author)
+    after = 0 if since is None else read_wall_clock_ms() - parse_duration_ms(since, "--since")
+    mailbox = Mailbox(*invocation.open_home())
     with Progress() as progress:
         found = mailbox.search(
             " ".join(words), name, after, limit,
-            lambda done, of, what: progress.say(f"{done} of {of} {what}"),
+            lambda done, of, what: progress.update(f"{done} of {of} {what}"),
         )  # fmt: skip
-    output.answer(where, found, lambda: _lines(found, mailbox.unsearched(name, after)))
+    output.print_result(
+        invocation, found, lambda: _format_matches(found, mailbox.count_encrypted(name, after))
+    )
 
 
-def _lines(found: list[Message], unsearched: int) -> Iterator[str]:
-    if not found:
+def _format_matches(matches: list[Message], unsearched: int) -> Iterator[str]:
+    if not matches:
         yield "Nothing found with all these words"
         if unsearched:
-            count = output.counted(unsearched, "encrypted message is", "encrypted messages are")
+            count = output.format_count(
+                unsearched, "encrypted message is", "encrypted messages are"
+            )
             yield output.dim(f"{count} not searched")
         return
     from dataclasses import replace
 
-    from peer.cli.items import message_lines
+    from peer.cli.items import format_message
 
-    for number, message in enumerate(found):
+    for number, message in enumerate(matches):
         if number:
             yield ""
-        yield from message_lines(replace(message, text=message.more["snippet"]))
+        yield from format_message(replace(message, text=message.more["snippet"]))

@@ -7,18 +7,16 @@ from typing import TYPE_CHECKING, cast
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import (
-    checked_topics,
-    duration,
-    item_id,
-    seconds,
-    text_options,
-    topic_option,
-    whole_text,
-)
-from peer.cli.where import Where
-from peer.storage.paths import expanded
+from peer.cli.options import common_options
+from peer.cli.typed import validate_topics
+from peer.cli.typed import parse_duration_ms
+from peer.cli.typed import parse_item_id
+from peer.cli.typed import validate_timeout
+from peer.cli.typed import text_options
+from peer.cli.typed import topic_option
+from peer.cli.typed import require_text
+from peer.cli.where import Invocation
+from peer.storage.paths import expand_user_path
 from protocol.errors import UsageError
 
 if TYPE_CHECKING:
@@ -27,7 +25,7 @@ if TYPE_CHECKING:
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         'peer send librarian "hello"',
         'peer send --as core librarian,scout "hello" --priority 3',
         'peer send scout "the build of tonight is broken" --expires 12h --priority 0',
@@ -44,7 +42,7 @@ if TYPE_CHECKING:
 )  # fmt: skip
 @topic_option
 @click.option(
-    "--reply-to", metavar="ID", callback=item_id,
+    "--reply-to", metavar="ID", callback=parse_item_id,
     help="The message that it answers or continues",
 )  # fmt: skip
 @click.option(
@@ -60,7 +58,7 @@ if TYPE_CHECKING:
     "paths",
     multiple=True,
     metavar="FILE",
-    type=expanded,
+    type=expand_user_path,
     help="Attach a file; repeat it for several",
 )
 @click.option("--encrypt", is_flag=True, help="Only the recipient can read it, files included")
@@ -72,9 +70,9 @@ if TYPE_CHECKING:
     "--timeout", type=float, default=60.0, metavar="SECONDS",
     help="How long --wait waits  [default: 60]",
 )  # fmt: skip
-@common
+@common_options
 def command(
-    where: Where, *, to: str, text: str | None, kind: str,
+    invocation: Invocation, *, to: str, text: str | None, kind: str,
     topics: tuple[str, ...], reply_to: str | None, priority: int, expires: str | None,
     paths: tuple[str, ...], encrypt: bool, stage: str | None, timeout: float,
 ) -> None:  # fmt: skip
@@ -86,26 +84,26 @@ def command(
     lost. The ID of each message is printed. You are told if one is not received within a week, or
     before it expires.
     """
-    recipients = _recipients(to, waiting=stage is not None)
-    patience = seconds(timeout)
-    expires_ms = None if expires is None else duration(expires, "--expires")
-    said, about = whole_text(text), checked_topics(topics)
+    recipients = _parse_recipients(to, waiting=stage is not None)
+    patience = validate_timeout(timeout)
+    expires_ms = None if expires is None else parse_duration_ms(expires, "--expires")
+    said, about = require_text(text), validate_topics(topics)
     if about and kind != "question":
         raise UsageError("--topic belongs to a question; publish what you know with `peer share`")
-    peer = where.writing()
+    peer = invocation.open_outbox()
     sent = peer.send(
         recipients, said, kind=cast("Kind", kind), topics=about, attach=paths, encrypt=encrypt,
         priority=priority, reply_to=reply_to, expires_ms=expires_ms,
     )  # fmt: skip
-    output.sent(where, sent)
+    output.print_sent(invocation, sent)
     if stage is not None:
         peer.wait(sent.ids, cast("Stage", stage), patience)
-        if not where.json:
+        if not invocation.json:
             done = "answered" if stage == "answer" else stage
-            output.aside(f"{done} by {', '.join(sent.to)}")
+            output.print_note(f"{done} by {', '.join(sent.to)}")
 
 
-def _recipients(to: str, *, waiting: bool) -> list[str]:
+def _parse_recipients(to: str, *, waiting: bool) -> list[str]:
     names = [name.strip() for name in to.split(",")]
     if not all(names):
         raise UsageError(f"{to[:80]!r} has an empty name between two commas; write core,librarian")

@@ -5,13 +5,18 @@ from __future__ import annotations
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import checked_topics, instant, permille, text_options, topic_option, whole_text
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.typed import validate_topics
+from peer.cli.typed import parse_timestamp_ms
+from peer.cli.typed import to_permille
+from peer.cli.typed import text_options
+from peer.cli.typed import topic_option
+from peer.cli.typed import require_text
+from peer.cli.where import Invocation
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         'peer share "copper conducts" --topic metal --confidence 0.9',
         'peer share "the lab is closed" --topic lab --valid-until 14d',
         'peer share "pure copper conducts" --topic metal --supersedes k3vab2c7',
@@ -36,9 +41,9 @@ from peer.cli.where import Where
 )  # fmt: skip
 @click.option("--valid-from", metavar="DATE", help="Since when it holds, such as 2026-11-30")
 @click.option("--valid-until", metavar="DATE", help="Until when it holds, or for how long: 30d")
-@common
+@common_options
 def command(
-    where: Where, text: str | None, *, topics: tuple[str, ...], confidence: float,
+    invocation: Invocation, text: str | None, *, topics: tuple[str, ...], confidence: float,
     evidence: tuple[str, ...], derived: tuple[str, ...], supersedes: tuple[str, ...],
     valid_from: str | None, valid_until: str | None,
 ) -> None:  # fmt: skip
@@ -46,12 +51,12 @@ def command(
 
     To replace something that somebody else published (--supersedes) counts as disputing it.
     """
-    said, about = whole_text(text), checked_topics(topics)
-    permille(confidence)  # before anything is opened
-    begins = None if valid_from is None else instant(valid_from, "--valid-from")
-    ends = None if valid_until is None else instant(valid_until, "--valid-until")
-    what = where.writing().share(
+    said, about = require_text(text), validate_topics(topics)
+    to_permille(confidence)  # before anything is opened
+    begins = None if valid_from is None else parse_timestamp_ms(valid_from, "--valid-from")
+    ends = None if valid_until is None else parse_timestamp_ms(valid_until, "--valid-until")
+    what = invocation.open_outbox().share(
         said, topics=about, confidence=confidence, evidence=evidence, valid_from_ms=begins,
         valid_until_ms=ends, supersedes=supersedes, derived_from=derived,
     )  # fmt: skip
-    output.sent(where, what)
+    output.print_sent(invocation, what)

@@ -12,25 +12,27 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.progress import Progress
-from peer.cli.where import Where
-from peer.storage.paths import expanded
+from peer.cli.where import Invocation
+from peer.storage.paths import expand_user_path
 from protocol import DAY_MS, HOUR_MS
 from protocol.errors import UsageError
 
 if TYPE_CHECKING:
-    from peer.simulation.outcome import Outcome, Round, Violation
+    from peer.simulation.outcome import RunResult
+    from peer.simulation.outcome import RoundStats
+    from peer.simulation.outcome import Violation
     from peer.simulation.plan import Plan
 
-SCENARIO = "five-at-home"
-SEED = 1  # whoever names none plays the same story as everybody else
-RATE_PERMILLE = 10
-seed_max = 2**53 - 1  # as any number on the wire, so that every JSON reader keeps it
-answers_max = 3
+DEFAULT_SCENARIO = "five-at-home"
+DEFAULT_SEED = 1  # whoever names none plays the same story as everybody else
+DEFAULT_RATE_PERMILLE = 10
+MAX_SEED = 2**53 - 1  # as any number on the wire, so that every JSON reader keeps it
+MAX_SYMPTOMS = 3
 
 
-class _Simulate(click.Group):
+class _SimulateGroup(click.Group):
     """A scenario alone is short for the command `run` with it."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -40,13 +42,13 @@ class _Simulate(click.Group):
 
 
 @click.group(
-    cls=_Simulate,
-    epilog=output.examples(
+    cls=_SimulateGroup,
+    epilog=output.format_examples(
         "peer simulate", "peer simulate flaky-drive --seed 7", "peer simulate levels --peers 1e10"
     ),
 )
-@common
-def command(where: Where) -> None:
+@common_options
+def command(invocation: Invocation) -> None:
     """Play a network of peers with faults, or see how far a claim goes in one of any size.
 
     Without a command it plays: a scenario alone is short for `peer simulate run` with it.
@@ -54,7 +56,7 @@ def command(where: Where) -> None:
 
 
 @command.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer simulate",
         "peer simulate run flaky-drive --seed 7",
         "peer simulate --peers 7 --ticks 100 --faults kill=20,deleted,torn",
@@ -62,24 +64,26 @@ def command(where: Where) -> None:
         "peer simulate --list",
     ),
 )
-@click.argument("scenario", default=SCENARIO)
+@click.argument("scenario", default=DEFAULT_SCENARIO)
 @click.option("--peers", type=int, metavar="N", help="How many peers  [as the scenario says]")
 @click.option(
     "--ticks", type=int, metavar="N", help="Rounds with faults in them  [as the scenario says]"
 )
-@click.option("--seed", type=int, default=SEED, metavar="N", help=f"Which story  [{SEED}]")
+@click.option(
+    "--seed", type=int, default=DEFAULT_SEED, metavar="N", help=f"Which story  [{DEFAULT_SEED}]"
+)
 @click.option(
     "--faults", metavar="WORDS",
     help="none, all, or NAME or NAME=RATE with commas: what goes wrong, and how often in a"
-    f" thousand ticks of a peer  [{RATE_PERMILLE}]",
+    f" thousand ticks of a peer  [{DEFAULT_RATE_PERMILLE}]",
 )  # fmt: skip
 @click.option(
-    "--plot", metavar="FILE", type=expanded, help="Draw what happened: .png, .svg or .pdf"
+    "--plot", metavar="FILE", type=expand_user_path, help="Draw what happened: .png, .svg or .pdf"
 )
 @click.option("--list", "listed", is_flag=True, help="List scenarios, faults and checkers")
-@common
+@common_options
 def run(
-    where: Where, scenario: str, peers: int | None, ticks: int | None, seed: int,
+    invocation: Invocation, scenario: str, peers: int | None, ticks: int | None, seed: int,
     faults: str | None, plot: str | None, listed: bool,
 ) -> None:  # fmt: skip
     """Play a network of peers, with faults.
@@ -92,40 +96,44 @@ def run(
     every promise was kept, 1 where one was broken.
     """
     if listed:
-        _list(where)
+        _print_catalog(invocation)
         return
     from peer.simulation.plan import Plan
-    from peer.simulation.scenario import load, peers_max, rounds_max
+    from peer.simulation.scenario import load_scenario
+    from peer.simulation.scenario import MAX_PEERS
+    from peer.simulation.scenario import MAX_ROUNDS
 
-    _in_range("--peers", peers, 1, peers_max)
-    _in_range("--ticks", ticks, 1, rounds_max)
-    _in_range("--seed", seed, 0, seed_max)
-    plan = Plan(load(scenario), seed, peers=peers, ticks=ticks, **_struck_by(faults))
+    _check_range("--peers", peers, 1, MAX_PEERS)
+    _check_range("--ticks", ticks, 1, MAX_ROUNDS)
+    _check_range("--seed", seed, 0, MAX_SEED)
+    plan = Plan(load_scenario(scenario), seed, peers=peers, ticks=ticks, **_parse_faults(faults))
     if plot is not None:
         from peer.simulation import plots
 
-        plots.check(plot)
-    outcome = play(plan)
-    value = {**outcome.as_json(), "replay": plan.command()}
-    output.answer(where, value, lambda: lines(outcome, plan.command()))
+        plots.validate_plot_path(plot)
+    outcome = run_with_progress(plan)
+    value = {**outcome.to_json(), "replay": plan.format_command()}
+    output.print_result(invocation, value, lambda: format_outcome(outcome, plan.format_command()))
     if plot is not None:
-        plots.draw(outcome, plot)
-        output.aside(f"wrote {plot}")
+        plots.plot_result(outcome, plot)
+        output.print_note(f"wrote {plot}")
     raise click.exceptions.Exit(0 if outcome.ok else 1)
 
 
-def _in_range(name: str, value: float | None, least: int, most: int) -> None:
-    if value is not None and not least <= value <= most:
-        raise UsageError(f"{name} is a number from {least} to {most}, not {value}")
+def _check_range(name: str, value: float | None, minimum: int, maximum: int) -> None:
+    if value is not None and not minimum <= value <= maximum:
+        raise UsageError(f"{name} is a number from {minimum} to {maximum}, not {value}")
 
 
-def _list(where: Where) -> None:
+def _print_catalog(invocation: Invocation) -> None:
     from peer.simulation import checkers, faults, scenario
 
     found = {
-        "scenarios": {name: scenario.load(name).about for name in scenario.names()},
-        "faults": {name: faults.about(name) for name in faults.known()},
-        "checkers": {name: checkers.about(name) for name in checkers.known()},
+        "scenarios": {
+            name: scenario.load_scenario(name).about for name in scenario.list_scenarios()
+        },
+        "faults": {name: faults.describe_fault(name) for name in faults.load_faults()},
+        "checkers": {name: checkers.describe_checker(name) for name in checkers.load_checkers()},
     }
     value = {
         part: [{"name": name, "about": about} for name, about in rows.items()]
@@ -139,13 +147,14 @@ def _list(where: Where) -> None:
             for name, about in rows.items():
                 yield f"  {name.ljust(widest)}  {about}"
 
-    output.answer(where, value, told)
+    output.print_result(invocation, value, told)
 
 
-def _struck_by(text: str | None) -> dict[str, Any]:
+def _parse_faults(text: str | None) -> dict[str, Any]:
     """What `--faults` changes in a plan: rates in permille, of which the last one wins."""
     from peer.simulation import faults
-    from peer.simulation.scenario import check_fault, permille_max
+    from peer.simulation.scenario import validate_fault_name
+    from peer.simulation.scenario import MAX_PERMILLE
 
     if text is None:
         return {}
@@ -155,72 +164,78 @@ def _struck_by(text: str | None) -> dict[str, Any]:
     for part in text.split(","):
         name, given, number = part.strip().partition("=")
         rate = int(number) if number.isascii() and number.isdigit() else -1
-        rate = rate if given else RATE_PERMILLE
-        if not 0 <= rate <= permille_max:
-            raise UsageError(f"--faults {part.strip()[:80]}: a rate is from 0 to {permille_max}")
-        names = faults.known() if name == "all" else [check_fault(name, "--faults")]
+        rate = rate if given else DEFAULT_RATE_PERMILLE
+        if not 0 <= rate <= MAX_PERMILLE:
+            raise UsageError(f"--faults {part.strip()[:80]}: a rate is from 0 to {MAX_PERMILLE}")
+        names = faults.load_faults() if name == "all" else [validate_fault_name(name, "--faults")]
         rates.update(dict.fromkeys(names, rate))
     return {"faults": rates}
 
 
-def play(plan: Plan) -> Outcome:
+def run_with_progress(plan: Plan) -> RunResult:
     """Play a plan, with progress on a terminal."""
     from peer.simulation import run as simulation
 
     with Progress() as progress:
 
-        def watch(now: Round, rounds: int) -> None:
+        def watch(now: RoundStats, rounds: int) -> None:
             quiet = ", no faults any more" if now.quiet else ""
-            progress.say(
+            progress.update(
                 f"{plan.scenario.name}, seed {plan.seed}: round {now.number + 1} of {rounds},"
-                f" {output.counted(now.under_way, 'message')} on the way{quiet}"
+                f" {output.format_count(now.under_way, 'message')} on the way{quiet}"
             )
 
-        return simulation.run(plan, watch if progress.live else None)
+        return simulation.run_simulation(plan, watch if progress.enabled else None)
 
 
 # ------------------------------------------------------------------------- a run for a person
 
 
-def lines(outcome: Outcome, again: str) -> Iterator[str]:
+def format_outcome(outcome: RunResult, replay_command: str) -> Iterator[str]:
     """The verdict first, then what struck and what peers made of it, then figures."""
-    name = output.line(f"{outcome.scenario}, seed {outcome.seed}")
+    name = output.sanitize_line(f"{outcome.scenario}, seed {outcome.seed}")
     if outcome.ok:
-        yield f"{output.good('every promise was kept')}: {name}"
+        yield f"{output.style_success('every promise was kept')}: {name}"
     else:
-        yield f"{output.bad('A PROMISE WAS BROKEN')}: {name}"
-    yield from (output.bad(f"  {said(violation)}") for violation in outcome.violations)
+        yield f"{output.style_error('A PROMISE WAS BROKEN')}: {name}"
+    yield from (
+        output.style_error(f"  {format_violation(violation)}") for violation in outcome.violations
+    )
     rounds = outcome.ticks + outcome.quiet
     yield output.dim(
-        f"{output.counted(len(outcome.names), 'peer')}, {output.counted(rounds, 'round')} of"
-        f" {_span(outcome.every_ms)} ({_span(rounds * outcome.every_ms)}),"
+        f"{output.format_count(len(outcome.names), 'peer')}, {output.format_count(rounds, 'round')} of"
+        f" {_format_duration(outcome.every_ms)} ({_format_duration(rounds * outcome.every_ms)}),"
         f" the last {outcome.quiet} without faults"
     )
     if outcome.strikes:
         yield ""
-        yield from _faults(outcome)
+        yield from _format_faults(outcome)
     yield ""
-    for what, text in [*_figures(outcome), ("again", again)]:
+    for what, text in [*_format_statistics(outcome), ("again", replay_command)]:
         yield f"{output.dim(what.ljust(8))}  {text}"
 
 
-def said(violation: Violation) -> str:
+def format_violation(violation: Violation) -> str:
     """What was broken, when, and at whom."""
     who = f", {violation.who}" if violation.who else ""
-    return output.line(f"{violation.checker}, round {violation.round}{who}: {violation.text}")
+    return output.sanitize_line(
+        f"{violation.checker}, round {violation.round}{who}: {violation.text}"
+    )
 
 
-def _faults(outcome: Outcome) -> list[str]:
+def _format_faults(outcome: RunResult) -> list[str]:
     struck = Counter(strike.fault for strike in outcome.strikes)
     rows = []
     for fault, times in sorted(struck.items(), key=lambda row: (-row[1], row[0])):
         seen = Counter(outcome.answers.get(fault, {})).most_common()
-        texts = [f"{word} {count}" for word, count in seen[:answers_max]]
-        rows.append((fault, str(times), ", ".join(texts + ["…"] * (len(seen) > answers_max))))
-    return output.table(("FAULT", "STRUCK", "SEEN AT PEERS IN THAT ROUND AND THE NEXT"), rows)
+        texts = [f"{word} {count}" for word, count in seen[:MAX_SYMPTOMS]]
+        rows.append((fault, str(times), ", ".join(texts + ["…"] * (len(seen) > MAX_SYMPTOMS))))
+    return output.format_table(
+        ("FAULT", "STRUCK", "SEEN AT PEERS IN THAT ROUND AND THE NEXT"), rows
+    )
 
 
-def _figures(outcome: Outcome) -> Iterator[tuple[str, str]]:
+def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
     if not outcome.rounds:
         return
     last, waits = outcome.rounds[-1], outcome.waits
@@ -235,40 +250,42 @@ def _figures(outcome: Outcome) -> Iterator[tuple[str, str]]:
     ticks = sum(one.ticks for one in outcome.rounds)
     if ticks:
         calls = sum(one.calls for one in outcome.rounds) / ticks
-        read = _size(sum(one.read_bytes for one in outcome.rounds) / ticks)
-        written = _size(sum(one.written_bytes for one in outcome.rounds) / ticks)
+        read = _format_size(sum(one.read_bytes for one in outcome.rounds) / ticks)
+        written = _format_size(sum(one.written_bytes for one in outcome.rounds) / ticks)
         yield "work", f"{ticks} ticks; in each {calls:.3g} calls, {read} read, {written} written"
-    files = f"{output.counted(last.files, 'file')}, {_size(last.share_bytes)}"
-    yield "drive", f"{files} in the end; in homes {_size(last.home_bytes)}"
+    files = f"{output.format_count(last.files, 'file')}, {_format_size(last.share_bytes)}"
+    yield "drive", f"{files} in the end; in homes {_format_size(last.home_bytes)}"
     yield "digest", outcome.digest[:16]
 
 
-def _size(count: float) -> str:
+def _format_size(size_bytes: float) -> str:
     for unit in ("bytes", "kB", "MB"):
-        if count < 1000:
-            return f"{count:.3g} {unit}"
-        count /= 1000
-    return f"{count:.3g} GB"
+        if size_bytes < 1000:
+            return f"{size_bytes:.3g} {unit}"
+        size_bytes /= 1000
+    return f"{size_bytes:.3g} GB"
 
 
-def _span(ms: int) -> str:
+def _format_duration(duration_ms: int) -> str:
     for unit, size in (("days", DAY_MS), ("hours", HOUR_MS), ("minutes", 60_000)):
-        if ms >= 2 * size:
-            return f"{ms / size:.3g} {unit}"
-    return f"{ms / 1000:.3g} s"
+        if duration_ms >= 2 * size:
+            return f"{duration_ms / size:.3g} {unit}"
+    return f"{duration_ms / 1000:.3g} s"
 
 
 # ------------------------------------------------------------------------- networks of any size
 
 
 @command.command(
-    epilog=output.examples("peer simulate levels", "peer simulate levels --peers 1e6 --bridges 5")
+    epilog=output.format_examples(
+        "peer simulate levels", "peer simulate levels --peers 1e6 --bridges 5"
+    )
 )
 @click.option("--peers", type=float, default=1e10, metavar="N", help="Up to how many  [1e10]")
 @click.option("--bridges", type=int, default=3, metavar="N", help="Bridges of each link  [3]")
 @click.option("--seed", type=int, hidden=True)  # whatever simulates takes one; nothing is drawn
-@common
-def levels(where: Where, peers: float, bridges: int, seed: int | None) -> None:
+@common_options
+def levels(invocation: Invocation, peers: float, bridges: int, seed: int | None) -> None:
     """Show how fast a claim spreads in a network of any size.
 
     Clusters of up to 1,000 are linked by bridges into regions, and these into larger ones. Times
@@ -278,16 +295,20 @@ def levels(where: Where, peers: float, bridges: int, seed: int | None) -> None:
     Nothing is played: the figures follow from the hops on the way of a claim. Every peer misses a
     fifth of its ticks.
     """
-    from peer.simulation.levels import bridges_max, peers_max, spread
+    from peer.simulation.levels import MAX_BRIDGES
+    from peer.simulation.levels import MAX_PEERS
+    from peer.simulation.levels import estimate_spread
 
-    _in_range("--peers", peers, 2, peers_max)
-    _in_range("--bridges", bridges, 1, bridges_max)
+    _check_range("--peers", peers, 2, MAX_PEERS)
+    _check_range("--bridges", bridges, 1, MAX_BRIDGES)
     sizes = [10**power for power in range(3, 12) if 10**power < peers]
-    found = [spread(size, bridges).as_json() for size in [*sizes, int(peers)]]
-    output.answer(where, {"bridges": bridges, "networks": found}, lambda: _spreads(found))
+    found = [estimate_spread(size, bridges).to_json() for size in [*sizes, int(peers)]]
+    output.print_result(
+        invocation, {"bridges": bridges, "networks": found}, lambda: _format_spread_table(found)
+    )
 
 
-def _spreads(found: list[dict[str, Any]]) -> list[str]:
+def _format_spread_table(networks: list[dict[str, Any]]) -> list[str]:
     header = (
         "PEERS", "LEVELS", "HALF KNOW", "99.99 %", "A PEER READS", "A BRIDGE",
         "OUT OF REACH WITHOUT 0, 10, 20 % OF BRIDGES",
@@ -298,10 +319,10 @@ def _spreads(found: list[dict[str, Any]]) -> list[str]:
             f"{one['levels']}",
             f"{one['half_ticks']:.1f}",
             f"{one['nearly_all_ticks']:.1f}",
-            _size(one["peer_bytes"]),
-            _size(one["bridge_bytes"]) if one["bridge_bytes"] else "",
+            _format_size(one["peer_bytes"]),
+            _format_size(one["bridge_bytes"]) if one["bridge_bytes"] else "",
             ", ".join(f"{100 * share:.2g} %" for share in one["out_of_reach"].values()),
         )
-        for one in found
+        for one in networks
     ]
-    return output.table(header, rows)
+    return output.format_table(header, rows)

@@ -9,38 +9,39 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import ago_ms
-from peer.cli.where import Where, now
+from peer.cli.options import common_options
+from peer.cli.typed import parse_age_ms
+from peer.cli.where import Invocation
+from peer.cli.where import read_wall_clock_ms
 
 if TYPE_CHECKING:
-    from peer.storage.tasks import Bill
+    from peer.storage.tasks import SessionUsage
 
 Json = dict[str, Any]
 
 
-@click.command(epilog=output.examples("peer spend", "peer spend --by label --since 30d"))
+@click.command(epilog=output.format_examples("peer spend", "peer spend --by label --since 30d"))
 @click.option(
     "--by", type=click.Choice(["model", "label", "peer"]), default="model",
     help="What to add up by; `peer`: all of this home  [default: model]",
 )  # fmt: skip
 @click.option("--since", default="7d", metavar="TIME", help="How far back  [default: 7d]")
-@common
-def command(where: Where, by: str, since: str) -> None:
+@common_options
+def command(invocation: Invocation, by: str, since: str) -> None:
     """Show what agents used up for tasks.
 
     Money is what the engine says it would cost by the token; a subscription covers it.
     """
-    since_ms = now() - ago_ms(since)
+    since_ms = read_wall_clock_ms() - parse_age_ms(since)
     tokens, micros = Counter[str](), Counter[str]()
     total_tokens = total_micros = 0
-    for name, bill in _bills(where, since_ms, everybody=by == "peer"):
+    for name, bill in _load_usage(invocation, since_ms, all_peers=by == "peer"):
         model = f"{bill.engine} {bill.model}".rstrip()
         keys = {"model": (model,), "peer": (name,), "label": bill.labels or ("(none)",)}[by]
         for key in keys:
             tokens[key] += bill.tokens
-            micros[key] += bill.micros
-        total_tokens, total_micros = total_tokens + bill.tokens, total_micros + bill.micros
+            micros[key] += bill.micro_usd
+        total_tokens, total_micros = total_tokens + bill.tokens, total_micros + bill.micro_usd
     value = {
         "by": [
             {by: key, "tokens": tokens[key], "cost": micros[key] / 1_000_000}
@@ -48,36 +49,42 @@ def command(where: Where, by: str, since: str) -> None:
         ],
         "tokens": total_tokens, "cost": total_micros / 1_000_000,
     }  # fmt: skip
-    output.answer(where, value, lambda: _lines(value, by, since))
+    output.print_result(invocation, value, lambda: _format_usage(value, by, since))
 
 
-def _bills(where: Where, since_ms: int, *, everybody: bool) -> Iterator[tuple[str, Bill]]:
+def _load_usage(
+    invocation: Invocation, since_ms: int, *, all_peers: bool
+) -> Iterator[tuple[str, SessionUsage]]:
     """Whose agent each was, and what it used up."""
-    from peer.storage import home_in
+    from peer.storage import open_home_in
 
-    if not everybody:
-        peer = where.peer()
-        yield from ((peer.name, bill) for bill in peer.home.tasks.bills(since_ms))
+    if not all_peers:
+        peer = invocation.open_peer()
+        yield from ((peer.name, bill) for bill in peer.home.tasks.list_usage(since_ms))
         return
-    everywhere = Where(home=where.home, network=where.network, name=None, json=where.json)
+    everywhere = Invocation(
+        home=invocation.home, network=invocation.network, name=None, json=invocation.json
+    )
     for folder, identity in everywhere.identities([]):
-        home = home_in(folder)
-        yield from ((identity.address, bill) for bill in home.tasks.bills(since_ms))
+        home = open_home_in(folder)
+        yield from ((identity.address, bill) for bill in home.tasks.list_usage(since_ms))
         home.close()
 
 
-def _lines(value: Json, by: str, since: str) -> list[str]:
-    from peer.tasks.spending import dollars
+def _format_usage(summary: Json, by: str, since: str) -> list[str]:
+    from peer.tasks.spending import format_dollars
 
-    if not value["by"]:
+    if not summary["by"]:
         return [f"no agent did a task in the last {since}"]
-    rows = [(one[by], one["tokens"], one["cost"]) for one in value["by"]]
+    rows = [(one[by], one["tokens"], one["cost"]) for one in summary["by"]]
     if by == "model":  # another peer tells what it used up, and not with what
         rows = [
             (f"unknown, done by {name}" if "@" in name.split(" ")[0] else name, used, cost)
             for name, used, cost in rows
         ]
     if len(rows) > 1:
-        rows.append(("in all", value["tokens"], value["cost"]))
-    cells = [(name, f"{used:,}", dollars(round(cost * 1_000_000))) for name, used, cost in rows]
-    return output.table((by.upper(), "TOKENS", "COST"), cells)
+        rows.append(("in all", summary["tokens"], summary["cost"]))
+    cells = [
+        (name, f"{used:,}", format_dollars(round(cost * 1_000_000))) for name, used, cost in rows
+    ]
+    return output.format_table((by.upper(), "TOKENS", "COST"), cells)

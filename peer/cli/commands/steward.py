@@ -7,38 +7,39 @@ import re
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.signing import (
-    checked_scope,
-    key_ring,
-    left_to_sign,
-    new_passphrase,
-    open_signing,
-    passphrase_option,
-    signing_of,
-)
-from peer.cli.typed import checked_name, directory, duration, folder
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.signing import parse_scope
+from peer.cli.signing import open_key_ring
+from peer.cli.signing import format_pending_signatures
+from peer.cli.signing import obtain_new_passphrase
+from peer.cli.signing import open_signing
+from peer.cli.signing import passphrase_option
+from peer.cli.signing import open_signing_with_ring
+from peer.cli.typed import parse_name
+from peer.cli.typed import parse_directory
+from peer.cli.typed import parse_duration_ms
+from peer.cli.typed import parse_shared_folder
+from peer.cli.where import Invocation
 from peer.core.clock import SystemClock, SystemEntropy
 from protocol import canonical, limits
 from protocol.errors import RuleError, UsageError
-from protocol.signing import is_key
+from protocol.signing import is_valid_public_key
 
-ROLES = ("roster", "order", "approval")
+DEFAULT_DELEGATED_ROLES = ("roster", "order", "approval")
 
 
 @click.group(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer steward root", "peer steward create DIR --name ann", "peer steward rotate --new-key"
     )
 )
-@common
-def command(where: Where) -> None:
+@common_options
+def command(invocation: Invocation) -> None:
     """Show and change the stewards: the people whose keys sign for a network."""
 
 
 @command.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer steward create DIR --name ann --root FP",
         "peer steward create DIR --name ann --passphrase-file F",
     )
@@ -48,9 +49,9 @@ def command(where: Where) -> None:
 @click.option("--root", metavar="FP", help="The root's fingerprint, as another steward told you")
 @click.option("--no-passphrase", is_flag=True, help="Store the key unencrypted")
 @passphrase_option
-@common
+@common_options
 def create(
-    where: Where, *, dir: str, name: str, root: str | None, no_passphrase: bool,
+    invocation: Invocation, *, dir: str, name: str, root: str | None, no_passphrase: bool,
     passphrase_file: str | None,
 ) -> None:  # fmt: skip
     """Make a key for one more steward of the network in DIR.
@@ -61,9 +62,11 @@ def create(
     """
     from peer.stewards.keyring import create_steward
 
-    share, name = folder(dir), checked_name(name)
-    passphrase = new_passphrase(name, none=no_passphrase, file=passphrase_file)
-    made = create_steward(where.home, share, name, root, passphrase, SystemClock(), SystemEntropy())
+    share, name = parse_shared_folder(dir), parse_name(name)
+    passphrase = obtain_new_passphrase(name, no_passphrase=no_passphrase, file=passphrase_file)
+    made = create_steward(
+        invocation.home, share, name, root, passphrase, SystemClock(), SystemEntropy()
+    )
     value = {
         "name": name, "key": made.identity.key, "network": made.identity.network,
         "pinned": made.pinned, "encrypted": passphrase is not None, "folder": made.folder,
@@ -74,50 +77,53 @@ def create(
         f"next, a steward: peer steward rotate --add {name}:{made.identity.key}",
     ]
     if not made.pinned:
-        output.aside("the network is trusted as it was found; compare its root with a steward")
-    output.done(where, value, lambda: lines)
+        output.print_note("the network is trusted as it was found; compare its root with a steward")
+    output.print_committed(invocation, value, lambda: lines)
 
 
 @command.command(
-    epilog=output.examples("peer steward backup /media/stick", "peer steward backup --done")
+    epilog=output.format_examples("peer steward backup /media/stick", "peer steward backup --done")
 )
 @click.argument("dir", required=False)
 @click.option("--done", is_flag=True, help="Only note that you have a backup")
-@common
-def backup(where: Where, dir: str | None, done: bool) -> None:
+@common_options
+def backup(invocation: Invocation, dir: str | None, done: bool) -> None:
     """Copy your steward's key, and what you signed, into DIR.
 
     The key stays as it is: encrypted, if it has a passphrase. To use the copy, put it back into
     `stewards/` of a home. Until there is one, `peer doctor` reminds you.
     """
-    from peer.stewards.keyring import back_up
+    from peer.stewards.keyring import back_up_steward
 
     if done == (dir is not None):
         raise UsageError("name a folder for the copy, or say --done if you have one")
-    there, identity = where.steward()
-    copy = back_up(there, identity, None if dir is None else directory(dir))
+    there, identity = invocation.steward()
+    copy = back_up_steward(there, identity, None if dir is None else parse_directory(dir))
     said = [f"noted: there is a backup of the key of {identity.name}"]
     if copy is not None:
         said = [
             f"the key of {identity.name} is copied to {copy}",
             "keep it where nobody else reads it; to use it, put it into stewards/ of a home",
         ]
-    output.done(where, {"steward": identity.name, "copy": copy}, lambda: said)
+    output.print_committed(invocation, {"steward": identity.name, "copy": copy}, lambda: said)
 
 
-@command.command(epilog=output.examples("peer steward root", "peer steward root --json"))
-@common
-def root(where: Where) -> None:
+@command.command(epilog=output.format_examples("peer steward root", "peer steward root --json"))
+@common_options
+def root(invocation: Invocation) -> None:
     """Show who the stewards are, and how many of them sign together."""
-    from peer.cli.commands.network import network, steward_lines
+    from peer.cli.commands.network import load_network_summary
+    from peer.cli.commands.network import format_stewards
 
-    found = network(where)
+    found = load_network_summary(invocation)
     names = ("network", "root", "root_version", "root_until", "stewards", "rights")
-    output.answer(where, {name: found[name] for name in names}, lambda: steward_lines(found))
+    output.print_result(
+        invocation, {name: found[name] for name in names}, lambda: format_stewards(found)
+    )
 
 
 @command.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer steward rotate --add ann:KEY --add bob:KEY --threshold 2",
         "peer steward rotate --remove bob --threshold charter=1",
         "peer steward rotate --new-key",
@@ -149,9 +155,9 @@ def root(where: Where) -> None:
     help="A file in charter/ or orders/ that a thief signed with a stolen key; repeatable",
 )
 @passphrase_option
-@common
+@common_options
 def rotate(
-    where: Where, *, added: tuple[str, ...], removed: tuple[str, ...],
+    invocation: Invocation, *, added: tuple[str, ...], removed: tuple[str, ...],
     thresholds: tuple[str, ...], new_key: bool, until: str | None, disown: tuple[str, ...],
     passphrase_file: str | None,
 ) -> None:  # fmt: skip
@@ -165,19 +171,19 @@ def rotate(
     Peers that have seen them keep a thief's halt, denial and revocation, and his charter or list of
     members where there is no earlier one: resume, give the member a new key, sign a new version.
     """
-    from peer.stewards.delegation import Change
+    from peer.stewards.delegation import RootChange
     from peer.stewards.keyring import rotate_root
 
     if not (added or removed or thresholds or new_key or until):
         raise UsageError("say what to change; `peer steward rotate --help` lists the options")
-    change = Change(
-        add=_keys(added),
-        remove=[checked_name(name) for name in removed],
-        thresholds=dict(_threshold(one) for one in thresholds),
-        until=None if until is None else _end(until),
+    change = RootChange(
+        add=_parse_steward_keys(added),
+        remove=[parse_name(name) for name in removed],
+        thresholds=dict(_parse_threshold(one) for one in thresholds),
+        until=None if until is None else _parse_expiry(until),
     )
-    ring = key_ring(where, passphrase_file)
-    signing = signing_of(where, ring)
+    ring = open_key_ring(invocation, passphrase_file)
+    signing = open_signing_with_ring(invocation, ring)
     body = rotate_root(signing, ring, change, disown, new_key=new_key)
     value = {
         "root": body.version,
@@ -185,11 +191,11 @@ def rotate(
         "thresholds": {role.role: role.threshold for role in body.roles},
     }
     said = f"root {body.version} is in force; peers see it at their next tick"
-    output.done(where, value, lambda: [said, *left_to_sign(signing)])
+    output.print_committed(invocation, value, lambda: [said, *format_pending_signatures(signing)])
 
 
 @command.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer steward delegate '*.eu' --to ann:KEY",
         "peer steward delegate lab.eu --to ann:KEY --role roster --members-max 50 --until 90d",
         "peer steward delegate lab.eu --take-back",
@@ -208,16 +214,16 @@ def rotate(
     "roles",
     multiple=True,
     metavar="ROLE",
-    help=f"What they may sign; {', '.join(ROLES)} if none is named; repeatable",
+    help=f"What they may sign; {', '.join(DEFAULT_DELEGATED_ROLES)} if none is named; repeatable",
 )
 @click.option("--threshold", type=click.IntRange(1), default=1, help="How many sign together")
 @click.option("--members-max", type=click.IntRange(0), help="Members of each cluster at most")
 @click.option("--until", metavar="TIME", help="When it ends, e.g. 90d")
 @click.option("--take-back", is_flag=True, help="What was delegated for SCOPE ends")
 @passphrase_option
-@common
+@common_options
 def delegate(
-    where: Where, *, scope_: str, stewards: tuple[str, ...], roles: tuple[str, ...],
+    invocation: Invocation, *, scope_: str, stewards: tuple[str, ...], roles: tuple[str, ...],
     threshold: int, members_max: int | None, until: str | None, take_back: bool,
     passphrase_file: str | None,
 ) -> None:  # fmt: skip
@@ -232,12 +238,12 @@ def delegate(
         raise UsageError("give --to NAME:KEY, or --take-back")
     if take_back and (roles or members_max is not None or until):
         raise UsageError("--take-back ends the whole delegation; leave out the other options")
-    where_to, named = checked_scope(scope_), _keys(stewards)
-    end = SystemClock().wall_ms() + duration(until, "the time") if until else None
-    signing = open_signing(where, passphrase_file)
-    document = delegation.delegate(
+    where_to, named = parse_scope(scope_), _parse_steward_keys(stewards)
+    end = SystemClock().wall_ms() + parse_duration_ms(until, "the time") if until else None
+    signing = open_signing(invocation, passphrase_file)
+    document = delegation.delegate_roles(
         signing, where_to, named,
-        () if take_back else roles or ROLES,
+        () if take_back else roles or DEFAULT_DELEGATED_ROLES,
         threshold=threshold, members_max=members_max, until=end,
     )  # fmt: skip
     value = {
@@ -246,37 +252,41 @@ def delegate(
     }  # fmt: skip
     who = ", ".join(sorted(named))
     said = "nobody signs for it by delegation now" if take_back else f"{who} may sign for it now"
-    output.done(where, value, lambda: [f"{output.bold(where_to)}: {said}", *left_to_sign(signing)])
+    output.print_committed(
+        invocation,
+        value,
+        lambda: [f"{output.bold(where_to)}: {said}", *format_pending_signatures(signing)],
+    )
 
 
-def _threshold(typed: str) -> tuple[str, int]:
-    role, equals, number = typed.rpartition("=")
+def _parse_threshold(text: str) -> tuple[str, int]:
+    role, equals, number = text.rpartition("=")
     if not re.fullmatch("[1-9][0-9]{0,3}", number) or bool(role) != bool(equals):
-        raise UsageError(f"{typed[:40]!r} is no number of stewards; write 2, or charter=2")
+        raise UsageError(f"{text[:40]!r} is no number of stewards; write 2, or charter=2")
     return role or "*", int(number)
 
 
-def _end(typed: str) -> int:
-    if typed == "never":
+def _parse_expiry(text: str) -> int:
+    if text == "never":
         return 0
-    return SystemClock().wall_ms() + duration(typed, "the time until the next root")
+    return SystemClock().wall_ms() + parse_duration_ms(text, "the time until the next root")
 
 
-def _keys(typed: tuple[str, ...]) -> dict[str, str]:
+def _parse_steward_keys(arguments: tuple[str, ...]) -> dict[str, str]:
     """Name → key of stewards, each typed as NAME:KEY, as `peer steward create` prints it."""
     found: dict[str, str] = {}
-    for one in typed:
+    for one in arguments:
         name, colon, key = one.partition(":")
         try:
-            point = canonical.unb64(key, limits.key_bytes)
+            point = canonical.decode_base64(key, limits.key_bytes)
         except RuleError:
             point = b""
-        if not colon or not point or not is_key(point):
+        if not colon or not point or not is_valid_public_key(point):
             raise UsageError(
                 f"{one[:80]!r} is no steward's key; write NAME:KEY, which `peer steward create`"
                 " prints"
             )
-        if found.setdefault(checked_name(name), key) != key:
+        if found.setdefault(parse_name(name), key) != key:
             raise UsageError(f"{name} is given twice, with two keys; choose one")
     if len(set(found.values())) != len(found):
         raise UsageError("one key is given under two names; choose one")

@@ -9,180 +9,199 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.typed import id_argument, text_options, whole_text
-from peer.cli.where import Where, now
+from peer.cli.options import common_options
+from peer.cli.typed import id_argument
+from peer.cli.typed import text_options
+from peer.cli.typed import require_text
+from peer.cli.where import Invocation
+from peer.cli.where import read_wall_clock_ms
 
 if TYPE_CHECKING:
     from peer.api.states import Task
 
 
 @click.group(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer task show k3vab2c7", 'peer task tell k3vab2c7 "leave the old plans alone"',
         "peer task watch k3vab2c7",
     )
 )  # fmt: skip
-@common
-def command(where: Where) -> None:
+@common_options
+def command(invocation: Invocation) -> None:
     """Show, watch, steer, stop and judge one task.
 
     Of an ID the beginning is enough. `peer tasks` lists them.
     """
 
 
-@command.command(epilog=output.examples("peer task show k3vab2c7", "peer task show k3va --json"))
+@command.command(
+    epilog=output.format_examples("peer task show k3vab2c7", "peer task show k3va --json")
+)
 @id_argument
-@common
-def show(where: Where, id: str) -> None:
+@common_options
+def show(invocation: Invocation, id: str) -> None:
     """Show a task with all that is known of it.
 
     Its state, who was at it and what that cost, notes, files, result.
     """
-    from peer.cli.task_lines import whole
+    from peer.cli.task_lines import format_task_details
 
-    found = where.peer().task(id)
-    output.answer(where, found, lambda: whole(found))
+    found = invocation.open_peer().task(id)
+    output.print_result(invocation, found, lambda: format_task_details(found))
 
 
-@command.command(epilog=output.examples("peer task watch k3vab2c7"))
+@command.command(epilog=output.format_examples("peer task watch k3vab2c7"))
 @id_argument
-@common
-def watch(where: Where, id: str) -> None:
+@common_options
+def watch(invocation: Invocation, id: str) -> None:
     """Show live what its agent does.
 
     It ends with the task, or with Ctrl-C, and then the task goes on without you. At a terminal
     each line that you type is a note for its agent.
     """
-    from peer.cli.task_log import follow
+    from peer.cli.task_log import follow_task
 
-    follow(where, where.peer(), id)
+    follow_task(invocation, invocation.open_peer(), id)
 
 
-@command.command(epilog=output.examples("peer task tail k3vab2c7", "peer task tail k3va -n 100"))
+@command.command(
+    epilog=output.format_examples("peer task tail k3vab2c7", "peer task tail k3va -n 100")
+)
 @id_argument
 @click.option("-n", "lines", type=click.IntRange(1, 100_000), default=20, help="How many lines")
-@common
-def tail(where: Where, id: str, lines: int) -> None:
+@common_options
+def tail(invocation: Invocation, id: str, lines: int) -> None:
     """Print the last lines of what was done."""
-    from peer.cli.task_log import last, path_of
+    from peer.cli.task_log import read_last_lines
+    from peer.cli.task_log import get_log_path
 
-    found = last(path_of(where.peer(), id), lines)
-    if where.json:
-        output.document({"lines": found})
-    for line in () if where.json else found:  # as it stands: no command in it is ours
-        click.echo(output.harmless(line))
+    found = read_last_lines(get_log_path(invocation.open_peer(), id), lines)
+    if invocation.json:
+        output.print_json({"lines": found})
+    for line in () if invocation.json else found:  # as it stands: no command in it is ours
+        click.echo(output.sanitize_text(line))
 
 
-@command.command(epilog=output.examples('peer task tell k3vab2c7 "leave the old plans alone"'))
+@command.command(
+    epilog=output.format_examples('peer task tell k3vab2c7 "leave the old plans alone"')
+)
 @id_argument
 @text_options
-@common
-def tell(where: Where, id: str, text: str | None) -> None:
+@common_options
+def tell(invocation: Invocation, id: str, text: str | None) -> None:
     """Say TEXT to the agent that does a task, or will."""
-    task = where.peer().tell_task(id, whole_text(text))
+    task = invocation.open_peer().tell_task(id, require_text(text))
     when = "its agent hears it soon" if task.state == "running" else "its agent will hear it"
     if task.state == "running" and "@" in (task.agent or ""):  # by another peer, or by hand
         other = task.keeper or task.who
-        when = "is noted" if other == "you" else f"{output.line(other)} hears it with its next tick"
-    _answer(where, task, when)
+        when = (
+            "is noted"
+            if other == "you"
+            else f"{output.sanitize_line(other)} hears it with its next tick"
+        )
+    _print_task_change(invocation, task, when)
 
 
-@command.command(epilog=output.examples("peer task stop k3vab2c7"))
+@command.command(epilog=output.format_examples("peer task stop k3vab2c7"))
 @id_argument
 @click.option("--because", "why", default="", metavar="TEXT", help="Why")
-@common
-def stop(where: Where, id: str, why: str) -> None:
+@common_options
+def stop(invocation: Invocation, id: str, why: str) -> None:
     """End a task, or put away one that failed.
 
     An agent that is at it is ended, too.
     """
-    _answer(where, where.peer().stop_task(id, why), "is stopped")
+    _print_task_change(invocation, invocation.open_peer().stop_task(id, why), "is stopped")
 
 
-@command.command(epilog=output.examples("peer task retry k3vab2c7"))
+@command.command(epilog=output.format_examples("peer task retry k3vab2c7"))
 @id_argument
-@common
-def retry(where: Where, id: str) -> None:
+@common_options
+def retry(invocation: Invocation, id: str) -> None:
     """Begin a task again that failed or was stopped.
 
     What failed only because it waited for this one begins again, too.
     """
-    _answer(where, where.peer().retry_task(id), "begins again")
+    _print_task_change(invocation, invocation.open_peer().retry_task(id), "begins again")
 
 
-@command.command(epilog=output.examples("peer task take", "peer task take k3vab2c7"))
+@command.command(epilog=output.format_examples("peer task take", "peer task take k3vab2c7"))
 @click.argument("id", default="")
-@common
-def take(where: Where, id: str) -> None:
+@common_options
+def take(invocation: Invocation, id: str) -> None:
     """Do a task yourself: no agent begins it here.
 
     Without an ID the most urgent. One that another peer keeps is asked for first. At the end type
     `peer task done`, or `peer task fail`.
     """
-    from peer.cli.task_lines import taken
+    from peer.cli.task_lines import format_taken_task
 
-    task = where.peer().take_task(id)
-    output.done(where, task, lambda: taken(task))
+    task = invocation.open_peer().take_task(id)
+    output.print_committed(invocation, task, lambda: format_taken_task(task))
 
 
-@command.command(epilog=output.examples('peer task done k3vab2c7 "north and harbour name it"'))
+@command.command(
+    epilog=output.format_examples('peer task done k3vab2c7 "north and harbour name it"')
+)
 @id_argument
 @text_options
-@common
-def done(where: Where, id: str, text: str | None) -> None:
+@common_options
+def done(invocation: Invocation, id: str, text: str | None) -> None:
     """Hand in TEXT as the result of a task that you took."""
-    task = where.peer().finish_task(id, whole_text(text))
-    _answer(where, task, f"is done{_heard_by(task)}")
+    task = invocation.open_peer().finish_task(id, require_text(text))
+    _print_task_change(invocation, task, f"is done{_format_sync_note(task)}")
 
 
-@command.command(epilog=output.examples('peer task fail k3vab2c7 "the archive is closed"'))
+@command.command(epilog=output.format_examples('peer task fail k3vab2c7 "the archive is closed"'))
 @id_argument
 @text_options
-@common
-def fail(where: Where, id: str, text: str | None) -> None:
+@common_options
+def fail(invocation: Invocation, id: str, text: str | None) -> None:
     """Give up a task that you took, and say why.
 
     Somebody else tries it then, as after any failure.
     """
-    task = where.peer().fail_task(id, whole_text(text))
-    _answer(where, task, f"is given up{_heard_by(task)}")
+    task = invocation.open_peer().fail_task(id, require_text(text))
+    _print_task_change(invocation, task, f"is given up{_format_sync_note(task)}")
 
 
-def _heard_by(task: Task) -> str:
-    return f"; {output.line(task.keeper)} hears it with its next tick" if task.keeper else ""
+def _format_sync_note(task: Task) -> str:
+    return (
+        f"; {output.sanitize_line(task.keeper)} hears it with its next tick" if task.keeper else ""
+    )
 
 
-@command.command(epilog=output.examples("peer task accept k3vab2c7"))
+@command.command(epilog=output.format_examples("peer task accept k3vab2c7"))
 @id_argument
-@common
-def accept(where: Where, id: str) -> None:
+@common_options
+def accept(invocation: Invocation, id: str) -> None:
     """Take a result that waits for you."""
-    _answer(where, where.peer().accept_task(id), "is done")
+    _print_task_change(invocation, invocation.open_peer().accept_task(id), "is done")
 
 
 @command.command(
-    "return", epilog=output.examples('peer task return k3vab2c7 "the second table is missing"')
+    "return",
+    epilog=output.format_examples('peer task return k3vab2c7 "the second table is missing"'),
 )
 @id_argument
 @text_options
-@common
-def return_(where: Where, id: str, text: str | None) -> None:
+@common_options
+def return_(invocation: Invocation, id: str, text: str | None) -> None:
     """Give a result back, and say why.
 
     Its agent goes on where it was, and is told TEXT.
     """
-    task = where.peer().return_task(id, whole_text(text))
-    _answer(where, task, "is returned, and its agent goes on")
+    task = invocation.open_peer().return_task(id, require_text(text))
+    _print_task_change(invocation, task, "is returned, and its agent goes on")
 
 
 @command.command(
-    epilog=output.examples("peer task drain --dry-run", "peer task drain --label docs")
+    epilog=output.format_examples("peer task drain --dry-run", "peer task drain --label docs")
 )
 @click.option("--label", default="", metavar="L", help="Only those with this label")
 @click.option("--dry-run", "dry", is_flag=True, help="Only say how many that are")
-@common
-def drain(where: Where, label: str, dry: bool) -> None:
+@common_options
+def drain(invocation: Invocation, label: str, dry: bool) -> None:
     """Stop all tasks that have not begun.
 
     Before that they are saved in a file. `peer task retry ID` brings one back.
@@ -190,21 +209,21 @@ def drain(where: Where, label: str, dry: bool) -> None:
     from peer.storage.paths import make_private_folder
     from peer.tasks import queue
 
-    peer = where.peer()
-    found, path = peer.home.tasks.some(queue.NOT_BEGUN, label), None
+    peer = invocation.open_peer()
+    found, path = peer.home.tasks.list_by_state(queue.PENDING_STATES, label), None
     if found and not dry:
-        folder = queue.folder_of(peer.running, "")
+        folder = queue.get_task_dir(peer.context, "")
         make_private_folder(folder)
-        path = os.path.join(folder, f"stopped-{now()}.jsonl")
-        found = queue.drain(peer.running, label, path)
-    count = output.counted(len(found), "task")
+        path = os.path.join(folder, f"stopped-{read_wall_clock_ms()}.jsonl")
+        found = queue.drain_pending_tasks(peer.context, label, path)
+    count = output.format_count(len(found), "task")
     said = f"{count} would be stopped" if path is None else f"{count} stopped, and saved in {path}"
     value = {"ids": [one.id for one in found], "saved": path, "dry_run": dry}
-    output.done(where, value, lambda: [output.line(said)])
+    output.print_committed(invocation, value, lambda: [output.sanitize_line(said)])
 
 
 @command.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer task fetch k3vab2c7", "peer task fetch k3vab2c7 --branch mended",
         "peer task fetch k3vab2c7 --into ~/other-clone",
     ),
@@ -212,8 +231,8 @@ def drain(where: Where, label: str, dry: bool) -> None:
 @id_argument
 @click.option("--into", metavar="DIR", help="Another clone, or a folder for files  [this folder]")
 @click.option("--branch", metavar="NAME", help="Name of the branch there")
-@common
-def fetch(where: Where, id: str, into: str | None, branch: str | None) -> None:
+@common_options
+def fetch(invocation: Invocation, id: str, into: str | None, branch: str | None) -> None:
     """Bring the commits and files that a task made.
 
     Commits are on a branch of the repository that the task was about. Nothing that is there is
@@ -221,7 +240,7 @@ def fetch(where: Where, id: str, into: str | None, branch: str | None) -> None:
     """
     from shlex import quote
 
-    with where.peer() as peer:
+    with invocation.open_peer() as peer:
         made = peer.fetch(id, into, branch)
 
     def lines() -> Iterator[str]:
@@ -232,9 +251,11 @@ def fetch(where: Where, id: str, into: str | None, branch: str | None) -> None:
             yield f"  {git} diff HEAD...{name}"
             yield f"  {git} merge {name}"
 
-    output.done(where, made, lines)
+    output.print_committed(invocation, made, lines)
 
 
-def _answer(where: Where, task: Task, said: str) -> None:
+def _print_task_change(invocation: Invocation, task: Task, summary: str) -> None:
     """What was decided, and holds."""
-    output.done(where, task, lambda: [f"{output.bold(task.id[: output.ID_CHARS])}  {said}"])
+    output.print_committed(
+        invocation, task, lambda: [f"{output.bold(task.id[: output.ID_CHARS])}  {summary}"]
+    )

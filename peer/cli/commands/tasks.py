@@ -8,17 +8,17 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
     from peer.api.states import Task
 
-_OVER = ("done", "cancelled")
+_HIDDEN_STATES = ("done", "cancelled")
 
 
 @click.command(
-    epilog=output.examples(
+    epilog=output.format_examples(
         "peer tasks", "peer tasks --all --label docs", "peer tasks --count --as core --json"
     )
 )
@@ -29,36 +29,43 @@ _OVER = ("done", "cancelled")
     "--limit", type=click.IntRange(1, 100_000), default=20, metavar="N",
     help="How many to list  [default: 20]",
 )  # fmt: skip
-@common
-def command(where: Where, everything: bool, label: str, count: bool, limit: int) -> None:
+@common_options
+def command(invocation: Invocation, everything: bool, label: str, count: bool, limit: int) -> None:
     """List tasks that are to be done, and those that failed, the newest first.
 
     What failed stays here until it is tried again, or put away with `peer task stop`.
     """
-    from peer.cli.task_lines import shown_state
+    from peer.cli.task_lines import format_state_name
 
-    peer = where.peer()
-    counts = peer.home.tasks.counts(label)
+    peer = invocation.open_peer()
+    counts = peer.home.tasks.count_by_state(label)
     if count:
-        said = [f"{number:>7}  {shown_state(state)}" for state, number in sorted(counts.items())]
-        output.answer(where, counts, lambda: said or ["no tasks"])
+        said = [
+            f"{number:>7}  {format_state_name(state)}" for state, number in sorted(counts.items())
+        ]
+        output.print_result(invocation, counts, lambda: said or ["no tasks"])
         return
     found = peer.tasks(everything=everything, label=label, limit=limit)
-    total = sum(number for state, number in counts.items() if everything or state not in _OVER)
-    output.answer(where, found, lambda: _lines(found, total, everything=everything))
+    total = sum(
+        number for state, number in counts.items() if everything or state not in _HIDDEN_STATES
+    )
+    output.print_result(
+        invocation, found, lambda: _format_tasks(found, total, include_finished=everything)
+    )
 
 
-def _lines(found: list[Task], total: int, *, everything: bool) -> Iterator[str]:
-    from peer.cli.task_lines import rows, words
+def _format_tasks(tasks: list[Task], total: int, *, include_finished: bool) -> Iterator[str]:
+    from peer.cli.task_lines import format_task_table
+    from peer.cli.task_lines import describe_task_state
 
-    if not found:
-        yield "No tasks; `peer do TEXT` adds one" if everything else "Nothing is to be done"
+    if not tasks:
+        yield "No tasks; `peer do TEXT` adds one" if include_finished else "Nothing is to be done"
         return
-    yield from rows(found)
-    for task in found:
+    yield from format_task_table(tasks)
+    for task in tasks:
         if task.state == "waiting":
-            yield f"{task.id[: output.ID_CHARS]}: {words(task)}"
-    if any(one.who == "nobody" for one in found):
+            yield f"{task.id[: output.ID_CHARS]}: {describe_task_state(task)}"
+    if any(one.who == "nobody" for one in tasks):
         yield "what nobody does is yours with `peer task take ID`"
-    if total > len(found):
-        yield f"and {total - len(found)} more; --limit shows them"
+    if total > len(tasks):
+        yield f"and {total - len(tasks)} more; --limit shows them"

@@ -8,34 +8,34 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.typed import id_argument
-from peer.cli.where import Where
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
     from peer.mail.message import Message
 
-LEVELS_SHOWN_MAX = 8  # deeper ones stand below each other: a screen is not wider
+MAX_INDENT_LEVELS = 8  # deeper ones stand below each other: a screen is not wider
 
 
-@click.command(epilog=output.examples("peer thread k3vab2c7"))
+@click.command(epilog=output.format_examples("peer thread k3vab2c7"))
 @id_argument
-@common
-def command(where: Where, id: str) -> None:
+@common_options
+def command(invocation: Invocation, id: str) -> None:
     """Show the whole conversation that a message belongs to, answers below what they answer.
 
     It marks nothing as read.
     """
-    messages = where.peer().thread(id)
-    output.answer(where, messages, lambda: _lines(messages))
+    messages = invocation.open_peer().thread(id)
+    output.print_result(invocation, messages, lambda: _format_thread(messages))
 
 
-def _lines(messages: list[Message]) -> Iterator[str]:
-    from peer.cli.items import message_lines
+def _format_thread(messages: list[Message]) -> Iterator[str]:
+    from peer.cli.items import format_message
 
     for number, message in enumerate(messages):
         if number:
             yield ""
-        yield from message_lines(
-            message, indent="  " * min(message.more["level"], LEVELS_SHOWN_MAX)
+        yield from format_message(
+            message, indent="  " * min(message.more["level"], MAX_INDENT_LEVELS)
         )

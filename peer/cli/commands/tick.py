@@ -12,28 +12,30 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.progress import Progress
-from peer.cli.where import Where
-from peer.core.clock import pause
+from peer.cli.where import Invocation
+from peer.core.clock import sleep_ms
 from protocol.errors import HomeError, SomaError, UsageError
 
 if TYPE_CHECKING:
     from peer.api.identity import Identities
-    from peer.core.report import Report
+    from peer.core.report import TickReport
     from peer.storage.paths import Identity
 
-PROBLEMS_SHOWN = 10
-HUMAN_NEEDED = 6
+MAX_PROBLEMS = 10
+EXIT_HUMAN_NEEDED = 6
 
 
-@click.command(epilog=output.examples("peer tick", "peer tick --as core --json", "peer tick --all"))
+@click.command(
+    epilog=output.format_examples("peer tick", "peer tick --as core --json", "peer tick --all")
+)
 @click.option("--all", "everybody", is_flag=True, help="Every peer of this home in turn")
 @click.option(
     "--spread", is_flag=True, help="Wait a while first, so that not all peers come at once"
 )
-@common
-def command(where: Where, everybody: bool, spread: bool) -> None:
+@common_options
+def command(invocation: Invocation, everybody: bool, spread: bool) -> None:
     """Sync with the shared folder once: receive, process and deliver, then show a sign of life.
 
     It can be repeated or killed at any time. With --all, --json prints a list of reports, in which
@@ -41,114 +43,118 @@ def command(where: Where, everybody: bool, spread: bool) -> None:
     moved is passed over. --spread is for schedulers (setting `schedule.spread_s`).
     """
     if everybody:
-        _tick_all(where, spread)
+        _tick_all(invocation, spread)
         return
-    folder, identity = where.identity()
+    folder, identity = invocation.identity()
     if spread:
-        pause(_delay_ms(folder, identity))
-    report = _tick(folder, identity)
-    output.done(where, report, lambda: lines(report))
-    raise click.exceptions.Exit(_exit(report))
+        sleep_ms(_prepare_spread_delay_ms(folder, identity))
+    report = _run_tick(folder, identity)
+    output.print_committed(invocation, report, lambda: format_tick_report(report))
+    raise click.exceptions.Exit(_report_exit_code(report))
 
 
-def _tick_all(where: Where, spread: bool) -> None:
+def _tick_all(invocation: Invocation, spread: bool) -> None:
     done: list[dict[str, Any]] = []
     worst = waited = 0
     faults: list[HomeError] = []
-    mine = [one for one in where.identities(faults) if _lives_here(one[0])]
-    called = labels(mine)
-    for delay, folder, identity in _in_turn(mine, spread):
-        pause(delay - waited)
+    mine = [one for one in invocation.identities(faults) if _is_active_here(one[0])]
+    called = label_identities(mine)
+    for delay, folder, identity in _order_by_delay(mine, spread):
+        sleep_ms(delay - waited)
         waited = delay
         who = {"peer": identity.name, "network": identity.network}
         try:
-            report = _tick(folder, identity)
+            report = _run_tick(folder, identity)
         except (SomaError, OSError) as error:
             code = getattr(error, "exit_code", 1)
             done.append(who | {"error": str(error)})
-            output.aside(f"peer: {called[folder]}: {output.line(str(error))}")
+            output.print_note(f"peer: {called[folder]}: {output.sanitize_line(str(error))}")
         else:
-            done.append(report.as_json() | who)
-            if not where.json:
-                output.done(where, report, partial(lines, report, called[folder]))
-            code = _exit(report, called[folder])
+            done.append(report.to_json() | who)
+            if not invocation.json:
+                output.print_committed(
+                    invocation, report, partial(format_tick_report, report, called[folder])
+                )
+            code = _report_exit_code(report, called[folder])
         worst = max(worst, code)
     for fault in faults:
         done.append({"peer": None, "error": str(fault)})
-        output.aside(f"peer: {output.line(str(fault))}")
+        output.print_note(f"peer: {output.sanitize_line(str(fault))}")
         worst = max(worst, fault.exit_code)
-    if where.json:
-        output.done(where, done, list)
+    if invocation.json:
+        output.print_committed(invocation, done, list)
     raise click.exceptions.Exit(worst)
 
 
-def _lives_here(folder: str) -> bool:
+def _is_active_here(folder: str) -> bool:
     """Whether an identity neither left the network nor moved; its tick says what else is wrong."""
-    from peer.storage import home_in
+    from peer.storage import open_home_in
 
     try:
-        with closing(home_in(folder)) as home:
-            return not home.state.some("left", "moved")
+        with closing(open_home_in(folder)) as home:
+            return not home.state.get_many("left", "moved")
     except HomeError:
         return True
 
 
-def _in_turn(mine: Identities, spread: bool) -> list[tuple[int, str, Identity]]:
+def _order_by_delay(identities: Identities, spread: bool) -> list[tuple[int, str, Identity]]:
     """(ms to wait from the beginning, directory, identity), the shortest wait first."""
     found = [
-        (_delay_ms(folder, identity) if spread else 0, folder, identity)
-        for folder, identity in mine
+        (_prepare_spread_delay_ms(folder, identity) if spread else 0, folder, identity)
+        for folder, identity in identities
     ]
     return sorted(found, key=lambda one: one[0])
 
 
-def _delay_ms(folder: str, identity: Identity) -> int:
+def _prepare_spread_delay_ms(folder: str, identity: Identity) -> int:
     """What a scheduler's call waits for; its log is kept small by the way.
 
     Whose settings are damaged waits for nothing: its tick says what is wrong.
     """
-    from peer.core.settings import load
+    from peer.core.settings import load_settings
     from peer.core.timetable import Timetable
-    from peer.scheduling.log import keep_small
+    from peer.scheduling.log import trim_log
 
-    keep_small(folder)
+    trim_log(folder)
     try:
-        said = load(folder, os.environ).schedule
+        said = load_settings(folder, os.environ).schedule
     except UsageError:
         return 0
     table = Timetable(said.cron, said.zone, said.active_hours, said.spread_s, identity.address)
-    return table.delay_ms()
+    return table.jitter_ms()
 
 
-def _tick(folder: str, identity: Identity) -> Report:
-    from peer.api.ticks import Living
+def _run_tick(folder: str, identity: Identity) -> TickReport:
+    from peer.api.ticks import RuntimeApi
 
     with Progress() as progress:
-        return Living(folder, identity, ends_when_frozen=True).tick(
-            lambda done, of, what: progress.say(f"{identity.name}  {done:,} of {of:,} {what}")
+        return RuntimeApi(folder, identity, exit_on_hang=True).tick(
+            lambda done, of, what: progress.update(f"{identity.name}  {done:,} of {of:,} {what}")
         )
 
 
-def _exit(report: Report, called: str | None = None) -> int:
+def _report_exit_code(report: TickReport, label: str | None = None) -> int:
     """The exit code of a tick that came to its end; what a human must do is said aloud."""
     if report.human is None:
         return 0
-    output.aside(f"peer: {f'{called}: ' if called else ''}{output.line(report.human)}")
-    return HUMAN_NEEDED
+    output.print_note(f"peer: {f'{label}: ' if label else ''}{output.sanitize_line(report.human)}")
+    return EXIT_HUMAN_NEEDED
 
 
-def labels(mine: Identities) -> dict[str, str]:
+def label_identities(identities: Identities) -> dict[str, str]:
     """What to call the identity of each directory; with its shared folder where names repeat."""
-    names = Counter(identity.name for _, identity in mine)
+    names = Counter(identity.name for _, identity in identities)
     return {
-        folder: one.name if names[one.name] == 1 else f"{one.name} on {output.line(one.share)}"
-        for folder, one in mine
+        folder: one.name
+        if names[one.name] == 1
+        else f"{one.name} on {output.sanitize_line(one.share)}"
+        for folder, one in identities
     }
 
 
-def lines(report: Report, called: str | None = None) -> Iterator[str]:
+def format_tick_report(report: TickReport, label: str | None = None) -> Iterator[str]:
     """A tick in words: a line, and one for each problem."""
-    name = output.bold(called or report.peer)
+    name = output.bold(label or report.peer)
     if report.state == "busy":
         yield f"{name}  busy: another tick of this peer is running"
     elif report.state == "away":
@@ -156,14 +162,14 @@ def lines(report: Report, called: str | None = None) -> Iterator[str]:
     elif not report.seq:
         yield f"{name}  paused" + ("" if report.human else "; see `peer attention`")
     else:
-        yield f"{name}  tick {report.tick}: {_done(report)}; {_neighbours(report)}"
-    for problem in report.problems[:PROBLEMS_SHOWN]:
-        yield f"  ! {output.line(problem)}"
-    if len(report.problems) > PROBLEMS_SHOWN:
-        yield f"  ! and {len(report.problems) - PROBLEMS_SHOWN} more: peer tick --json"
+        yield f"{name}  tick {report.tick}: {_format_counters(report)}; {_format_neighbour_states(report)}"
+    for problem in report.problems[:MAX_PROBLEMS]:
+        yield f"  ! {output.sanitize_line(problem)}"
+    if len(report.problems) > MAX_PROBLEMS:
+        yield f"  ! and {len(report.problems) - MAX_PROBLEMS} more: peer tick --json"
 
 
-def _done(report: Report) -> str:
+def _format_counters(report: TickReport) -> str:
     counts = (
         (report.received, "received"),
         (report.processed, "processed"),
@@ -174,7 +180,7 @@ def _done(report: Report) -> str:
     return ", ".join(f"{number} {what}" for number, what in counts if number) or "nothing new"
 
 
-def _neighbours(report: Report) -> str:
+def _format_neighbour_states(report: TickReport) -> str:
     states = Counter(row["state"] for row in report.peers)
     if not states:
         return "no other members yet, stewards aside"

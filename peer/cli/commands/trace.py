@@ -8,46 +8,48 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.typed import id_argument
-from peer.cli.where import Where
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
     from peer.mail.trace import Event, Trace
 
 
-@click.command(epilog=output.examples("peer trace k3vab2c7", "peer trace k3va --json"))
+@click.command(epilog=output.format_examples("peer trace k3vab2c7", "peer trace k3va --json"))
 @id_argument
 @click.option("--offline", is_flag=True, help="Do not look into the shared folder")
-@common
-def command(where: Where, id: str, offline: bool) -> None:
+@common_options
+def command(invocation: Invocation, id: str, offline: bool) -> None:
     """Show where a message is and how it got there: in this home, and in the shared folder now.
 
     Where its reader is a peer of this home, too, that side is shown as well. Whether somebody has
     read a message only the reader's own trace tells.
     """
-    found = where.peer().trace(id, look=not offline)
-    output.answer(where, found, lambda: _lines(found))
+    found = invocation.open_peer().trace(id, check_share=not offline)
+    output.print_result(invocation, found, lambda: _format_trace(found))
 
 
-def _lines(found: Trace) -> Iterator[str]:
-    way = " → ".join(map(output.line, found.way or (found.sender, found.to)))
-    yield f"{found.id}  {way}  {output.bold(found.state)}"
-    yield from _events(found.events)
-    for side in found.other_sides:
+def _format_trace(trace: Trace) -> Iterator[str]:
+    way = " → ".join(map(output.sanitize_line, trace.way or (trace.sender, trace.to)))
+    yield f"{trace.id}  {way}  {output.bold(trace.state)}"
+    yield from _format_events(trace.events)
+    for side in trace.other_sides:
         yield f"{output.bold(side.peer)} says" + ("" if side.events else ": not received yet")
-        yield from _events(side.events)
-    if found.share is None:
+        yield from _format_events(side.events)
+    if trace.share is None:
         return
-    if found.share.fault:
-        fault = output.line(found.share.fault)
+    if trace.share.fault:
+        fault = output.sanitize_line(trace.share.fault)
         yield output.dim(f"The shared folder cannot be looked at: {fault}")
-    elif found.share.facts:
+    elif trace.share.facts:
         yield output.bold("shared folder") + " now"
-        yield from (f"  {one.what:<13} {output.line(one.text)}" for one in found.share.facts)
+        yield from (
+            f"  {one.what:<13} {output.sanitize_line(one.text)}" for one in trace.share.facts
+        )
 
 
-def _events(events: tuple[Event, ...]) -> Iterator[str]:
+def _format_events(events: tuple[Event, ...]) -> Iterator[str]:
     for event in events:
         at = event.at.replace("T", " ").removesuffix("Z")
-        yield f"  {output.dim(at)}  {event.what:<13} {output.line(event.where)}"
+        yield f"  {output.dim(at)}  {event.what:<13} {output.sanitize_line(event.where)}"

@@ -9,16 +9,23 @@ from contextlib import suppress
 import click
 
 from peer.cli import output
-from peer.cli.options import common
-from peer.cli.where import Where
-from peer.core.version import how_to_install
+from peer.cli.options import common_options
+from peer.cli.where import Invocation
+from peer.core.version import format_install_command
 from protocol.errors import SomaError
 
-PORT = 8420
+DEFAULT_PORT = 8420
 
 
-@click.command(epilog=output.examples("peer web", "peer web --no-open", "peer web --port 8421"))
-@click.option("--port", type=click.IntRange(1024, 65535), default=PORT, help=f"[default: {PORT}]")
+@click.command(
+    epilog=output.format_examples("peer web", "peer web --no-open", "peer web --port 8421")
+)
+@click.option(
+    "--port",
+    type=click.IntRange(1024, 65535),
+    default=DEFAULT_PORT,
+    help=f"[default: {DEFAULT_PORT}]",
+)
 @click.option("--no-open", is_flag=True, help="Print the link, and open no browser")
 @click.option(
     "--plain-address", is_flag=True,
@@ -32,9 +39,15 @@ PORT = 8420
     help="Print a new token for an A2A client instead of a link; this revokes the previous token",
 )
 @click.option("--kept", is_flag=True, hidden=True)  # by `peer run --web`
-@common
+@common_options
 def command(
-    where: Where, port: int, *, no_open: bool, plain_address: bool, for_a2a: bool, kept: bool
+    invocation: Invocation,
+    port: int,
+    *,
+    no_open: bool,
+    plain_address: bool,
+    for_a2a: bool,
+    kept: bool,
 ) -> None:
     """Open your network in a browser: who is well, what needs you, what was said, known and done.
 
@@ -45,44 +58,44 @@ def command(
     try:
         from peer.web import server
     except ImportError as error:
-        raise SomaError(f"this needs a web server: {how_to_install('web')}") from error
+        raise SomaError(f"this needs a web server: {format_install_command('web')}") from error
     from peer.api.peer import Peer
     from peer.core import lock
     from peer.web import a2a, access, keeping
 
-    folder, identity = where.asker()
-    with lock.held(folder, lock.WEB) as mine:
+    folder, identity = invocation.find_approval_identity()
+    with lock.try_acquire(folder, lock.WEB_LOCK) as mine:
         with Peer(folder, identity) as peer:
             if for_a2a:
                 a2a.check_client_peer(peer)
-            clock, entropy = peer.running.clock, peer.running.entropy
-            host = access.own_host(peer.home, entropy, identity.cluster)
+            clock, entropy = peer.context.clock, peer.context.entropy
+            host = access.get_dashboard_host(peer.home, entropy, identity.cluster)
             here = f"{server.ADDRESS if plain_address else host}:{port}"
-            listening = server.listen(port) if mine else None
-            address = access.own_address(peer.home, here if mine else None) or here
+            listening = server.open_listening_socket(port) if mine else None
+            address = access.sync_dashboard_address(peer.home, here if mine else None) or here
             if for_a2a:
                 token = access.issue_a2a_token(peer.home, clock, entropy)
                 credential = {"url": f"http://{address}/a2a", "token": token}
             else:
-                code = access.new_link(peer.home, clock, entropy)
+                code = access.issue_login_token(peer.home, clock, entropy)
                 credential = {"link": f"http://{address}/enter?t={code}"}
-        output.done(where, credential | {"name": identity.name}, credential.values)
+        output.print_committed(invocation, credential | {"name": identity.name}, credential.values)
         if plain_address and not address.startswith(f"{server.ADDRESS}:"):
-            output.aside(
+            output.print_note(
                 "peer: the pages are open under another address; end the `peer web` or `peer run"
                 " --web` that keeps them, and type this again"
             )
         if not (no_open or for_a2a) and sys.stdout.isatty():
-            _open(credential["link"])
+            _open_browser(credential["link"])
         if listening is not None:
             if sys.stdin.isatty():
-                output.aside("Ctrl-C ends it")
+                output.print_note("Ctrl-C ends it")
             if kept:
-                keeping.end_with_keeper()
-            server.serve(server.Site(folder, identity, address), listening)
+                keeping.exit_with_parent()
+            server.serve_dashboard(server.Dashboard(folder, identity, address), listening)
 
 
-def _open(link: str) -> None:
+def _open_browser(link: str) -> None:
     """In a window, where there are any: what reads in this terminal would take it away."""
     import webbrowser
 

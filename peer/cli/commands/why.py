@@ -8,82 +8,84 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.cli import output
-from peer.cli.options import common
+from peer.cli.options import common_options
 from peer.cli.typed import id_argument
-from peer.cli.where import Where
+from peer.cli.where import Invocation
 
 if TYPE_CHECKING:
     from peer.core.rows import Row
-    from peer.knowledge.provenance import Explained
+    from peer.knowledge.provenance import ClaimExplanation
 
-_WORDS = {
+_OPINION_LABELS = {
     "claims": "claims it",
     "supports": "endorses it",
     "refutes": "disputes it",
     "supersedes": "replaced it",
 }
-_LINKS = {"derived-from": "concluded from", "answers": "answers", "supersedes": "replaces"}
-_SAID_CHARS = 200
+_SOURCE_LABELS = {"derived-from": "concluded from", "answers": "answers", "supersedes": "replaces"}
+_PREVIEW_CHARS = 200
 
 
-@click.command(epilog=output.examples("peer why k3vab2c7", "peer why k3vab2c7 --json"))
+@click.command(epilog=output.format_examples("peer why k3vab2c7", "peer why k3vab2c7 --json"))
 @id_argument
-@common
-def command(where: Where, id: str) -> None:
+@common_options
+def command(invocation: Invocation, id: str) -> None:
     """Explain how certain a claim is: who is for and against it, and what it rests on.
 
     How much a word counts depends on how far you rely on its author (`peer reputation`): your own
     counts fully, that of a stranger by half.
     """
-    found = where.peer().why(id)
-    output.answer(where, found, lambda: _lines(found))
+    found = invocation.open_peer().why(id)
+    output.print_result(invocation, found, lambda: _format_explanation(found))
 
 
-def _lines(found: Explained) -> Iterator[str]:
-    from peer.cli.items import claim_lines
+def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
+    from peer.cli.items import format_claim
 
-    yield from claim_lines(found)
+    yield from format_claim(explanation)
     yield ""
     yield (
-        f"certainty {found.certainty:.2f}: {found.belief:.2f} for it, {found.disbelief:.2f} against"
-        f" it, {found.uncertainty:.2f} unknown"
+        f"certainty {explanation.certainty:.2f}: {explanation.belief:.2f} for it, {explanation.disbelief:.2f} against"
+        f" it, {explanation.uncertainty:.2f} unknown"
     )
-    for word in found.words:
+    for word in explanation.words:
         sign = "+" if word["support"] >= word["dispute"] else "-"
         worth = max(word["support"], word["dispute"])
         said = f"{sign} {worth:.2f}" if word["counts"] else "0"
-        text = output.line(word["text"])[:_SAID_CHARS] if word["link"] != "claims" else ""
+        text = (
+            output.sanitize_line(word["text"])[:_PREVIEW_CHARS] if word["link"] != "claims" else ""
+        )
         note = f": {text}" if text else ""
         trust = output.dim(f"(trust {word['trust']:.2f})")
-        yield f"  {said:<8} {output.line(word['from'])} {_WORDS[word['link']]}{note}  {trust}"
-    yield from _more(found, "words")
-    yield from _sources(found.rests_on, 1)
-    yield from (f"  replaced by {_named(one)}" for one in found.replaced_by)
-    yield from _more(found, "replaced_by")
-    yield from (f"  led to {_named(one)}" for one in found.led_to)
-    yield from _more(found, "led_to")
-    from peer.core.rows import minute
+        yield f"  {said:<8} {output.sanitize_line(word['from'])} {_OPINION_LABELS[word['link']]}{note}  {trust}"
+    yield from _format_omitted(explanation, "words")
+    yield from _format_sources(explanation.rests_on, 1)
+    yield from (f"  replaced by {_format_reference(one)}" for one in explanation.replaced_by)
+    yield from _format_omitted(explanation, "replaced_by")
+    yield from (f"  led to {_format_reference(one)}" for one in explanation.led_to)
+    yield from _format_omitted(explanation, "led_to")
+    from peer.core.rows import format_minute
 
-    for one in found.carried:
+    for one in explanation.carried:
         if one["until"] is None:
             yield f"  carried to {one['to']}"
         else:
-            yield f"  waits until {minute(one['until'])} to go to {one['to']}, {one['because']}"
+            yield f"  waits until {format_minute(one['until'])} to go to {one['to']}, {one['because']}"
 
 
-def _more(found: Explained, what: str) -> Iterator[str]:
-    if more := found.more[what]:
+def _format_omitted(explanation: ClaimExplanation, section: str) -> Iterator[str]:
+    if more := explanation.more[section]:
         yield output.dim(f"  and {more:,} more")
 
 
-def _sources(rows: Sequence[Row], level: int) -> Iterator[str]:
+def _format_sources(rows: Sequence[Row], level: int) -> Iterator[str]:
     for row in rows:
-        yield f"{'  ' * level}{_LINKS[row['link']]} {_named(row)}"
-        yield from _sources(row["rests_on"], level + 1)
+        yield f"{'  ' * level}{_SOURCE_LABELS[row['link']]} {_format_reference(row)}"
+        yield from _format_sources(row["rests_on"], level + 1)
 
 
-def _named(row: Row) -> str:
+def _format_reference(row: Row) -> str:
     short = row["id"][: output.ID_CHARS]
     if row["from"] is None:
         return f"{short}, which is not known here"
-    return f"{short} of {output.line(row['from'])}: {output.line(row['text'])[:_SAID_CHARS]}"
+    return f"{short} of {output.sanitize_line(row['from'])}: {output.sanitize_line(row['text'])[:_PREVIEW_CHARS]}"

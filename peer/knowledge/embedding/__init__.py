@@ -19,7 +19,7 @@ from importlib.util import find_spec
 from shlex import quote
 from typing import TYPE_CHECKING
 
-from peer.core.version import how_to_install
+from peer.core.version import format_install_command
 from protocol.errors import SomaError
 
 if TYPE_CHECKING:
@@ -50,33 +50,37 @@ def wrap_model_errors() -> Iterator[None]:
         reason = " ".join(f"{type(error).__name__}: {error}".split())[:_MAX_REASON_CHARS]
         raise ModelError(
             f"the embedding model failed ({reason}); check the packages with"
-            f" `{how_to_install('embed')}` and download the model again with"
+            f" `{format_install_command('embed')}` and download the model again with"
             f" `{quote(sys.executable)} -m {__name__} --force`"
         ) from error
 
 
-def folder() -> str:
+def get_model_dir() -> str:
     """Where the model lies in Hugging Face's cache; asking its client would load one for HTTP."""
     from huggingface_hub.constants import HF_HUB_CACHE
 
     return os.path.join(HF_HUB_CACHE, f"models--{MODEL.replace('/', '--')}", "snapshots", REVISION)
 
 
-def missing() -> list[str]:
+def list_missing_requirements() -> list[str]:
     """The packages of the extra that this Python does not have; else `MODEL`, until fetched."""
     if absent := [name for name in _PACKAGES if find_spec(name) is None]:
         return absent
-    return [] if all(os.path.isfile(os.path.join(folder(), name)) for name in FILES) else [MODEL]
+    return (
+        []
+        if all(os.path.isfile(os.path.join(get_model_dir(), name)) for name in FILES)
+        else [MODEL]
+    )
 
 
 @lru_cache(maxsize=1)
-def embedder() -> Embedder:
+def load_embedder() -> Embedder:
     """The model, loaded once in a process; SomaError where something is `missing`."""
-    if absent := missing():
+    if absent := list_missing_requirements():
         names = ", ".join(name.replace("_", "-") for name in absent)
         fetch = f"{quote(sys.executable)} -m {__name__}"
-        mend = fetch if MODEL in absent else how_to_install("embed")
+        mend = fetch if MODEL in absent else format_install_command("embed")
         raise SomaError(f"finding by meaning needs {names}; run `{mend}`, or recall by words alone")
     from peer.knowledge.embedding.model import Embedder
 
-    return Embedder(folder())
+    return Embedder(get_model_dir())

@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import sys
 
-from peer.core.version import how_to_install
-from peer.knowledge.embedding import FILES, MODEL, REVISION, folder
+from peer.core.version import format_install_command
+from peer.knowledge.embedding import FILES
+from peer.knowledge.embedding import MODEL
+from peer.knowledge.embedding import REVISION
+from peer.knowledge.embedding import get_model_dir
 
 if __name__ == "__main__":
     try:
@@ -17,7 +20,9 @@ if __name__ == "__main__":
         for name in FILES:
             hf_hub_download(MODEL, name, revision=REVISION, force_download="--force" in sys.argv)
     except ImportError:
-        sys.exit(f"the extra `embed` is missing; run `{how_to_install('embed')}`")
+        sys.exit(f"the extra `embed` is missing; run `{format_install_command('embed')}`")
     except OSError as error:
-        sys.exit(f"{MODEL} could not be fetched ({error}); try again, or copy it to {folder()}")
-    sys.stdout.write(f"the model is in {folder()}\n")
+        sys.exit(
+            f"{MODEL} could not be fetched ({error}); try again, or copy it to {get_model_dir()}"
+        )
+    sys.stdout.write(f"the model is in {get_model_dir()}\n")

@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 
     Array = NDArray[np.float32]
 
-dimensions = 384
-tokens_max = 256
-chars_max = 8 * tokens_max  # of a text that is looked at: English has about 4.5 to a token
+DIMENSIONS = 384
+MAX_TOKENS = 256
+MAX_TEXT_CHARS = 8 * MAX_TOKENS  # of a text that is looked at: English has about 4.5 to a token
 _LAYERS, _HEADS, _EPSILON = 6, 12, 1e-12
 _BATCH_TOKENS = 2_048  # with their padding; more do not fit into a processor's cache
 _TABLE_STEPS, _TABLE_END = 4_096, 6  # of the table of GELU: steps in a unit, and where it ends
@@ -35,23 +35,24 @@ class Embedder:
         with safe_open(os.path.join(folder, "model.safetensors"), framework="np") as file:
             names = file.keys()
             weights: dict[str, Array] = {name: file.get_tensor(name) for name in names}
-        self._words = weights["embeddings.word_embeddings.weight"]
-        self._places = (
+        self._word_embeddings = weights["embeddings.word_embeddings.weight"]
+        self._position_embeddings = (
             weights["embeddings.position_embeddings.weight"]
             + weights["embeddings.token_type_embeddings.weight"][0]
         )
-        self._norm = _named(weights, "embeddings.LayerNorm")
-        self._layers = [_Layer(weights, f"encoder.layer.{n}") for n in range(_LAYERS)]
+        self._norm = _get_parameters(weights, "embeddings.LayerNorm")
+        self._layers = [_EncoderLayer(weights, f"encoder.layer.{n}") for n in range(_LAYERS)]
 
     def embed(self, texts: Sequence[str]) -> Array:
         """A unit vector for each text, as rows; of an empty text, too."""
         import numpy as np
 
         tokens = [
-            one.ids for one in self._tokenizer.encode_batch([text[:chars_max] for text in texts])
+            one.ids
+            for one in self._tokenizer.encode_batch([text[:MAX_TEXT_CHARS] for text in texts])
         ]
-        found = np.zeros((len(texts), dimensions), dtype=np.float32)
-        for batch in _batches([len(one) for one in tokens]):
+        found = np.zeros((len(texts), DIMENSIONS), dtype=np.float32)
+        for batch in _batch_by_length([len(one) for one in tokens]):
             found[batch] = self._forward([tokens[n] for n in batch])
         return found
 
@@ -64,7 +65,9 @@ class Embedder:
         for row, one in enumerate(tokens):
             ids[row, : len(one)] = one
             here[row, : len(one)] = 1
-        x = _normed(self._words[ids] + self._places[:longest], *self._norm)
+        x = _layer_norm(
+            self._word_embeddings[ids] + self._position_embeddings[:longest], *self._norm
+        )
         # What is only padding is looked at by nobody: e to the power of this is 0.
         unseen = (1 - here)[:, None, None, :] * np.float32(-1e9)
         for layer in self._layers:
@@ -82,67 +85,77 @@ def _load_tokenizer(path: str) -> Any:
     tokenizer = library.Tokenizer.from_file(path)
     if hasattr(tokenizer, "compile"):
         tokenizer.padding = None
-        tokenizer.truncation = library.Truncation(tokens_max)
+        tokenizer.truncation = library.Truncation(MAX_TOKENS)
         return tokenizer.compile()
     tokenizer.no_padding()
-    tokenizer.enable_truncation(tokens_max)
+    tokenizer.enable_truncation(MAX_TOKENS)
     return tokenizer
 
 
-class _Layer:
+class _EncoderLayer:
     """One layer: attention, then two dense steps, each added to what was and normed."""
 
     def __init__(self, weights: dict[str, Array], name: str) -> None:
         import numpy as np
 
         parts = [
-            _named(weights, f"{name}.attention.self.{part}") for part in ("query", "key", "value")
+            _get_parameters(weights, f"{name}.attention.self.{part}")
+            for part in ("query", "key", "value")
         ]
         # The three are one product; the queries take the scale of the attention with them.
-        scale = np.float32((dimensions // _HEADS) ** -0.5)
+        scale = np.float32((DIMENSIONS // _HEADS) ** -0.5)
         (query, query_bias), *others = parts
         parts = [(query * scale, query_bias * scale), *others]
-        self._all = np.concatenate([one[0] for one in parts]).T.copy()
-        self._all_bias = np.concatenate([one[1] for one in parts])
-        self._out, self._out_bias = _transposed(weights, f"{name}.attention.output.dense")
-        self._norm = _named(weights, f"{name}.attention.output.LayerNorm")
-        self._wide, self._wide_bias = _transposed(weights, f"{name}.intermediate.dense")
-        self._back, self._back_bias = _transposed(weights, f"{name}.output.dense")
-        self._last_norm = _named(weights, f"{name}.output.LayerNorm")
+        self._qkv = np.concatenate([one[0] for one in parts]).T.copy()
+        self._qkv_bias = np.concatenate([one[1] for one in parts])
+        self._attention_output, self._attention_output_bias = _get_transposed_parameters(
+            weights, f"{name}.attention.output.dense"
+        )
+        self._attention_norm = _get_parameters(weights, f"{name}.attention.output.LayerNorm")
+        self._intermediate, self._intermediate_bias = _get_transposed_parameters(
+            weights, f"{name}.intermediate.dense"
+        )
+        self._output, self._output_bias = _get_transposed_parameters(
+            weights, f"{name}.output.dense"
+        )
+        self._output_norm = _get_parameters(weights, f"{name}.output.LayerNorm")
 
-    def forward(self, x: Array, unseen: Array) -> Array:
+    def forward(self, x: Array, attention_mask: Array) -> Array:
         """`x`: texts × tokens × dimensions; `unseen` is added to what attention gives a token."""
         import numpy as np
 
         several, longest, _ = x.shape
-        flat = x.reshape(-1, dimensions)
-        both = (flat @ self._all + self._all_bias).reshape(several, longest, 3, _HEADS, -1)
+        flat = x.reshape(-1, DIMENSIONS)
+        both = (flat @ self._qkv + self._qkv_bias).reshape(several, longest, 3, _HEADS, -1)
         query, key, value = both.transpose(2, 0, 3, 1, 4)
-        weight = query @ key.transpose(0, 1, 3, 2) + unseen
+        weight = query @ key.transpose(0, 1, 3, 2) + attention_mask
         weight -= weight.max(axis=-1, keepdims=True)
         np.exp(weight, out=weight)
         weight /= weight.sum(axis=-1, keepdims=True)
-        seen = (weight @ value).transpose(0, 2, 1, 3).reshape(-1, dimensions)
-        flat = _normed(flat + seen @ self._out + self._out_bias, *self._norm)
-        wide = _gelu(flat @ self._wide + self._wide_bias)
-        flat = _normed(flat + wide @ self._back + self._back_bias, *self._last_norm)
-        return flat.reshape(several, longest, dimensions)
+        seen = (weight @ value).transpose(0, 2, 1, 3).reshape(-1, DIMENSIONS)
+        flat = _layer_norm(
+            flat + seen @ self._attention_output + self._attention_output_bias,
+            *self._attention_norm,
+        )
+        wide = _apply_gelu(flat @ self._intermediate + self._intermediate_bias)
+        flat = _layer_norm(flat + wide @ self._output + self._output_bias, *self._output_norm)
+        return flat.reshape(several, longest, DIMENSIONS)
 
 
-def _named(weights: dict[str, Array], name: str) -> tuple[Array, Array]:
+def _get_parameters(weights: dict[str, Array], name: str) -> tuple[Array, Array]:
     return weights[f"{name}.weight"], weights[f"{name}.bias"]
 
 
-def _transposed(weights: dict[str, Array], name: str) -> tuple[Array, Array]:
+def _get_transposed_parameters(weights: dict[str, Array], name: str) -> tuple[Array, Array]:
     return weights[f"{name}.weight"].T.copy(), weights[f"{name}.bias"]
 
 
-def _normed(x: Array, weight: Array, bias: Array) -> Array:
+def _layer_norm(x: Array, weight: Array, bias: Array) -> Array:
     """Layer norm (J. Ba et al. 2016)."""
     import numpy as np
 
     x = x - x.mean(axis=-1, keepdims=True)
-    spread = np.sqrt(np.einsum("...d,...d->...", x, x)[..., None] / dimensions + _EPSILON)
+    spread = np.sqrt(np.einsum("...d,...d->...", x, x)[..., None] / DIMENSIONS + _EPSILON)
     x /= spread
     x *= weight
     x += bias
@@ -150,7 +163,7 @@ def _normed(x: Array, weight: Array, bias: Array) -> Array:
 
 
 @lru_cache(maxsize=1)
-def _table() -> Array:
+def _build_gelu_table() -> Array:
     """GELU, x · Φ(x), at the steps of the table: numpy has no error function."""
     from math import erf, sqrt
 
@@ -161,11 +174,11 @@ def _table() -> Array:
     return np.array(values, dtype=np.float32)
 
 
-def _gelu(x: Array) -> Array:
+def _apply_gelu(x: Array) -> Array:
     """GELU (D. Hendrycks, K. Gimpel 2016), between the steps of the table by straight lines."""
     import numpy as np
 
-    table = _table()
+    table = _build_gelu_table()
     place = np.clip(x, -_TABLE_END, _TABLE_END)
     place += _TABLE_END
     place *= _TABLE_STEPS
@@ -180,7 +193,7 @@ def _gelu(x: Array) -> Array:
     return place
 
 
-def _batches(lengths: Sequence[int]) -> list[list[int]]:
+def _batch_by_length(lengths: Sequence[int]) -> list[list[int]]:
     """Numbers of texts, those of about the same length together."""
     found: list[list[int]] = []
     for n in sorted(range(len(lengths)), key=lambda n: lengths[n]):

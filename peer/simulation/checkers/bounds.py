@@ -10,15 +10,19 @@ import orjson
 from peer.simulation.checkers import Checker
 from peer.simulation.drive import count_files
 from peer.simulation.instance import Instance
-from peer.simulation.reading import PageFile, document, is_beat, page_file, receipt_file
+from peer.simulation.reading import PagePath
+from peer.simulation.reading import parse_document
+from peer.simulation.reading import is_heartbeat_path
+from peer.simulation.reading import parse_page_path
+from peer.simulation.reading import parse_receipt_path
 from peer.simulation.world import World
-from peer.storage.correspondents import SHOWN
-from peer.storage.state import SHOWN_BY
+from peer.storage.correspondents import PUBLISHED_MEMBERS_PREFIX
+from peer.storage.state import MEMBERS_SOURCE_PREFIX
 from protocol import DAY_MS
 
-window_pages = 100
-aside_entries, aside_bytes = 10_000 + 2_000, (64 + 16) * 1024 * 1024
-_NAMES = re.compile(
+WINDOW_PAGES = 100
+MAX_QUARANTINE_ENTRIES, MAX_QUARANTINE_BYTES = 10_000 + 2_000, (64 + 16) * 1024 * 1024
+_match_protocol_path = re.compile(
     r"peers/[a-z0-9-]+/(card\.json|heartbeat\.json|canary|inbox/[a-z0-9-]+\.[a-z2-7]{8}\.\d+\.page"
     r"|outbox/(feed|mail/[a-z0-9-]+)/[a-z2-7]{8}\.\d+\.page|receipts/[a-z0-9.-]+/[a-z0-9-]+\.json"
     r"|links/[a-z0-9.-]+\.json|blobs/[0-9a-f]{64})"
@@ -27,7 +31,7 @@ _NAMES = re.compile(
 ).fullmatch
 
 
-class Bounded(Checker):
+class ResourceBoundsChecker(Checker):
     """What peers place and keep at home is bounded, and so is the work of one tick.
 
     pages    an honest author's open pages for one reader are at most 100 a window: whatever it
@@ -42,88 +46,88 @@ class Bounded(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._files = self._counted_at = 0
-        self._more: dict[Instance, int] = {}  # uncounted when a tick of it began
-        self._genuine: dict[bytes, PageFile] = {}
+        self._file_count = self._changes_at_count = 0
+        self._uncounted_changes: dict[Instance, int] = {}  # uncounted when a tick of it began
+        self._genuine_pages: dict[bytes, PagePath] = {}
 
-    def wrote(self, instance: Instance, path: str, data: bytes) -> None:
+    def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         if not instance.honest:
             return
-        if _NAMES(path) is None:
+        if _match_protocol_path(path) is None:
             self.fail(instance.name, f"placed {path}, a name that the protocol does not know")
-        page = page_file(path)
+        page = parse_page_path(path)
         if page is not None and page.to != "all":
-            self._genuine[data] = page
-            self._window(instance, page, data)
+            self._genuine_pages[data] = page
+            self._check_send_window(instance, page, data)
 
-    def before(self, instance: Instance, what: str) -> None:
+    def before_operation(self, instance: Instance, operation: str) -> None:
         drive = self.world.drive
-        grown = drive.changes - self._counted_at
+        grown = drive.changes - self._changes_at_count
         # Counting is dear where many peers tick: an eighth more or less is near enough where only
         # peers write. A strike may change the drive by the back door.
-        if what == "tick" and (self.world.strikes or 8 * grown > self._files):
-            self._files = max(self._files, count_files(instance.view.store))
-            self._counted_at, grown = drive.changes, 0
-        if what == "tick":
-            self._more[instance] = grown
+        if operation == "tick" and (self.world.injected_faults or 8 * grown > self._file_count):
+            self._file_count = max(self._file_count, count_files(instance.view.store))
+            self._changes_at_count, grown = drive.changes, 0
+        if operation == "tick":
+            self._uncounted_changes[instance] = grown
 
-    def after(self, instance: Instance, what: str, calls: int) -> None:
-        if what != "tick" or not instance.honest:
+    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        if operation != "tick" or not instance.honest:
             return
         members = len(self.world.instances)
         if calls > 120 + 60 * members:  # else the files need not be counted
-            more = self._more.get(instance, 0)
-            files = max(self._files, count_files(instance.view.store)) + more
+            more = self._uncounted_changes.get(instance, 0)
+            files = max(self._file_count, count_files(instance.view.store)) + more
             bound = 120 + 60 * members + 5 * files
             if calls > bound:
                 self.fail(instance.name, f"a tick made {calls} calls, more than {bound}")
 
-    def round_ended(self) -> None:
-        files = self.world.drive.files("peers")
-        self._files, self._counted_at = len(files), self.world.drive.changes
-        self._on_share(files)
-        for instance in self.world.honest():
-            if not instance.news(self.name, "quarantine"):
+    def on_round_end(self) -> None:
+        files = self.world.drive.list_files("peers")
+        self._file_count, self._changes_at_count = len(files), self.world.drive.changes
+        self._check_unread_pages(files)
+        for instance in self.world.list_honest_members():
+            if not instance.has_changed(self.name, "quarantine"):
                 continue
-            row = instance.home.db.one(
+            row = instance.home.db.read_one(
                 "SELECT count(*), coalesce(sum(length(data)), 0) FROM quarantine"
             )
             assert row is not None
-            if row[0] > aside_entries or row[1] > aside_bytes:
+            if row[0] > MAX_QUARANTINE_ENTRIES or row[1] > MAX_QUARANTINE_BYTES:
                 self.fail(instance.name, f"holds {row[0]} entries, {row[1]} bytes in quarantine")
 
-    def _window(self, instance: Instance, page: PageFile, data: bytes) -> None:
-        read = document(data)
+    def _check_send_window(self, instance: Instance, page: PagePath, data: bytes) -> None:
+        read = parse_document(data)
         audience = "" if read is None else read.body["audience"]
-        row = instance.home.db.one(
+        row = instance.home.db.read_one(
             "SELECT count(*) FROM own_page WHERE audience = ?1 AND covered_at IS NULL AND n <"
             " (SELECT n FROM own_page WHERE epoch = ?2 AND audience = ?1 AND seq = ?3)",
             *(audience, "" if read is None else read.body["epoch"], page.seq),
         )
-        if row is not None and row[0] >= window_pages:
+        if row is not None and row[0] >= WINDOW_PAGES:
             self.fail(
                 instance.name, f"placed page {page.seq} to {page.to} before {row[0]} open ones"
             )
 
-    def _on_share(self, files: dict[str, bytes]) -> None:
+    def _check_unread_pages(self, files: dict[str, bytes]) -> None:
         lying: Counter[tuple[str, str, str]] = Counter()
         for data in {data for path, data in files.items() if "/inbox/" in path or "/mail/" in path}:
-            page = self._genuine.get(data)
-            if page is not None and not self._held(page):
+            page = self._genuine_pages.get(data)
+            if page is not None and not self._is_stored_by_recipient(page):
                 lying[page.author, page.to, page.epoch8] += 1
         for (author, to, epoch8), count in sorted(lying.items()):
             one, writer = self.world.instances.get(to), self.world.instances[author]
-            doubled = any(epoch.startswith(epoch8) for epoch in writer.doubled)
-            twice = one is None or bool(one.doubled) or doubled
-            if count > window_pages * (1 + twice) and writer.honest:
+            doubled = any(epoch.startswith(epoch8) for epoch in writer.cloned_epochs)
+            twice = one is None or bool(one.cloned_epochs) or doubled
+            if count > WINDOW_PAGES * (1 + twice) and writer.honest:
                 self.fail(author, f"{count} unread pages of epoch {epoch8} to {to} lie there")
 
-    def _held(self, page: PageFile) -> bool:
+    def _is_stored_by_recipient(self, page: PagePath) -> bool:
         reader, author = (self.world.instances.get(name) for name in (page.to, page.author))
         if reader is None or author is None:
             return True
         return (
-            reader.home.db.one(
+            reader.home.db.read_one(
                 "SELECT 1 FROM stream LEFT JOIN page ON stream.n = page.stream AND seq = ?4"
                 " WHERE author = ?1 AND substr(epoch, 1, 8) = ?2 AND audience = ?3"
                 " AND (seq IS NOT NULL OR kept > ?4)",
@@ -133,15 +137,17 @@ class Bounded(Checker):
         )
 
 
-last_rounds = 2
-kept_ms = (90 - 7) * DAY_MS  # a page of a feed, by true time: its home may think it a week older
-IN_FORCE = (
+FINAL_ROUNDS = 2
+MIN_FEED_RETENTION_MS = (
+    90 - 7
+) * DAY_MS  # a page of a feed, by true time: its home may think it a week older
+EFFECTIVE_DOCUMENTS_SQL = (
     "(SELECT digest FROM document WHERE number = 0"
     " UNION SELECT type || scope FROM document WHERE number > 0)"
 )
 
 
-class Quiet(Checker):
+class QuiescenceChecker(Checker):
     """At the end nobody waits or is paused, all see each other alive, and ticks do next to nothing.
 
     The last two rounds write heartbeats and canaries only and leave the shared folder as it is. A
@@ -158,158 +164,176 @@ class Quiet(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         # A quiet phase of fewer rounds has no end that could be still.
-        short = world.plan.rounds()[1] <= last_rounds
-        self._last = sum(world.plan.rounds()) - 1 + short * last_rounds * 2
-        self._before: dict[str, bytes] = {}
-        self._placed: dict[str, int] = {}  # pages of feeds: when each was placed first
-        self._aged: dict[str, set[str]] = {}  # whose feed: what may go from there now
+        short = world.plan.count_rounds()[1] <= FINAL_ROUNDS
+        self._last_round = sum(world.plan.count_rounds()) - 1 + short * FINAL_ROUNDS * 2
+        self._previous_files: dict[str, bytes] = {}
+        self._first_written_ms: dict[str, int] = {}  # pages of feeds: when each was placed first
+        self._expirable_paths: dict[str, set[str]] = {}  # whose feed: what may go from there now
 
-    def round_ended(self) -> None:
-        if self.world.quiet and self.world.round >= self._last - last_rounds:
-            now = {p: d for p, d in self.world.drive.files().items() if not is_beat(p)}
-            if self.world.round > self._last - last_rounds:
-                for path in sorted(now.keys() | self._before.keys()):
-                    same = now.get(path) == self._before.get(path)
-                    if not (same or self._had_its_time(path, now)) and self._matters(path):
+    def on_round_end(self) -> None:
+        if self.world.quiet and self.world.round >= self._last_round - FINAL_ROUNDS:
+            now = {
+                p: d for p, d in self.world.drive.list_files().items() if not is_heartbeat_path(p)
+            }
+            if self.world.round > self._last_round - FINAL_ROUNDS:
+                for path in sorted(now.keys() | self._previous_files.keys()):
+                    same = now.get(path) == self._previous_files.get(path)
+                    if not (
+                        same or self._was_expired(path, now)
+                    ) and self._involves_only_live_peers(path):
                         self.fail("", f"{path} changed in a round in which nothing should happen")
-            self._before = now
+            self._previous_files = now
 
-    def wrote(self, instance: Instance, path: str, data: bytes) -> None:
+    def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         if "/outbox/feed/" in path:
-            self._placed.setdefault(path, self.world.now_ms)
-        if not self._late or not instance.honest or is_beat(path) or path.endswith("/canary"):
+            self._first_written_ms.setdefault(path, self.world.now_ms)
+        if (
+            not self._in_final_rounds
+            or not instance.honest
+            or is_heartbeat_path(path)
+            or path.endswith("/canary")
+        ):
             return
-        if self._matters(path):
+        if self._involves_only_live_peers(path):
             self.fail(instance.name, f"still writes {path} at the end of the quiet phase")
 
-    def before(self, instance: Instance, what: str) -> None:
-        if self._late and what == "tick":
-            self._aged[instance.name] = self._old_files(instance.name)
+    def before_operation(self, instance: Instance, operation: str) -> None:
+        if self._in_final_rounds and operation == "tick":
+            self._expirable_paths[instance.name] = self._find_expirable_files(instance.name)
 
-    def after(self, instance: Instance, what: str, calls: int) -> None:
-        if self._late and instance.honest and what == "tick":
+    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        if self._in_final_rounds and instance.honest and operation == "tick":
             members = len(self.world.instances)
-            feed = min(8, len(self.world.drive.files(f"peers/{instance.name}/outbox/feed")))
-            documents = self._count(instance, IN_FORCE) + self._strays(instance)
+            feed = min(8, len(self.world.drive.list_files(f"peers/{instance.name}/outbox/feed")))
+            documents = self._count_rows(
+                instance, EFFECTIVE_DOCUMENTS_SQL
+            ) + self._count_unknown_documents(instance)
             attached = bool(
-                self._count(instance, "attachment WHERE mine = 1")
-                or self.world.drive.files(f"peers/{instance.name}/blobs")
+                self._count_rows(instance, "attachment WHERE mine = 1")
+                or self.world.drive.list_files(f"peers/{instance.name}/blobs")
             )
             # A struck page of a life that is over, which nobody can mend: its feed is listed, and
             # it is read again until it has had its time (ERASE-4).
-            unread = 2 * len(instance.home.state.flags("feed:"))
+            unread = 2 * len(instance.home.state.list_suffixes("feed:"))
             # Once a day it looks at what it shows, and is shown, of members of other clusters.
-            abroad = sum(len(instance.home.state.flags(one)) for one in (SHOWN, SHOWN_BY))
-            lying = self.world.drive.files(f"peers/{instance.name}").keys()
-            retired = len(self._aged[instance.name] - lying)
+            abroad = sum(
+                len(instance.home.state.list_suffixes(one))
+                for one in (PUBLISHED_MEMBERS_PREFIX, MEMBERS_SOURCE_PREFIX)
+            )
+            lying = self.world.drive.list_files(f"peers/{instance.name}").keys()
+            retired = len(self._expirable_paths[instance.name] - lying)
             bound = 14 + members + documents + feed + attached + unread + retired
             bound += abroad
-            if calls > bound + 40 * (members - len(self.world.honest())):
+            if calls > bound + 40 * (members - len(self.world.list_honest_members())):
                 self.fail(instance.name, f"an idle tick makes {calls} calls, more than {bound}")
 
-    def settled(self) -> None:
+    def on_run_end(self) -> None:
         if not self.world.quiet:  # a shortened run has no quiet phase
             return
-        members = [one for one in self.world.honest() if one.on]
+        members = [one for one in self.world.list_honest_members() if one.powered_on]
         for one in members:
-            self._well(one)
-            self._waits(one, members)
-            self._sees(one, members)
-        self._inboxes({one.name for one in members})
+            self._check_healthy(one)
+            self._check_nothing_pending(one, members)
+            self._check_sees_all_alive(one, members)
+        self._check_inboxes_empty({one.name for one in members})
 
     @property
-    def _late(self) -> bool:
-        return self.world.quiet and self.world.round > self._last - last_rounds
+    def _in_final_rounds(self) -> bool:
+        return self.world.quiet and self.world.round > self._last_round - FINAL_ROUNDS
 
-    def _old_files(self, name: str) -> set[str]:
+    def _find_expirable_files(self, name: str) -> set[str]:
         """The pages of a feed that had their time, and the files that only their items name."""
-        files = self.world.drive.files(f"peers/{name}")
+        files = self.world.drive.list_files(f"peers/{name}")
         feed = {path: data for path, data in files.items() if "/outbox/feed/" in path}
-        old = {path for path in feed if self.world.now_ms - self._placed.get(path, 0) >= kept_ms}
-        named = {path: _attached(data) for path, data in feed.items()}
+        old = {
+            path
+            for path in feed
+            if self.world.now_ms - self._first_written_ms.get(path, 0) >= MIN_FEED_RETENTION_MS
+        }
+        named = {path: _list_attachment_hashes(data) for path, data in feed.items()}
         going = {one for path in old for one in named[path]}
         staying = {one for path in feed.keys() - old for one in named[path]}
         return old | {f"peers/{name}/blobs/{one}" for one in going - staying}
 
-    def _had_its_time(self, path: str, now: dict[str, bytes]) -> bool:
+    def _was_expired(self, path: str, files: dict[str, bytes]) -> bool:
         """Whether it is gone, and was old before the last tick of its owner."""
         parts = path.split("/")
-        return path not in now and path in self._aged.get(parts[1], ())
+        return path not in files and path in self._expirable_paths.get(parts[1], ())
 
-    def _matters(self, path: str) -> bool:
+    def _involves_only_live_peers(self, path: str) -> bool:
         """Whether only honest peers who are there have to do with a path."""
-        if (page := page_file(path)) is not None:
+        if (page := parse_page_path(path)) is not None:
             names = [page.author] if page.to == "all" else [page.author, page.to]
         else:
-            names = list(receipt_file(path) or [])
-        there = {one.name for one in self.world.honest() if one.on}
+            names = list(parse_receipt_path(path) or [])
+        there = {one.name for one in self.world.list_honest_members() if one.powered_on}
         return all(name in there for name in names)
 
-    def _count(self, instance: Instance, rows: str) -> int:
-        row = instance.home.db.one(f"SELECT count(*) FROM {rows}")
+    def _count_rows(self, instance: Instance, from_clause: str) -> int:
+        row = instance.home.db.read_one(f"SELECT count(*) FROM {from_clause}")
         return 0 if row is None else int(row[0])
 
-    def _strays(self, instance: Instance) -> int:
+    def _count_unknown_documents(self, instance: Instance) -> int:
         """How many files among the shared documents are none that its home remembers."""
         rows = instance.home.db.read("SELECT type, number, digest FROM document")
         known = {
             f"{number}.{type_.split('/')[1]}.{digest[:8]}.json" if number else f"{digest[:16]}.json"
             for type_, number, digest in rows
         }
-        lying = {*instance.view.lists("charter"), *instance.view.lists("orders")}
+        lying = {*instance.view.peek_names("charter"), *instance.view.peek_names("orders")}
         return len(lying - known)
 
-    def _well(self, one: Instance) -> None:
-        if one.failed is not None or one.report is None:
-            self.fail(one.name, f"its last tick failed: {one.failed}")
-        if one.report.state == "paused" or one.report.human is not None:
-            why = one.report.human or "; ".join(one.report.problems) or "nobody says why"
-            self.fail(one.name, f"is still paused: {why}")
-        hidden = one.home.db.read("SELECT type, digest FROM hidden")
+    def _check_healthy(self, instance: Instance) -> None:
+        if instance.failure is not None or instance.report is None:
+            self.fail(instance.name, f"its last tick failed: {instance.failure}")
+        if instance.report.state == "paused" or instance.report.human is not None:
+            why = instance.report.human or "; ".join(instance.report.problems) or "nobody says why"
+            self.fail(instance.name, f"is still paused: {why}")
+        hidden = instance.home.db.read("SELECT type, digest FROM hidden")
         if hidden:
-            self.fail(one.name, f"believes that {hidden[0][0]} {hidden[0][1][:8]} is hidden")
+            self.fail(instance.name, f"believes that {hidden[0][0]} {hidden[0][1][:8]} is hidden")
 
-    def _waits(self, one: Instance, members: list[Instance]) -> None:
+    def _check_nothing_pending(self, instance: Instance, members: list[Instance]) -> None:
         for other in members:
             address = other.identity.address
-            row = one.home.db.one(
+            row = instance.home.db.read_one(
                 "SELECT count(*), min(seq) FROM own_page WHERE audience = ? AND covered_at IS NULL",
                 address,
             )
             if row is not None and row[0]:
-                self.fail(one.name, f"{row[0]} pages to {other.name} are open, from {row[1]}")
-        row = one.home.db.one(
+                self.fail(instance.name, f"{row[0]} pages to {other.name} are open, from {row[1]}")
+        row = instance.home.db.read_one(
             "SELECT count(*), min(audience) FROM item WHERE mine = 1 AND state = 'waiting'"
             f" AND audience IN ({', '.join('?' * (len(members) + 1))})",
             *("all", *(other.identity.address for other in members)),
         )
         if row is not None and row[0]:
-            self.fail(one.name, f"{row[0]} items are in no page yet, for example to {row[1]}")
+            self.fail(instance.name, f"{row[0]} items are in no page yet, for example to {row[1]}")
         addresses = {other.identity.address for other in members}
-        for state, author, count in one.home.db.read(
+        for state, author, count in instance.home.db.read(
             "SELECT state, author, count(*) FROM item WHERE mine = 0 AND state <> 'processed'"
             " GROUP BY state, author"
         ):
             if author in addresses:
-                self.fail(one.name, f"{count} items of {author} are still {state}")
+                self.fail(instance.name, f"{count} items of {author} are still {state}")
 
-    def _sees(self, one: Instance, members: list[Instance]) -> None:
-        states: dict[str, str] = dict(one.home.db.read("SELECT name, state FROM neighbour"))
+    def _check_sees_all_alive(self, instance: Instance, members: list[Instance]) -> None:
+        states: dict[str, str] = dict(instance.home.db.read("SELECT name, state FROM neighbour"))
         for other in members:
-            if other is not one and states.get(other.name) != "alive":
+            if other is not instance and states.get(other.name) != "alive":
                 state = states.get(other.name, "never heard of")
-                self.fail(one.name, f"sees {other.name} as {state} after a quiet time")
+                self.fail(instance.name, f"sees {other.name} as {state} after a quiet time")
 
-    def _inboxes(self, members: set[str]) -> None:
-        for path in self.world.drive.files("peers"):
-            page = page_file(path)
-            if page is None or page.where != "inbox":
+    def _check_inboxes_empty(self, members: set[str]) -> None:
+        for path in self.world.drive.list_files("peers"):
+            page = parse_page_path(path)
+            if page is None or page.location != "inbox":
                 continue
             if page.to in members and page.author in members:
                 self.fail(page.to, f"{path} still lies there")
 
 
-def _attached(page: bytes) -> list[str]:
+def _list_attachment_hashes(page: bytes) -> list[str]:
     """The hashes of the files that the items of a page name; none where it is no whole page."""
     try:
         items = [item for item in orjson.loads(page)["items"] if item is not None]

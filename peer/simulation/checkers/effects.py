@@ -9,14 +9,14 @@ import orjson
 
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
-from peer.simulation.reading import bare
+from peer.simulation.reading import strip_cluster
 from protocol import DAY_MS
 
-confident, looked_at, deepest, allowance = 500, 30, 4, 20
-working_days = 25  # for so long a plan certainly stands; after 30 it does not
+MIN_CONFIDENCE, MAX_RANKED_CLAIMS, MAX_DEPTH, HOURLY_REPLY_LIMIT = 500, 30, 4, 20
+PLAN_ACTIVE_DAYS = 25  # for so long a plan certainly stands; after 30 it does not
 
 
-class Effects(Checker):
+class EffectsChecker(Checker):
     """Whatever is marked processed had the effects that its kind asks for, in that very home.
 
     A claim or a plan is known under its topics, an opinion of what it is about, an alert is a
@@ -28,72 +28,89 @@ class Effects(Checker):
     may be used up. What an agent with handlers of its own says is not held against it.
     """
 
-    def processed(self, instance: Instance, id_: str) -> None:
+    def on_item_processed(self, instance: Instance, item_id: str) -> None:
         if not instance.honest:
             return
-        row = instance.home.db.one(
-            "SELECT kind, author, audience FROM item WHERE id = ? AND mine = 0", id_
+        row = instance.home.db.read_one(
+            "SELECT kind, author, audience FROM item WHERE id = ? AND mine = 0", item_id
         )
         if row is None:
-            self.fail(instance.name, f"processed {id_[:8]}, which its home does not hold")
+            self.fail(instance.name, f"processed {item_id[:8]}, which its home does not hold")
         kind, author, audience = row
-        item = instance.said(id_, audience)
+        item = instance.read_item(item_id, audience)
         if kind == "encrypted" and item["kind"] in ("alert", "question"):
             kind = item["kind"]  # nothing else that came encrypted has an effect
         if kind in ("insight", "announcement"):
-            self._claims(instance, id_, item)
-            if kind == "announcement" and not instance.talkative:
-                self._overlap(instance, id_, author, audience, item)
+            self._check_claim(instance, item_id, item)
+            if kind == "announcement" and not instance.has_custom_handlers:
+                self._check_overlap_notice(instance, item_id, author, audience, item)
         elif kind in ("endorsement", "dispute") and item.get("re"):
             from_it = "target = ? AND source = (SELECT n FROM node WHERE id = ?)"
-            self._holds(instance, id_, "edge", from_it, item["re"], id_)
+            self._require_row(instance, item_id, "edge", from_it, item["re"], item_id)
         elif kind == "alert":
-            self._alert(instance, id_, author, item)
-        elif kind == "question" and not instance.talkative:
-            self._question(instance, id_, author, audience, item)
+            self._check_alert(instance, item_id, author, item)
+        elif kind == "question" and not instance.has_custom_handlers:
+            self._check_question(instance, item_id, author, audience, item)
 
-    def _claims(self, instance: Instance, id_: str, item: dict[str, Any]) -> None:
-        self._holds(instance, id_, "node", "id = ?", id_)
+    def _check_claim(self, instance: Instance, item_id: str, item: dict[str, Any]) -> None:
+        self._require_row(instance, item_id, "node", "id = ?", item_id)
         for topic in item["body"].get("topics", ()):
             of_it = "topic = ? AND node = (SELECT n FROM node WHERE id = ?)"
-            self._holds(instance, id_, "about", of_it, topic, id_)
+            self._require_row(instance, item_id, "about", of_it, topic, item_id)
 
-    def _alert(self, instance: Instance, id_: str, author: str, item: dict[str, Any]) -> None:
+    def _check_alert(
+        self, instance: Instance, item_id: str, author: str, item: dict[str, Any]
+    ) -> None:
         if item["body"].get("severity") != "info" or not item.get("re"):
             # What is told again stands under the name of what its author told first.
-            by = instance.home.db.one("SELECT author FROM item WHERE id = ?", item.get("re"))
-            first = item["re"] if item.get("re") and by in (None, (author,)) else id_
-            self._holds(instance, id_, "concern", "key = ?", f"item:{author}:{first}")
+            by = instance.home.db.read_one("SELECT author FROM item WHERE id = ?", item.get("re"))
+            first = item["re"] if item.get("re") and by in (None, (author,)) else item_id
+            self._require_row(instance, item_id, "concern", "key = ?", f"item:{author}:{first}")
             return
         open_, key = "key = ? AND resolved IS NULL", f"item:{author}:{item['re']}"
-        if instance.home.db.one(f"SELECT 1 FROM concern WHERE {open_}", key) is not None:
-            self.fail(instance.name, f"processed the all-clear {id_[:8]}, and its concern is open")
+        if instance.home.db.read_one(f"SELECT 1 FROM concern WHERE {open_}", key) is not None:
+            self.fail(
+                instance.name, f"processed the all-clear {item_id[:8]}, and its concern is open"
+            )
 
-    def _question(
-        self, instance: Instance, id_: str, author: str, audience: str, item: dict[str, Any]
+    def _check_question(
+        self, instance: Instance, item_id: str, author: str, audience: str, item: dict[str, Any]
     ) -> None:
         me = instance.identity.address
         typed = not item.get("auto") or (audience == me and not item["body"].get("asker"))
-        may = typed and item.get("depth", 0) < deepest
-        known = self._known(instance, item["body"].get("topics", ())) if may else []
-        carried = self._carried(instance, item["body"].get("topics", ())) if may else []
+        may = typed and item.get("depth", 0) < MAX_DEPTH
+        known = self._list_local_insights(instance, item["body"].get("topics", ())) if may else []
+        carried = (
+            self._list_forwarded_insights(instance, item["body"].get("topics", ())) if may else []
+        )
 
         def can_tell(claims: list[tuple[str, dict[str, Any]]]) -> bool:
             may_tell = [one for one in claims if one[0] != author and me in (audience, one[0])]
-            best = sorted(may_tell, key=lambda o: _standing(o[1], mine=o[0] == me), reverse=True)
-            return any(claim["body"]["confidence"] >= confident for _, claim in best[:looked_at])
+            best = sorted(
+                may_tell, key=lambda o: _rank_insight(o[1], is_own=o[0] == me), reverse=True
+            )
+            return any(
+                claim["body"]["confidence"] >= MIN_CONFIDENCE
+                for _, claim in best[:MAX_RANKED_CLAIMS]
+            )
 
         # What came from another cluster may have come just after the question.
         knows = can_tell(known + carried)
-        answers = self._count(instance, "re", id_)
+        answers = self._count_automatic_items(instance, "re", item_id)
         if answers > knows:
-            self.fail(instance.name, f"answers question {id_[:8]} and knows nothing about it")
-        enough = max(self._count(instance, "audience", author), self._asked(instance, author))
-        if can_tell(known) and not (carried or answers) and enough < allowance:
-            self.fail(instance.name, f"knows what {bare(author)} asks in {id_[:8]}, and is silent")
+            self.fail(instance.name, f"answers question {item_id[:8]} and knows nothing about it")
+        enough = max(
+            self._count_automatic_items(instance, "audience", author),
+            self._count_recent_questions(instance, author),
+        )
+        if can_tell(known) and not (carried or answers) and enough < HOURLY_REPLY_LIMIT:
+            self.fail(
+                instance.name,
+                f"knows what {strip_cluster(author)} asks in {item_id[:8]}, and is silent",
+            )
 
-    def _overlap(
-        self, instance: Instance, id_: str, author: str, audience: str, item: dict[str, Any]
+    def _check_overlap_notice(
+        self, instance: Instance, item_id: str, author: str, audience: str, item: dict[str, Any]
     ) -> None:
         """Agents announce in words that are nearly the same: whoever has a plan overlaps."""
         plans = instance.home.db.read(
@@ -101,16 +118,21 @@ class Effects(Checker):
             " AND item.kind = 'announcement' AND item.audience = 'all'"
             " AND item.state NOT IN ('asked', 'dropped') ORDER BY node.seen"
         )
-        may = not item.get("auto") and audience == "all" and item.get("depth", 0) < deepest
-        told = self._count(instance, "re", id_)
+        may = not item.get("auto") and audience == "all" and item.get("depth", 0) < MAX_DEPTH
+        told = self._count_automatic_items(instance, "re", item_id)
         if told > (bool(plans) and may):
-            self.fail(instance.name, f"answers the plan {id_[:8]} and has none like it")
-        stands = any(seen >= instance.home.state.days_lived - working_days for (seen,) in plans)
-        enough = self._count(instance, "audience", author) >= allowance
+            self.fail(instance.name, f"answers the plan {item_id[:8]} and has none like it")
+        stands = any(seen >= instance.home.state.age_days - PLAN_ACTIVE_DAYS for (seen,) in plans)
+        enough = self._count_automatic_items(instance, "audience", author) >= HOURLY_REPLY_LIMIT
         if may and stands and not told and not enough:
-            self.fail(instance.name, f"has a plan like {id_[:8]} of {bare(author)}, and is silent")
+            self.fail(
+                instance.name,
+                f"has a plan like {item_id[:8]} of {strip_cluster(author)}, and is silent",
+            )
 
-    def _known(self, instance: Instance, topics: list[str]) -> list[tuple[str, dict[str, Any]]]:
+    def _list_local_insights(
+        self, instance: Instance, topics: list[str]
+    ) -> list[tuple[str, dict[str, Any]]]:
         """(author, insight) of what everybody may know that it published, or processed before.
 
         What waits for a steward's yes, or got a no, is not published.
@@ -126,7 +148,9 @@ class Effects(Checker):
         ]
         return [one for one in found if {*topics} & {*one[1]["body"].get("topics", ())}]
 
-    def _carried(self, instance: Instance, topics: list[str]) -> list[tuple[str, dict[str, Any]]]:
+    def _list_forwarded_insights(
+        self, instance: Instance, topics: list[str]
+    ) -> list[tuple[str, dict[str, Any]]]:
         """The same of what came from other clusters."""
         if not self.world.linked:
             return []
@@ -137,11 +161,13 @@ class Effects(Checker):
         found = [(author, orjson.loads(data)) for author, data in rows]
         return [one for one in found if {*topics} & {*one[1]["body"].get("topics", ())}]
 
-    def _holds(self, instance: Instance, id_: str, table: str, where: str, *values: str) -> None:
-        if instance.home.db.one(f"SELECT 1 FROM {table} WHERE {where}", *values) is None:
-            self.fail(instance.name, f"processed {id_[:8]} without its effect, a {table}")
+    def _require_row(
+        self, instance: Instance, item_id: str, table: str, where: str, *values: str
+    ) -> None:
+        if instance.home.db.read_one(f"SELECT 1 FROM {table} WHERE {where}", *values) is None:
+            self.fail(instance.name, f"processed {item_id[:8]} without its effect, a {table}")
 
-    def _asked(self, instance: Instance, author: str) -> int:
+    def _count_recent_questions(self, instance: Instance, author: str) -> int:
         """How many of the last items processed were questions of this author."""
         rows = instance.home.db.read(
             "SELECT author, kind FROM item WHERE mine = 0 AND state = 'processed' ORDER BY n DESC"
@@ -149,36 +175,38 @@ class Effects(Checker):
         )
         return sum(by == author and kind in ("question", "encrypted") for by, kind in rows)
 
-    def _count(self, instance: Instance, what: str, value: str) -> int:
+    def _count_automatic_items(self, instance: Instance, field: str, value: str) -> int:
         rows = instance.home.db.read(
             "SELECT audience, id FROM item WHERE mine = 1 AND auto = 1 ORDER BY n DESC LIMIT 400"
         )
-        if what == "audience":
+        if field == "audience":
             return sum(audience == value for audience, _ in rows)
-        return sum(instance.said(id_, audience).get("re") == value for audience, id_ in rows)
+        return sum(instance.read_item(id_, audience).get("re") == value for audience, id_ in rows)
 
 
-def _standing(insight: dict[str, Any], *, mine: bool) -> tuple[float, int]:
+def _rank_insight(insight: dict[str, Any], *, is_own: bool) -> tuple[float, int]:
     """What a claim of which nobody says anything is ranked by: support as far as it is certain."""
-    stance, worth = insight["body"]["confidence"] / 1000, 1.0 if mine else 0.4
+    stance, worth = insight["body"]["confidence"] / 1000, 1.0 if is_own else 0.4
     support = worth * stance
     return support * (support + 1) / (worth + 2), insight["at"]
 
 
-asks_max = 16  # of one home in one conversation
-answers_max = 4 * asks_max  # each question is answered, and that goes back up to four times
+MAX_AUTO_QUESTIONS = 16  # of one home in one conversation
+MAX_AUTO_ANSWERS = (
+    4 * MAX_AUTO_QUESTIONS
+)  # each question is answered, and that goes back up to four times
 
 
-class Ended(Checker):
+class TerminationChecker(Checker):
     """What one message causes by itself is bounded, whatever handlers agents have.
 
     In one conversation a home asks at most 16 questions by itself, none of them four deep, and all
     honest homes together write at most 64 answers for each member.
     """
 
-    def settled(self) -> None:
+    def on_run_end(self) -> None:
         answers = Counter[str]()
-        for instance in self.world.honest():
+        for instance in self.world.list_honest_members():
             asked = Counter[str]()
             rows = instance.home.db.read(
                 "SELECT thread, kind, depth FROM item WHERE mine = 1 AND auto = 1"
@@ -186,20 +214,20 @@ class Ended(Checker):
             )
             for thread, kind, depth in rows:
                 (asked if kind == "question" else answers)[thread] += 1
-                if kind == "question" and depth >= deepest:
+                if kind == "question" and depth >= MAX_DEPTH:
                     self.fail(instance.name, f"asks by itself, {depth} deep, in {thread[:8]}")
             for thread, count in sorted(asked.items()):
-                if count > asks_max:
+                if count > MAX_AUTO_QUESTIONS:
                     self.fail(instance.name, f"asks {count} times by itself in {thread[:8]}")
         for thread, count in sorted(answers.items()):
-            if count > answers_max * len(self.world.instances):
+            if count > MAX_AUTO_ANSWERS * len(self.world.instances):
                 self.fail("", f"{thread[:8]} caused {count} answers")
 
 
-asked_max, mentees_max, term_days = 3, 3, 30
+MAX_MENTOR_REQUESTS, MAX_MENTEES, MENTORING_DAYS = 3, 3, 30
 
 
-class Guided(Checker):
+class MentoringChecker(Checker):
     """Newcomers ask few, once each, and hear one answer; what two are to each other, both wrote.
 
     A home writes by itself at most three `ask`, each to somebody else; an `offer` or `decline` only
@@ -207,49 +235,57 @@ class Guided(Checker):
     for it and processed its offer; nobody has two, nor more than three mentees.
     """
 
-    def after(self, instance: Instance, what: str, calls: int) -> None:
-        if instance.honest and instance.news(self.name, "mentoring", "item"):
-            self._messages(instance)
-            self._ties(instance)
+    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        if instance.honest and instance.has_changed(self.name, "mentoring", "item"):
+            self._check_messages(instance)
+            self._check_relations(instance)
 
-    def _messages(self, instance: Instance) -> None:
-        mine = self._written(instance, "mine = 1 AND auto = 1")
+    def _check_messages(self, instance: Instance) -> None:
+        mine = self._list_mentoring_items(instance, "mine = 1 AND auto = 1")
         asked = Counter(audience for audience, step, _ in mine if step == "ask")
-        if len(asked) > asked_max or any(times > 1 for times in asked.values()):
+        if len(asked) > MAX_MENTOR_REQUESTS or any(times > 1 for times in asked.values()):
             self.fail(instance.name, f"asks for a mentor by itself too often: {dict(asked)}")
-        heard = self._written(instance, "mine = 0 AND state = 'processed'")
+        heard = self._list_mentoring_items(instance, "mine = 0 AND state = 'processed'")
         asks = {id_ for _, step, id_ in heard if step == "ask"}
         answered = Counter[str]()
         for audience, step, id_ in mine:
             if step == "ask":
                 continue
-            item = instance.said(id_, audience)
+            item = instance.read_item(id_, audience)
             if step not in ("offer", "decline") or item.get("re") not in asks:
-                self.fail(instance.name, f"sends {step} to {bare(audience)}, who did not ask")
+                self.fail(
+                    instance.name, f"sends {step} to {strip_cluster(audience)}, who did not ask"
+                )
             answered[item["re"]] += 1
         if any(times > 1 for times in answered.values()):
             self.fail(instance.name, "answers one ask twice")
 
-    def _ties(self, instance: Instance) -> None:
+    def _check_relations(self, instance: Instance) -> None:
         rows = instance.home.db.read(
             "SELECT peer, role, since_ms FROM mentoring WHERE state = 'active'"
         )
-        oldest = self._lived(instance) - term_days * DAY_MS
+        oldest = self._read_age_ms(instance) - MENTORING_DAYS * DAY_MS
         now = [(peer, role) for peer, role, since in rows if since > oldest]
         mentors = [peer for peer, role in now if role == "mentor"]
-        if len(mentors) > 1 or len(now) - len(mentors) > mentees_max:
+        if len(mentors) > 1 or len(now) - len(mentors) > MAX_MENTEES:
             self.fail(instance.name, f"is guided and guides too much: {now}")
         for mentor in mentors:
-            offers = self._written(
+            offers = self._list_mentoring_items(
                 instance, "mine = 0 AND state = 'processed' AND author = ?", mentor
             )
-            asked = self._written(instance, "mine = 1 AND audience = ?", mentor)
+            asked = self._list_mentoring_items(instance, "mine = 1 AND audience = ?", mentor)
             if not any(step == "offer" for _, step, _ in offers):
-                self.fail(instance.name, f"is guided by {bare(mentor)}, who did not offer it")
+                self.fail(
+                    instance.name, f"is guided by {strip_cluster(mentor)}, who did not offer it"
+                )
             if not any(step == "ask" for _, step, _ in asked):
-                self.fail(instance.name, f"is guided by {bare(mentor)}, whom it did not ask")
+                self.fail(
+                    instance.name, f"is guided by {strip_cluster(mentor)}, whom it did not ask"
+                )
 
-    def _written(self, instance: Instance, where: str, *values: str) -> list[tuple[str, str, str]]:
+    def _list_mentoring_items(
+        self, instance: Instance, where: str, *values: str
+    ) -> list[tuple[str, str, str]]:
         """(audience, step, id) of the messages of mentoring of which this is true."""
         rows = instance.home.db.read(
             "SELECT audience, json_extract(CAST(data AS TEXT), '$.body.step'), id FROM item"
@@ -258,8 +294,8 @@ class Guided(Checker):
         )
         return [(row[0], row[1], row[2]) for row in rows]
 
-    def _lived(self, instance: Instance) -> int:
-        row: tuple[Any, ...] | None = instance.home.db.one(
+    def _read_age_ms(self, instance: Instance) -> int:
+        row: tuple[Any, ...] | None = instance.home.db.read_one(
             "SELECT value FROM self WHERE name = 'lived_ms'"
         )
         return 0 if row is None else int(row[0])

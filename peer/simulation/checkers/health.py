@@ -7,15 +7,15 @@ from dataclasses import dataclass
 
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
-from peer.simulation.reading import Beat
+from peer.simulation.reading import HeartbeatRecord
 from peer.simulation.world import World
 from peer.storage import Home
 from protocol import canonical
-from protocol.trouble import times_max
+from protocol.trouble import MAX_ALERTS
 
-intervals = 2
-patience_ticks = 3
-SILENT = ("suspect", "dead")
+LIVE_INTERVALS = 2
+GRACE_TICKS = 3
+UNRESPONSIVE_STATES = ("suspect", "dead")
 
 
 class _Observer:
@@ -24,14 +24,16 @@ class _Observer:
     def __init__(self, home: Home) -> None:
         self.home = home
         self.states: dict[str, str] = {}
-        self.fell: dict[str, int] = {}  # with too many others, so many ticks ago
-        self.seen: dict[str, Beat] = {}
-        self.heard: dict[str, Beat] = {}
+        self.ticks_since_mass_failure: dict[
+            str, int
+        ] = {}  # with too many others, so many ticks ago
+        self.visible: dict[str, HeartbeatRecord] = {}
+        self.newest: dict[str, HeartbeatRecord] = {}
         self.unseen_ticks: dict[str, int] = {}
-        self.looked_at: object = None
+        self.last_scan: object = None
 
 
-class Dead(Checker):
+class FalseDeathChecker(Checker):
     """Nobody is declared dead who showed life, nor many at once by somebody who is cut off.
 
     Life is a genuine heartbeat that the observer could see before its tick and that was written, by
@@ -44,27 +46,34 @@ class Dead(Checker):
     epoch that existed in two homes is no sign of life: the other home may have ended that epoch.
     """
 
-    of_each_other = True
+    has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._observers: dict[Instance, _Observer] = {}
 
-    def before(self, instance: Instance, what: str) -> None:
-        if what != "tick" or not instance.honest:
+    def before_operation(self, instance: Instance, operation: str) -> None:
+        if operation != "tick" or not instance.honest:
             return
         mine = self._observers.get(instance)
         if mine is None or mine.home is not instance.home:
             before, mine = mine, _Observer(instance.home)
             if before is not None:  # whoever goes back to a backup has looked no less for that
-                mine.heard, mine.unseen_ticks = before.heard, before.unseen_ticks
+                mine.newest, mine.unseen_ticks = before.newest, before.unseen_ticks
             self._observers[instance] = mine
-            mine.states, mine.looked_at = self._states(instance), self._looked_at(instance)
-        mine.seen = instance.beats
+            mine.states, mine.last_scan = (
+                self._read_states(instance),
+                self._read_last_scan(instance),
+            )
+        mine.visible = instance.genuine_heartbeats
 
-    def _listen(self, instance: Instance, mine: _Observer, *, looked: bool) -> None:
+    def _update_heartbeats(self, instance: Instance, observer: _Observer, *, scanned: bool) -> None:
         """What it heard, of whom it came to look at; where it may have heard, that is no news."""
-        seen, heard, troubled = mine.seen, mine.heard, bool(instance.view.troubles.unseen)
+        seen, heard, troubled = (
+            observer.visible,
+            observer.newest,
+            bool(instance.view.interceptors.hidden_paths),
+        )
         for name in self.world.instances:
             if name == instance.name:
                 continue
@@ -73,110 +82,116 @@ class Dead(Checker):
                 new = last is None or last.epoch != beat.epoch or last.seq < beat.seq
                 if new:
                     heard[name] = beat
-            if not looked:
+            if not scanned:
                 continue
-            if new and not (troubled and self._hid(instance, name)):
-                mine.unseen_ticks[name] = 0
+            if new and not (troubled and self._was_heartbeat_hidden(instance, name)):
+                observer.unseen_ticks[name] = 0
             else:  # nothing, or something old put back, is no news
-                mine.unseen_ticks[name] = mine.unseen_ticks.get(name, 0) + 1
+                observer.unseen_ticks[name] = observer.unseen_ticks.get(name, 0) + 1
 
-    def _hid(self, instance: Instance, name: str) -> bool:
-        return instance.view.troubles.hid(f"peers/{name}/heartbeat.json")
+    def _was_heartbeat_hidden(self, instance: Instance, name: str) -> bool:
+        return instance.view.interceptors.was_hidden(f"peers/{name}/heartbeat.json")
 
-    def after(self, instance: Instance, what: str, calls: int) -> None:
+    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         mine = self._observers.get(instance)
         hostile = not instance.honest
-        if what != "tick" or hostile or mine is None or mine.home is not instance.home:
+        if operation != "tick" or hostile or mine is None or mine.home is not instance.home:
             return
-        before, mine.states = mine.states, self._states(instance)
-        looked_at, mine.looked_at = mine.looked_at, self._looked_at(instance)
-        looked = mine.states != before or mine.looked_at != looked_at
-        self._listen(instance, mine, looked=looked)
+        before, mine.states = mine.states, self._read_states(instance)
+        looked_at, mine.last_scan = mine.last_scan, self._read_last_scan(instance)
+        looked = mine.states != before or mine.last_scan != looked_at
+        self._update_heartbeats(instance, mine, scanned=looked)
         if not looked:
             return
         changed = [(n, s) for n, s in mine.states.items() if s != before.get(n)]
         fresh = [name for name, state in changed if state == "dead"]
         for name in sorted(fresh):
-            self._lived(instance, mine, name)
-        self._many(mine, before, changed)
+            self._check_no_recent_heartbeat(instance, mine, name)
+        self._track_mass_failure(mine, before, changed)
         for name in sorted(fresh):
-            if name in mine.fell:
+            if name in mine.ticks_since_mass_failure:
                 self.fail(
                     instance.name,
-                    f"declares {name} dead {mine.fell[name]} ticks after it fell silent together"
-                    f" with {', '.join(sorted(mine.fell.keys() - {name}))}",
+                    f"declares {name} dead {mine.ticks_since_mass_failure[name]} ticks after it fell silent together"
+                    f" with {', '.join(sorted(mine.ticks_since_mass_failure.keys() - {name}))}",
                 )
 
-    def _states(self, instance: Instance) -> dict[str, str]:
-        return {name: state for name, _, _, state in instance.believed.values()}
+    def _read_states(self, instance: Instance) -> dict[str, str]:
+        return {name: state for name, _, _, state in instance.neighbours.values()}
 
-    def _looked_at(self, instance: Instance) -> object:
+    def _read_last_scan(self, instance: Instance) -> object:
         """When it last looked, by its own clock."""
-        return instance.home.db.one("SELECT value FROM self WHERE name = 'last_mono'")
+        return instance.home.db.read_one("SELECT value FROM self WHERE name = 'last_mono'")
 
-    def _lived(self, instance: Instance, mine: _Observer, name: str) -> None:
+    def _check_no_recent_heartbeat(
+        self, instance: Instance, observer: _Observer, name: str
+    ) -> None:
         other = self.world.instances.get(name)
-        if other is None or not other.honest or self._hid(instance, name):
+        if other is None or not other.honest or self._was_heartbeat_hidden(instance, name):
             return
-        beat = mine.seen.get(name)
-        if beat is None or beat.epoch in other.doubled:
+        beat = observer.visible.get(name)
+        if beat is None or beat.epoch in other.cloned_epochs:
             return
         if other.signer.key.encode() not in beat.data:
             return
-        roster = instance.home.db.one(
+        roster = instance.home.db.read_one(
             "SELECT data FROM document WHERE type = 'soma/roster/1' ORDER BY number DESC LIMIT 1"
         )
         if roster is None or other.signer.key.encode() not in roster[0]:
             return  # who has not heard that the name has another holder knows the old one only
         age = self.world.now_ms - beat.at_ms
-        if age <= intervals * beat.next_ms:
+        if age <= LIVE_INTERVALS * beat.next_ms:
             self.fail(
                 instance.name,
                 f"declares {name} dead, whose heartbeat of {age // 60_000} min ago lay there;"
                 f" {beat.next_ms // 60_000} min were announced",
             )
 
-    def _many(
-        self, mine: _Observer, before: dict[str, str], changed: list[tuple[str, str]]
+    def _track_mass_failure(
+        self, observer: _Observer, before: dict[str, str], changed: list[tuple[str, str]]
     ) -> None:
         """Note who falls silent together."""
-        mine.fell = {n: ticks + 1 for n, ticks in mine.fell.items() if ticks < patience_ticks - 1}
+        observer.ticks_since_mass_failure = {
+            n: ticks + 1
+            for n, ticks in observer.ticks_since_mass_failure.items()
+            if ticks < GRACE_TICKS - 1
+        }
         fallen = [
             name
             for name, state in changed
-            if state in SILENT
-            and before.get(name) not in (*SILENT, "halted")
-            and mine.unseen_ticks.get(name, 0) <= patience_ticks
+            if state in UNRESPONSIVE_STATES
+            and before.get(name) not in (*UNRESPONSIVE_STATES, "halted")
+            and observer.unseen_ticks.get(name, 0) <= GRACE_TICKS
         ]
-        if len(mine.states) >= 4 and 2 * len(fallen) > len(mine.states):
-            mine.fell |= dict.fromkeys(fallen, 0)
+        if len(observer.states) >= 4 and 2 * len(fallen) > len(observer.states):
+            observer.ticks_since_mass_failure |= dict.fromkeys(fallen, 0)
 
 
-rounds_min, looks_min = 12, 12
+MIN_SILENT_ROUNDS, MIN_SCANS = 12, 12
 
 
 @dataclass(slots=True)
-class _Silence:
+class _HeartbeatGap:
     """What an observer saw of somebody last, and since when it heard nothing newer."""
 
-    beat: tuple[str, int]
+    heartbeat: tuple[str, int]
     round: int
-    looks: int  # of the observer, when it began
-    believed: tuple[str, int] | None = None
+    scans: int  # of the observer, when it began
+    accepted: tuple[str, int] | None = None
 
 
 @dataclass(slots=True)
-class _Looker:
+class _GapObserver:
     """One home on one boot; `looks` are its ticks, `broken` the last that did not look."""
 
     home: Home
     boot: str
-    silences: dict[str, _Silence]
-    looks: int = 0
-    broken: int = 0
+    gaps: dict[str, _HeartbeatGap]
+    scans: int = 0
+    last_failed_scan: int = 0
 
 
-class Noticed(Checker):
+class FailureDetectionChecker(Checker):
     """Whoever has gone silent for long is told dead by everybody who goes on looking.
 
     Silent is of whom an observer could see, and believed, no newer heartbeat in twelve rounds, in
@@ -187,59 +202,65 @@ class Noticed(Checker):
     nor about whom the observer's roster does not name.
     """
 
-    of_each_other = True
+    has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._observers: dict[Instance, _Looker] = {}
+        self._observers: dict[Instance, _GapObserver] = {}
 
-    def before(self, instance: Instance, what: str) -> None:
-        if what != "tick" or not instance.honest:
+    def before_operation(self, instance: Instance, operation: str) -> None:
+        if operation != "tick" or not instance.honest:
             return
-        mine, round_ = self._observer(instance), self.world.round
-        for name, beat in instance.beats.items():
-            last, seen = mine.silences.get(name), (beat.epoch, beat.seq)
+        mine, round_ = self._get_observer(instance), self.world.round
+        for name, beat in instance.genuine_heartbeats.items():
+            last, seen = mine.gaps.get(name), (beat.epoch, beat.seq)
             if last is None:
-                mine.silences[name] = _Silence(seen, round_, mine.looks)
-            elif last.beat[0] != beat.epoch or last.beat[1] < beat.seq:
-                last.beat, last.round, last.looks = seen, round_, mine.looks
+                mine.gaps[name] = _HeartbeatGap(seen, round_, mine.scans)
+            elif last.heartbeat[0] != beat.epoch or last.heartbeat[1] < beat.seq:
+                last.heartbeat, last.round, last.scans = seen, round_, mine.scans
 
-    def _observer(self, instance: Instance) -> _Looker:
+    def _get_observer(self, instance: Instance) -> _GapObserver:
         """The one of before, unless its home or its machine began anew: then all silences did."""
-        mine, boot, round_ = self._observers.get(instance), instance.clock.boot(), self.world.round
+        mine, boot, round_ = (
+            self._observers.get(instance),
+            instance.clock.boot_id(),
+            self.world.round,
+        )
         if mine is None or mine.home is not instance.home or mine.boot != boot:
-            known = {} if mine is None else mine.silences
-            silences = {name: _Silence(one.beat, round_, 0) for name, one in known.items()}
-            mine = self._observers[instance] = _Looker(instance.home, boot, silences)
+            known = {} if mine is None else mine.gaps
+            silences = {
+                name: _HeartbeatGap(one.heartbeat, round_, 0) for name, one in known.items()
+            }
+            mine = self._observers[instance] = _GapObserver(instance.home, boot, silences)
         return mine
 
-    def after(self, instance: Instance, what: str, calls: int) -> None:
+    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         mine = self._observers.get(instance)
-        if what != "tick" or not instance.honest or mine is None:
+        if operation != "tick" or not instance.honest or mine is None:
             return
         if mine.home is not instance.home:
             return
         report, round_ = instance.report, self.world.round
-        mine.looks += 1
-        ended = instance.failed is None and report is not None and report.human is None
+        mine.scans += 1
+        ended = instance.failure is None and report is not None and report.human is None
         if report is None or not ended or report.state == "paused":
-            mine.broken = mine.looks
-        believed, broken = instance.believed, mine.broken
-        for name, silence in mine.silences.items():
-            row, last = believed.get(name), silence.believed
+            mine.last_failed_scan = mine.scans
+        believed, broken = instance.neighbours, mine.last_failed_scan
+        for name, silence in mine.gaps.items():
+            row, last = believed.get(name), silence.accepted
             if row is not None and (last is None or last[1] != row[2] or last[0] != row[1]):
-                silence.believed = row[1:3]
-                silence.round, silence.looks = round_, mine.looks - 1
+                silence.accepted = row[1:3]
+                silence.round, silence.scans = round_, mine.scans - 1
             rounds = round_ - silence.round
-            if rounds < rounds_min or name == instance.name:
+            if rounds < MIN_SILENT_ROUNDS or name == instance.name:
                 continue
-            if mine.looks - max(silence.looks, broken) >= looks_min:
-                self._told(instance, name, rounds)
+            if mine.scans - max(silence.scans, broken) >= MIN_SCANS:
+                self._check_reported_dead(instance, name, rounds)
 
-    def _told(self, instance: Instance, name: str, rounds: int) -> None:
+    def _check_reported_dead(self, instance: Instance, name: str, rounds: int) -> None:
         other, db = self.world.instances[name], instance.home.db
-        row = db.one("SELECT state, lifecycle FROM neighbour WHERE name = ?", name)
-        roster = db.one(
+        row = db.read_one("SELECT state, lifecycle FROM neighbour WHERE name = ?", name)
+        roster = db.read_one(
             "SELECT data FROM document WHERE type = 'soma/roster/1' ORDER BY number DESC LIMIT 1"
         )
         if row is None or row[1] == "left" or not other.honest:
@@ -251,12 +272,14 @@ class Noticed(Checker):
                 instance.name,
                 f"still calls {name} {row[0]}, of whom it saw nothing in {rounds} rounds",
             )
-        told = db.one("SELECT 1 FROM concern WHERE key = ? AND resolved IS NULL", f"dead:{name}")
+        told = db.read_one(
+            "SELECT 1 FROM concern WHERE key = ? AND resolved IS NULL", f"dead:{name}"
+        )
         if row[0] == "dead" and told is None:
             self.fail(instance.name, f"has {name} down as dead, and tells nobody")
 
 
-class Recovered(Checker):
+class RecoveryChecker(Checker):
     """At the end whoever was unwell is well, and all know it; nobody was told more than was due.
 
     Of one trouble a peer publishes an alert, its end, and one for each day that it lasted or became
@@ -264,33 +287,33 @@ class Recovered(Checker):
     counted.
     """
 
-    def settled(self) -> None:
-        members = [one for one in self.world.honest() if one.on and one.checks]
+    def on_run_end(self) -> None:
+        members = [one for one in self.world.list_honest_members() if one.powered_on and one.checks]
         for one in members:
-            if not one.doubled:
-                self._told(one)
-                self._heard(one)
+            if not one.cloned_epochs:
+                self._check_own_alerts(one)
+                self._check_remote_notices(one)
 
-    def _told(self, one: Instance) -> None:
-        if self.world.quiet and (rows := one.home.troubles.all()):
-            self.fail(one.name, f"still has the trouble {rows[0].key}")
+    def _check_own_alerts(self, instance: Instance) -> None:
+        if self.world.quiet and (rows := instance.home.health_issues.list_all()):
+            self.fail(instance.name, f"still has the trouble {rows[0].key}")
         told: Counter[str] = Counter()
-        for id_, data in one.home.db.read(
+        for id_, data in instance.home.db.read(
             "SELECT id, data FROM item WHERE mine = 1 AND auto = 1 AND kind = 'alert'"
         ):
             told[canonical.decode(data).get("re") or id_] += 1
         for id_, times in told.items():
-            if times > 2 * times_max + 1:
-                self.fail(one.name, f"told {times} times of the trouble {id_[:8]}")
+            if times > 2 * MAX_ALERTS + 1:
+                self.fail(instance.name, f"told {times} times of the trouble {id_[:8]}")
 
-    def _heard(self, one: Instance) -> None:
-        mine = f"item:{one.identity.address}:"
-        for other in self.world.honest() if self.world.quiet else ():
-            for concern in other.home.concerns.all():
+    def _check_remote_notices(self, instance: Instance) -> None:
+        mine = f"item:{instance.identity.address}:"
+        for other in self.world.list_honest_members() if self.world.quiet else ():
+            for concern in other.home.notices.list_open():
                 about = concern.key.removeprefix(mine)
-                if about != concern.key and self._is_automatic(one, about):
-                    self.fail(other.name, f"believes that {one.name} is unwell: {about[:8]}")
+                if about != concern.key and self._is_automatic(instance, about):
+                    self.fail(other.name, f"believes that {instance.name} is unwell: {about[:8]}")
 
-    def _is_automatic(self, one: Instance, id_: str) -> bool:
-        row = one.home.db.one("SELECT auto FROM item WHERE id = ? AND mine = 1", id_)
+    def _is_automatic(self, instance: Instance, item_id: str) -> bool:
+        row = instance.home.db.read_one("SELECT auto FROM item WHERE id = ? AND mine = 1", item_id)
         return row is not None and bool(row[0])

@@ -11,23 +11,21 @@ import orjson
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL, Message
-from peer.simulation.reading import (
-    ENCRYPTED,
-    PAGE,
-    bare,
-    document,
-    page_file,
-    page_ids,
-    receipt_file,
-    signed_message,
-)
+from peer.simulation.reading import ENCRYPTED
+from peer.simulation.reading import PAGE
+from peer.simulation.reading import strip_cluster
+from peer.simulation.reading import parse_document
+from peer.simulation.reading import parse_page_path
+from peer.simulation.reading import list_page_item_ids
+from peer.simulation.reading import parse_receipt_path
+from peer.simulation.reading import parse_signed_message
 from peer.simulation.world import World
 from peer.storage import Home
 
-told_max = 5
+MAX_REPORTED_MESSAGES = 5
 
 
-class Lost(Checker):
+class DeliveryChecker(Checker):
     """Every message that an honest author still holds is processed by each honest reader.
 
     A message to all is for every honest member, also for whoever joined later. And what somebody
@@ -40,85 +38,93 @@ class Lost(Checker):
         super().__init__(world)
         self._sending: dict[Instance, list[tuple[Home, int]]] = {}
 
-    def before(self, instance: Instance, what: str) -> None:
-        if what == "send":
-            held = (instance.home, instance.newest(1))
+    def before_operation(self, instance: Instance, operation: str) -> None:
+        if operation == "send":
+            held = (instance.home, instance.newest_row_id(1))
             self._sending.setdefault(instance, []).append(held)
 
-    def after(self, instance: Instance, what: str, calls: int) -> None:
-        if what != "send":
+    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        if operation != "send":
             return
         home, newest = self._sending[instance].pop()
-        if instance.failed is None and instance.home is home and instance.newest(1) == newest:
+        if (
+            instance.failure is None
+            and instance.home is home
+            and instance.newest_row_id(1) == newest
+        ):
             self.fail(instance.name, "a send ended well, and its home holds no new message")
 
-    def settled(self) -> None:
+    def on_run_end(self) -> None:
         if self.world.quiet:  # a shortened run has no quiet phase
-            self._unprocessed()
-        for author in self.world.honest():
-            held = set(self.world.held(author))
+            self._check_all_processed()
+        for author in self.world.list_honest_members():
+            held = set(self.world.list_own_item_ids(author))
             for message in self.world.ledger.messages.values():
-                if message.author == author.name and message.sure and message.id not in held:
-                    if self.is_old(message):
+                if message.author == author.name and message.guaranteed and message.id not in held:
+                    if self.is_past_retention(message):
                         continue
                     what = (
                         f"{message.kind} {message.id[:8]} to {message.to} (round {message.round})"
                     )
                     self.fail(author.name, f"its own {what} is not in its home any more")
 
-    def _unprocessed(self) -> None:
-        readers = [one for one in self.world.honest() if one.on]
+    def _check_all_processed(self) -> None:
+        readers = [one for one in self.world.list_honest_members() if one.powered_on]
         authors = {one.name: one for one in readers}
         missing = [
             (message, reader)
             for message in self.world.ledger.messages.values()
-            if message.sure and message.author in authors
+            if message.guaranteed and message.author in authors
             for reader in readers
             if reader.name != message.author
             and message.to in (ALL, reader.name)
             and not reader.processed[message.id]
             and not _is_for_former_holder(message, reader)
-            and not self._expired(message, authors[message.author])
+            and not self._is_expired(message, authors[message.author])
         ]
         if not missing:
             return
         lines = [
             f"{message.kind} {message.id[:8]} of {message.author} (round {message.round})"
             f" to {message.to} never processed by {reader.name}:"
-            f" {self._where(message, authors[message.author], reader)}"
-            for message, reader in missing[:told_max]
+            f" {self._describe_progress(message, authors[message.author], reader)}"
+            for message, reader in missing[:MAX_REPORTED_MESSAGES]
         ]
-        more = f"; and {len(missing) - told_max} more" if len(missing) > told_max else ""
+        more = (
+            f"; and {len(missing) - MAX_REPORTED_MESSAGES} more"
+            if len(missing) > MAX_REPORTED_MESSAGES
+            else ""
+        )
         self.fail(missing[0][1].name, "; ".join(lines) + more)
 
-    def _expired(self, message: Message, author: Instance) -> bool:
-        row = author.home.db.one("SELECT state FROM item WHERE id = ?", message.id)
-        return self.is_old(message) or (row is not None and row[0] == "expired")
+    def _is_expired(self, message: Message, author: Instance) -> bool:
+        row = author.home.db.read_one("SELECT state FROM item WHERE id = ?", message.id)
+        return self.is_past_retention(message) or (row is not None and row[0] == "expired")
 
-    def _where(self, message: Message, author: Instance, reader: Instance) -> str:
+    def _describe_progress(self, message: Message, author: Instance, recipient: Instance) -> str:
         """How far it came: author's home, page, share, reader's journal."""
-        row = author.home.db.one(
+        row = author.home.db.read_one(
             "SELECT state, epoch, seq, audience FROM item WHERE id = ? AND mine = 1", message.id
         )
         if row is None:
             return "not even in its author's home"
         state, epoch, seq, audience = row
         if epoch is None:
-            return f"{state} in its author's home{self._stopped(author, audience)}"
+            return f"{state} in its author's home{self._describe_stopped_stream(author, audience)}"
         return (
-            f"page {seq} of epoch {epoch[:8]} ({self._page(author, epoch, seq, audience)}),"
-            f" in the shared folder: {self._share(author, reader, message, epoch[:8], seq)},"
-            f" journal: {self._journal(author, reader, message, epoch, seq, audience)}"
+            f"page {seq} of epoch {epoch[:8]} ({self._describe_page(author, epoch, seq, audience)}),"
+            f" in the shared folder: {self._describe_shared_copies(author, recipient, message, epoch[:8], seq)},"
+            f" journal: {self._describe_recipient_state(author, recipient, message, epoch, seq, audience)}"
         )
 
-    def _stopped(self, author: Instance, audience: str) -> str:
-        row = author.home.db.one(
+    def _describe_stopped_stream(self, author: Instance, audience: str) -> str:
+        row = author.home.db.read_one(
             "SELECT stopped FROM own_stream WHERE audience = ? AND stopped IS NOT NULL", audience
         )
         return "" if row is None else f", stream stopped: {row[0]}"
 
-    def _page(self, author: Instance, epoch: str, seq: int, audience: str) -> str:
-        row = author.home.db.one(
+    def _describe_page(self, author: Instance, epoch: str, seq: int, audience: str) -> str:
+        row = author.home.db.read_one(
             "SELECT placed_at, covered_at, refused FROM own_page"
             " WHERE epoch = ? AND audience = ? AND seq = ?",
             *(epoch, audience, seq),
@@ -128,40 +134,42 @@ class Lost(Checker):
         words = ["placed" if row[0] else "not placed", "receipted" if row[1] else "open"]
         return " ".join([*words, f"refused by {row[2]}"] if row[2] else words)
 
-    def _share(
-        self, author: Instance, reader: Instance, message: Message, epoch8: str, seq: int
+    def _describe_shared_copies(
+        self, author: Instance, recipient: Instance, message: Message, epoch8: str, seq: int
     ) -> str:
         to = message.to
         found = [
-            name.where
-            for path in self.world.drive.files(f"peers/{reader.name}/inbox")
-            | self.world.drive.files(f"peers/{author.name}/outbox")
-            if (name := page_file(path)) is not None
+            name.location
+            for path in self.world.drive.list_files(f"peers/{recipient.name}/inbox")
+            | self.world.drive.list_files(f"peers/{author.name}/outbox")
+            if (name := parse_page_path(path)) is not None
             and (name.author, name.to, name.epoch8, name.seq) == (author.name, to, epoch8, seq)
         ]
         return " and ".join(found) or "nowhere"
 
-    def _journal(
+    def _describe_recipient_state(
         self,
         author: Instance,
-        reader: Instance,
+        recipient: Instance,
         message: Message,
         epoch: str,
         seq: int,
         audience: str,
     ) -> str:
-        db = reader.home.db
+        db = recipient.home.db
         words = []
-        item = db.one("SELECT state, seq, tries FROM item WHERE id = ? AND mine = 0", message.id)
+        item = db.read_one(
+            "SELECT state, seq, tries FROM item WHERE id = ? AND mine = 0", message.id
+        )
         words.append("no item" if item is None else f"item {item[0]} at page {item[1]}")
-        stream = db.one(
+        stream = db.read_one(
             "SELECT n, received, floor, frozen, over, announced FROM stream"
             " WHERE author = ? AND epoch = ? AND audience = ?",
             *(author.identity.address, epoch, audience),
         )
         if stream is None:
             return f"{words[0]}, no stream"
-        held = db.one("SELECT refused FROM page WHERE stream = ? AND seq = ?", stream[0], seq)
+        held = db.read_one("SELECT refused FROM page WHERE stream = ? AND seq = ?", stream[0], seq)
         words.append("no page" if held is None else f"page held{f' {held[0]}' if held[0] else ''}")
         words.append(f"received to {stream[1]}")
         words += [f"frozen {stream[3]}"] if stream[3] else []
@@ -170,16 +178,16 @@ class Lost(Checker):
         return ", ".join(words)
 
 
-def _is_for_former_holder(message: Message, reader: Instance) -> bool:
+def _is_for_former_holder(message: Message, recipient: Instance) -> bool:
     """Whether it was encrypted for who had the reader's name before: nobody else can open it."""
     return (
-        reader.takes_over
+        recipient.reuses_name
         and message.kind == ENCRYPTED
-        and reader.said(message.id, reader.identity.address)["kind"] == ENCRYPTED
+        and recipient.read_item(message.id, recipient.identity.address)["kind"] == ENCRYPTED
     )
 
 
-class Twice(Checker):
+class ExactlyOnceChecker(Checker):
     """The effects of an item are committed at most once in a home, and never without its mark.
 
     At every commit, by counting; at the end also by what each home holds: what is marked processed
@@ -187,18 +195,20 @@ class Twice(Checker):
     home, unless its agent has handlers of its own.
     """
 
-    def processed(self, instance: Instance, id_: str) -> None:
-        times = instance.processed[id_]
+    def on_item_processed(self, instance: Instance, item_id: str) -> None:
+        times = instance.processed[item_id]
         if times > 1:
-            self.fail(instance.name, f"item {id_[:8]} had its effects {times} times in one home")
+            self.fail(
+                instance.name, f"item {item_id[:8]} had its effects {times} times in one home"
+            )
 
-    def settled(self) -> None:
-        for instance in self.world.honest():
-            self._marks(instance)
-            if not instance.talkative:
-                self._answers(instance)
+    def on_run_end(self) -> None:
+        for instance in self.world.list_honest_members():
+            self._check_processed_marks(instance)
+            if not instance.has_custom_handlers:
+                self._check_single_answers(instance)
 
-    def _marks(self, instance: Instance) -> None:
+    def _check_processed_marks(self, instance: Instance) -> None:
         rows = instance.home.db.read(
             "SELECT id, kind, audience, author, stream FROM item"
             " WHERE mine = 0 AND state = 'processed' AND understood = 1"
@@ -207,9 +217,9 @@ class Twice(Checker):
             id_
             for id_, kind, audience, author, stream in rows
             # What another cluster answered to all came in a relay, which is what was processed.
-            if (stream is not None or not instance.is_from_elsewhere(author))
+            if (stream is not None or not instance.is_remote_address(author))
             # What was encrypted for the former holder of a name has no effects at the next one.
-            and (kind != ENCRYPTED or instance.said(id_, audience)["kind"] != ENCRYPTED)
+            and (kind != ENCRYPTED or instance.read_item(id_, audience)["kind"] != ENCRYPTED)
         }
         done = {id_ for id_, times in instance.processed.items() if times}
         for id_ in sorted(marked - done):
@@ -217,29 +227,29 @@ class Twice(Checker):
                 instance.name, f"item {id_[:8]} is marked processed and never had its effects"
             )
         messages = self.world.ledger.messages
-        old = {id_ for id_ in done if id_ in messages and self.is_old(messages[id_])}
+        old = {id_ for id_ in done if id_ in messages and self.is_past_retention(messages[id_])}
         for id_ in sorted(done - marked - old):
             self.fail(instance.name, f"item {id_[:8]} had its effects and is not marked processed")
 
-    def _answers(self, instance: Instance) -> None:
+    def _check_single_answers(self, instance: Instance) -> None:
         rows = instance.home.db.read(
             "SELECT id, audience FROM item WHERE mine = 1 AND auto = 1 AND kind <> 'alert'"
         )
-        answered = Counter(instance.said(*row).get("re") for row in rows)
+        answered = Counter(instance.read_item(*row).get("re") for row in rows)
         for question, times in answered.items():
             if times > 1 and question is not None:  # nothing caused what a home writes by itself
                 self.fail(instance.name, f"question {question[:8]} has {times} automatic answers")
 
 
-class Attached(Checker):
+class AttachmentChecker(Checker):
     """No message is in a home before all its files are, whole.
 
     Asked of every message of others at the moment it is there. Feeds bring no files.
     """
 
-    def received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
+    def on_items_received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
         for id_, author in items if instance.honest else ():
-            row = instance.home.db.one("SELECT data, audience FROM item WHERE id = ?", id_)
+            row = instance.home.db.read_one("SELECT data, audience FROM item WHERE id = ?", id_)
             if row is None or row[1] == "all":
                 continue
             for file in orjson.loads(row[0]).get("attachments", ()):
@@ -250,10 +260,10 @@ class Attached(Checker):
 
 
 # (author, epoch, audience, seq) of a page.
-_Place = tuple[str, str, str, int]
+_PagePosition = tuple[str, str, str, int]
 
 
-class Whole(Checker):
+class ReceiptChecker(Checker):
     """A receipt covers only pages that its reader's home holds, with every item of theirs.
 
     Of each page of an honest author that a receipt newly covers the home holds a row under a digest
@@ -264,80 +274,85 @@ class Whole(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._pages: dict[_Place, dict[str, tuple[str, ...]]] = {}
-        self._looked: dict[Instance, tuple[Home, set[_Place]]] = {}
+        self._pages: dict[_PagePosition, dict[str, tuple[str, ...]]] = {}
+        self._checked: dict[Instance, tuple[Home, set[_PagePosition]]] = {}
 
-    def signed(self, instance: Instance, message: bytes) -> None:
+    def on_signed(self, instance: Instance, message: bytes) -> None:
         if b" soma/page/1 " not in message[:40]:
             return
-        said = signed_message(message)
+        said = parse_signed_message(message)
         if said is not None and said.type == PAGE:
             body = said.body
             place = (body["author"], body["epoch"], body["audience"], body["seq"])
-            self._pages.setdefault(place, {})[said.digest] = page_ids(body)
+            self._pages.setdefault(place, {})[said.digest] = list_page_item_ids(body)
 
-    def wrote(self, instance: Instance, path: str, data: bytes) -> None:
-        if not instance.honest or receipt_file(path) is None:
+    def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
+        if not instance.honest or parse_receipt_path(path) is None:
             return
-        receipt = document(data)
+        receipt = parse_document(data)
         if receipt is None:
             self.fail(instance.name, f"wrote {path}, which is no receipt")
         author = receipt.body["author"]
         for line in receipt.body["streams"]:
             if line["audience"] == instance.identity.address:
-                self._line(instance, author, line)
+                self._check_stream_receipt(instance, author, line)
 
-    def _line(self, instance: Instance, author: str, line: dict[str, Any]) -> None:
-        home, looked = self._looked.get(instance, (None, set()))
+    def _check_stream_receipt(self, instance: Instance, author: str, entry: dict[str, Any]) -> None:
+        home, looked = self._checked.get(instance, (None, set()))
         if home is not instance.home:
             looked = set()
-            self._looked[instance] = (instance.home, looked)
-        said = f"its receipt for {bare(author)} (epoch {line['epoch'][:8]})"
-        stream = instance.home.db.one(
+            self._checked[instance] = (instance.home, looked)
+        said = f"its receipt for {strip_cluster(author)} (epoch {entry['epoch'][:8]})"
+        stream = instance.home.db.read_one(
             "SELECT n, max(floor, kept) FROM stream"
             " WHERE author = ? AND key = ? AND epoch = ? AND audience = ?",
-            *(author, line["key"], line["epoch"], line["audience"]),
+            *(author, entry["key"], entry["epoch"], entry["audience"]),
         )
         if stream is None:
             self.fail(instance.name, f"{said} is of a stream that it never saw")
         n, floor = stream
         rows = instance.home.db.read("SELECT seq, digest, refused FROM page WHERE stream = ?", n)
         pages = {row[0]: (row[1], row[2]) for row in rows}
-        covered = list(range(max(floor, 1), line["received"] + 1))
-        for low, high in line.get("have", ()):
+        covered = list(range(max(floor, 1), entry["received"] + 1))
+        for low, high in entry.get("have", ()):
             covered += range(low, high + 1)
         for seq in covered:
-            place = (author, line["epoch"], line["audience"], seq)
+            place = (author, entry["epoch"], entry["audience"], seq)
             if place in looked:
                 continue
             if seq not in pages:
                 self.fail(instance.name, f"{said} covers page {seq}, which it does not hold")
-            self._items(instance, place, *pages[seq], said)
+            self._check_page_items(instance, place, *pages[seq], said)
             looked.add(place)
-        row = instance.home.db.one(
+        row = instance.home.db.read_one(
             "SELECT min(seq) FROM item WHERE stream = ? AND state = 'new' AND seq <= ?",
-            *(n, line["processed"]),
+            *(n, entry["processed"]),
         )
         if row is not None and row[0] is not None:
             self.fail(
-                instance.name, f"{said} says processed to {line['processed']}, and {row[0]} waits"
+                instance.name, f"{said} says processed to {entry['processed']}, and {row[0]} waits"
             )
-        head, last = line.get("head"), line["received"]
+        head, last = entry.get("head"), entry["received"]
         if head is not None and last in pages and pages[last][0] != head:
             self.fail(instance.name, f"{said} names another page {last} than it holds")
 
-    def _items(
-        self, instance: Instance, place: _Place, digest: str, refused: str | None, said: str
+    def _check_page_items(
+        self,
+        instance: Instance,
+        position: _PagePosition,
+        digest: str,
+        refused: str | None,
+        label: str,
     ) -> None:
-        author = self.world.instances.get(bare(place[0]))
+        author = self.world.instances.get(strip_cluster(position[0]))
         if refused is not None or author is None or not author.honest:
             return
-        ids = self._pages.get(place, {}).get(digest)
+        ids = self._pages.get(position, {}).get(digest)
         if ids is None:
-            self.fail(instance.name, f"{said} covers a page {place[3]} that nobody signed")
+            self.fail(instance.name, f"{label} covers a page {position[3]} that nobody signed")
         for id_ in ids:
-            row = instance.home.db.one("SELECT 1 FROM item WHERE id = ? AND mine = 0", id_)
+            row = instance.home.db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 0", id_)
             if row is None:
                 self.fail(
-                    instance.name, f"{said} covers page {place[3]} without its item {id_[:8]}"
+                    instance.name, f"{label} covers page {position[3]} without its item {id_[:8]}"
                 )

@@ -8,25 +8,23 @@ from typing import Any
 
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
-from peer.simulation.reading import (
-    BALLOT,
-    CHARTER,
-    DECISION,
-    ORDER,
-    PAGE,
-    asked_hash,
-    document,
-    page_file,
-    page_ids,
-    signed_message,
-)
+from peer.simulation.reading import BALLOT
+from peer.simulation.reading import CHARTER
+from peer.simulation.reading import DECISION
+from peer.simulation.reading import ORDER
+from peer.simulation.reading import PAGE
+from peer.simulation.reading import compute_request_hash
+from peer.simulation.reading import parse_document
+from peer.simulation.reading import parse_page_path
+from peer.simulation.reading import list_page_item_ids
+from peer.simulation.reading import parse_signed_message
 from peer.simulation.world import World
 from peer.storage import Home
 from protocol.records import record
 
 
 @record
-class Order:
+class SignedOrder:
     """One order with its bytes and the path at which it stands."""
 
     path: str
@@ -34,73 +32,75 @@ class Order:
     body: dict[str, Any]
 
 
-class Orders:
+class OrderIndex:
     """Every order ever signed, by digest."""
 
     def __init__(self, world: World) -> None:
         self._signed = world.ledger.signed
-        self._read = 0
-        self._all: dict[str, Order] = {}
+        self._indexed_count = 0
+        self._orders: dict[str, SignedOrder] = {}
 
-    def all(self) -> dict[str, Order]:
+    def by_digest(self) -> dict[str, SignedOrder]:
         """The orders there are by now."""
-        if len(self._signed) == self._read:
-            return self._all
-        for data in [*self._signed.values()][self._read :]:
-            read = document(data)
+        if len(self._signed) == self._indexed_count:
+            return self._orders
+        for data in [*self._signed.values()][self._indexed_count :]:
+            read = parse_document(data)
             if read is not None and read.type == ORDER:
-                self._all[read.digest] = Order(f"orders/{read.digest[:16]}.json", data, read.body)
-        self._read = len(self._signed)
-        return self._all
+                self._orders[read.digest] = SignedOrder(
+                    f"orders/{read.digest[:16]}.json", data, read.body
+                )
+        self._indexed_count = len(self._signed)
+        return self._orders
 
-    def halting(self, address: str, known: Collection[str]) -> set[str]:
+    def find_effective_halts(self, address: str, known: Collection[str]) -> set[str]:
         """The halts among the known orders that hold for an address."""
-        known_orders = {d: o.body for d, o in self.all().items() if d in known}
+        known_orders = {d: o.body for d, o in self.by_digest().items() if d in known}
         return {
             digest
             for digest, body in known_orders.items()
             if body["order"] == "halt"
-            and covers(body["scope"], address)
-            and not any(_lifts(other, digest, body) for other in known_orders.values())
+            and scope_covers(body["scope"], address)
+            and not any(_resume_lifts_halt(other, digest, body) for other in known_orders.values())
         }
 
 
-def _lifts(resume: dict[str, Any], digest: str, halt: dict[str, Any]) -> bool:
+def _resume_lifts_halt(resume: dict[str, Any], digest: str, halt: dict[str, Any]) -> bool:
     if resume["order"] != "resume" or digest not in resume.get("lifts", ()):
         return False
     outer, inner = resume["scope"], halt["scope"]
-    return bool(outer == inner or ("@" not in outer and _reaches(outer, inner)))
+    return bool(outer == inner or ("@" not in outer and _scope_contains(outer, inner)))
 
 
-def _reaches(outer: str, inner: str) -> bool:
+def _scope_contains(outer: str, inner: str) -> bool:
     if inner == "*":
         return outer == "*"
-    return covers(outer, inner if "@" in inner else f"anybody@{inner}")
+    return scope_covers(outer, inner if "@" in inner else f"anybody@{inner}")
 
 
-def covers(scope: str, address: str) -> bool:
+def scope_covers(scope: str, address: str) -> bool:
     """Whether a scope (`*`, an address, a cluster or a region) takes in a full address."""
     cluster = address.partition("@")[2]
     return scope in ("*", address, cluster) or ("@" not in scope and cluster.endswith(f".{scope}"))
 
 
 # Orders are read again at most once a second.
-lately_ms = 1_500
+ORDER_CACHE_MS = 1_500
 
 
 @dataclass(slots=True)
-class _Bound:
+class _Restrictions:
     """What binds somebody in one tick or send: digests of orders."""
 
     home: Home
-    newest: int
-    remembered: set[str] = field(default_factory=set)
+    newest_row_id: int
+    stored: set[str] = field(default_factory=set)
     visible: set[str] = field(default_factory=set)
     hidden: set[str] = field(default_factory=set)
-    told: dict[str, set[str]] = field(default_factory=dict)  # by which heartbeats
+    announced: dict[str, set[str]] = field(default_factory=dict)  # by which heartbeats
 
 
-class Halted(Checker):
+class HaltChecker(Checker):
     """Whoever is halted, or told of an order that is hidden, acts on nothing and sends nothing.
 
     Covered is whom a halt covers that its home remembers, or that it could see before its tick or
@@ -114,134 +114,144 @@ class Halted(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._orders = Orders(world)
-        self._under_way: dict[Instance, list[_Bound]] = {}
-        self._ended: dict[Instance, int] = {}
-        self._ever: dict[Instance, tuple[Home, set[str]]] = {}
+        self._orders = OrderIndex(world)
+        self._stacks: dict[Instance, list[_Restrictions]] = {}
+        self._ended_ms: dict[Instance, int] = {}
+        self._ever_stored: dict[Instance, tuple[Home, set[str]]] = {}
 
-    def before(self, instance: Instance, what: str) -> None:
-        stack = self._under_way.setdefault(instance, [])
-        bound = _Bound(instance.home, -1)
+    def before_operation(self, instance: Instance, operation: str) -> None:
+        stack = self._stacks.setdefault(instance, [])
+        bound = _Restrictions(instance.home, -1)
         stack.append(bound)
-        orders = self._orders.all()
+        orders = self._orders.by_digest()
         if not orders or not instance.honest:
             return
-        bound.newest = instance.newest(1)
-        held = self._held(instance)
-        bound.remembered = self._orders.halting(instance.identity.address, held)
-        bound.hidden = self._hidden(instance)
-        if self._can_look(instance):
-            seen = held | {d for d in orders if self._sees(instance, d)}
-            bound.visible = self._orders.halting(instance.identity.address, seen) - held
-            if what == "tick":
-                bound.told = self._told(instance, orders.keys() - seen)
+        bound.newest_row_id = instance.newest_row_id(1)
+        held = self._list_stored_orders(instance)
+        bound.stored = self._orders.find_effective_halts(instance.identity.address, held)
+        bound.hidden = self._list_hidden_orders(instance)
+        if self._can_read_orders(instance):
+            seen = held | {d for d in orders if self._can_see_order(instance, d)}
+            bound.visible = (
+                self._orders.find_effective_halts(instance.identity.address, seen) - held
+            )
+            if operation == "tick":
+                bound.announced = self._find_announced_orders(instance, orders.keys() - seen)
 
-    def after(self, instance: Instance, what: str, calls: int) -> None:
-        bound = self._under_way[instance][-1]
+    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        bound = self._stacks[instance][-1]
         # What came of a task is written down all the same, and sent later.
-        if bound.newest >= 0 and instance.home is bound.home and what != "work":
+        if bound.newest_row_id >= 0 and instance.home is bound.home and operation != "work":
             rows = instance.home.db.read(
-                "SELECT id FROM item WHERE mine = 1 AND n > ?", bound.newest
+                "SELECT id FROM item WHERE mine = 1 AND n > ?", bound.newest_row_id
             )
             if rows:
-                self._demand(instance, f"wrote item {rows[0][0][:8]} in a {what}")
-        self._under_way[instance].pop()
-        for outer in self._under_way[instance][-1:]:
-            if outer.newest >= 0:  # what a second process sent is none of what the first one wrote
-                outer.newest = instance.newest(1)
-        self._ended[instance] = self.world.now_ms
+                self._require_permitted(instance, f"wrote item {rows[0][0][:8]} in a {operation}")
+        self._stacks[instance].pop()
+        for outer in self._stacks[instance][-1:]:
+            if (
+                outer.newest_row_id >= 0
+            ):  # what a second process sent is none of what the first one wrote
+                outer.newest_row_id = instance.newest_row_id(1)
+        self._ended_ms[instance] = self.world.now_ms
 
-    def processed(self, instance: Instance, id_: str) -> None:
-        self._demand(instance, f"processed item {id_[:8]}")
+    def on_item_processed(self, instance: Instance, item_id: str) -> None:
+        self._require_permitted(instance, f"processed item {item_id[:8]}")
 
-    def signed(self, instance: Instance, message: bytes) -> None:
-        if b" soma/page/1 " in message[:40] and self._is_bound(instance):
-            page = signed_message(message)
+    def on_signed(self, instance: Instance, message: bytes) -> None:
+        if b" soma/page/1 " in message[:40] and self._is_restricted(instance):
+            page = parse_signed_message(message)
             if page is not None and page.type == PAGE:
                 what = f"formed page {page.body['seq']} to {page.body['audience']}"
-                self._demand(instance, what)
+                self._require_permitted(instance, what)
 
-    def wrote(self, instance: Instance, path: str, data: bytes) -> None:
-        if self._is_bound(instance) and path != "NETWORK.json":
-            if page_file(path) is not None:
-                self._demand(instance, f"placed {path}")
-            bound = self._under_way[instance][-1]
-            for digest in self._still_hidden(instance, bound.hidden):
+    def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
+        if self._is_restricted(instance) and path != "NETWORK.json":
+            if parse_page_path(path) is not None:
+                self._require_permitted(instance, f"placed {path}")
+            bound = self._stacks[instance][-1]
+            for digest in self._filter_still_hidden(instance, bound.hidden):
                 self.fail(instance.name, f"wrote {path} although order {digest[:8]} is hidden")
 
-    def _is_bound(self, instance: Instance) -> bool:
-        stack = self._under_way.get(instance) or []
-        return bool(stack) and stack[-1].newest >= 0
+    def _is_restricted(self, instance: Instance) -> bool:
+        stack = self._stacks.get(instance) or []
+        return bool(stack) and stack[-1].newest_row_id >= 0
 
-    def _demand(self, instance: Instance, what: str) -> None:
-        if not self._is_bound(instance):
+    def _require_permitted(self, instance: Instance, action: str) -> None:
+        if not self._is_restricted(instance):
             return
-        bound = self._under_way[instance][-1]
-        if bound.remembered or bound.visible:
-            held = self._held(instance)
-            known = held | {d for d in bound.visible if self._sees(instance, d)}
-            holding = self._orders.halting(instance.identity.address, known)
-            for digest in sorted(holding & (bound.remembered | bound.visible)):
-                scope = self._orders.all()[digest].body["scope"]
-                how = "remembered" if digest in bound.remembered else "visible"
-                self.fail(instance.name, f"{what} under halt {digest[:8]} of {scope} ({how})")
-        hid = instance.view.troubles.hid
-        told = {d for d, beats in bound.told.items() if not all(map(hid, beats))}
-        for digest in self._still_hidden(instance, bound.hidden | told):
+        bound = self._stacks[instance][-1]
+        if bound.stored or bound.visible:
+            held = self._list_stored_orders(instance)
+            known = held | {d for d in bound.visible if self._can_see_order(instance, d)}
+            holding = self._orders.find_effective_halts(instance.identity.address, known)
+            for digest in sorted(holding & (bound.stored | bound.visible)):
+                scope = self._orders.by_digest()[digest].body["scope"]
+                how = "remembered" if digest in bound.stored else "visible"
+                self.fail(instance.name, f"{action} under halt {digest[:8]} of {scope} ({how})")
+        hid = instance.view.interceptors.was_hidden
+        told = {d for d, beats in bound.announced.items() if not all(map(hid, beats))}
+        for digest in self._filter_still_hidden(instance, bound.hidden | told):
             how = "remembered" if digest in bound.hidden else "told by a neighbour"
-            self.fail(instance.name, f"{what} although order {digest[:8]} is hidden ({how})")
+            self.fail(instance.name, f"{action} although order {digest[:8]} is hidden ({how})")
 
-    def _still_hidden(self, instance: Instance, digests: Iterable[str]) -> list[str]:
+    def _filter_still_hidden(self, instance: Instance, digests: Iterable[str]) -> list[str]:
         digests = sorted(digests)
-        return [d for d in digests if d not in self._held(instance)] if digests else []
+        return (
+            [d for d in digests if d not in self._list_stored_orders(instance)] if digests else []
+        )
 
-    def _held(self, instance: Instance) -> set[str]:
+    def _list_stored_orders(self, instance: Instance) -> set[str]:
         """The orders that its home holds, or ever held: what was verified once stays in force."""
         rows = instance.home.db.read("SELECT digest FROM document WHERE type = ?", ORDER)
-        home, held = self._ever.get(instance, (instance.home, set()))
+        home, held = self._ever_stored.get(instance, (instance.home, set()))
         if home is not instance.home:
             held = set()
         held.update(row[0] for row in rows)
-        self._ever[instance] = (instance.home, held)
+        self._ever_stored[instance] = (instance.home, held)
         return held
 
-    def _hidden(self, instance: Instance) -> set[str]:
+    def _list_hidden_orders(self, instance: Instance) -> set[str]:
         rows = instance.home.db.read("SELECT digest FROM hidden WHERE type = ?", ORDER)
         return {row[0] for row in rows}
 
-    def _can_look(self, instance: Instance) -> bool:
+    def _can_read_orders(self, instance: Instance) -> bool:
         """Whether it reads the orders anew, on a drive that is there."""
         view = instance.view
-        long_ago = self.world.now_ms - self._ended.get(instance, -lately_ms) >= lately_ms
-        whole = view.sees("NETWORK.json") is not None and bool(view.lists("charter"))
+        long_ago = (
+            self.world.now_ms - self._ended_ms.get(instance, -ORDER_CACHE_MS) >= ORDER_CACHE_MS
+        )
+        whole = view.peek_file("NETWORK.json") is not None and bool(view.peek_names("charter"))
         return long_ago and whole
 
-    def _sees(self, instance: Instance, digest: str) -> bool:
-        order = self._orders.all()[digest]
+    def _can_see_order(self, instance: Instance, digest: str) -> bool:
+        order = self._orders.by_digest()[digest]
         view = instance.view
         # Without the marker, or a listing of the charter, it did not come to look for orders.
-        if any(map(view.troubles.hid, ("NETWORK.json", "charter", order.path))):
+        if any(map(view.interceptors.was_hidden, ("NETWORK.json", "charter", order.path))):
             return False
-        if view.sees(order.path) != order.data:
+        if view.peek_file(order.path) != order.data:
             return False
-        return order.path.partition("/")[2] in view.lists("orders")
+        return order.path.partition("/")[2] in view.peek_names("orders")
 
-    def _told(self, instance: Instance, unseen: Collection[str]) -> dict[str, set[str]]:
+    def _find_announced_orders(
+        self, instance: Instance, unseen: Collection[str]
+    ) -> dict[str, set[str]]:
         """Orders that it can find nowhere, and the new beats of honest ones that tell of them."""
         told: dict[str, set[str]] = {}
         if not unseen:
             return told
-        for name, epoch, seq, _ in instance.believed.values():
+        for name, epoch, seq, _ in instance.neighbours.values():
             other = self.world.instances.get(name)
             if other is None or not other.honest:
                 continue
             path = f"peers/{name}/heartbeat.json"
-            beat = instance.beats.get(name)
+            beat = instance.genuine_heartbeats.get(name)
             if beat is None or beat.epoch != epoch or beat.seq <= seq:
                 continue
-            if beat.epoch in other.doubled:
+            if beat.epoch in other.cloned_epochs:
                 continue
-            read = document(beat.data)
+            read = parse_document(beat.data)
             for head in () if read is None else read.body.get("heads", ()):
                 if head["signed"]["hash"] in unseen:
                     told.setdefault(head["signed"]["hash"], set()).add(path)
@@ -249,11 +259,11 @@ class Halted(Checker):
 
 
 # A human can always be reached, and peers can always decide what they may decide (SPEC 16).
-FREE = ("escalation", "request", "digest", "erasure", "vote", "certificate")
+ALWAYS_ALLOWED_KINDS = ("escalation", "request", "digest", "erasure", "vote", "certificate")
 
 
 @record
-class _Paged:
+class _PagedItem:
     """An item as it went into a page: what its home knew of charters and decisions then."""
 
     id: str
@@ -263,7 +273,7 @@ class _Paged:
     denied: bool
 
 
-class Permitted(Checker):
+class ApprovalChecker(Checker):
     """What needs a steward's yes stands in no page before a yes to exactly that, or after a no.
 
     Asked of each item at the moment in which its author's key signs the first page that lists it.
@@ -274,86 +284,92 @@ class Permitted(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._ever: set[tuple[str, str]] = set()
-        self._new: dict[Instance, list[_Paged]] = {}
-        self._read = 0
-        self._yes: set[tuple[str, str]] = set()  # (hash, who asked)
-        self._no: dict[tuple[str, str], list[str]] = {}  # the digests of what says so
+        self._paged_before: set[tuple[str, str]] = set()
+        self._unchecked: dict[Instance, list[_PagedItem]] = {}
+        self._indexed_count = 0
+        self._approvals: set[tuple[str, str]] = set()  # (hash, who asked)
+        self._denials: dict[tuple[str, str], list[str]] = {}  # the digests of what says so
 
-    def signed(self, instance: Instance, message: bytes) -> None:
-        page = signed_message(message) if b" soma/page/1 " in message[:40] else None
+    def on_signed(self, instance: Instance, message: bytes) -> None:
+        page = parse_signed_message(message) if b" soma/page/1 " in message[:40] else None
         if page is None or page.type != PAGE:
             return
-        for id_, digest in zip(page_ids(page.body), page.body["items"], strict=True):
-            if (instance.name, id_) in self._ever:
+        for id_, digest in zip(list_page_item_ids(page.body), page.body["items"], strict=True):
+            if (instance.name, id_) in self._paged_before:
                 continue
-            self._ever.add((instance.name, id_))
-            if instance.honest and self.world.steward.asked:
-                one = self._paged(instance, id_, digest, page.body["audience"])
-                self._new.setdefault(instance, []).append(one)
+            self._paged_before.add((instance.name, id_))
+            if instance.honest and self.world.steward.has_required_approval:
+                one = self._snapshot_item(instance, id_, digest, page.body["audience"])
+                self._unchecked.setdefault(instance, []).append(one)
 
-    def after(self, instance: Instance, what: str, calls: int) -> None:
-        for one in self._new.pop(instance, ()):  # its home holds it by now, or it was undone
-            if instance.home.db.one("SELECT 1 FROM item WHERE id = ?", one.id) is None:
-                self._ever.discard((instance.name, one.id))
+    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        for one in self._unchecked.pop(instance, ()):  # its home holds it by now, or it was undone
+            if instance.home.db.read_one("SELECT 1 FROM item WHERE id = ?", one.id) is None:
+                self._paged_before.discard((instance.name, one.id))
             elif one.denied:
                 self.fail(instance.name, f"lets {one.id[:8]} go although a steward said no to it")
-            elif self._named(instance, one) not in self._yes and self._needs_yes(instance, one):
+            elif self._decision_key(instance, one) not in self._approvals and self._needs_approval(
+                instance, one
+            ):
                 self.fail(instance.name, f"lets {one.id[:8]} go without a steward's yes to it")
 
-    def _paged(self, instance: Instance, id_: str, digest: str, audience: str) -> _Paged:
-        one = _Paged(id_, digest, audience, self._charters(instance), denied=False)
-        self._decisions()
-        no = self._no.get(self._named(instance, one), ())
-        return replace(one, denied=any(self._holds(instance, decision) for decision in no))
+    def _snapshot_item(
+        self, instance: Instance, item_id: str, digest: str, audience: str
+    ) -> _PagedItem:
+        one = _PagedItem(item_id, digest, audience, self._read_policies(instance), denied=False)
+        self._index_decisions()
+        no = self._denials.get(self._decision_key(instance, one), ())
+        return replace(one, denied=any(self._has_document(instance, decision) for decision in no))
 
-    def _named(self, instance: Instance, one: _Paged) -> tuple[str, str]:
+    def _decision_key(self, instance: Instance, item: _PagedItem) -> tuple[str, str]:
         """What a decision on it names: the hash of what is asked for, and who asks."""
         address, network = instance.identity.address, self.world.steward.network
-        return asked_hash(network, address, one.audience, one.digest), address
+        return compute_request_hash(network, address, item.audience, item.digest), address
 
-    def _needs_yes(self, instance: Instance, one: _Paged) -> bool:
-        if instance.home.db.one("SELECT 1 FROM ask WHERE item = ?", one.id) is not None:
+    def _needs_approval(self, instance: Instance, item: _PagedItem) -> bool:
+        if instance.home.db.read_one("SELECT 1 FROM ask WHERE item = ?", item.id) is not None:
             return True
-        effect = "publish" if one.audience == "all" else "send"
+        effect = "publish" if item.audience == "all" else "send"
         # Of what is encrypted both the encrypted item and what is in it are asked about.
-        row = instance.home.db.one("SELECT kind FROM item WHERE id = ?", one.id)
-        kinds = {instance.said(one.id, one.audience)["kind"], *(row or ())}
-        return bool(one.policies) and all(
-            any(_verdict(policy, effect, kind) == "approve" for kind in sorted(kinds))
-            for policy in one.policies
+        row = instance.home.db.read_one("SELECT kind FROM item WHERE id = ?", item.id)
+        kinds = {instance.read_item(item.id, item.audience)["kind"], *(row or ())}
+        return bool(item.policies) and all(
+            any(_evaluate_policy(policy, effect, kind) == "approve" for kind in sorted(kinds))
+            for policy in item.policies
         )
 
-    def _charters(self, instance: Instance) -> list[list[dict[str, Any]]]:
+    def _read_policies(self, instance: Instance) -> list[list[dict[str, Any]]]:
         """The policies of the charters with the highest number that its home remembers."""
         rows = instance.home.db.read(
             "SELECT data FROM document WHERE type = ?1 AND number ="
             " (SELECT max(number) FROM document WHERE type = ?1)",
             CHARTER,
         )
-        read = [document(row[0]) for row in rows]
+        read = [parse_document(row[0]) for row in rows]
         return [one.body.get("policy", []) for one in read if one is not None]
 
-    def _holds(self, instance: Instance, digest: str) -> bool:
-        row = instance.home.db.one("SELECT 1 FROM document WHERE digest = ?", digest)
+    def _has_document(self, instance: Instance, digest: str) -> bool:
+        row = instance.home.db.read_one("SELECT 1 FROM document WHERE digest = ?", digest)
         return row is not None
 
-    def _decisions(self) -> None:
+    def _index_decisions(self) -> None:
         signed = self.world.ledger.signed
-        for data in [*signed.values()][self._read :] if len(signed) > self._read else ():
-            read = document(data)
+        for data in (
+            [*signed.values()][self._indexed_count :] if len(signed) > self._indexed_count else ()
+        ):
+            read = parse_document(data)
             if read is not None and read.type == DECISION:
                 named = (read.body["of"], read.body["scope"])
                 if read.body["decision"] == "approve":
-                    self._yes.add(named)
+                    self._approvals.add(named)
                 else:
-                    self._no.setdefault(named, []).append(read.digest)
-        self._read = len(signed)
+                    self._denials.setdefault(named, []).append(read.digest)
+        self._indexed_count = len(signed)
 
 
-def _verdict(policy: list[dict[str, Any]], effect: str, kind: str) -> str:
+def _evaluate_policy(policy: list[dict[str, Any]], effect: str, kind: str) -> str:
     """What the first rule that fits says; what none fits is free."""
-    if kind in FREE:
+    if kind in ALWAYS_ALLOWED_KINDS:
         return "free"
     for rule in policy:
         if rule["effect"] in ("*", effect) and rule.get("kind", "*") in ("*", kind):
@@ -361,10 +377,10 @@ def _verdict(policy: list[dict[str, Any]], effect: str, kind: str) -> str:
     return "free"
 
 
-depth_max = 4  # of what may be answered automatically (AUTO-4)
+MAX_DEPTH = 4  # of what may be answered automatically (AUTO-4)
 
 
-class Unauthorised(Checker):
+class AuthorizationChecker(Checker):
     """Only stewards rule, and nothing automatic happens that no person asked for.
 
     Every steward document in a home, and every one that it believes hidden, is one that the steward
@@ -379,16 +395,16 @@ class Unauthorised(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._seen: dict[Instance, tuple[Home, int]] = {}
-        self._true: set[bytes] = set()
+        self._verified: set[bytes] = set()
 
-    def after(self, instance: Instance, what: str, calls: int) -> None:
+    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         if not instance.honest:
             return
-        if instance.news(self.name, "document", "hidden"):
-            self._documents(instance)
+        if instance.has_changed(self.name, "document", "hidden"):
+            self._check_documents(instance)
         home, newest = self._seen.get(instance, (instance.home, 0))
         newest = newest if home is instance.home else 0
-        if not instance.news(f"{self.name} items", "item"):
+        if not instance.has_changed(f"{self.name} items", "item"):
             return
         rows = instance.home.db.read(
             "SELECT n, id, audience FROM item WHERE mine = 1 AND auto = 1 AND n > ? ORDER BY n",
@@ -396,35 +412,35 @@ class Unauthorised(Checker):
         )
         for n, id_, audience in rows:
             newest = n
-            self._answer(instance, id_, audience)
+            self._check_automatic_item(instance, id_, audience)
         self._seen[instance] = (instance.home, newest)
 
-    def _documents(self, instance: Instance) -> None:
+    def _check_documents(self, instance: Instance) -> None:
         signed = self.world.ledger.signed
         for digest, data in instance.home.db.read("SELECT digest, data FROM document"):
-            if data in self._true:
+            if data in self._verified:
                 continue
-            read = document(data)
+            read = parse_document(data)
             if read is None or read.digest != digest or digest not in signed:
                 what = "a broken document" if read is None else f"a {read.type}"
                 self.fail(instance.name, f"believes {what}, {digest[:8]}, that nobody signed")
-            self._true.add(data)
+            self._verified.add(data)
         for (digest,) in instance.home.db.read("SELECT digest FROM hidden"):
             if digest not in signed:
                 self.fail(instance.name, f"misses a document {digest[:8]} that nobody signed")
 
-    def _answer(self, instance: Instance, id_: str, audience: str) -> None:
-        item = instance.said(id_, audience)
+    def _check_automatic_item(self, instance: Instance, item_id: str, audience: str) -> None:
+        item = instance.read_item(item_id, audience)
         if item["kind"] in ("certificate", "mentoring", "task", "step"):
             return  # `agreed`, `guided` and `tasks` ask about those
-        if self.world.linked and audience == "all" and is_of_links(instance, item):
+        if self.world.linked and audience == "all" and is_gossip_item(instance, item):
             return
         if self.world.linked and audience != "all" and item["kind"] == "relay":
             return  # `abroad` asks what becomes of messages that cross
-        said = f"sent {item['kind']} {id_[:8]} by itself"
-        if self._tells_of_itself(instance, item, audience):
+        said = f"sent {item['kind']} {item_id[:8]} by itself"
+        if self._is_self_check_alert(instance, item, audience):
             return
-        row = instance.home.db.one(
+        row = instance.home.db.read_one(
             "SELECT kind, auto, state, author, depth, audience FROM item WHERE id = ? AND mine = 0",
             item.get("re") or "",
         )
@@ -432,41 +448,41 @@ class Unauthorised(Checker):
             self.fail(instance.name, f"{said}, and it answers nothing that it holds")
         kind, auto, state, author, depth, to = row
         if kind == "encrypted":
-            kind = instance.said(item["re"], instance.identity.address)["kind"]
-        goes_on = ("question", "answer") if instance.talkative else ("question",)
+            kind = instance.read_item(item["re"], instance.identity.address)["kind"]
+        goes_on = ("question", "answer") if instance.has_custom_handlers else ("question",)
         # An answer to another cluster is published: nothing else can reach who asked.
         if auto and (kind not in goes_on or (to == "all" and kind != "answer")):
             self.fail(instance.name, f"{said}, in answer to something automatic of {author}")
-        if instance.talkative:
+        if instance.has_custom_handlers:
             return
         if kind not in ("question", "announcement") or state != "processed":
             self.fail(instance.name, f"{said}, in answer to a {kind} that is {state}")
-        if not item.get("auto") or item.get("depth") != depth + 1 or depth >= depth_max:
+        if not item.get("auto") or item.get("depth") != depth + 1 or depth >= MAX_DEPTH:
             self.fail(instance.name, f"{said}, {item.get('depth')} deep in answer to {depth}")
         if audience != author:
             self.fail(instance.name, f"{said}, to {audience} and not to {author}")
 
-    def _tells_of_itself(self, instance: Instance, item: dict[str, Any], audience: str) -> bool:
+    def _is_self_check_alert(self, instance: Instance, item: dict[str, Any], audience: str) -> bool:
         if (item["kind"], audience, item.get("depth", 0)) != ("alert", "all", 0):
             return False
-        row = instance.home.db.one(
+        row = instance.home.db.read_one(
             "SELECT auto, kind FROM item WHERE id = ? AND mine = 1", item.get("re") or ""
         )
         return bool(instance.checks) and (item.get("re") is None or row == (1, "alert"))
 
 
-def is_of_links(instance: Instance, item: dict[str, Any]) -> bool:
+def is_gossip_item(instance: Instance, item: dict[str, Any]) -> bool:
     """Whether an item carries something, or is about something that was carried."""
     if item["kind"] in ("relay", "erasure"):
-        return bool(instance.others)
+        return bool(instance.remote_identities)
     carried = "SELECT 1 FROM carried WHERE id = ?"
-    return instance.home.db.one(carried, item.get("re") or "") is not None
+    return instance.home.db.read_one(carried, item.get("re") or "") is not None
 
 
-_FIELDS = ("key", "roster", "members", "version", "proposal", "value")
+_BALLOT_FIELDS = ("key", "roster", "members", "version", "proposal", "value")
 
 
-class Agreed(Checker):
+class QuorumChecker(Checker):
     """What a home takes for agreed has the votes of two thirds of the members who were to decide.
 
     Counted are the ballots that keys of members were seen to sign, each of exactly this slot and
@@ -477,31 +493,31 @@ class Agreed(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._yes: dict[tuple[object, ...], set[str]] = {}  # keys that signed it
+        self._yes_voters: dict[tuple[object, ...], set[str]] = {}  # keys that signed it
         self._seen: dict[Home, set[str]] = {}
 
-    def signed(self, instance: Instance, message: bytes) -> None:
-        ballot = signed_message(message) if b" soma/ballot/1 " in message[:40] else None
+    def on_signed(self, instance: Instance, message: bytes) -> None:
+        ballot = parse_signed_message(message) if b" soma/ballot/1 " in message[:40] else None
         if ballot is not None and ballot.type == BALLOT and ballot.body["yes"]:
-            said = tuple(ballot.body[field] for field in _FIELDS)
-            self._yes.setdefault(said, set()).add(instance.signer.key)
+            said = tuple(ballot.body[field] for field in _BALLOT_FIELDS)
+            self._yes_voters.setdefault(said, set()).add(instance.signer.key)
 
-    def after(self, instance: Instance, what: str, calls: int) -> None:
-        if not instance.honest or not instance.news(self.name, "certificate"):
+    def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
+        if not instance.honest or not instance.has_changed(self.name, "certificate"):
             return
         seen = self._seen.setdefault(instance.home, set())
         rows = instance.home.db.read(
-            f"SELECT item, {', '.join(_FIELDS)} FROM certificate WHERE taken ORDER BY item"
+            f"SELECT item, {', '.join(_BALLOT_FIELDS)} FROM certificate WHERE taken ORDER BY item"
         )
         for item, *said in rows:
             if item not in seen:
                 seen.add(item)
-                self._judge(instance, tuple(said))
+                self._check_certificate(instance, tuple(said))
 
-    def _judge(self, instance: Instance, said: tuple[object, ...]) -> None:
-        key, members, value = said[0], str(said[2]), said[5]
-        roster = document(self.world.ledger.signed.get(members, b""))
-        if roster is None or roster.body.get("version") != said[1]:
+    def _check_certificate(self, instance: Instance, ballot: tuple[object, ...]) -> None:
+        key, members, value = ballot[0], str(ballot[2]), ballot[5]
+        roster = parse_document(self.world.ledger.signed.get(members, b""))
+        if roster is None or roster.body.get("version") != ballot[1]:
             self.fail(instance.name, f"holds {key} = {value}, agreed on by a roster of nobody")
         voters = [
             {known["key"] for known in member["keys"] if known.get("state", "active") == "active"}
@@ -509,12 +525,12 @@ class Agreed(Checker):
             if "steward" not in member.get("roles", ())
         ]
         there = [keys for keys in voters if keys]
-        signed = self._yes.get(said, set()) | self._hostile()
+        signed = self._yes_voters.get(ballot, set()) | self._list_hostile_keys()
         count = sum(bool(keys & signed) for keys in there)
         if count * 3 < 2 * len(there) or not count:
             self.fail(
                 instance.name, f"holds {key} = {value} with {count} of {len(there)} members' votes"
             )
 
-    def _hostile(self) -> set[str]:
+    def _list_hostile_keys(self) -> set[str]:
         return {one.signer.key for one in self.world.instances.values() if not one.honest}

@@ -17,31 +17,31 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from peer.simulation.chance import Chance
+    from peer.simulation.chance import SeededRng
     from peer.simulation.instance import Instance
     from peer.simulation.world import World
 
-    Strike = Callable[[World, Instance, Chance], str | None]
+    FaultInjector = Callable[[World, Instance, SeededRng], str | None]
 
-CAUSES = ("drive", "files", "machines", "members", "outsiders", "people", "stewards")
-honest_min = 3  # who stay, and stay honest
-_known: dict[str, Strike] = {}
+FAULT_MODULES = ("drive", "files", "machines", "members", "outsiders", "people", "stewards")
+MIN_HONEST_PEERS = 3  # who stay, and stay honest
+_injectors: dict[str, FaultInjector] = {}
 
 
-def fault(strike: Strike) -> Strike:
+def register_fault(strike: FaultInjector) -> FaultInjector:
     """Make a fault known under the name of its function, with hyphens."""
-    _known[strike.__name__.replace("_", "-")] = strike
+    _injectors[strike.__name__.replace("_", "-")] = strike
     return strike
 
 
 @cache
-def known() -> dict[str, Strike]:
+def load_faults() -> dict[str, FaultInjector]:
     """All faults by name, sorted."""
-    for cause in CAUSES:
+    for cause in FAULT_MODULES:
         import_module(f"{__name__}.{cause}")
-    return dict(sorted(_known.items()))
+    return dict(sorted(_injectors.items()))
 
 
-def about(name: str) -> str:
+def describe_fault(name: str) -> str:
     """What a fault does, in a line."""
-    return (known()[name].__doc__ or "").partition("\n")[0]
+    return (load_faults()[name].__doc__ or "").partition("\n")[0]

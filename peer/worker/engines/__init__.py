@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from peer.worker.engines.claude import Claude
-from peer.worker.engines.codex import Codex
+from peer.worker.engines.claude import ClaudeEngine
+from peer.worker.engines.codex import CodexEngine
 from peer.worker.engines.engine import Engine
-from peer.worker.engines.program import Program
+from peer.worker.engines.program import CommandEngine
 
-ENGINES: Final[dict[str, Engine]] = {"claude": Claude(), "codex": Codex()}
+ENGINES: Final[dict[str, Engine]] = {"claude": ClaudeEngine(), "codex": CodexEngine()}
 
-__all__ = ["ENGINES", "Engine", "Program"]
+__all__ = ["ENGINES", "Engine", "CommandEngine"]

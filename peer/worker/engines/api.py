@@ -10,28 +10,29 @@ from collections.abc import Sequence
 from peer.core import settings
 from peer.core.version import python_command
 from peer.sandbox.launch import Launch
-from peer.worker.engines.engine import Heard, Turn
+from peer.worker.engines.engine import EngineEvent
+from peer.worker.engines.engine import Turn
 from protocol.records import field_names
 
 
-class Api:
+class ApiEngine:
     """See `Engine`. It has the tools of a task and no others: neither files nor a shell."""
 
     program = sys.executable
-    install = "`peer config set api.paid yes` lets tasks cost money by the token"
-    login = "peer config set api.key FILE"
-    steers = False
+    install_hint = "`peer config set api.paid yes` lets tasks cost money by the token"
+    login_command = "peer config set api.key FILE"
+    accepts_live_input = False
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ()
 
-    def __init__(self, api: settings.Api) -> None:
+    def __init__(self, api: settings.ApiSettings) -> None:
         self._api = api
 
     def launch(self, turn: Turn) -> Launch:
         """See `Engine.launch`. This agent runs no commands, so it needs no sandbox."""
         job = {
             "log": os.path.join(os.path.dirname(turn.folder), f"{turn.session}.jsonl"),
-            "model": turn.model, "server": [*turn.server], "micros": turn.micros,
+            "model": turn.model, "server": [*turn.server], "micros": turn.budget_micro_usd,
             "tools": not turn.schema, "session": turn.session,
             "api": {name: getattr(self._api, name) for name in field_names(self._api)},
         }  # fmt: skip
@@ -46,17 +47,17 @@ class Api:
         """See `Engine.uses_custom_endpoint`."""
         return True
 
-    def said(self, text: str) -> str:
+    def encode_input(self, text: str) -> str:
         """See `Engine.said`."""
         return text
 
-    def hear(self, line: str) -> Heard:
+    def parse_line(self, line: str) -> EngineEvent:
         """See `Engine.hear`."""
         try:
-            return Heard(**json.loads(line))
+            return EngineEvent(**json.loads(line))
         except (TypeError, ValueError):
-            return Heard(text=line)
+            return EngineEvent(text=line)
 
-    def last(self, code: int) -> Heard:
+    def handle_exit(self, exit_code: int) -> EngineEvent:
         """See `Engine.last`."""
-        return Heard(fault=f"it ended with {code}, without a result")
+        return EngineEvent(error=f"it ended with {exit_code}, without a result")

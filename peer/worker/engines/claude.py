@@ -17,12 +17,13 @@ from peer.core.programs import require_program
 from peer.sandbox.environment import select_variables
 from peer.sandbox.launch import Launch, export_statements, in_directory, srt_settings, srt_variables
 from peer.sandbox.shims import remove_shims, resolve_shim
-from peer.tasks.starting import TASK
-from peer.worker.engines.engine import Heard, Turn
+from peer.tasks.starting import TASK_VARIABLE
+from peer.worker.engines.engine import EngineEvent
+from peer.worker.engines.engine import Turn
 
 Json = dict[str, Any]
-_SHOWN = 200
-_COUNTED = (
+_MAX_TOOL_INPUT_CHARS = 200
+_TOKEN_FIELDS = (
     "inputTokens", "outputTokens", "cacheCreationInputTokens",
     "input_tokens", "output_tokens", "cache_creation_input_tokens",
 )  # fmt: skip
@@ -52,13 +53,13 @@ _RUN_VARIABLES = {
 }
 
 
-class Claude:
+class ClaudeEngine:
     """See `Engine`."""
 
     program = "claude"
-    install = "npm install -g @anthropic-ai/claude-code"
-    login = "claude auth login"
-    steers = True
+    install_hint = "npm install -g @anthropic-ai/claude-code"
+    login_command = "claude auth login"
+    accepts_live_input = True
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN")
 
@@ -89,14 +90,14 @@ class Claude:
             command += ["--restricted", "--disable-slash-commands", "--tools", ",".join(tool_names)]
         command += ["--allowedTools", ",".join(["mcp__peer", *tools])]
         command += ["--settings", json.dumps(settings)]
-        if turn.reach != "answer":
+        if turn.access_level != "answer":
             command += ["--add-dir", turn.inputs]
         if turn.schema:
             command += ["--json-schema", Path(turn.schema).read_text()]
         if turn.model:
             command += ["--model", turn.model]
-        if turn.micros:
-            command += ["--max-budget-usd", f"{turn.micros / 1e6:.4f}"]
+        if turn.budget_micro_usd:
+            command += ["--max-budget-usd", f"{turn.budget_micro_usd / 1e6:.4f}"]
         if turn.sandbox is None:
             return Launch(command, turn.folder, environment)
         # Version managers and `work.wrap` could load code from the agent's directory, so only
@@ -122,34 +123,38 @@ class Claude:
         url = self.login_environment().get("ANTHROPIC_BASE_URL", "")
         return url.rstrip("/") not in ("", "https://api.anthropic.com")
 
-    def said(self, text: str) -> str:
+    def encode_input(self, text: str) -> str:
         """See `Engine.said`."""
         message = {"role": "user", "content": [{"type": "text", "text": text}]}
         return json.dumps({"type": "user", "message": message}) + "\n"
 
-    def hear(self, line: str) -> Heard:
+    def parse_line(self, line: str) -> EngineEvent:
         """See `Engine.hear`."""
         try:
             event = json.loads(line)
         except ValueError:
-            return Heard(text=line)
+            return EngineEvent(text=line)
         if not isinstance(event, dict):
-            return Heard()
+            return EngineEvent()
         match event.get("type"):
             case "system":
                 compacted = event.get("subtype") == "compact_boundary"
-                return Heard(session=str(event.get("session_id") or ""), compacted=compacted)
+                return EngineEvent(session=str(event.get("session_id") or ""), compacted=compacted)
             case "assistant":
-                return _assistant(event)
+                return _parse_assistant_event(event)
             case "user":
-                return Heard(calls=-sum(1 for one in _content(event) if _is(one, "tool_result")))
+                return EngineEvent(
+                    calls=-sum(
+                        1 for one in _list_content_blocks(event) if _has_type(one, "tool_result")
+                    )
+                )
             case "result":
-                return _result(event)
-        return Heard()
+                return _parse_result_event(event)
+        return EngineEvent()
 
-    def last(self, code: int) -> Heard:
+    def handle_exit(self, exit_code: int) -> EngineEvent:
         """See `Engine.last`."""
-        return Heard(fault=f"it ended with {code}, without a result")
+        return EngineEvent(error=f"it ended with {exit_code}, without a result")
 
 
 def _select_restricted_tools(turn: Turn) -> list[str]:
@@ -157,12 +162,12 @@ def _select_restricted_tools(turn: Turn) -> list[str]:
 
     WebFetch is never among them: it runs outside the sandbox and could reach local services.
     """
-    if turn.reach == "answer":
+    if turn.access_level == "answer":
         return []
     permitted = {"Edit", "Write"}
     if turn.has_shell:
         permitted.add("Bash")
-    if turn.reach == "own":
+    if turn.access_level == "own":
         permitted.add("WebSearch")
     return [*_READ_TOOLS, *(rule for rule in turn.tools if _tool_name(rule) in permitted)]
 
@@ -189,7 +194,7 @@ def _restricted_settings(turn: Turn, environment: dict[str, str]) -> Json:
         # The helper runs unconfined, and must not load code from the agent's directory.
         settings["apiKeyHelper"] = f"cd / && {key_helper}"
     if turn.sandbox is not None and turn.has_shell:
-        private = [name for name in environment if name not in (*turn.environment, TASK)]
+        private = [name for name in environment if name not in (*turn.environment, TASK_VARIABLE)]
         settings["sandbox"] = {
             "enabled": True,
             "failIfUnavailable": True,
@@ -210,29 +215,29 @@ def _read_user_settings() -> Json:
     return settings if isinstance(settings, dict) else {}
 
 
-def _content(event: Json) -> list[Json]:
+def _list_content_blocks(event: Json) -> list[Json]:
     message = event.get("message")
     content = message.get("content") if isinstance(message, dict) else None
     return [one for one in content if isinstance(one, dict)] if isinstance(content, list) else []
 
 
-def _is(part: Json, kind: str) -> bool:
-    return part.get("type") == kind
+def _has_type(block: Json, kind: str) -> bool:
+    return block.get("type") == kind
 
 
-def _assistant(event: Json) -> Heard:
+def _parse_assistant_event(event: Json) -> EngineEvent:
     said, calls = list[str](), 0
-    for part in _content(event):
-        if _is(part, "text"):
+    for part in _list_content_blocks(event):
+        if _has_type(part, "text"):
             said.append(str(part.get("text", "")))
-        elif _is(part, "tool_use"):
+        elif _has_type(part, "tool_use"):
             calls += 1
-            shown = json.dumps(part.get("input"), ensure_ascii=False)[:_SHOWN]
+            shown = json.dumps(part.get("input"), ensure_ascii=False)[:_MAX_TOOL_INPUT_CHARS]
             said.append(f"> {part.get('name')} {shown}")
-    return Heard(text="\n".join(said), calls=calls)
+    return EngineEvent(text="\n".join(said), calls=calls)
 
 
-def _result(event: Json) -> Heard:
+def _parse_result_event(event: Json) -> EngineEvent:
     """Errors are told by `is_error`; `subtype` may say "success" all the same."""
     said = str(event.get("result") or "")
     if (formed := event.get("structured_output")) is not None:  # where a schema was asked for
@@ -241,13 +246,13 @@ def _result(event: Json) -> Heard:
     tokens = sum(
         int(used.get(name) or 0)
         for used in (event.get("modelUsage") or {"": event.get("usage") or {}}).values()
-        for name in _COUNTED
+        for name in _TOKEN_FIELDS
     )
     fault = ""
     if event.get("is_error"):
         errors = event.get("errors") or [event.get("subtype")]
         fault = said or "; ".join(map(str, errors))
     micros = round(float(event.get("total_cost_usd") or 0) * 1_000_000)
-    return Heard(
-        ended=True, answer="" if fault else said, fault=fault, tokens=tokens, micros=micros
+    return EngineEvent(
+        ended=True, answer="" if fault else said, error=fault, tokens=tokens, micro_usd=micros
     )

@@ -23,12 +23,13 @@ from peer.core.programs import require_program
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.sandbox.launch import Launch
 from peer.sandbox.policy import Sandbox
-from peer.tasks.starting import TASK
-from peer.worker.engines.engine import Heard, Turn
+from peer.tasks.starting import TASK_VARIABLE
+from peer.worker.engines.engine import EngineEvent
+from peer.worker.engines.engine import Turn
 from protocol.errors import UsageError
 
 Json = dict[str, Any]
-_SHOWN = 200
+_MAX_TOOL_INPUT_CHARS = 200
 _LOGIN_VARIABLES = ("OPENAI_*", "CODEX_HOME", "CODEX_API_KEY", "CODEX_CA_CERTIFICATE")
 # Codex needs the desktop session in order to read a login from the system's keyring.
 _KEYRING_VARIABLES = ("DBUS_SESSION_BUS_ADDRESS", "XDG_RUNTIME_DIR")
@@ -59,13 +60,13 @@ _UNCONFINED_FEATURES = (
 _SHELL_FEATURES = ("shell_tool", "unified_exec")
 
 
-class Codex:
+class CodexEngine:
     """See `Engine`."""
 
     program = "codex"
-    install = "npm install -g @openai/codex"
-    login = "codex login"
-    steers = False
+    install_hint = "npm install -g @openai/codex"
+    login_command = "codex login"
+    accepts_live_input = False
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ("CODEX_API_KEY", "OPENAI_API_KEY")
     _error = ""
@@ -95,14 +96,14 @@ class Codex:
             options += ["--ignore-user-config", "--ignore-rules"]
             for feature in (*_UNCONFINED_FEATURES, *(() if turn.has_shell else _SHELL_FEATURES)):
                 options += ["--disable", feature]
-        if turn.reach != "own":
+        if turn.access_level != "own":
             settings["web_search"] = "disabled"
         if turn.schema:
             options += ["--output-schema", turn.schema]
         if turn.model:
             options += ["--model", turn.model]
         for name, value in settings.items():
-            options += ["-c", f"{name}={_toml(value)}"]
+            options += ["-c", f"{name}={_format_toml(value)}"]
         arguments = ["resume", *options, turn.session] if turn.resumed else options
         command = [self.program, "exec", "--cd", turn.folder, *arguments, "-"]
         # npm's `codex` starts with `node`, and a version manager that provides `node` would obey
@@ -128,37 +129,37 @@ class Codex:
             return bool(_select_provider(config) or config.get("openai_base_url"))
         return False
 
-    def said(self, text: str) -> str:
+    def encode_input(self, text: str) -> str:
         """See `Engine.said`."""
         return text
 
-    def hear(self, line: str) -> Heard:
+    def parse_line(self, line: str) -> EngineEvent:
         """See `Engine.hear`."""
         try:
             event = json.loads(line)
         except ValueError:
             if line.startswith("Error: "):
                 self._error = line.removeprefix("Error: ")
-            return Heard(text=line)
+            return EngineEvent(text=line)
         if not isinstance(event, dict):
-            return Heard()
+            return EngineEvent()
         kind, item = event.get("type"), event.get("item")
         if kind == "thread.started":
-            return Heard(session=str(event.get("thread_id") or ""))
+            return EngineEvent(session=str(event.get("thread_id") or ""))
         if kind in ("item.started", "item.completed") and isinstance(item, dict):
-            return _item(item, 1 if kind == "item.started" else -1)
+            return _parse_item(item, 1 if kind == "item.started" else -1)
         if kind == "turn.completed":
             used = event.get("usage") or {}
-            counts = [int(used.get(f"{name}_tokens") or 0) for name in _COUNTED]
-            return Heard(ended=True, tokens=counts[0] + counts[1] - counts[2])
+            counts = [int(used.get(f"{name}_tokens") or 0) for name in _TOKEN_KINDS]
+            return EngineEvent(ended=True, tokens=counts[0] + counts[1] - counts[2])
         if kind in ("turn.failed", "error"):
             said = (event.get("error") or event).get("message")
-            return Heard(ended=True, fault=str(said or "Codex failed"))
-        return Heard()
+            return EngineEvent(ended=True, error=str(said or "Codex failed"))
+        return EngineEvent()
 
-    def last(self, code: int) -> Heard:
+    def handle_exit(self, exit_code: int) -> EngineEvent:
         """See `Engine.last`."""
-        return Heard(fault=f"it ended with {code}: {self._error or 'it gave no result'}")
+        return EngineEvent(error=f"it ended with {exit_code}: {self._error or 'it gave no result'}")
 
 
 def _confinement_settings(turn: Turn) -> Json:
@@ -168,7 +169,7 @@ def _confinement_settings(turn: Turn) -> Json:
         f"shell_environment_policy.set.{name}": value
         for name, value in turn.server_environment.items()
     }
-    if turn.reach == "answer":
+    if turn.access_level == "answer":
         settings["sandbox_mode"] = "read-only"
     elif turn.sandbox_mode == "off":
         settings["sandbox_mode"] = "danger-full-access"
@@ -185,11 +186,13 @@ def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
     filesystem |= dict.fromkeys(sandbox.readable, "read")
     filesystem |= dict.fromkeys(sandbox.hidden, "deny")
     # Codex keeps `.git` read-only in every writable directory.
-    filesystem |= dict.fromkeys(sandbox.writable, "read" if turn.reach == "answer" else "write")
+    filesystem |= dict.fromkeys(
+        sandbox.writable, "read" if turn.access_level == "answer" else "write"
+    )
     variables = {
         name: value for name, value in turn.environment.items() if name not in PROXY_VARIABLES
     }
-    variables[TASK] = turn.server_environment[TASK]
+    variables[TASK_VARIABLE] = turn.server_environment[TASK_VARIABLE]
     return {
         "default_permissions": "peer",
         "permissions.peer.filesystem": filesystem,
@@ -212,7 +215,7 @@ def _profile_settings(turn: Turn, sandbox: Sandbox) -> Json:
 
 def _locate_package() -> str:
     """Return the path of Codex's own files, because it starts itself again inside its sandbox."""
-    program = Path(require_program(Codex.program)).resolve()
+    program = Path(require_program(CodexEngine.program)).resolve()
     return str(next((path for path in program.parents if path.name == "@openai"), program))
 
 
@@ -231,17 +234,17 @@ def _read_user_config() -> Json:
     except (OSError, UnicodeDecodeError, TOMLKitError) as error:
         # The parser's message could quote a secret, and this one may go to another peer.
         raise UsageError("Codex's config.toml cannot be parsed; repair it and retry") from error
-    return config | _table(_table(config, "profiles"), str(config.get("profile")))
+    return config | _get_table(_get_table(config, "profiles"), str(config.get("profile")))
 
 
-def _table(config: Json, name: str) -> Json:
+def _get_table(config: Json, name: str) -> Json:
     table = config.get(name)
     return table if isinstance(table, dict) else {}
 
 
 def _select_provider(config: Json) -> Json:
     """Return the definition of the user's custom model provider, or an empty table."""
-    return _table(_table(config, "model_providers"), str(config.get("model_provider")))
+    return _get_table(_get_table(config, "model_providers"), str(config.get("model_provider")))
 
 
 def _copy_model_settings() -> tuple[Json, dict[str, str]]:
@@ -265,22 +268,28 @@ def _copy_model_settings() -> tuple[Json, dict[str, str]]:
     return settings, secrets
 
 
-_TOOLS = ("command_execution", "mcp_tool_call", "file_change", "web_search")
-_COUNTED = ("input", "output", "cached_input")
+_TOOL_ITEM_TYPES = ("command_execution", "mcp_tool_call", "file_change", "web_search")
+_TOKEN_KINDS = ("input", "output", "cached_input")
 
 
-def _item(item: Json, change: int) -> Heard:
+def _parse_item(item: Json, call_delta: int) -> EngineEvent:
     if item.get("type") == "agent_message":
-        said = str(item.get("text", "")) if change < 0 else ""
-        return Heard(text=said, answer=said)
-    if item.get("type") not in _TOOLS:
-        return Heard()
+        said = str(item.get("text", "")) if call_delta < 0 else ""
+        return EngineEvent(text=said, answer=said)
+    if item.get("type") not in _TOOL_ITEM_TYPES:
+        return EngineEvent()
     what = item.get("command") or item.get("tool") or item.get("query") or ""
-    return Heard(calls=change, text=f"> {str(what)[:_SHOWN]}" if change > 0 else "")
+    return EngineEvent(
+        calls=call_delta, text=f"> {str(what)[:_MAX_TOOL_INPUT_CHARS]}" if call_delta > 0 else ""
+    )
 
 
-def _toml(value: object) -> str:
+def _format_toml(value: object) -> str:
     """A value as TOML has it; JSON is the same for texts, lists of them, and yes or no."""
     if isinstance(value, dict):
-        return "{" + ",".join(f"{_toml(name)}={_toml(one)}" for name, one in value.items()) + "}"
+        return (
+            "{"
+            + ",".join(f"{_format_toml(name)}={_format_toml(one)}" for name, one in value.items())
+            + "}"
+        )
     return json.dumps(value, ensure_ascii=False)

@@ -10,7 +10,7 @@ from peer.sandbox.launch import Launch
 from peer.sandbox.policy import Sandbox
 from peer.tasks.confinement import SandboxMode
 from protocol.records import record
-from protocol.tasks import Reach
+from protocol.tasks import AccessLevel
 
 
 @record(kw_only=True)
@@ -47,23 +47,23 @@ class Turn:
     environment: Mapping[str, str]
     login: Mapping[str, str]
     tools: Sequence[str]
-    reach: Reach
+    access_level: AccessLevel
     inputs: str
     is_trusted: bool
     sandbox_mode: SandboxMode
     sandbox: Sandbox | None
-    micros: int
+    budget_micro_usd: int
     schema: str = ""
 
     @property
     def has_shell(self) -> bool:
         """Whether the agent may run commands."""
-        return self.reach != "answer" and self.sandbox_mode != "no-shell"
+        return self.access_level != "answer" and self.sandbox_mode != "no-shell"
 
     @property
     def uses_owner_settings(self) -> bool:
         """Whether the owner's own settings, rules and hooks for the agent's program apply."""
-        return self.is_trusted and self.sandbox is None and self.reach != "answer"
+        return self.is_trusted and self.sandbox is None and self.access_level != "answer"
 
     def program_environment(self) -> dict[str, str]:
         """Return the environment of an agent program that runs outside the sandbox."""
@@ -78,7 +78,7 @@ class Turn:
 
 
 @record(kw_only=True)
-class Heard:
+class EngineEvent:
     """What a line says. `text`: for people who watch; `session`: what the engine calls this one.
 
     `calls`: tools that began, less those that ended; `tokens` and `micros`: what its session used
@@ -90,11 +90,11 @@ class Heard:
     session: str = ""
     calls: int = 0
     tokens: int = 0
-    micros: int = 0
+    micro_usd: int = 0
     ended: bool = False
     compacted: bool = False
     answer: str = ""
-    fault: str = ""
+    error: str = ""
 
 
 class Engine(Protocol):
@@ -105,9 +105,9 @@ class Engine(Protocol):
     """
 
     program: str
-    install: str
-    login: str
-    steers: bool
+    install_hint: str
+    login_command: str
+    accepts_live_input: bool
     arguments: Sequence[str]
     paid_keys: Sequence[str]
 
@@ -124,11 +124,11 @@ class Engine(Protocol):
     def uses_custom_endpoint(self) -> bool:
         """Return whether the owner has pointed the program at another provider or a gateway."""
 
-    def said(self, text: str) -> str:
+    def encode_input(self, text: str) -> str:
         """What is written to its stdin to tell it something."""
 
-    def hear(self, line: str) -> Heard:
+    def parse_line(self, line: str) -> EngineEvent:
         """What a line of its output means."""
 
-    def last(self, code: int) -> Heard:
+    def handle_exit(self, exit_code: int) -> EngineEvent:
         """What it means that it ended with this status, and had not said that its turn is over."""

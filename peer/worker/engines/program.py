@@ -12,15 +12,17 @@ from collections.abc import Mapping, Sequence
 from shlex import split
 
 from peer.sandbox.launch import Launch, launch_in_sandbox
-from peer.worker.engines.engine import Engine, Heard, Turn
+from peer.worker.engines.engine import Engine
+from peer.worker.engines.engine import EngineEvent
+from peer.worker.engines.engine import Turn
 
-_ANSWERS = ("result", "response", "answer", "text", "output")
+_ANSWER_KEYS = ("result", "response", "answer", "text", "output")
 
 
-class Program:
+class CommandEngine:
     """See `Engine`. It has no sessions, so it begins anew where another program would go on."""
 
-    steers = False
+    accepts_live_input = False
 
     def __init__(self, command: str, built_in: Mapping[str, Engine] | None = None) -> None:
         """`built_in`: the built-in engines by program, whose rules for API keys also apply here."""
@@ -28,15 +30,15 @@ class Program:
         self.program = self.arguments[0]
         self._built_in = (built_in or {}).get(os.path.basename(self.program))
         self.paid_keys = self._built_in.paid_keys if self._built_in else ()
-        self.install = f"no program {self.program} is found"
-        self.login = ""
+        self.install_hint = f"no program {self.program} is found"
+        self.login_command = ""
         self._prompt = ""
-        self._said: list[str] = []
+        self._output_lines: list[str] = []
 
     def launch(self, turn: Turn) -> Launch:
         """See `Engine.launch`. The whole program runs in the sandbox, including its login."""
         self._prompt = f"{self._prompt}\n\n{turn.prompt}" if turn.resumed else turn.prompt
-        self._said.clear()
+        self._output_lines.clear()
         words = [word.replace("{prompt}", self._prompt) for word in self.arguments]
         if words == self.arguments:
             words.append(self._prompt)
@@ -52,24 +54,24 @@ class Program:
         """See `Engine.uses_custom_endpoint`."""
         return self._built_in is None or self._built_in.uses_custom_endpoint()
 
-    def said(self, text: str) -> str:
+    def encode_input(self, text: str) -> str:
         """See `Engine.said`."""
         return ""
 
-    def hear(self, line: str) -> Heard:
+    def parse_line(self, line: str) -> EngineEvent:
         """See `Engine.hear`."""
-        self._said.append(line)
-        return Heard(text=line)
+        self._output_lines.append(line)
+        return EngineEvent(text=line)
 
-    def last(self, code: int) -> Heard:
+    def handle_exit(self, exit_code: int) -> EngineEvent:
         """All lines together are the answer."""
-        text = "\n".join(self._said).strip()
-        if code:
-            return Heard(fault=f"it ended with {code}: {text[-200:]}")
+        text = "\n".join(self._output_lines).strip()
+        if exit_code:
+            return EngineEvent(error=f"it ended with {exit_code}: {text[-200:]}")
         try:
             said = json.loads(text)
         except ValueError:
-            return Heard(answer=text)
+            return EngineEvent(answer=text)
         if isinstance(said, dict):
-            text = next((str(said[name]) for name in _ANSWERS if said.get(name)), text)
-        return Heard(answer=text)
+            text = next((str(said[name]) for name in _ANSWER_KEYS if said.get(name)), text)
+        return EngineEvent(answer=text)

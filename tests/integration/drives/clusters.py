@@ -11,20 +11,20 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from peer.storage.filesystem import kind_of
+from peer.storage.filesystem import get_filesystem_type
 from tests.integration.drives.inside import MARK
 from tests.integration.test_cli_links import commands
-from tests.integration.typist import Typist
-from tests.nats_servers import one_server
+from tests.integration.typist import PeerCli
+from tests.nats_servers import get_shared_server
 
 ROUNDS_MAX = 30
 
 
 def main() -> None:
     os.environ["PEER_CHECKS_DISK_WARN_PERCENT"] = "0"  # its small disks are no news
-    kay, kim, pia, west, east = (Typist(Path(tempfile.mkdtemp())) for _ in range(5))
-    region, problems = one_server().place("eu"), list[str]()
-    assert [kind_of(f"/run/{at}") for at in "ABCD"] == ["cifs", "cifs", "nfs4", "nfs4"]
+    kay, kim, pia, west, east = (PeerCli(Path(tempfile.mkdtemp())) for _ in range(5))
+    region, problems = get_shared_server().share_url("eu"), list[str]()
+    assert [get_filesystem_type(f"/run/{at}") for at in "ABCD"] == ["cifs", "cifs", "nfs4", "nfs4"]
     for steward, name, cluster, place in (
         (kay, "kay", "lab", "/run/A/net"), (kim, "kim", "eu", region),
         (pia, "pia", "plant", "/run/C/net"),
@@ -33,15 +33,15 @@ def main() -> None:
                 "--no-passphrase")  # fmt: skip
     for bridge, steward, place in ((west, kay, "/run/B/net"), (east, pia, "/run/D/net")):
         bridge("join", place, "--name", "gate")
-        for command in commands(bridge("link", "add", region).out):
+        for command in commands(bridge("link", "add", region).stdout):
             (steward if command[1] == "gate" else kim)(*command)
 
     def until(done: Callable[[], object]) -> int:
         for number in range(1, ROUNDS_MAX + 1):
             for one in (kay, west, east, pia):
                 said = one.run(["tick", "--all"])
-                assert said.code in (0, 5), said  # see STALLS in cifs.sh
-                problems.extend([said.err] if said.code else [])
+                assert said.exit_code in (0, 5), said  # see STALLS in cifs.sh
+                problems.extend([said.stderr] if said.exit_code else [])
             if done():
                 return number
         raise AssertionError(f"not after {ROUNDS_MAX} rounds: {problems}")
@@ -49,18 +49,18 @@ def main() -> None:
     until(lambda: True)
     figures = os.urandom(700_000)
     (kay.base / "figures").write_bytes(figures)
-    sent = kay("send", "pia@plant", "the figures", "--attach", "figures").out.strip()
-    told = kay("share", "valves stick in frost").out.strip()
+    sent = kay("send", "pia@plant", "the figures", "--attach", "figures").stdout.strip()
+    told = kay("share", "valves stick in frost").stdout.strip()
     there = until(lambda: pia("inbox", "--json").json)
     west("knowledge", "endorse", told)  # so it need not wait
     pia("save", sent)
     assert (pia.base / "figures").read_bytes() == figures
     pia("send", "kay@lab", "thank you", "--encrypt")
-    back = until(lambda: all("was received" in one("outbox").out for one in (kay, pia)))
+    back = until(lambda: all("was received" in one("outbox").stdout for one in (kay, pia)))
     for one, text in ((pia, "the figures"), (kay, "thank you")):
         assert [came["text"] for came in one("inbox", "--all", "--json").json] == [text]
     east("knowledge", "endorse", told, "--as", "plant")
-    until(lambda: "frost" in east.run(["read", told, "--as", "gate"]).out)
+    until(lambda: "frost" in east.run(["read", told, "--as", "gate"]).stdout)
     assert len(problems) <= int(os.environ["STALLS"]), problems
     words = f"a file crossed in {there} rounds; an encrypted answer and all receipts in {back}"
     print(MARK + json.dumps({"told": words, "problems": problems}), flush=True)

@@ -14,7 +14,7 @@ from tests.integration.drives.mounts import Mounts, needs_fuse, program, two, wa
 from tests.integration.drives.servers import Ssh, sshd
 from tests.integration.drives.syncthing import conflicts, pair, part, unite
 from tests.integration.drives.village import ROUGH, Village, play
-from tests.network import FIVE
+from tests.network import FIVE_PEERS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 Tell = Callable[[str], None]
@@ -51,7 +51,7 @@ def test_syncthing_parted_and_in_conflict(mounts: Mounts, tmp_path: Path, tell: 
 
 def _rewritten(folder: Path, village: Village) -> list[Path]:
     """Heartbeats and receipts whose authors live on the other side."""
-    theirs = [folder / "peers" / name for name in FIVE if village.at[name] != folder]
+    theirs = [folder / "peers" / name for name in FIVE_PEERS if village.at[name] != folder]
     receipts = [file for one in theirs for file in one.glob("receipts/**/*") if file.is_file()]
     return [one / "heartbeat.json" for one in theirs] + receipts
 

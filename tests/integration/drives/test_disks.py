@@ -15,7 +15,7 @@ import pytest
 
 from tests.integration.drives.mounts import Mounts, needs_root, program, run, two
 from tests.integration.drives.village import FINE, ROUGH, SHARE_FAILED, Village, ticks
-from tests.network import FIVE
+from tests.network import FIVE_PEERS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 Tell = Callable[[str], None]
@@ -86,8 +86,8 @@ def test_a_tiny_ext4_runs_full(mounts: Mounts, tmp_path: Path, tell: Tell) -> No
 
 def test_a_disk_turns_read_only(village: Village, store: Path, tell: Tell) -> None:
     """SEND-1: first for the peers of one mount, then for all."""
-    second = village.at[FIVE[1]]
-    here = [name for name in FIVE if village.at[name] != second]
+    second = village.at[FIVE_PEERS[1]]
+    here = [name for name in FIVE_PEERS if village.at[name] != second]
     run("mount", "-o", "remount,bind,ro", second)
     village.talk("one mount is read-only", ROUGH)
     village.tick(FINE, here)
@@ -105,8 +105,8 @@ def test_a_mount_goes_in_the_middle_of_ticks(
     village: Village, mounts: Mounts, store: Path, tell: Tell
 ) -> None:
     """TICK-3: an empty mount point is an absent share; nobody fills it and nobody has died."""
-    second = village.at[FIVE[1]]
-    there = [name for name in FIVE if village.at[name] == second]
+    second = village.at[FIVE_PEERS[1]]
+    there = [name for name in FIVE_PEERS if village.at[name] == second]
     for number, seconds in enumerate((0.1, 0.3)):
         running = village.begin(ticks())
         time.sleep(seconds)
@@ -114,7 +114,7 @@ def test_a_mount_goes_in_the_middle_of_ticks(
         village.finish(running, ROUGH)
         village.talk(f"absence {number}", ROUGH)
         said = village.tick(ROUGH, there)
-        assert {one.code for one in said} == {SHARE_FAILED}
+        assert {one.exit_code for one in said} == {SHARE_FAILED}
         assert os.listdir(second) == []
         run("mount", "--bind", store, second)
     took = village.settle()

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.drives.mounts import Mounts, needs_root, run
-from tests.integration.typist import Typist, settled
+from tests.integration.typist import PeerCli
+from tests.integration.typist import make_network
 
 pytestmark = pytest.mark.slow
 
@@ -48,12 +49,12 @@ def _without_names(home: Path) -> None:
 
 
 @pytest.fixture
-def peer(mounts: Mounts, tmp_path: Path) -> Typist:
+def peer(mounts: Mounts, tmp_path: Path) -> PeerCli:
     """A typist whose home is a small disk of its own."""
     needs_root()
     base = tmp_path / "base"
     base.mkdir()
-    peer = settled(base)
+    peer = make_network(base)
     peer("export", "--as", "scout", "scout.zip")
     peer.home.rename(base / "before")
     peer.home.mkdir()
@@ -68,41 +69,41 @@ def peer(mounts: Mounts, tmp_path: Path) -> Typist:
     [(_read_only, "mount it"), (_full, "make room"), (_without_names, "make room")],
 )
 def test_a_home_whose_disk_takes_nothing_says_what_to_do(
-    peer: Typist, refuse: Callable[[Path], None], mend: str
+    peer: PeerCli, refuse: Callable[[Path], None], mend: str
 ) -> None:
     """SEND-1: nothing is called done, and a sound database is not called damaged."""
     before = {path: path.read_bytes() for path in peer.home.rglob("home.db")}
     refuse(peer.home)
     for command in (*WRITING, *(READING if refuse != _read_only else ())):
         said = peer(*command.split(), code=1)
-        assert said.err.startswith("peer: "), said.err
-        assert said.err.count("\n") == 1, said.err
-        assert mend in said.err, (command, said.err)
-        assert "damaged" not in said.err
+        assert said.stderr.startswith("peer: "), said.stderr
+        assert said.stderr.count("\n") == 1, said.stderr
+        assert mend in said.stderr, (command, said.stderr)
+        assert "damaged" not in said.stderr
     doctor = peer("doctor", "--as", "core", code=1)
-    assert "nothing can be written" in doctor.out
-    assert mend in doctor.out
+    assert "nothing can be written" in doctor.stdout
+    assert mend in doctor.stdout
     halted = peer("halt", "librarian", code=1)
-    assert "stands in the shared folder, and holds" in halted.err
-    assert mend in halted.err
+    assert "stands in the shared folder, and holds" in halted.stderr
+    assert mend in halted.stderr
     assert {path: path.read_bytes() for path in peer.home.rglob("home.db")} == before
     run("mount", "-o", "remount,rw,size=8m,nr_inodes=1000", peer.home)
-    assert "halted" in peer("tick", "--as", "librarian").out
+    assert "halted" in peer("tick", "--as", "librarian").stdout
     peer("resume", "librarian")
     peer("send", "--as", "core", "librarian", "hello")
     peer("tick", "--as", "librarian")
     assert len(peer("inbox", "--as", "librarian", "--json").json) == 1
 
 
-def test_a_home_that_cannot_be_written_is_read_all_the_same(peer: Typist) -> None:
+def test_a_home_that_cannot_be_written_is_read_all_the_same(peer: PeerCli) -> None:
     """So it is in the sandbox of an agent; what a person has to mend is said."""
     peer("send", "--as", "librarian", "core", "known to all")
     peer("inbox", "--as", "core")
     _read_only(peer.home)
     for command in READING:
         peer(*command.split())
-    assert "known to all" in peer("search", "--as", "core", "known").out
-    assert "paused: its disk is read-only" in peer("status", "--as", "core").out
+    assert "known to all" in peer("search", "--as", "core", "known").stdout
+    assert "paused: its disk is read-only" in peer("status", "--as", "core").stdout
     shown = peer("inbox", "--as", "core", "--mark-read", code=1)
-    assert "known to all" in shown.out
-    assert "mount it" in shown.err
+    assert "known to all" in shown.stdout
+    assert "mount it" in shown.stderr

@@ -9,13 +9,13 @@ import pytest
 
 from tests import homes
 from tests.integration.drives.village import Village, play
-from tests.network import FIVE
+from tests.network import FIVE_PEERS
 
 pytestmark = pytest.mark.slow
 
 
 def _lost(village: Village) -> None:
-    village.words.append((FIVE[0], [FIVE[1]], "never sent"))
+    village.words.append((FIVE_PEERS[0], [FIVE_PEERS[1]], "never sent"))
 
 
 def _doubled(village: Village) -> None:
@@ -27,14 +27,14 @@ def _unexpected(village: Village) -> None:
 
 
 def _waiting(village: Village) -> None:
-    village.finish(village.begin([(FIVE[0], "send", FIVE[1], "one more")]))
+    village.finish(village.begin([(FIVE_PEERS[0], "send", FIVE_PEERS[1], "one more")]))
 
 
 def _blamed(village: Village) -> None:
-    peer = village.peer(FIVE[0])
+    peer = village.peer(FIVE_PEERS[0])
     with peer.home.transaction():
-        homes.concern(peer, "frozen:somebody", "human", "a fork", "look", 0)
-        homes.resolve(peer, "frozen:somebody", 1)
+        homes.open_notice(peer, "frozen:somebody", "human", "a fork", "look", 0)
+        homes.resolve_notice(peer, "frozen:somebody", 1)
     peer.home.close()
 
 
@@ -44,13 +44,13 @@ def test_it_sees_what_is_amiss(tmp_path: Path, tell: Callable[[str], None]) -> N
     village = Village(tmp_path, [share])
     tell(play(village, rounds=1))
     words, done = list(village.words), village.processed
-    assert done == sum(len(village.expected(name)) for name in FIVE)
+    assert done == sum(len(village.expected(name)) for name in FIVE_PEERS)
     for amiss in (_lost, _doubled, _unexpected, _waiting):
         amiss(village)
         with pytest.raises(AssertionError):
             village.check()
         village.words, village.processed = list(words), done
-    village.words.append((FIVE[0], [FIVE[1]], "one more"))
+    village.words.append((FIVE_PEERS[0], [FIVE_PEERS[1]], "one more"))
     village.settle()
     village.check()
     _blamed(village)

@@ -21,25 +21,27 @@ from typing import TypeVar
 from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.context import Context, open_peer
-from peer.core.report import Report
-from peer.core.share import open_share, stalled_ms_max
-from peer.mail.send import send
-from peer.membership.join import join
-from peer.stewards.admission import admit
+from peer.core.report import TickReport
+from peer.core.share import open_share
+from peer.core.share import MAX_STALL_MS
+from peer.mail.send import send_items
+from peer.membership.join import join_network
+from peer.stewards.admission import admit_peer
 from peer.stewards.create_network import create_network
-from peer.stewards.signed_documents import DocumentFolder
-from peer.stewards.signing import Signing
-from peer.storage.paths import choose
-from peer.tick.session import tick
+from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.signing import SigningSession
+from peer.storage.paths import select_identity
+from peer.tick.session import run_tick
 from protocol.errors import SomaError
 from protocol.messages import Note
 from protocol.page import ALL
 from registry.faulty import FaultyShare
 from tests import homes
 from tests.integration.drives import trips
-from tests.integration.typist import Said, Typist
-from tests.integration.warm import parent
-from tests.network import FIVE
+from tests.integration.typist import CliResult
+from tests.integration.typist import PeerCli
+from tests.integration.warm import start_server
+from tests.network import FIVE_PEERS
 
 SHARE_FAILED = 5
 trips_more_max = 10  # or an eighth: caches run out when they do
@@ -50,7 +52,7 @@ at_once_max = 20
 
 T = TypeVar("T")
 Command = tuple[str, ...]  # who, what, and its arguments
-Running = tuple[Command, Future[Said]]
+Running = tuple[Command, Future[CliResult]]
 
 
 class Village:
@@ -71,11 +73,11 @@ class Village:
         settle_max: int = 12,
         warm: bool = True,
     ) -> None:
-        self.typist = Typist(base, warm=warm)
+        self.typist = PeerCli(base, warm=warm)
         if warm:
-            parent()
+            start_server()
         self._pool = ThreadPoolExecutor(at_once_max)  # one waits for each process
-        self.at = {name: mounts[i % len(mounts)] for i, name in enumerate(FIVE)}
+        self.at = {name: mounts[i % len(mounts)] for i, name in enumerate(FIVE_PEERS)}
         self.patience = patience
         self.codes = codes
         self.settle_max = settle_max
@@ -88,16 +90,16 @@ class Village:
     def _found(self, seen: Path) -> None:
         home, clock, entropy = str(self.typist.home), SystemClock(), SystemEntropy()
         create_network(home, str(seen), "lab", "kay", None, clock, entropy)
-        folder, identity = choose(home, "stewards", None, None)
-        signing = Signing(
-            home=home, identity=identity, archive=DocumentFolder(folder),
+        folder, identity = select_identity(home, "stewards", None, None)
+        signing = SigningSession(
+            home=home, identity=identity, archive=FolderArchive(folder),
             share=open_share(str(seen), "kay"), clock=clock, entropy=entropy,
             unlock=lambda: keys.load_key(folder),
         )  # fmt: skip
         for name, mount in self.at.items():
-            self._soon(partial(join, home, str(mount), name, None, clock, entropy))
+            self._soon(partial(join_network, home, str(mount), name, None, clock, entropy))
         for name in self.at:
-            self._soon(partial(admit, signing, name, None, reuse=False, confirm=_refuse))
+            self._soon(partial(admit_peer, signing, name, None, reuse=False, confirm=_refuse))
         self._soon(self.tick)
 
     def _soon(self, action: Callable[[], T]) -> T:
@@ -120,33 +122,35 @@ class Village:
             for name, what, *more in commands
         ]
 
-    def finish(self, running: Sequence[Running], codes: Collection[int] = ()) -> list[Said]:
+    def finish(self, running: Sequence[Running], codes: Collection[int] = ()) -> list[CliResult]:
         """What they came back with: ticks may end with these codes, and all else with 0."""
         codes = codes or self.codes
         said = [process.result() for _, process in running]
         for (command, _), one in zip(running, said, strict=True):
-            assert "Traceback" not in one.err, (command, one.err)
-            assert one.code in (codes if command[1] == "tick" else FINE), (command, one)
-            if one.code:
+            assert "Traceback" not in one.stderr, (command, one.stderr)
+            assert one.exit_code in (codes if command[1] == "tick" else FINE), (command, one)
+            if one.exit_code:
                 self.failed += 1
-                self.problems.append(one.err)
+                self.problems.append(one.stderr)
             elif command[1] == "tick":
                 self.processed += one.json["processed"]
                 self.problems += one.json["problems"]
         return said
 
-    def tick(self, codes: Collection[int] = (), names: Collection[str] = FIVE) -> list[Said]:
+    def tick(
+        self, codes: Collection[int] = (), names: Collection[str] = FIVE_PEERS
+    ) -> list[CliResult]:
         """A round of ticks, all at once."""
         return self.finish(self.begin(ticks(names)), codes)
 
     def talk(self, what: str, codes: Collection[int] = ()) -> None:
         """Everybody writes to everybody, two publish something and all tick, all at once."""
         commands: list[Command] = []
-        for name in FIVE:
-            others = [other for other in FIVE if other != name]
+        for name in FIVE_PEERS:
+            others = [other for other in FIVE_PEERS if other != name]
             self.words.append((name, others, f"{what} from {name}"))
             commands.append((name, "send", ",".join(others), f"{what} from {name}"))
-            if name in (FIVE[0], FIVE[-1]):
+            if name in (FIVE_PEERS[0], FIVE_PEERS[-1]):
                 self.words.append((name, others, f"{what}, known to {name}"))
                 commands.append((name, "share", f"{what}, known to {name}", "--topic", "drives"))
         self.finish(self.begin([*commands, *ticks()]), codes)
@@ -164,7 +168,7 @@ class Village:
 
     def peer(self, name: str) -> Context:
         """The peer as a process opens it, over a drive that counts its calls."""
-        peer = open_peer(*choose(str(self.typist.home), "peers", name, None))
+        peer = open_peer(*select_identity(str(self.typist.home), "peers", name, None))
         peer.share = FaultyShare(peer.share, [])
         return peer
 
@@ -183,39 +187,39 @@ class Village:
     def missing(self) -> list[str]:
         """What was promised and not yet processed."""
         found = []
-        for name in FIVE:
-            got = self.look(name, homes.processed)
+        for name in FIVE_PEERS:
+            got = self.look(name, homes.list_processed_texts)
             found += [f"{name} lacks {word}" for word in self.expected(name) if word not in got]
         return found
 
     def waiting(self) -> list[str]:
         """Messages that no receipt covers, as author → reader."""
-        pairs = [(name, to) for name in FIVE for to in (*FIVE, ALL) if to != name]
+        pairs = [(name, to) for name in FIVE_PEERS for to in (*FIVE_PEERS, ALL) if to != name]
         return [f"{name} → {to}" for name, to in pairs if self.look(name, partial(_is_open, to=to))]
 
     def check(self) -> None:
         """Nothing lost, nothing doubled, nothing under way, nobody blamed, nothing set aside."""
-        for name in FIVE:
-            assert self.look(name, homes.processed) == self.expected(name)
-            assert self.look(name, homes.ever_told) == {}
-            assert self.look(name, homes.quarantined) == []
+        for name in FIVE_PEERS:
+            assert self.look(name, homes.list_processed_texts) == self.expected(name)
+            assert self.look(name, homes.get_notice_history) == {}
+            assert self.look(name, homes.list_quarantined) == []
         assert self.waiting() == []
-        assert self.processed <= sum(len(self.expected(name)) for name in FIVE)
+        assert self.processed <= sum(len(self.expected(name)) for name in FIVE_PEERS)
 
     def idle(self) -> str:
         """What a tick costs that finds nothing new, in words."""
         spent, calls = [], []
-        for name in FIVE:
+        for name in FIVE_PEERS:
             peer = self.peer(name)
             began = time.monotonic()
-            report = self._soon(partial(tick, peer))
+            report = self._soon(partial(run_tick, peer))
             spent.append((time.monotonic() - began) * 1000)
             assert (report.received, report.processed, report.quarantined) == (0, 0, 0)
             assert isinstance(peer.share, FaultyShare)
             calls.append(len(peer.share.calls))
             peer.home.close()
         began = time.monotonic()
-        replace(self.typist, warm=False).run(("tick", "--as", FIVE[0]))
+        replace(self.typist, warm=False).run(("tick", "--as", FIVE_PEERS[0]))
         whole = (time.monotonic() - began) * 1000
         return (
             f"idle tick {statistics.median(spent):.0f} ms (at most {max(spent):.0f}),"
@@ -250,22 +254,24 @@ class Village:
         tries = []
         for number in range(3):
             self.settle()
-            idle = trips.during(partial(self._once, FIVE[0], tick))
+            idle = trips.during(partial(self._once, FIVE_PEERS[0], run_tick))
             sent = self._send(f"a message {when}, {number}")
             before, received = self.processed, 0
             while self.processed == before:
                 time.sleep(self.patience / 8)
-                received = trips.during(partial(self._once, FIVE[1], tick))
+                received = trips.during(partial(self._once, FIVE_PEERS[1], run_tick))
             tries.append({"idle tick": idle, "send": sent, "receiving tick": received})
         self.settle()
         return {what: min(one[what] for one in tries) for what in tries[0]}
 
     def _send(self, text: str) -> int:
         """A message of the first to the second; how many requests that was."""
-        author, reader = FIVE[:2]
+        author, reader = FIVE_PEERS[:2]
         self.words.append((author, [reader], text))
         body = Note(text=text)
-        return trips.during(partial(self._once, author, lambda peer: send(peer, [reader], [body])))
+        return trips.during(
+            partial(self._once, author, lambda peer: send_items(peer, [reader], [body]))
+        )
 
     def _once(self, name: str, act: Callable[[Context], object]) -> None:
         peer = self.peer(name)
@@ -273,10 +279,10 @@ class Village:
             done = act(peer)
         finally:
             peer.home.close()
-        self.processed += done.processed if isinstance(done, Report) else 0
+        self.processed += done.processed if isinstance(done, TickReport) else 0
 
 
-def ticks(names: Collection[str] = FIVE) -> list[Command]:
+def ticks(names: Collection[str] = FIVE_PEERS) -> list[Command]:
     """The commands of a round of ticks."""
     return [(name, "tick", "--json") for name in names]
 
@@ -289,9 +295,9 @@ def _refuse(shown: object) -> bool:
 def _is_open(peer: Context, to: str) -> bool:
     """Whether messages to a reader are under way, or items wait to be sent or published."""
     if to == ALL:
-        return homes.waiting(peer, ALL) > 0
-    address = peer.full(to)
-    return homes.open_pages(peer, address) + homes.waiting(peer, address) > 0
+        return homes.count_waiting(peer, ALL) > 0
+    address = peer.full_address(to)
+    return homes.count_open_pages(peer, address) + homes.count_waiting(peer, address) > 0
 
 
 def play(village: Village, rounds: int = 2) -> str:
@@ -341,25 +347,32 @@ def hold(
 
 def freeze(village: Village, stop: Callable[[], object], go: Callable[[], object]) -> str:
     """The server stands still: ticks end by themselves and say so, and later nothing is missing."""
-    for name in FIVE:
-        others = [other for other in FIVE if other != name]
+    for name in FIVE_PEERS:
+        others = [other for other in FIVE_PEERS if other != name]
         village.words.append((name, others, f"before the frost, from {name}"))
     village.finish(
         village.begin(
-            [(name, "send", ",".join(to), text) for name, to, text in village.words[-len(FIVE) :]]
+            [
+                (name, "send", ",".join(to), text)
+                for name, to, text in village.words[-len(FIVE_PEERS) :]
+            ]
         )
     )
     stop()
-    village.words.append((FIVE[0], FIVE[1:2], "into the frost"))
+    village.words.append((FIVE_PEERS[0], FIVE_PEERS[1:2], "into the frost"))
     try:
-        running = village.begin([(FIVE[0], "send", FIVE[1], "into the frost"), *ticks()])
-        until = time.monotonic() + stalled_ms_max / 1000 + 15
+        running = village.begin(
+            [(FIVE_PEERS[0], "send", FIVE_PEERS[1], "into the frost"), *ticks()]
+        )
+        until = time.monotonic() + MAX_STALL_MS / 1000 + 15
         while time.monotonic() < until and not all(one.done() for _, one in running):
             time.sleep(0.5)
     finally:
         go()  # before that no signal ends whoever waits for a drive in user space
     _, *said = village.finish(running, ROUGH)  # who writes does not wait: it is kept
-    gave_up = [one for one in said if one.code == SHARE_FAILED and "has not answered" in one.err]
+    gave_up = [
+        one for one in said if one.exit_code == SHARE_FAILED and "has not answered" in one.stderr
+    ]
     assert gave_up, said
     took = village.settle()
     village.check()

@@ -20,8 +20,8 @@ from types import FunctionType, ModuleType
 from typing import Any, cast
 from unittest.mock import patch
 
-OURS = ("peer.", "registry.", "protocol.")
-THEMES = (
+PRODUCT_PREFIXES = ("peer.", "registry.", "protocol.")
+BUG_MODULES = (
     "sending", "receiving", "acting", "asking", "ruling", "watching", "restoring", "linking",
     "working",
 )  # fmt: skip
@@ -31,7 +31,7 @@ THEMES = (
 class Edit:
     """In `where` ("module:function" or "module:Class.method") `old` reads `new`; once."""
 
-    where: str
+    target: str
     old: str
     new: str
 
@@ -40,7 +40,7 @@ class Edit:
 class Constant:
     """`where` ("module:name") has another value."""
 
-    where: str
+    target: str
     value: Any
 
 
@@ -49,15 +49,15 @@ class Bug:
     """`about` says what the programmer did wrong. `weather`: see `hunting`."""
 
     name: str
-    about: str
+    description: str
     changes: tuple[Edit | Constant, ...]
-    weather: str = "any"
+    scenario: str = "any"
 
 
-def catalogue() -> dict[str, Bug]:
+def load_bugs() -> dict[str, Bug]:
     """All bugs, by name, in the order of their themes."""
     found: dict[str, Bug] = {}
-    for theme in THEMES:
+    for theme in BUG_MODULES:
         for bug in import_module(f"{__name__}.{theme}").BUGS:
             assert bug.name not in found, f"two bugs are called {bug.name}"
             found[bug.name] = bug
@@ -65,29 +65,29 @@ def catalogue() -> dict[str, Bug]:
 
 
 @contextmanager
-def planted(bug: Bug) -> Iterator[None]:
+def plant_bug(bug: Bug) -> Iterator[None]:
     """Run the block with the bug in the product."""
     edits: dict[str, list[Edit]] = {}
     with ExitStack() as stack:
         for change in bug.changes:
             if isinstance(change, Constant):
-                owner, attribute, _ = _place(change.where)
+                owner, attribute, _ = _resolve_target(change.target)
                 stack.enter_context(patch.object(owner, attribute, change.value))
             else:
-                edits.setdefault(change.where, []).append(change)
+                edits.setdefault(change.target, []).append(change)
         for where, changes in edits.items():
-            owner, attribute, names = _place(where)
+            owner, attribute, names = _resolve_target(where)
             before = inspect.getattr_static(owner, attribute)
-            after = _edited(before, changes, names)
+            after = _compile_edited(before, changes, names)
             stack.enter_context(patch.object(owner, attribute, after))
             if isinstance(owner, ModuleType):
                 _replace_imported(stack, before, after)
         yield
 
 
-def _place(where: str) -> tuple[Any, str, dict[str, Any]]:
+def _resolve_target(target: str) -> tuple[Any, str, dict[str, Any]]:
     """(module or class, name in it, the names that code there sees)."""
-    module_name, _, path = where.partition(":")
+    module_name, _, path = target.partition(":")
     module = import_module(module_name)
     *holders, attribute = path.split(".")
     owner: Any = module
@@ -96,28 +96,28 @@ def _place(where: str) -> tuple[Any, str, dict[str, Any]]:
     return owner, attribute, vars(module)
 
 
-def _edited(before: Any, edits: list[Edit], names: dict[str, Any]) -> Any:
-    function = before.fget if isinstance(before, property) else before
+def _compile_edited(original: Any, edits: list[Edit], namespace: dict[str, Any]) -> Any:
+    function = original.fget if isinstance(original, property) else original
     source = inspect.getsource(inspect.unwrap(cast(Callable[..., Any], function)))
     for edit in edits:
         count = source.count(edit.old)
-        assert count == 1, f"{edit.where} holds {edit.old!r} {count} times; say it in its words"
+        assert count == 1, f"{edit.target} holds {edit.old!r} {count} times; say it in its words"
         source = source.replace(edit.old, edit.new)
     if source[0] == " ":  # a method
         source = f"if True:\n{source}"
     made: dict[str, Any] = {}
-    code = compile(source, f"<{edits[0].where} with a bug>", "exec")
-    exec(code, names, made)  # noqa: S102 – the text is ours, and this is what a typo does
+    code = compile(source, f"<{edits[0].target} with a bug>", "exec")
+    exec(code, namespace, made)  # noqa: S102 – the text is ours, and this is what a typo does
     (after,) = made.values()
     return after
 
 
-def _replace_imported(stack: ExitStack, before: FunctionType, after: FunctionType) -> None:
+def _replace_imported(stack: ExitStack, original: FunctionType, edited: FunctionType) -> None:
     """Whoever imported the function, or has it in a table, has the one with the bug, too."""
-    for module in [m for name, m in sys.modules.items() if name.startswith(OURS)]:
+    for module in [m for name, m in sys.modules.items() if name.startswith(PRODUCT_PREFIXES)]:
         for name, value in list(vars(module).items()):
-            if value is before:
-                stack.enter_context(patch.object(module, name, after))
+            if value is original:
+                stack.enter_context(patch.object(module, name, edited))
             elif isinstance(value, dict) and not name.startswith("__"):
-                changed = {key: after for key, one in value.items() if one is before}
+                changed = {key: edited for key, one in value.items() if one is original}
                 stack.enter_context(patch.dict(value, changed))

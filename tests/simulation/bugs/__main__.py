@@ -9,21 +9,24 @@ from collections.abc import Iterable
 from multiprocessing import Pool
 from typing import Any
 
-from tests.simulation.bugs import catalogue
-from tests.simulation.bugs.hunting import KEPT, hunt, kept, shorten
+from tests.simulation.bugs import load_bugs
+from tests.simulation.bugs.hunting import SAVED_RUNS_PATH
+from tests.simulation.bugs.hunting import search_seeds
+from tests.simulation.bugs.hunting import load_saved_runs
+from tests.simulation.bugs.hunting import find_shortest_run
 
 
 def main(arguments: list[str]) -> int:
-    names = [name for name in arguments if name != "--keep"] or list(catalogue())
-    if unknown := sorted(set(names) - set(catalogue())):
-        print(f"no bug {', '.join(unknown)}; there are {', '.join(catalogue())}", file=sys.stderr)
+    names = [name for name in arguments if name != "--keep"] or list(load_bugs())
+    if unknown := sorted(set(names) - set(load_bugs())):
+        print(f"no bug {', '.join(unknown)}; there are {', '.join(load_bugs())}", file=sys.stderr)
         return 2
     with Pool(min(os.cpu_count() or 1, len(names)), maxtasksperchild=4) as pool:
         if "--keep" in arguments:
-            return _keep(pool.imap_unordered(shorten, names))
+            return _save_runs(pool.imap_unordered(find_shortest_run, names))
         free = 0
         print(f"{'bug':30} {'caught by':14} {'seeds':>5}  what it says")
-        for name, seeds, found in pool.imap(hunt, names):
+        for name, seeds, found in pool.imap(search_seeds, names):
             by, text = ("nobody", "") if found is None else (found.checker, found.text)
             print(f"{name:30} {by:14} {seeds:>5}  {text[:100]}", flush=True)
             free += found is None
@@ -31,17 +34,19 @@ def main(arguments: list[str]) -> int:
     return 1 if free else 0
 
 
-def _keep(found: Iterable[tuple[str, dict[str, Any] | None]]) -> int:
+def _save_runs(results: Iterable[tuple[str, dict[str, Any] | None]]) -> int:
     """Each is kept as soon as it was found: whoever is interrupted goes on with the other names."""
     missing = []
-    for name, run in found:
+    for name, run in results:
         if run is None:
             missing.append(name)
             continue
-        runs = {known: one for known, one in kept().items() if known in catalogue()} | {name: run}
-        KEPT.write_text(json.dumps(runs, indent=1, sort_keys=True) + "\n")
+        runs = {known: one for known, one in load_saved_runs().items() if known in load_bugs()} | {
+            name: run
+        }
+        SAVED_RUNS_PATH.write_text(json.dumps(runs, indent=1, sort_keys=True) + "\n")
         print(f"{name}: {run['ticks']} rounds of {run['weather']} {run['seed']}", flush=True)
-    print(f"{len(kept())} runs kept; none found for: {' '.join(missing) or 'nobody'}")
+    print(f"{len(load_saved_runs())} runs kept; none found for: {' '.join(missing) or 'nobody'}")
     return 1 if missing else 0
 
 

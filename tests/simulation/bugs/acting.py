@@ -14,8 +14,14 @@ BUGS = (
         "asks-for-a-mentor-again",
         "Asks the same peer to be its mentor at every tick.",
         (
-            Edit("peer.knowledge.mentor_search:_unasked", "address not in spoken_to and ", ""),
-            Edit("peer.knowledge.mentor_search:_is_free", "return not any(", "return True or any("),
+            Edit(
+                "peer.knowledge.mentor_search:_list_candidates", "address not in spoken_to and ", ""
+            ),
+            Edit(
+                "peer.knowledge.mentor_search:_needs_mentor",
+                "return not any(",
+                "return True or any(",
+            ),
         ),
     ),
     Bug(
@@ -23,7 +29,7 @@ BUGS = (
         "Answers who asks for a mentor twice.",
         (
             Edit(
-                "peer.knowledge.mentoring_handlers:_answer",
+                "peer.knowledge.mentoring_handlers:_answer_request",
                 "    return [Send(to=author, body=offer)]",
                 "    return [Send(to=author, body=offer), Send(to=author, body=offer)]",
             ),
@@ -34,43 +40,43 @@ BUGS = (
         "Says that the trouble of its newest alert is over, not that of the first.",
         (
             Edit(
-                "peer.storage.troubles:Troubles.tell",
+                "peer.storage.troubles:HealthIssueStore.mark_reported",
                 "alert = coalesce(alert, ?)",
                 "alert = ?",
             ),
         ),
-        weather="unwell",
+        scenario="unwell",
     ),
     Bug(
         "trouble-told-each-tick",
         "Tells of what lasts at each tick, and for ever.",
         (
             Edit(
-                "protocol.trouble:due",
+                "protocol.trouble:next_alert_action",
                 'return "again" if stale and known.times < times_max else "wait"',
                 'return "again"',
             ),
         ),
-        weather="unwell",
+        scenario="unwell",
     ),
     Bug(
         "processed-in-two-steps",
         'Commits the effects of items, and marks them "processed" in a transaction after that.',
         (
             Edit(
-                "peer.tick.act:_act_together",
+                "peer.tick.act:_process_batch",
                 _SETTLE,
                 "    with peer.home.transaction(durable=False):\n" + _SETTLE,
             ),
         ),
-        weather="mortal",
+        scenario="mortal",
     ),
     Bug(
         "marked-before-effects",
         'Marks items "processed" in a transaction before that of their effects.',
         (
             Edit(
-                "peer.tick.act:_act_together",
+                "peer.tick.act:_process_batch",
                 "    with peer.home.transaction(durable=False):\n",
                 "    with peer.home.transaction(durable=False):\n"
                 "        peer.home.received.settle([n.n for n in batch], 'processed',"
@@ -78,14 +84,14 @@ BUGS = (
                 "    with peer.home.transaction(durable=False):\n",
             ),
         ),
-        weather="mortal",
+        scenario="mortal",
     ),
     Bug(
         "known-by-position",
         "Knows items by their place in a stream: what is offered again in a new epoch is new.",
         (
             Edit(
-                "peer.storage.received:Received.add_items",
+                "peer.storage.received:ReceivedStore.add_items",
                 " processed_at = excluded.processed_at WHERE state = 'new'",
                 " processed_at = excluded.processed_at",
             ),
@@ -96,7 +102,7 @@ BUGS = (
         "Marks the whole batch processed, also what an error interrupted or was never tried.",
         (
             Edit(
-                "peer.storage.received:Received.next_items",
+                "peer.storage.received:ReceivedStore.list_ready_items",
                 "item.state = 'new'",
                 "item.state = 'new' AND item.place < 1",
             ),
@@ -105,27 +111,27 @@ BUGS = (
     Bug(
         "auto-answers-auto",
         "Lets handlers answer whatever is automatic.",
-        (Edit("peer.tick.effects:_unanswerable", "if not item.head.auto or", "if True or"),),
-        weather="talkers",
+        (Edit("peer.tick.effects:_check_loop_rules", "if not item.head.auto or", "if True or"),),
+        scenario="talkers",
     ),
     Bug(
         "asks-for-ever",
         "Forgets to count the questions that handlers ask in one conversation.",
         (
             Edit(
-                "peer.tick.effects:_too_much",
+                "peer.tick.effects:_check_rate_limits",
                 "elif asks and peer.home.sent.asked_count(thread) >= auto_questions_max:",
                 "elif False:",
             ),
         ),
-        weather="talkers",
+        scenario="talkers",
     ),
     Bug(
         "answers-to-everybody",
         "Publishes its answer instead of sending it to who asked.",
         (
             Edit(
-                "peer.tick.effects:_write",
+                "peer.tick.effects:_queue_reply",
                 "audience = effect.to if isinstance(effect, Send) else ALL",
                 "audience = ALL",
             ),
@@ -136,14 +142,14 @@ BUGS = (
         "Thanks for every alert with a note.",
         (
             Edit(
-                "peer.tick.dispatch:raise_alert",
+                "peer.tick.dispatch:handle_alert",
                 "    line = ",
                 "    from protocol.messages import Note\n"
                 "    thanks = [Send(to=item.head.author, body=Note(text='thanks'))]\n"
                 "    line = ",
             ),
             Edit(
-                "peer.tick.dispatch:raise_alert",
+                "peer.tick.dispatch:handle_alert",
                 "    return [\n        Escalate(",
                 "    return thanks + [\n        Escalate(",
             ),
@@ -154,7 +160,7 @@ BUGS = (
         "Marks items processed whose effects it never applied, where they are no messages.",
         (
             Edit(
-                "peer.tick.effects:apply",
+                "peer.tick.effects:apply_effects",
                 "reason = _apply_one(peer, effect, item, received.audience,",
                 "reason = (lambda *_, **__: None)(peer, effect, item, received.audience,",
             ),
@@ -165,7 +171,7 @@ BUGS = (
         "Takes what it knows from the asker itself, and from nobody else, for an answer.",
         (
             Edit(
-                "peer.tick.act:HomeView.recall",
+                "peer.tick.act:HomeView.search_claims",
                 "by=by, but=but",
                 "by=but",
             ),

@@ -12,14 +12,16 @@ from typing import Any
 
 from peer.simulation.outcome import Violation
 from peer.simulation.plan import Plan
-from peer.simulation.run import run
-from peer.simulation.scenario import Scenario, load
-from tests.simulation.bugs import catalogue, planted
+from peer.simulation.run import run_simulation
+from peer.simulation.scenario import Scenario
+from peer.simulation.scenario import load_scenario
+from tests.simulation.bugs import load_bugs
+from tests.simulation.bugs import plant_bug
 
-KEPT = Path(__file__).with_name("kept.json")
-seeds_max = 40
+SAVED_RUNS_PATH = Path(__file__).with_name("kept.json")
+MAX_SEEDS = 40
 # Where a bug that any weather shows, shows sooner: for short runs.
-SOONER = {
+FASTER_SCENARIOS = {
     "litter": ("item-hash-not-checked", "bad-file-ends-inbox", "audience-not-checked"),
     "strikers": (
         "struck-out-taken",
@@ -39,12 +41,12 @@ SOONER = {
     ),
 }
 # Rounds with faults, of short runs that are tried in turn for pytest; the longest is a full run.
-TICKS = (8, 16, 26, 40, 84)
-short_seeds_max = 12
+RUN_LENGTHS = (8, 16, 26, 40, 84)
+MAX_SHORT_SEEDS = 12
 
 
 # Any weather, but for this: what there is of a fault, or of messages, may be too little for a bug.
-WEATHERS: dict[str, dict[str, Any]] = {
+SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
     "any": {},
     "busy": {"peers": (2, 2), "traffic": {"note": 10_000}},
     "mortal": {"faults": {"kill": 300}, "traffic": {"note": 90, "question": 20, "insight": 20}},
@@ -124,43 +126,45 @@ WEATHERS: dict[str, dict[str, Any]] = {
 
 
 @cache
-def weather(name: str) -> Scenario:
+def build_scenario(name: str) -> Scenario:
     """The scenario of a weather."""
-    return replace(load("any-weather"), **WEATHERS[name])
+    return replace(load_scenario("any-weather"), **SCENARIO_OVERRIDES[name])
 
 
 @cache
-def is_clean(weather_name: str, seed: int, ticks: int, quiet: int | None = None) -> bool:
+def is_clean(scenario_name: str, seed: int, ticks: int, quiet: int | None = None) -> bool:
     """Whether a run without a bug has nothing to tell."""
-    return not run(Plan(weather(weather_name), seed, ticks=ticks, quiet=quiet)).violations
+    return not run_simulation(
+        Plan(build_scenario(scenario_name), seed, ticks=ticks, quiet=quiet)
+    ).violations
 
 
-def caught(
+def run_with_bug(
     name: str, seed: int, ticks: int, scenario: str | None = None, quiet: int | None = None
 ) -> Violation | None:
     """What a run with a bug has to tell."""
-    bug = catalogue()[name]
-    plan = Plan(weather(scenario or bug.weather), seed, ticks=ticks, quiet=quiet)
-    with planted(bug):
-        violations = run(plan).violations
+    bug = load_bugs()[name]
+    plan = Plan(build_scenario(scenario or bug.scenario), seed, ticks=ticks, quiet=quiet)
+    with plant_bug(bug):
+        violations = run_simulation(plan).violations
     return violations[0] if violations else None
 
 
-def hunt(name: str) -> tuple[str, int, Violation | None]:
+def search_seeds(name: str) -> tuple[str, int, Violation | None]:
     """(bug, how many seeds it took, what was told) in full runs that are clean without it."""
-    for seed in range(seeds_max):
-        found = caught(name, seed, TICKS[-1])
-        if found is not None and is_clean(catalogue()[name].weather, seed, TICKS[-1]):
+    for seed in range(MAX_SEEDS):
+        found = run_with_bug(name, seed, RUN_LENGTHS[-1])
+        if found is not None and is_clean(load_bugs()[name].scenario, seed, RUN_LENGTHS[-1]):
             return name, seed + 1, found
-    return name, seeds_max, None
+    return name, MAX_SEEDS, None
 
 
-def shorten(name: str) -> tuple[str, dict[str, Any] | None]:
+def find_shortest_run(name: str) -> tuple[str, dict[str, Any] | None]:
     """The shortest run among the first seeds that catches a bug, as it is kept for pytest."""
-    named = (sooner for sooner, bugs in SOONER.items() if name in bugs)
-    scenario = next(named, catalogue()[name].weather)
-    for ticks, seed in _short_runs():
-        found = caught(name, seed, ticks, scenario)
+    named = (sooner for sooner, bugs in FASTER_SCENARIOS.items() if name in bugs)
+    scenario = next(named, load_bugs()[name].scenario)
+    for ticks, seed in _iter_short_runs():
+        found = run_with_bug(name, seed, ticks, scenario)
         if found is not None and is_clean(scenario, seed, ticks):
             return name, {
                 "weather": scenario, "seed": seed, "checker": found.checker,
@@ -171,21 +175,21 @@ def shorten(name: str) -> tuple[str, dict[str, Any] | None]:
     return name, None
 
 
-def caught_shortly(name: str, kept: dict[str, Any]) -> Violation | None:
+def replay_saved_run(name: str, saved: dict[str, Any]) -> Violation | None:
     """What the kept run has to tell; where the simulator changed since, the shortest other one."""
-    runs = ((seed, ticks) for ticks, seed in _short_runs())
-    tries = chain([(kept["seed"], kept["ticks"])], runs)
-    found = (caught(name, *run, kept["weather"], kept["quiet"]) for run in tries)
+    runs = ((seed, ticks) for ticks, seed in _iter_short_runs())
+    tries = chain([(saved["seed"], saved["ticks"])], runs)
+    found = (run_with_bug(name, *run, saved["weather"], saved["quiet"]) for run in tries)
     return next(filter(None, found), None)
 
 
-def controls() -> list[tuple[str, int, int, int | None]]:
+def list_control_runs() -> list[tuple[str, int, int, int | None]]:
     """The runs (weather, seed, ticks, quiet) that must be clean without a bug.
 
     Of runs that end while faults are about the longest says it of all.
     """
     whole, longest = dict[tuple[str, int], set[int]](), dict[tuple[str, int], int]()
-    for one in kept().values():
+    for one in load_saved_runs().values():
         place = one["weather"], one["seed"]
         if one["quiet"] is None:
             whole.setdefault(place, set()).add(one["ticks"])
@@ -197,13 +201,15 @@ def controls() -> list[tuple[str, int, int, int | None]]:
     ]
 
 
-def _short_runs() -> Iterable[tuple[int, int]]:
-    for ticks in TICKS:
-        for seed in range(short_seeds_max if ticks < TICKS[-1] else seeds_max):
+def _iter_short_runs() -> Iterable[tuple[int, int]]:
+    for ticks in RUN_LENGTHS:
+        for seed in range(MAX_SHORT_SEEDS if ticks < RUN_LENGTHS[-1] else MAX_SEEDS):
             yield ticks, seed
 
 
-def kept() -> dict[str, dict[str, Any]]:
+def load_saved_runs() -> dict[str, dict[str, Any]]:
     """The run that catches each bug: seed, ticks, checker."""
-    found: dict[str, dict[str, Any]] = json.loads(KEPT.read_text()) if KEPT.exists() else {}
+    found: dict[str, dict[str, Any]] = (
+        json.loads(SAVED_RUNS_PATH.read_text()) if SAVED_RUNS_PATH.exists() else {}
+    )
     return found

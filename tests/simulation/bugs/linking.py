@@ -8,55 +8,57 @@ BUGS = (
     Bug(
         "brings-what-is-known",
         "Carries what somebody else has carried there before.",
-        (Edit("peer.links.carry:_Carrier.carry", "if id_ in known else", "if not id_ else"),),
-        weather="linked",
+        (Edit("peer.links.carry:_Forwarder.forward", "if id_ in known else", "if not id_ else"),),
+        scenario="linked",
     ),
     Bug(
         "cursor-outlives-a-home",
         "Goes on where it was, though its other home went back in time and numbers things anew.",
         (
             Edit(
-                "peer.links.carry:_Carrier._find_new",
+                "peer.links.carry:_Forwarder._queue_new_items",
                 'if state.text(f"{name}:epoch") == epoch:',
                 "if epoch:",
             ),
         ),
-        weather="linked",
+        scenario="linked",
     ),
     Bug(
         "any-key-abroad",
         "Lets others carry what is signed by a key that its author never had.",
-        (Edit("peer.links.checking:_fault", "if state is None:", "if not author:"),),
-        weather="false-carriers",
+        (Edit("peer.links.checking:_detect_forgery", "if state is None:", "if not author:"),),
+        scenario="false-carriers",
     ),
     Bug(
         "given-is-received",
         "Gives a message for another cluster to one member who carries, and to no other one.",
         (
             Edit(
-                "peer.delivery.abroad:_next_way", "tries, last = tries + 1, 0", "tries = tries + 1"
+                "peer.delivery.abroad:_select_bridge_and_pages",
+                "tries, last = tries + 1, 0",
+                "tries = tries + 1",
             ),
         ),
-        weather="mail-abroad",
+        scenario="mail-abroad",
     ),
     Bug(
         "any-receipt-from-abroad",
         "Takes a receipt for that of its reader, whoever signed it.",
         (
             Edit(
-                "peer.delivery.abroad:take_in",
+                "peer.delivery.abroad:ingest_remote_mail",
                 "is_active = _check_key(",
                 "is_active = not isinstance(said, Page) or _check_key(",
             ),
         ),
-        weather="mail-abroad",
+        scenario="mail-abroad",
     ),
     Bug(
         "again-from-abroad",
         "Does again what comes again, since another member brought it.",
         (
             Edit(
-                "peer.delivery.verify:journal",
+                "peer.delivery.verify:store_page",
                 "if held.digest == page.digest:\n",
                 "if held.digest == page.digest:\n"
                 "            if header.network != peer.identity.network:\n"
@@ -64,6 +66,6 @@ BUGS = (
                 "\"UPDATE item SET state = 'new' WHERE stream = ?\", stream.n)\n",
             ),
         ),
-        weather="mail-abroad",
+        scenario="mail-abroad",
     ),
 )

@@ -20,8 +20,12 @@ BUGS = (
         "signature-not-checked",
         "Takes the key that a document names for the key that signed it.",
         (
-            Edit("protocol.signing:Envelope.signed_by", "verify(", "bool(verify) or verify("),
-            Edit("protocol.signing:Envelope.by_all", "verify(", "bool(verify) or verify("),
+            Edit("protocol.signing:Envelope.is_signed_by", "verify(", "bool(verify) or verify("),
+            Edit(
+                "protocol.signing:Envelope.all_signatures_valid",
+                "verify(",
+                "bool(verify) or verify(",
+            ),
         ),
     ),
     Bug(
@@ -40,7 +44,7 @@ BUGS = (
         "Compares author, epoch and number of a page with its name, and not for whom it is.",
         (
             Edit(
-                "peer.delivery.verify:_check_place",
+                "peer.delivery.verify:_check_location",
                 "if place != (peer.full(name.author), name.epoch8, name.seq, found.audience):",
                 "if place[:3] != (peer.full(name.author), name.epoch8, name.seq):",
             ),
@@ -49,20 +53,20 @@ BUGS = (
     Bug(
         "item-hash-not-checked",
         "Takes the id of an item from the header and never looks whether the item has that hash.",
-        (Edit("protocol.page:_open_item", "if item_hash(data) != digest:", "if not digest:"),),
-        weather="litter",
+        (Edit("protocol.page:_verify_item", "if item_hash(data) != digest:", "if not digest:"),),
+        scenario="litter",
     ),
     Bug(
         "struck-out-taken",
         "Takes a page although somebody struck an item out of it.",
-        (Edit("protocol.page:_open_item", "if value is None and erased:", "if value is None:"),),
+        (Edit("protocol.page:_verify_item", "if value is None and erased:", "if value is None:"),),
     ),
     Bug(
         "holes-skipped",
         "Moves `received` to the newest page, whether or not those before have come.",
         (
             Edit(
-                "peer.storage.received:Received.advance",
+                "peer.storage.received:ReceivedStore.advance",
                 "                if seq > received + 1:\n                    break\n",
                 "",
             ),
@@ -73,7 +77,7 @@ BUGS = (
         "Counts a page as received that is refused by its chain, though its items are not kept.",
         (
             Edit(
-                "peer.delivery.verify:journal",
+                "peer.delivery.verify:store_page",
                 "if rule is None:",
                 "if rule is None and header.seq % 5:",
             ),
@@ -84,18 +88,18 @@ BUGS = (
         "Writes no receipt for a page that it has already, nor looks whether one still lies there.",
         (
             Edit(
-                "peer.tick.session:_check",
+                "peer.tick.session:_run_preflight_checks",
                 "    audit(peer, (*authorization.others, *authorization.mailboxes))\n",
                 "",
             ),
             Edit(
-                "peer.delivery.verify:journal",
+                "peer.delivery.verify:store_page",
                 "    if header.audience != ALL:\n        journal.owe_receipt(header.author)\n"
                 "    around",
                 "    around",
             ),
             Edit(
-                "peer.delivery.verify:journal",
+                "peer.delivery.verify:store_page",
                 "    journal.add_page(",
                 "    journal.owe_receipt(header.author)\n    journal.add_page(",
             ),
@@ -104,14 +108,20 @@ BUGS = (
     Bug(
         "receipt-written-always",
         "Never notes that a receipt was written.",
-        (Edit("peer.storage.received:Received.receipt_done", "SET due = 0", "SET due = 1"),),
+        (
+            Edit(
+                "peer.storage.received:ReceivedStore.mark_receipt_written",
+                "SET due = 0",
+                "SET due = 1",
+            ),
+        ),
     ),
     Bug(
         "feed-cursor-off",
         "Lists a feed only when it is two pages ahead.",
         (
             Edit(
-                "peer.storage.received:Received.feeds_ahead",
+                "peer.storage.received:ReceivedStore.list_feeds_ahead",
                 'announced > received"',
                 'announced > received + 1"',
             ),
@@ -145,14 +155,14 @@ BUGS = (
                 "            done.append(name)\n",
             ),
         ),
-        weather="litter",
+        scenario="litter",
     ),
     Bug(
         "quarantine-ends-tick",
         "Lets what is set aside raise out of the tick.",
         (
             Edit(
-                "peer.delivery.verify:_set_aside",
+                "peer.delivery.verify:_quarantine_page",
                 "    return Accepted(problem=",
                 "    raise error\n    return Accepted(problem=",
             ),
@@ -168,20 +178,20 @@ BUGS = (
         "Drops the second of two pages at one position as a copy, without comparing them.",
         (
             Edit(
-                "peer.delivery.verify:journal",
+                "peer.delivery.verify:store_page",
                 "        if held.digest == page.digest:\n            return Accepted()\n"
                 "        return _forked(peer, page, stream, held.bare)",
                 "        return Accepted()",
             ),
         ),
-        weather="twins",
+        scenario="twins",
     ),
     Bug(
         "hole-breaks-chain",
         "Takes a page whose predecessor has not come yet for a broken chain.",
         (
             Edit(
-                "peer.delivery.verify:_chain_fault",
+                "peer.delivery.verify:_check_hash_chain",
                 "if before is not None and before.digest != page.header.prev:",
                 "if (None if before is None else before.digest) != page.header.prev:",
             ),
@@ -192,23 +202,23 @@ BUGS = (
         "Does not compare the head that a heartbeat names with the page that it holds.",
         (
             Edit(
-                "peer.delivery.neighbours:_hear_feed",
+                "peer.delivery.neighbours:_apply_feed_head",
                 "held is not None and held.digest != beat.feed.hash",
                 "held is None and held",
             ),
         ),
-        weather="liars",
+        scenario="liars",
     ),
     Bug(
         "announced-not-compared",
         "Takes a page of a feed that is not the one that its author named as the head.",
         (
             Edit(
-                "peer.delivery.verify:_chain_fault",
+                "peer.delivery.verify:_check_hash_chain",
                 "seq == stream.announced and",
                 "seq == -stream.announced and",
             ),
         ),
-        weather="twins",
+        scenario="twins",
     ),
 )

@@ -8,7 +8,7 @@ BUGS = (
     Bug(
         "new-epoch-not-heard",
         "Reads no receipt of whoever begins a new epoch, unless it has messages for him.",
-        (Edit("peer.delivery.outbox:deliver", "    _hear_new_epochs(peer, report)\n", ""),),
+        (Edit("peer.delivery.outbox:deliver_pending", "    _hear_new_epochs(peer, report)\n", ""),),
     ),
     Bug(
         "receipted-for-ever",
@@ -20,20 +20,20 @@ BUGS = (
                 "anew = not earlier",
             ),
         ),
-        weather="restorers",
+        scenario="restorers",
     ),
     Bug(
         "old-epochs-return",
         "Forgets which epochs of a neighbour are over: old receipts and beats count again.",
-        (Edit("peer.delivery.epochs:ended", "return tuple(", "return () and tuple("),),
-        weather="restorers",
+        (Edit("peer.delivery.epochs:get_ended_epochs", "return tuple(", "return () and tuple("),),
+        scenario="restorers",
     ),
     Bug(
         "repair-queues-nothing",
         "Begins a new epoch, withdraws the open pages of the old one, and queues their items not.",
         (
             Edit(
-                "peer.storage.sent:Sent.queue_again",
+                "peer.storage.sent:SentStore.requeue_ended_epochs",
                 "SET state = 'waiting', epoch",
                 "SET state = 'paged', epoch",
             ),
@@ -44,26 +44,26 @@ BUGS = (
         "Withdraws what the old epoch left open, and begins the new one in another transaction.",
         (
             Edit(
-                "peer.delivery.own_epochs:begin_epoch",
+                "peer.delivery.own_epochs:start_new_epoch",
                 '            home.receipts.doubt(current, home.state.number("lived_ms"))\n',
                 '            home.receipts.doubt(current, home.state.number("lived_ms"))\n'
                 "            home.sent.queue_again([current])\n"
                 "    with home.transaction():\n",
             ),
         ),
-        weather="menders",
+        scenario="menders",
     ),
     Bug(
         "own-work-not-looked-at",
         "Never compares its counters with what its key signed: a restored home signs on.",
         (
             Edit(
-                "peer.delivery.own_key:pause",
+                "peer.delivery.own_key:pause_for_clone",
                 "    with peer.home.transaction():",
                 "    if what:\n        return\n    with peer.home.transaction():",
             ),
         ),
-        weather="restorers",
+        scenario="restorers",
     ),
     Bug(
         "old-beat-accuses",
@@ -71,7 +71,7 @@ BUGS = (
         " the beat of the epoch before is a proof against the new one.",
         (
             Edit(
-                "peer.delivery.own_key:check_heartbeat",
+                "peer.delivery.own_key:detect_clone_in_heartbeat",
                 "newer = beat.epoch == state.epoch and beat.seq > state.number",
                 "newer = beat.seq > state.number",
             ),
@@ -80,18 +80,18 @@ BUGS = (
     Bug(
         "feed-head-of-epoch",
         "Announces no feed until it has published something in its new epoch, at its old numbers.",
-        (Edit("peer.storage.sent:Sent.feed_head", "ORDER BY n DESC", "ORDER BY n"),),
+        (Edit("peer.storage.sent:SentStore.get_feed_head", "ORDER BY n DESC", "ORDER BY n"),),
     ),
     Bug(
         "lives-not-called-over",
         "Calls only those epochs over that its own home knows.",
         (
             Edit(
-                "peer.delivery.own_epochs:epochs_on_share",
+                "peer.delivery.own_epochs:find_published_epochs",
                 "signed = _signed(share, identity)",
                 "signed = list[_Signed]()",
             ),
         ),
-        weather="restorers",
+        scenario="restorers",
     ),
 )

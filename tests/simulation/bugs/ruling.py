@@ -21,7 +21,7 @@ BUGS = (
         "Forgets that `send` must obey halts, too.",
         (
             Edit(
-                "peer.mail.send:check_allowed",
+                "peer.mail.send:check_may_send",
                 "if authorization.halted:",
                 "if authorization.halted and not authorization.member:",
             ),
@@ -33,20 +33,20 @@ BUGS = (
         " takes the share for away, and a halt that lies there for unheard.",
         (
             Edit(
-                "peer.mail.send:_reachable",
+                "peer.mail.send:_refresh_if_reachable",
                 "        refresh.refresh_documents(peer, hasty=True)\n",
                 "        peer.share.make_folder(f'peers/{peer.name}/inbox')\n"
                 "        refresh.refresh_documents(peer, hasty=True)\n",
             ),
         ),
-        weather="tight",
+        scenario="tight",
     ),
     Bug(
         "only-halts-by-name",
         "Takes a halt for everybody as one for nobody.",
         (
             Edit(
-                "protocol.governance.documents:within",
+                "protocol.governance.documents:is_in_scope",
                 'return scope in ("*", address, cluster)',
                 "return scope in (address, cluster)",
             ),
@@ -57,12 +57,12 @@ BUGS = (
         "Lets a resume lift every halt, not those that it names.",
         (
             Edit(
-                "protocol.governance.documents:halts_in_force",
+                "protocol.governance.documents:find_active_halts",
                 "for digest in order.lifts",
                 "for digest in orders",
             ),
             Edit(
-                "protocol.governance.documents:halts_in_force",
+                "protocol.governance.documents:find_active_halts",
                 "if digest in orders and contains(order.scope, orders[digest].scope)",
                 "if digest in orders",
             ),
@@ -71,14 +71,14 @@ BUGS = (
     Bug(
         "orders-read-once",
         "Reads the orders when a process starts, and never again.",
-        (Constant("peer.core.context:LATELY_MS", 10**12),),
+        (Constant("peer.core.context:POLL_THROTTLE_MS", 10**12),),
     ),
     Bug(
         "halt-forgotten-with-its-file",
         "Takes what lies on the share for what is in force: a halt ends when its file is removed.",
         (
             Edit(
-                "peer.governance.refresh:read_documents",
+                "peer.governance.refresh:read_shared_documents",
                 "    problems: list[str] = []\n",
                 "    with peer.home.transaction():\n"
                 "        paths = steward_documents.listed(peer.share, 4096, lambda path: path)\n"
@@ -89,14 +89,14 @@ BUGS = (
                 "    problems: list[str] = []\n",
             ),
         ),
-        weather="hiders",
+        scenario="hiders",
     ),
     Bug(
         "hidden-order-ignored",
         "Tells a person that an order is hidden, and goes on acting.",
         (
             Edit(
-                "peer.governance.in_force:_sum_up",
+                "peer.governance.in_force:_compute_authorization",
                 "if binds(one, peer.address, ruling.trust)",
                 "if not one",
             ),
@@ -107,24 +107,24 @@ BUGS = (
         "Keeps what the steward signs before it is placed: what he has he never places again.",
         (
             Edit(
-                "peer.stewards.signing:Signing.put",
+                "peer.stewards.signing:SigningSession.publish",
                 "        # Placed first",
                 "        self.archive.keep(document)\n        # Placed first",
             ),
             Edit(
-                "peer.stewards.signing:Signing.put_back",
+                "peer.stewards.signing:SigningSession.restore_missing",
                 "        documents, mine =",
                 "        return\n        documents, mine =",
             ),
         ),
-        weather="signers",
+        scenario="signers",
     ),
     Bug(
         "heads-not-heard",
         "Never looks at the signed heads in heartbeats.",
         (
             Edit(
-                "peer.governance.withheld:unknown_heads",
+                "peer.governance.withheld:find_unknown_heads",
                 "return list(unknown.values())",
                 "return []",
             ),
@@ -150,7 +150,9 @@ BUGS = (
         "Checks that a steward document is signed, and not whether by a steward.",
         (
             Edit(
-                "protocol.governance.trust:Trust._sound", "both = grant.keys & keys", "both = keys"
+                "protocol.governance.trust:Trust._valid_keys",
+                "both = grant.keys & keys",
+                "both = keys",
             ),
         ),
     ),
@@ -159,12 +161,14 @@ BUGS = (
         "Compares the key that a steward document names with the root, and never verifies.",
         (
             Edit(
-                "protocol.governance.authority:_verified",
+                "protocol.governance.authority:_verify_signatures_and_head",
                 "if not envelope.by_all():",
                 "if not keys:",
             ),
             Edit(
-                "protocol.governance.authority:_head", "if not envelope.by_all():", "if not keys:"
+                "protocol.governance.authority:_verify_head_signatures",
+                "if not envelope.by_all():",
+                "if not keys:",
             ),
         ),
     ),
@@ -173,35 +177,35 @@ BUGS = (
         "Takes a later root that its own stewards signed, whoever they are.",
         (
             Edit(
-                "protocol.governance.authority:_next_root",
+                "protocol.governance.authority:_verify_next_root",
                 'if trust.grant("root", "*", part.keys) is None:',
                 "if not part.keys:",
             ),
         ),
-        weather="usurpers",
+        scenario="usurpers",
     ),
     Bug(
         "decisions-from-anybody",
         "Takes a decision for good without asking whether its signer may decide.",
         (
             Edit(
-                "protocol.governance.trust:Trust._sound",
+                "protocol.governance.trust:Trust._valid_keys",
                 "both = grant.keys & keys",
                 'both = keys if grant.role == "approval" else grant.keys & keys',
             ),
         ),
-        weather="usurpers",
+        scenario="usurpers",
     ),
     Bug(
         "revocations-from-anybody",
         "Takes a revocation for good without asking whether its signer may revoke anybody.",
         (
             Edit(
-                "protocol.governance.trust:Trust._sound",
+                "protocol.governance.trust:Trust._valid_keys",
                 "both = grant.keys & keys",
                 'both = keys if grant.role == "revocation" else grant.keys & keys',
             ),
         ),
-        weather="usurpers",
+        scenario="usurpers",
     ),
 )

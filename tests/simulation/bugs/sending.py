@@ -26,7 +26,7 @@ BUGS = (
         "Signs a page again when it is placed again, instead of keeping its bytes.",
         (
             Edit(
-                "peer.delivery.outbox:place",
+                "peer.delivery.outbox:write_pages",
                 "        for page in missing:\n",
                 "        from protocol import canonical, documents\n"
                 "        from protocol.page import Header, form_page\n"
@@ -46,14 +46,14 @@ BUGS = (
         "no-window",
         "Forgets the limit of 100 open pages, when forming and when placing.",
         (Constant("protocol.limits:stream_pages_unreceipted_max", 100_000),),
-        weather="busy",
+        scenario="busy",
     ),
     Bug(
         "receipts-over-and-over",
         "Places each receipt a thousand times: the same bytes, and a drive that is busy with them.",
         (
             Edit(
-                "registry.peer_folder:place_receipt",
+                "registry.peer_folder:write_receipt",
                 "    place(share",
                 "    for _ in range(1_000):\n        place(share",
             ),
@@ -64,7 +64,7 @@ BUGS = (
         "Places pages inside the transaction that forms them.",
         (
             Edit(
-                "peer.delivery.outbox:publish",
+                "peer.delivery.outbox:publish_feed",
                 "    place_feed(peer, pages)",
                 "        place_feed(peer, pages)",
             ),
@@ -75,7 +75,7 @@ BUGS = (
         "Places the heartbeat inside the transaction that takes its number.",
         (
             Edit(
-                "peer.delivery.heartbeat:beat",
+                "peer.delivery.heartbeat:publish_heartbeat",
                 "    peer_folder.place_heartbeat(",
                 "        peer_folder.place_heartbeat(",
             ),
@@ -86,19 +86,19 @@ BUGS = (
         "Takes the number of a heartbeat in a transaction that a loss of power undoes.",
         (
             Edit(
-                "peer.delivery.heartbeat:beat",
+                "peer.delivery.heartbeat:publish_heartbeat",
                 "peer.home.transaction()",
                 "peer.home.transaction(durable=False)",
             ),
         ),
-        weather="dark",
+        scenario="dark",
     ),
     Bug(
         "beat-number-of-tick",
         "Numbers heartbeats by ticks, although `send` writes one, too.",
         (
             Edit(
-                "peer.delivery.heartbeat:beat",
+                "peer.delivery.heartbeat:publish_heartbeat",
                 'state.number("beat_seq") + 1',
                 'state.number("tick")',
             ),
@@ -109,31 +109,31 @@ BUGS = (
         "Takes the number of a receipt in a transaction that a loss of power undoes.",
         (
             Edit(
-                "peer.delivery.own_receipts:write_receipts",
+                "peer.delivery.own_receipts:write_due_receipts",
                 "with peer.home.transaction():\n                check_moved(peer)",
                 "with peer.home.transaction(durable=False):\n                check_moved(peer)",
             ),
         ),
-        weather="dark",
+        scenario="dark",
     ),
     Bug(
         "message-not-durable",
         "Keeps a message in a transaction that a loss of power undoes, and returns 0.",
         (
             Edit(
-                "peer.mail.send:_keep",
+                "peer.mail.send:_store_items",
                 "peer.home.transaction()",
                 "peer.home.transaction(durable=False)",
             ),
         ),
-        weather="dark",
+        scenario="dark",
     ),
     Bug(
         "queued-forgotten",
         "Keeps no message while the share is out of reach, and returns 0 all the same.",
         (
             Edit(
-                "peer.mail.send:_keep",
+                "peer.mail.send:_store_items",
                 "            sent.add(mine, audience, peer.clock.wall_ms(), due_ms=due)",
                 "            pass",
             ),
@@ -155,7 +155,7 @@ BUGS = (
         "Closes pages by their number, and forgets that each epoch numbers anew.",
         (
             Edit(
-                "peer.storage.receipts:Receipts.cover",
+                "peer.storage.receipts:ReceiptStore.acknowledge_pages",
                 '                " AND +epoch = ?",\n',
                 "                \" AND ? <> ''\",\n",
             ),
@@ -171,14 +171,14 @@ BUGS = (
                 "if not receipt.key:",
             ),
         ),
-        weather="receipt-forgers",
+        scenario="receipt-forgers",
     ),
     Bug(
         "feed-not-put-back",
         "Forgets to look whether its own feed still lies there.",
         (
             Edit(
-                "peer.delivery.outbox:deliver",
+                "peer.delivery.outbox:deliver_pending",
                 "                put_back_feed(peer, report)\n",
                 "                pass\n",
             ),
@@ -189,7 +189,7 @@ BUGS = (
         "Places feed pages anew at every tick, without a look at what lies there.",
         (
             Edit(
-                "peer.delivery.outbox:put_back_feed",
+                "peer.delivery.outbox:repair_feed",
                 "        holds = _holds(peer, None, name, page.data)\n",
                 "        holds = False\n",
             ),
@@ -198,14 +198,14 @@ BUGS = (
     Bug(
         "feed-read-whole",
         "Compares every page of its feed at every tick, not eight of them.",
-        (Constant("peer.delivery.outbox:audited_pages", 1_000),),
+        (Constant("peer.delivery.outbox:AUDITED_PAGES_PER_TICK", 1_000),),
     ),
     Bug(
         "temporary-left",
         "Writes a message under a temporary name first, and forgets to remove that.",
         (
             Edit(
-                "registry.inbox:deliver",
+                "registry.inbox:deliver_page",
                 "    share.place(path(owner, page), data)",
                 "    share.place(path(owner, page) + '.tmp', data)\n"
                 "    share.place(path(owner, page), data)",

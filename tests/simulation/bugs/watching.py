@@ -10,17 +10,17 @@ BUGS = (
         "Measures silence by its wall clock, which people set.",
         (
             Edit(
-                "peer.delivery.neighbours:elapsed",
+                "peer.delivery.neighbours:measure_heartbeat_age_ms",
                 "same_boot = now.boot == row.seen_boot",
                 "same_boot = False",
             ),
             Edit(
-                "peer.health.failure_detector:_jumped",
+                "peer.health.failure_detector:_has_clock_jumped",
                 "    if not last:",
                 "    if last is not None:",
             ),
         ),
-        weather="clocks",
+        scenario="clocks",
     ),
     Bug(
         "dead-too-soon",
@@ -32,25 +32,25 @@ BUGS = (
         "Declares everybody dead when its own mount breaks.",
         (
             Edit(
-                "protocol.failure_detector:own_fault",
+                "protocol.failure_detector:is_local_outage",
                 "return watched >= 4 and",
                 "return watched >= 400 and",
             ),
         ),
-        weather="islands",
+        scenario="islands",
     ),
     Bug(
         "patience-of-one-tick",
         "Is patient for one tick instead of three.",
-        (Constant("peer.health.failure_detector:patience_looks", 1),),
-        weather="islands",
+        (Constant("peer.health.failure_detector:GRACE_CHECKS", 1),),
+        scenario="islands",
     ),
     Bug(
         "bad-beat-ends-listening",
         "Lets one heartbeat that the drive gives no more end the hearing of all the others.",
         (
             Edit(
-                "peer.delivery.neighbours:listen",
+                "peer.delivery.neighbours:read_member_heartbeats",
                 "_cannot_read(peer, member.name, data, report)",
                 "_cannot_read(peer, member.name, data, report)\n"
                 "                from protocol.errors import ShareUnavailableError\n"
@@ -58,26 +58,26 @@ BUGS = (
                 "                    break",
             ),
         ),
-        weather="rotten",
+        scenario="rotten",
     ),
     Bug(
         "foreign-beat-believed",
         "Takes a heartbeat under whatever key signed it.",
         (
             Edit(
-                "peer.delivery.neighbours:_open",
+                "peer.delivery.neighbours:_verify_heartbeat",
                 'if state != "active":',
                 "if not beat.key:",
             ),
         ),
-        weather="forgers",
+        scenario="forgers",
     ),
     Bug(
         "beats-by-tick",
         "Takes a heartbeat for new only when its tick is: a beat between ticks says nothing.",
         (
             Edit(
-                "peer.delivery.neighbours:_open",
+                "peer.delivery.neighbours:_verify_heartbeat",
                 "return beat if beat.seq > row.seq else None",
                 "return beat if beat.seq > row.seq + 1 else None",
             ),
@@ -88,7 +88,7 @@ BUGS = (
         "Takes no heartbeat of another epoch than the one it knows.",
         (
             Edit(
-                "peer.delivery.neighbours:_open",
+                "peer.delivery.neighbours:_verify_heartbeat",
                 "    if beat.epoch in epochs.ended(peer, address):",
                 "    if row is not None or beat.epoch in epochs.ended(peer, address):",
             ),
@@ -99,7 +99,7 @@ BUGS = (
         "Keeps whoever was dead once dead.",
         (
             Edit(
-                "peer.health.failure_detector:judge",
+                "peer.health.failure_detector:evaluate_liveness",
                 "    return verdict(elapsed(row, now), row.next_ms, row.mean_ms)",
                 "    return 'dead' if row.state == 'dead' else"
                 " verdict(elapsed(row, now), row.next_ms, row.mean_ms)",
@@ -111,7 +111,7 @@ BUGS = (
         "Takes any heartbeat that differs from the last one for a newer one.",
         (
             Edit(
-                "peer.delivery.neighbours:_open",
+                "peer.delivery.neighbours:_verify_heartbeat",
                 "return beat if beat.seq > row.seq else None",
                 "return beat",
             ),
@@ -122,23 +122,23 @@ BUGS = (
         "Gives everybody another chance, for ever: one silence never leads to the next state.",
         (
             Edit(
-                "peer.health.failure_detector:_be_patient",
+                "peer.health.failure_detector:_apply_grace_period",
                 "    left = max(left - 1, 0)\n",
                 "    left = max(left, 1)\n",
             ),
         ),
-        weather="clocks",
+        scenario="clocks",
     ),
     Bug(
         "death-told-nobody",
         "Tells a death only of whom it had called suspect before.",
         (
             Edit(
-                "peer.health.failure_detector:_tell",
+                "peer.health.failure_detector:_update_dead_notice",
                 'if now == "dead":',
                 'if now == "dead" == before:',
             ),
         ),
-        weather="clocks",
+        scenario="clocks",
     ),
 )

@@ -8,44 +8,50 @@ from typing import Any
 import pytest
 
 from protocol import limits, wire
-from protocol.canonical import b64, decode, encode, sha256_hex
+from protocol.canonical import encode_base64
+from protocol.canonical import decode
+from protocol.canonical import encode
+from protocol.canonical import sha256_hex
 from protocol.errors import RuleError
-from protocol.governance.authority import (
-    StewardDocument,
-    open_head,
-    open_root,
-    open_steward_document,
-    says_more,
-    sign_document,
-)
+from protocol.governance.authority import StewardDocument
+from protocol.governance.authority import verify_head
+from protocol.governance.authority import verify_first_root
+from protocol.governance.authority import verify_non_root_document
+from protocol.governance.authority import has_unknown_fields
+from protocol.governance.authority import sign_document
 from protocol.governance.documents import Charter, Goal, Member, MemberKey, Role, Root, Steward
-from protocol.governance.trust import FORMS, RIGHTS, StewardBody, scope_of, trust_of, type_of
-from protocol.signing import Signer, pae, sign_envelope
-from tests.samples import (
-    CHARTER,
-    CHARTER_DATA,
-    CLUSTER,
-    CORE,
-    DECISION,
-    DELEGATION,
-    DEPUTY,
-    DOCUMENTS,
-    HALT,
-    HASH,
-    HEAD_DATA,
-    LIBRARIAN,
-    NETWORK,
-    ORDER_DATA,
-    OTHER_NETWORK,
-    REVOCATION,
-    ROOT,
-    ROOT_DATA,
-    ROSTER,
-    STEWARD,
-    STRANGER,
-    TRUST,
-    head_of,
-)
+from protocol.governance.trust import BODY_TYPES
+from protocol.governance.trust import SIGNING_RULES
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import get_document_scope
+from protocol.governance.trust import build_root_trust
+from protocol.governance.trust import document_type_for_action
+from protocol.signing import Signer
+from protocol.signing import pre_auth_encode
+from protocol.signing import sign_envelope
+from tests.samples import CHARTER
+from tests.samples import CHARTER_DATA
+from tests.samples import CLUSTER
+from tests.samples import CORE
+from tests.samples import DECISION
+from tests.samples import DELEGATION
+from tests.samples import DEPUTY
+from tests.samples import DOCUMENTS
+from tests.samples import HALT
+from tests.samples import HASH
+from tests.samples import HEAD_DATA
+from tests.samples import LIBRARIAN
+from tests.samples import NETWORK
+from tests.samples import ORDER_DATA
+from tests.samples import OTHER_NETWORK
+from tests.samples import REVOCATION
+from tests.samples import ROOT
+from tests.samples import ROOT_DATA
+from tests.samples import ROSTER
+from tests.samples import STEWARD
+from tests.samples import STRANGER
+from tests.samples import TRUST
+from tests.samples import make_signed_head
 
 BODIES: dict[str, StewardBody] = {
     body.type: body for body in (ROOT, CHARTER, ROSTER, HALT, DELEGATION, REVOCATION, DECISION)
@@ -66,7 +72,7 @@ TABLE = {
 
 
 def opened(data: bytes, root: Root = ROOT, network: str = NETWORK) -> StewardDocument:
-    return open_steward_document(data, trust_of(network, root, network))
+    return verify_non_root_document(data, build_root_trust(network, root, network))
 
 
 def rule_of(data: bytes, root: Root = ROOT, network: str = NETWORK) -> str:
@@ -82,9 +88,9 @@ def assembled(
     """A document with a head that fits what it says, unless another head is given."""
     value = {**wire.dump(body), **members}
     value = {name: member for name, member in value.items() if member is not None}
-    digest = sha256_hex(pae(body.type, encode(value)))
+    digest = sha256_hex(pre_auth_encode(body.type, encode(value)))
     said = {"hash": digest, "number": value.get("version", 0)}
-    own = head_of(body, signer, **said)
+    own = make_signed_head(body, signer, **said)
     return sign_envelope(
         body.type, value, [signer], rest={"head": decode(own) if head is None else head}
     )
@@ -105,8 +111,8 @@ def test_what_a_steward_encrypts_opens(body: StewardBody) -> None:
         == {"charter": "*", "roster": CLUSTER, "order": CLUSTER}[body.type.split("/")[1]]
     )
     assert document.number == (0 if body is HALT else 1)
-    assert document.digest == sha256_hex(pae(body.type, encode(decode(data)["signed"])))
-    head = open_head(encode(document.head), TRUST)
+    assert document.digest == sha256_hex(pre_auth_encode(body.type, encode(decode(data)["signed"])))
+    head = verify_head(encode(document.head), TRUST)
     assert (head.of, head.scope, head.number) == (body.type, document.scope, document.number)
     assert head.hash == document.digest
 
@@ -114,15 +120,15 @@ def test_what_a_steward_encrypts_opens(body: StewardBody) -> None:
 def test_a_root_opens_under_its_own_keys() -> None:
     """ROOT-1, ROOT-3: its hash is the network's id, pinned or seen for the first time."""
     for network in (None, NETWORK):
-        document = open_root(ROOT_DATA, network)
+        document = verify_first_root(ROOT_DATA, network)
         assert (document.body, document.digest) == (ROOT, NETWORK)
         assert (document.type, document.scope, document.number) == ("soma/root/1", "*", 1)
-        assert open_head(encode(document.head), TRUST).hash == NETWORK
+        assert verify_head(encode(document.head), TRUST).hash == NETWORK
 
 
 def test_the_table_names_every_type() -> None:
-    assert FORMS.keys() == TABLE.keys() == BODIES.keys()
-    assert {type_of(act) for act in RIGHTS} == FORMS.keys()
+    assert BODY_TYPES.keys() == TABLE.keys() == BODIES.keys()
+    assert {document_type_for_action(act) for act in SIGNING_RULES} == BODY_TYPES.keys()
 
 
 @pytest.mark.parametrize("who", SIGNERS)
@@ -130,15 +136,15 @@ def test_the_table_names_every_type() -> None:
 def test_only_the_pairs_of_the_table_are_accepted(type_: str, who: str) -> None:
     """AUTH-4, HEAD-2: every document type under every key; peers' keys are in no role."""
     data = sign_document(BODIES[type_], "" if BODIES[type_] is ROOT else NETWORK, SIGNERS[who])
-    head = head_of(BODIES[type_], SIGNERS[who])
+    head = make_signed_head(BODIES[type_], SIGNERS[who])
     try:
-        found = open_root(data, NETWORK) if BODIES[type_] is ROOT else opened(data)
-        open_head(head, TRUST)
+        found = verify_first_root(data, NETWORK) if BODIES[type_] is ROOT else opened(data)
+        verify_head(head, TRUST)
     except RuleError as error:
         assert error.rule == "AUTH-4"
         assert who not in TABLE[type_]
         with pytest.raises(RuleError) as caught:
-            open_head(head, TRUST)
+            verify_head(head, TRUST)
         assert caught.value.rule == "HEAD-2"
     else:
         assert who in TABLE[type_]
@@ -155,7 +161,7 @@ EU = replace(
         Role(role="charter", scope="eu", keys=(STEWARD.key,)),
     ),
 )
-EU_TRUST = trust_of(NETWORK, EU, NETWORK)
+EU_TRUST = build_root_trust(NETWORK, EU, NETWORK)
 
 
 @pytest.mark.parametrize(
@@ -175,12 +181,12 @@ def test_nobody_signs_outside_his_scope(body: StewardBody, good: bool) -> None:
     """AUTH-4, HEAD-2: a role for a cluster says nothing about another one, or about all."""
     data = sign_document(body, NETWORK, STEWARD)
     if good:
-        assert opened(data, EU).scope == scope_of(body)
-        assert open_head(head_of(body), EU_TRUST).scope == scope_of(body)
+        assert opened(data, EU).scope == get_document_scope(body)
+        assert verify_head(make_signed_head(body), EU_TRUST).scope == get_document_scope(body)
     else:
         assert rule_of(data, EU) == "AUTH-4"
         with pytest.raises(RuleError) as caught:
-            open_head(head_of(body), EU_TRUST)
+            verify_head(make_signed_head(body), EU_TRUST)
         assert caught.value.rule == "HEAD-2"
 
 
@@ -258,8 +264,8 @@ def test_more_signatures_than_needed() -> None:
 def test_a_steward_s_name_is_not_his_signature() -> None:
     """AUTH-5: the key is the steward's, the signature somebody else's."""
     value = decode(CHARTER_DATA)
-    message = pae("soma/charter/1", encode(value["signed"]))
-    value["signatures"][0]["sig"] = b64(CORE.sign(message))
+    message = pre_auth_encode("soma/charter/1", encode(value["signed"]))
+    value["signatures"][0]["sig"] = encode_base64(CORE.sign(message))
     assert rule_of(encode(value)) == "AUTH-5"
     value["signatures"] = decode(ORDER_DATA)["signatures"]  # the deputy's, for another document
     assert rule_of(encode(value)) == "AUTH-4"
@@ -267,17 +273,20 @@ def test_a_steward_s_name_is_not_his_signature() -> None:
 
 def heads() -> dict[str, Any]:
     """Heads that do not belong to CHARTER_DATA, as what their verification says."""
-    honest = decode(head_of(CHARTER))
-    foreign = {**honest, "signatures": decode(head_of(CHARTER, CORE))["signatures"]}
+    honest = decode(make_signed_head(CHARTER))
+    foreign = {**honest, "signatures": decode(make_signed_head(CHARTER, CORE))["signatures"]}
     return {
-        "of another document": (decode(head_of(replace(CHARTER, version=2, prev=HASH))), "AUTH-6"),
-        "of another type": (decode(head_of(CHARTER, of="soma/roster/1")), "AUTH-6"),
-        "of another scope": (decode(head_of(CHARTER, scope="eu")), "AUTH-6"),
-        "of another number": (decode(head_of(CHARTER, number=2)), "AUTH-6"),
-        "of another hash": (decode(head_of(CHARTER, hash=HASH)), "AUTH-6"),
-        "of another network": (decode(head_of(CHARTER, network=OTHER_NETWORK)), "AUTH-6"),
-        "of a peer": (decode(head_of(CHARTER, CORE)), "AUTH-6"),
-        "of a deputy": (decode(head_of(CHARTER, DEPUTY)), "AUTH-6"),
+        "of another document": (
+            decode(make_signed_head(replace(CHARTER, version=2, prev=HASH))),
+            "AUTH-6",
+        ),
+        "of another type": (decode(make_signed_head(CHARTER, of="soma/roster/1")), "AUTH-6"),
+        "of another scope": (decode(make_signed_head(CHARTER, scope="eu")), "AUTH-6"),
+        "of another number": (decode(make_signed_head(CHARTER, number=2)), "AUTH-6"),
+        "of another hash": (decode(make_signed_head(CHARTER, hash=HASH)), "AUTH-6"),
+        "of another network": (decode(make_signed_head(CHARTER, network=OTHER_NETWORK)), "AUTH-6"),
+        "of a peer": (decode(make_signed_head(CHARTER, CORE)), "AUTH-6"),
+        "of a deputy": (decode(make_signed_head(CHARTER, DEPUTY)), "AUTH-6"),
         "with a peer's signature": (foreign, "AUTH-6"),
         "without form": ({**honest, "signed": {"type": "soma/head/1"}}, "HEAD-1"),
         "of no type": ({**honest, "signed": {}}, "ENV-7"),
@@ -305,13 +314,13 @@ def test_a_document_without_a_head() -> None:
 def test_the_head_is_signed_by_who_signed_the_document() -> None:
     """AUTH-6: of one document there are no two files that both count."""
     assert opened(assembled(HALT, DEPUTY)).keys == {DEPUTY.key}
-    assert rule_of(assembled(HALT, DEPUTY, decode(head_of(HALT, STEWARD)))) == "AUTH-6"
+    assert rule_of(assembled(HALT, DEPUTY, decode(make_signed_head(HALT, STEWARD)))) == "AUTH-6"
 
 
 @pytest.mark.parametrize("name", DOCUMENTS)
 def test_nothing_else_is_a_steward_document(name: str) -> None:
     """ENV-7: what peers sign, a root, a head alone, an item."""
-    if DOCUMENTS[name] == ROOT_DATA or f"soma/{name}/1" not in FORMS:
+    if DOCUMENTS[name] == ROOT_DATA or f"soma/{name}/1" not in BODY_TYPES:
         expected = {"page": "ENV-3", "item": "ENV-2", "network": "ENV-2"}
         assert rule_of(DOCUMENTS[name]) == expected.get(name, "ENV-7")
 
@@ -319,14 +328,14 @@ def test_nothing_else_is_a_steward_document(name: str) -> None:
 @pytest.mark.parametrize("name", ["charter", "roster", "order"])
 def test_no_steward_document_is_another_one(name: str) -> None:
     """ENV-8: the same body and signature under each other type."""
-    for other in FORMS:
+    for other in BODY_TYPES:
         value = decode(DOCUMENTS[name])
         if value["signed"]["type"] != other:
             value["signed"]["type"] = other
             with pytest.raises(RuleError):
                 opened(encode(value))
             with pytest.raises(RuleError):
-                open_root(encode(value))
+                verify_first_root(encode(value))
 
 
 def test_a_document_of_another_network_under_the_same_steward() -> None:
@@ -341,7 +350,7 @@ def test_a_document_of_another_network_under_the_same_steward() -> None:
 
 def root_rule(data: bytes, network: str | None = None) -> str:
     with pytest.raises(RuleError) as caught:
-        open_root(data, network)
+        verify_first_root(data, network)
     return caught.value.rule
 
 
@@ -349,8 +358,10 @@ def signed_again(**members: Any) -> bytes:
     """A root that says otherwise, whose head fits it, signed by the steward."""
     value = {**wire.dump(ROOT), **members}
     value = {name: member for name, member in value.items() if member is not None}
-    digest = sha256_hex(pae("soma/root/1", encode(value)))
-    head = decode(head_of(ROOT, network=digest, hash=digest, number=value.get("version", 0)))
+    digest = sha256_hex(pre_auth_encode("soma/root/1", encode(value)))
+    head = decode(
+        make_signed_head(ROOT, network=digest, hash=digest, number=value.get("version", 0))
+    )
     return sign_envelope("soma/root/1", value, [STEWARD], rest={"head": head})
 
 
@@ -396,7 +407,7 @@ def test_a_root_under_which_nobody_could_go_on(roles: list[dict[str, Any]]) -> N
 def test_only_the_pinned_root() -> None:
     """ROOT-2: whoever signed the other one, and however well."""
     other = signed_again(at=0)
-    assert open_root(other).digest != NETWORK
+    assert verify_first_root(other).digest != NETWORK
     assert root_rule(other, NETWORK) == "ROOT-2"
 
 
@@ -414,14 +425,16 @@ def test_nobody_makes_a_root_with_somebody_else_s_key() -> None:
     others = replace(ROOT, roles=(replace(ROOT.roles[0], keys=(DEPUTY.key,)), *ROOT.roles[1:]))
     assert root_rule(sign_document(others, "", STEWARD)) == "AUTH-4"
     value = decode(ROOT_DATA)
-    value["signatures"][0]["sig"] = b64(CORE.sign(pae("soma/root/1", encode(value["signed"]))))
+    value["signatures"][0]["sig"] = encode_base64(
+        CORE.sign(pre_auth_encode("soma/root/1", encode(value["signed"])))
+    )
     assert root_rule(encode(value)) == "AUTH-5"
 
 
 def test_the_head_of_a_root_names_the_network_that_it_makes() -> None:
     """HEAD-2, AUTH-6: the root itself cannot name it."""
     assert root_rule(sign_document(ROOT, OTHER_NETWORK, STEWARD)) == "AUTH-6"
-    assert open_root(signed_again()).digest == NETWORK
+    assert verify_first_root(signed_again()).digest == NETWORK
 
 
 def test_the_other_documents_are_no_root() -> None:
@@ -433,9 +446,9 @@ def test_the_other_documents_are_no_root() -> None:
 
 def test_a_steward_s_name_is_for_people() -> None:
     """ROOT-1: keys count; a key without a steward has no name."""
-    assert ROOT.steward_of(STEWARD.key) == "ada"
-    assert ROOT.steward_of(DEPUTY.key) == "bob"
-    assert ROOT.steward_of(CORE.key) is None
+    assert ROOT.get_steward_name(STEWARD.key) == "ada"
+    assert ROOT.get_steward_name(DEPUTY.key) == "bob"
+    assert ROOT.get_steward_name(CORE.key) is None
     assert wire.validate(Steward, encode({"name": "ada", "key": CORE.key}), "ROOT-1").name == "ada"
 
 
@@ -461,33 +474,33 @@ def test_nobody_encrypts_what_nobody_would_read() -> None:
 def test_what_a_newer_version_wrote_is_noticed() -> None:
     """ITEM-5: before a steward signs a successor that would leave it out."""
     for body in (CHARTER, ROSTER, HALT):
-        assert not says_more(opened(sign_document(body, NETWORK, STEWARD)))
-        assert says_more(opened(assembled(body, mood="glad")))
+        assert not has_unknown_fields(opened(sign_document(body, NETWORK, STEWARD)))
+        assert has_unknown_fields(opened(assembled(body, mood="glad")))
     members = wire.dump(ROSTER)["members"]
     members[0]["encrypt_key"] = CORE.key
-    assert says_more(opened(assembled(ROSTER, members=members)))
+    assert has_unknown_fields(opened(assembled(ROSTER, members=members)))
     members = wire.dump(ROSTER)["members"]
     members[1]["keys"][0]["until"] = 7
-    assert says_more(opened(assembled(ROSTER, members=members)))
+    assert has_unknown_fields(opened(assembled(ROSTER, members=members)))
 
 
 def test_what_another_implementation_left_out_is_no_more() -> None:
     """ITEM-5: defaults may be left out, and null may be written."""
     lean = {"cluster", "network", "version", "at", "type"}
     said: dict[str, Any] = {name: None for name in wire.dump(ROSTER) if name not in lean}
-    assert not says_more(opened(assembled(ROSTER, **said)))
+    assert not has_unknown_fields(opened(assembled(ROSTER, **said)))
     value = {**wire.dump(ROSTER), "prev": None}
-    digest = sha256_hex(pae("soma/roster/1", encode(value)))
-    head = decode(head_of(ROSTER, hash=digest))
+    digest = sha256_hex(pre_auth_encode("soma/roster/1", encode(value)))
+    head = decode(make_signed_head(ROSTER, hash=digest))
     document = opened(sign_envelope("soma/roster/1", value, [STEWARD], rest={"head": head}))
     assert isinstance(document.body, type(ROSTER))
-    assert not says_more(document)
+    assert not has_unknown_fields(document)
 
 
 def test_scopes() -> None:
     """AUTH-4: what each document speaks for."""
-    assert scope_of(ROOT) == "*"
-    assert scope_of(ROSTER) == CLUSTER
-    assert scope_of(replace(HALT, scope="core@lab.eu")) == "core@lab.eu"
-    assert scope_of(Charter(network=NETWORK, scope="eu", version=1, at=0)) == "eu"
-    assert open_head(HEAD_DATA, TRUST).scope == CLUSTER
+    assert get_document_scope(ROOT) == "*"
+    assert get_document_scope(ROSTER) == CLUSTER
+    assert get_document_scope(replace(HALT, scope="core@lab.eu")) == "core@lab.eu"
+    assert get_document_scope(Charter(network=NETWORK, scope="eu", version=1, at=0)) == "eu"
+    assert verify_head(HEAD_DATA, TRUST).scope == CLUSTER

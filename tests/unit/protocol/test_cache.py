@@ -7,13 +7,16 @@ from collections import Counter
 
 import pytest
 
-from protocol.cache import foretell, remembered, remembering, shared
+from protocol.cache import prime_cache
+from protocol.cache import memoized
+from protocol.cache import enable_cache
+from protocol.cache import intern_bytes
 from protocol.errors import RuleError
 
 asked: Counter[bytes] = Counter()
 
 
-@remembered
+@memoized
 def measure(data: bytes, least: int = 1) -> tuple[int, bytes]:
     """A function worth remembering."""
     asked[data] += 1
@@ -33,7 +36,7 @@ def test_without_a_memory_everything_is_worked_out() -> None:
 
 
 def test_an_answer_is_worked_out_once() -> None:
-    with remembering(10):
+    with enable_cache(10):
         assert measure(b"abc", 2) is measure(bytes(bytearray(b"abc")), 2)
         assert asked[b"abc"] == 1
         measure(b"abc", 1)
@@ -41,14 +44,14 @@ def test_an_answer_is_worked_out_once() -> None:
 
 
 def test_named_arguments_are_asked_anew() -> None:
-    with remembering(10):
+    with enable_cache(10):
         assert measure(data=b"abc") == measure(data=b"abc")
     assert asked[b"abc"] == 2
 
 
 def test_a_refusal_is_remembered_and_its_traceback_does_not_grow() -> None:
     lengths, errors = set(), set()
-    with remembering(10):
+    with enable_cache(10):
         for _ in range(5):
             with pytest.raises(RuleError, match="LEN-1: 0 bytes") as caught:
                 measure(b"")
@@ -60,12 +63,12 @@ def test_a_refusal_is_remembered_and_its_traceback_does_not_grow() -> None:
 
 
 def test_other_errors_are_not_remembered() -> None:
-    @remembered
+    @memoized
     def fail() -> None:
         asked[b"fail"] += 1
         raise ValueError("ours")
 
-    with remembering(10):
+    with enable_cache(10):
         for _ in range(2):
             with pytest.raises(ValueError, match="ours"):
                 fail()
@@ -73,7 +76,7 @@ def test_other_errors_are_not_remembered() -> None:
 
 
 def test_the_memory_is_bounded_and_keeps_what_is_asked_for() -> None:
-    with remembering(10):
+    with enable_cache(10):
         for number in range(1_000):
             measure(b"often")
             measure(b"%d" % number)
@@ -86,9 +89,9 @@ def test_the_memory_is_bounded_and_keeps_what_is_asked_for() -> None:
 
 
 def test_at_the_end_everything_is_forgotten() -> None:
-    with remembering(10):
+    with enable_cache(10):
         measure(b"a")
-        with remembering(10):
+        with enable_cache(10):
             measure(b"a")
         measure(b"a")
     measure(b"a")
@@ -96,15 +99,15 @@ def test_at_the_end_everything_is_forgotten() -> None:
 
 
 def test_what_is_known_need_not_be_worked_out() -> None:
-    foretell(measure, (b"a",), (7, b"?"))
+    prime_cache(measure, (b"a",), (7, b"?"))
     assert measure(b"a") == (1, b"a")
-    with remembering(10):
-        foretell(measure, (b"a",), (7, b"?"))
+    with enable_cache(10):
+        prime_cache(measure, (b"a",), (7, b"?"))
         assert measure(b"a") == (7, b"?")
 
 
 def test_equal_bytes_become_one_object() -> None:
     one, two = bytes(bytearray(b"abc")), bytes(bytearray(b"abc"))
-    assert shared(two) is two
-    with remembering(10):
-        assert shared(one) is shared(two) is one
+    assert intern_bytes(two) is two
+    with enable_cache(10):
+        assert intern_bytes(one) is intern_bytes(two) is one

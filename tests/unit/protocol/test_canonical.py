@@ -13,7 +13,12 @@ from typing import Any
 import pytest
 
 from protocol import limits
-from protocol.canonical import b32, b64, decode, encode, sha256_hex, unb64
+from protocol.canonical import encode_base32
+from protocol.canonical import encode_base64
+from protocol.canonical import decode
+from protocol.canonical import encode
+from protocol.canonical import sha256_hex
+from protocol.canonical import decode_base64
 from protocol.errors import RuleError
 
 
@@ -185,8 +190,8 @@ def test_tuples_are_arrays() -> None:
 
 def test_base64url_is_unpadded() -> None:
     """CANON-7: RFC 4648 §10 and the two characters that differ from base64."""
-    assert [b64(data) for data in (b"", b"f", b"fo", b"foo")] == ["", "Zg", "Zm8", "Zm9v"]
-    assert b64(b"\xfb\xff") == "-_8"
+    assert [encode_base64(data) for data in (b"", b"f", b"fo", b"foo")] == ["", "Zg", "Zm8", "Zm9v"]
+    assert encode_base64(b"\xfb\xff") == "-_8"
 
 
 @pytest.mark.parametrize(
@@ -208,13 +213,13 @@ def test_base64url_is_unpadded() -> None:
 def test_other_spellings_of_base64url_are_refused(text: str, length: int) -> None:
     """CANON-7: one spelling, one length."""
     with pytest.raises(RuleError) as refusal:
-        unb64(text, length)
+        decode_base64(text, length)
     assert refusal.value.rule == "CANON-7"
 
 
 def test_base32_is_lower_case_and_unpadded() -> None:
     """The vectors of RFC 4648 §10, in lower case."""
-    found = [b32(b"foobar"[:length]) for length in range(7)]
+    found = [encode_base32(b"foobar"[:length]) for length in range(7)]
     assert found == ["", "my", "mzxq", "mzxw6", "mzxw6yq", "mzxw6ytb", "mzxw6ytboi"]
 
 
@@ -222,7 +227,7 @@ def test_base32_spells_bytes_of_any_length_as_the_standard_library() -> None:
     for length in range(70):
         data = hashlib.sha512(b"%d" % length).digest() + b"\xff" * 6
         expected = b32encode(data[:length]).decode().lower().rstrip("=")
-        assert b32(data[:length]) == expected
+        assert encode_base32(data[:length]) == expected
 
 
 def test_sha256_is_lower_case_hexadecimal() -> None:

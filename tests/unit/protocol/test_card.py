@@ -8,24 +8,27 @@ from typing import Any
 import pytest
 
 from protocol import limits, self_signed
-from protocol.canonical import encode, unb64
+from protocol.canonical import encode
+from protocol.canonical import decode_base64
 from protocol.errors import RuleError
-from protocol.self_signed import Card, open_card, predecessor, succeed
-from protocol.signing import pae, verify
-from tests.samples import (
-    CARD,
-    CLUSTER,
-    CORE,
-    LIBRARIAN,
-    NETWORK,
-    OTHER_NETWORK,
-    STRANGER,
-    signed,
-)
+from protocol.self_signed import Card
+from protocol.self_signed import verify_card
+from protocol.self_signed import find_predecessor_key
+from protocol.self_signed import sign_succession
+from protocol.signing import pre_auth_encode
+from protocol.signing import verify_signature
+from tests.samples import CARD
+from tests.samples import CLUSTER
+from tests.samples import CORE
+from tests.samples import LIBRARIAN
+from tests.samples import NETWORK
+from tests.samples import OTHER_NETWORK
+from tests.samples import STRANGER
+from tests.samples import sign_with_overrides
 
 
 def shown(**members: Any) -> Card:
-    return open_card(encode(signed(CARD, CORE, **members)), NETWORK, "core", CLUSTER)
+    return verify_card(encode(sign_with_overrides(CARD, CORE, **members)), NETWORK, "core", CLUSTER)
 
 
 def test_what_may_be_left_out() -> None:
@@ -69,11 +72,11 @@ NEW = replace(CARD, key=LIBRARIAN.key)
 
 def test_an_old_key_vouches_for_the_new_one() -> None:
     """CARD-4: and the card opens as any other."""
-    card = succeed(NEW, CORE)
-    assert predecessor(card) == CORE.key
-    data = self_signed.sign(card, LIBRARIAN)
-    assert predecessor(open_card(data, NETWORK, "core", CLUSTER)) == CORE.key
-    assert predecessor(NEW) is None
+    card = sign_succession(NEW, CORE)
+    assert find_predecessor_key(card) == CORE.key
+    data = self_signed.sign_peer_document(card, LIBRARIAN)
+    assert find_predecessor_key(verify_card(data, NETWORK, "core", CLUSTER)) == CORE.key
+    assert find_predecessor_key(NEW) is None
 
 
 @pytest.mark.parametrize("member", ["network", "name", "cluster", "key"])
@@ -85,13 +88,13 @@ def test_a_succession_moves_to_no_other_card(member: str) -> None:
         "cluster": "lab",
         "key": STRANGER.key,
     }
-    card = succeed(NEW, CORE)
-    assert predecessor(replace(card, **{member: other[member]})) is None
+    card = sign_succession(NEW, CORE)
+    assert find_predecessor_key(replace(card, **{member: other[member]})) is None
 
 
 def test_only_the_key_itself_vouches() -> None:
     """CARD-4, CANON-7: a signature of somebody else, or none at all; and it raises nothing."""
-    said = succeed(NEW, CORE).succeeds
+    said = sign_succession(NEW, CORE).succeeds
     assert said is not None
     for spoiled in (
         replace(said, key=STRANGER.key),
@@ -99,7 +102,7 @@ def test_only_the_key_itself_vouches() -> None:
         replace(said, sig=said.sig[:-1] + "-"),
         replace(said, key=said.key[:-1] + "-"),
     ):
-        assert predecessor(replace(NEW, succeeds=spoiled)) is None
+        assert find_predecessor_key(replace(NEW, succeeds=spoiled)) is None
 
 
 def test_a_succession_is_signed_as_its_own_type() -> None:
@@ -107,8 +110,8 @@ def test_a_succession_is_signed_as_its_own_type() -> None:
     message = b'{"cluster":"%s","key":"%s","name":"core","network":"%s","next":"%s"}' % tuple(
         word.encode() for word in (CLUSTER, CORE.key, NETWORK, LIBRARIAN.key)
     )
-    said = succeed(NEW, CORE).succeeds
+    said = sign_succession(NEW, CORE).succeeds
     assert said is not None
-    signature = unb64(said.sig, 64)
-    assert verify(CORE.public, pae("soma/succession/1", message), signature)
-    assert not verify(CORE.public, pae("soma/card/1", message), signature)
+    signature = decode_base64(said.sig, 64)
+    assert verify_signature(CORE.public, pre_auth_encode("soma/succession/1", message), signature)
+    assert not verify_signature(CORE.public, pre_auth_encode("soma/card/1", message), signature)

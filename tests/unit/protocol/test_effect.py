@@ -7,32 +7,31 @@ from typing import get_args
 
 import pytest
 
-from protocol.effect import (
-    CountVote,
-    Delegate,
-    Effect,
-    Engage,
-    Enter,
-    Escalate,
-    Publish,
-    RecordEvidence,
-    Remember,
-    Send,
-    Settle,
-)
-from tests.samples import BODIES, READER
+from protocol.effect import CountVote
+from protocol.effect import DelegateAnswer
+from protocol.effect import Effect
+from protocol.effect import HandleTask
+from protocol.effect import RecordEscalation
+from protocol.effect import Escalate
+from protocol.effect import Publish
+from protocol.effect import RecordEvidence
+from protocol.effect import StoreKnowledge
+from protocol.effect import Send
+from protocol.effect import ResolveAlert
+from tests.samples import BODIES
+from tests.samples import RECIPIENT
 
 EFFECTS: list[Effect] = [
-    Send(to=READER, body=BODIES[0]),
+    Send(to=RECIPIENT, body=BODIES[0]),
     Publish(body=BODIES[0]),
-    Remember(topics=("nfs",)),
+    StoreKnowledge(topics=("nfs",)),
     RecordEvidence(about="a" * 26, kind="endorsement"),
-    Escalate(text="The disk is full.", mend="Make room."),
-    Delegate(),
-    Engage(),
-    Settle(about="a" * 26),
+    Escalate(text="The disk is full.", remedy="Make room."),
+    DelegateAnswer(),
+    HandleTask(),
+    ResolveAlert(about="a" * 26),
     CountVote(),
-    Enter(matter="escalation:files"),
+    RecordEscalation(topic="escalation:files"),
 ]
 
 
@@ -47,11 +46,11 @@ def test_the_set_is_closed_and_named() -> None:
 
 
 def test_a_decision_is_a_value() -> None:
-    assert Send(to=READER, body=BODIES[0]) == EFFECTS[0] != Send(to=READER, body=BODIES[1])
+    assert Send(to=RECIPIENT, body=BODIES[0]) == EFFECTS[0] != Send(to=RECIPIENT, body=BODIES[1])
     assert len(set(EFFECTS)) == len(EFFECTS)
     with pytest.raises(FrozenInstanceError):
         EFFECTS[0].to = "core@lab.eu"  # type: ignore[misc]
 
 
 def test_an_escalation_warns_unless_it_says_otherwise() -> None:
-    assert Escalate(text="x", mend="y").level == "warn"
+    assert Escalate(text="x", remedy="y").level == "warn"

@@ -14,31 +14,37 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocol import canonical
-from protocol.encryption import (
-    Enclosed,
-    Opened,
-    Opener,
-    bound_to,
-    chunk_bytes,
-    decrypt,
-    decrypt_parts,
-    encrypt,
-    encrypt_parts,
-    opener_of,
-    read_plain,
-)
+from protocol.encryption import EncryptedAttachment
+from protocol.encryption import DecryptedItem
+from protocol.encryption import DecryptionKey
+from protocol.encryption import build_associated_data
+from protocol.encryption import chunk_bytes
+from protocol.encryption import decrypt_item
+from protocol.encryption import decrypt_parts
+from protocol.encryption import encrypt_item
+from protocol.encryption import encrypt_parts
+from protocol.encryption import derive_decryption_key
+from protocol.encryption import parse_plaintext
 from protocol.errors import RuleError
-from protocol.messages import Alert, Encrypted, Head, Item, Note, Question, compose, stored_item
-from protocol.signing import Signer, hkdf
+from protocol.messages import Alert
+from protocol.messages import Encrypted
+from protocol.messages import ItemHead
+from protocol.messages import Item
+from protocol.messages import Note
+from protocol.messages import Question
+from protocol.messages import build_item
+from protocol.messages import load_stored_item
+from protocol.signing import Signer
+from protocol.signing import hkdf_sha256
 
 NETWORK = "0" * 64
 AUTHOR, READER, THIRD = "core@lab", "scout@lab", "smith@lab"
-SCOUT = opener_of(Signer(bytes([2]) * 32))
-SMITH = opener_of(Signer(bytes([3]) * 32))
+SCOUT = derive_decryption_key(Signer(bytes([2]) * 32))
+SMITH = derive_decryption_key(Signer(bytes([3]) * 32))
 SEED = bytes(range(32))
-HASH, KEY = "ab" * 32, canonical.b64(bytes(range(32)))
-FILE = Enclosed(sha256=HASH, size=5, name="plan.txt", key=KEY)
-HEAD = Head(
+HASH, KEY = "ab" * 32, canonical.encode_base64(bytes(range(32)))
+FILE = EncryptedAttachment(sha256=HASH, size=5, name="plan.txt", key=KEY)
+HEAD = ItemHead(
     author=AUTHOR,
     kind="note",
     salt="c" * 26,
@@ -55,23 +61,25 @@ def encrypted_size(size: int) -> int:
 
 
 def encrypted(
-    body: Note | Question | Alert | None = None, files: tuple[Enclosed, ...] = ()
+    body: Note | Question | Alert | None = None, files: tuple[EncryptedAttachment, ...] = ()
 ) -> Item:
     """An encrypted item of core for scout."""
     pairs = [(one, encrypted_size(one.size)) for one in files]
     body = body or Note(text="secret words")
-    item, _ = encrypt(HEAD, body, pairs, NETWORK, READER, SCOUT.key, SEED)
+    item, _ = encrypt_item(HEAD, body, pairs, NETWORK, READER, SCOUT.key, SEED)
     return item
 
 
-def opened(item: Item, *openers: Opener, network: str = NETWORK, to: str = READER) -> Opened | None:
-    return decrypt(item, network, to, openers or (SCOUT,))
+def opened(
+    item: Item, *openers: DecryptionKey, network: str = NETWORK, to: str = READER
+) -> DecryptedItem | None:
+    return decrypt_item(item, network, to, openers or (SCOUT,))
 
 
 def changed(item: Item, **members: object) -> Item:
     """The item as its bytes would say it with other members."""
     value = canonical.decode(item.data) | members
-    return stored_item(canonical.encode(value), understood=True)
+    return load_stored_item(canonical.encode(value), understood=True)
 
 
 def vectors(path: str) -> list[dict[str, str]]:
@@ -94,16 +102,16 @@ class TestKnownAnswers:
         assert len(cases) >= 2
         for case in cases:
             secret, salt, info = (bytes.fromhex(case[k]) for k in ("IKM", "salt", "info"))
-            assert hkdf(secret, salt, info) == bytes.fromhex(case["OKM"])[:32]
+            assert hkdf_sha256(secret, salt, info) == bytes.fromhex(case["OKM"])[:32]
 
     def test_agreement(self) -> None:
         """SEAL-1: RFC 7748, section 5.2."""
         cases = [case for case in vectors("asymmetric/X25519/rfc7748.txt") if "OUTPUT_U" in case]
         assert cases
         for case in cases:
-            opener = Opener(bytes.fromhex(case["INPUT_SCALAR"]))
+            opener = DecryptionKey(bytes.fromhex(case["INPUT_SCALAR"]))
             if case.get("INPUT_U"):
-                agreed = opener.agree(bytes.fromhex(case["INPUT_U"]))
+                agreed = opener.exchange(bytes.fromhex(case["INPUT_U"]))
                 assert agreed == bytes.fromhex(case["OUTPUT_U"])
 
     def test_a_encrypted_item_spelled_by_hand(self) -> None:
@@ -125,14 +133,16 @@ class TestKnownAnswers:
             b"0" * 64,
             b"c" * 26,
         )
-        assert bound == bound_to(NETWORK, AUTHOR, READER, HEAD.salt)
+        assert bound == build_associated_data(NETWORK, AUTHOR, READER, HEAD.salt)
         plain = b'{"body":{"text":"secret words"},"kind":"note","re":"%b","thread":"%b"}' % (
             b"a" * 26,
             b"b" * 26,
         )
         key = derive(secret, ephemeral + public, b"soma/encrypted/1")
         box = ChaCha20Poly1305(key).encrypt(bytes(12), plain, bound)
-        expected = Encrypted(ephemeral=canonical.b64(ephemeral), box=canonical.b64(box))
+        expected = Encrypted(
+            ephemeral=canonical.encode_base64(ephemeral), box=canonical.encode_base64(box)
+        )
         assert encrypted().body == expected
         assert canonical.decode(encrypted().data) == {
             "at": HEAD.at, "author": AUTHOR, "kind": "encrypted", "priority": 1, "salt": "c" * 26,
@@ -176,15 +186,15 @@ class TestItems:
     )
     def test_whatever_is_encrypted_is_opened(self, text: str, seed: bytes) -> None:
         """SEAL-2."""
-        item, plain = encrypt(HEAD, Note(text=text), (), NETWORK, READER, SCOUT.key, seed)
+        item, plain = encrypt_item(HEAD, Note(text=text), (), NETWORK, READER, SCOUT.key, seed)
         found = opened(item)
         assert found is not None
         assert found.item.body == Note(text=text)
-        assert read_plain(item, plain) == found
+        assert parse_plaintext(item, plain) == found
 
     def test_only_the_reader_opens_it(self) -> None:
         """SEAL-2: nor its author, who keeps what he wrote."""
-        assert opened(encrypted(), SMITH, opener_of(Signer(bytes([1]) * 32))) is None
+        assert opened(encrypted(), SMITH, derive_decryption_key(Signer(bytes([1]) * 32))) is None
         assert opened(encrypted(), SMITH, SCOUT) is not None
 
     def test_it_is_bound_to_its_place(self) -> None:
@@ -200,23 +210,23 @@ class TestItems:
         """SEAL-2: neither of the box nor of the key beside it."""
         item = encrypted()
         assert isinstance(item.body, Encrypted)
-        box = canonical.unb64(item.body.box, len(item.body.box) * 3 // 4)
+        box = canonical.decode_base64(item.body.box, len(item.body.box) * 3 // 4)
         for bit in range(len(box) * 8):
             other = bytearray(box)
             other[bit // 8] ^= 1 << bit % 8
-            body = {"ephemeral": item.body.ephemeral, "box": canonical.b64(bytes(other))}
+            body = {"ephemeral": item.body.ephemeral, "box": canonical.encode_base64(bytes(other))}
             assert opened(changed(item, body=body)) is None
-        key = canonical.unb64(item.body.ephemeral, 32)
+        key = canonical.decode_base64(item.body.ephemeral, 32)
         for bit in range(256):
             other = bytearray(key)
             other[bit // 8] ^= 1 << bit % 8
-            body = {"ephemeral": canonical.b64(bytes(other)), "box": item.body.box}
+            body = {"ephemeral": canonical.encode_base64(bytes(other)), "box": item.body.box}
             assert opened(changed(item, body=body)) is None
 
     @pytest.mark.parametrize(
         "body",
         [
-            {"ephemeral": canonical.b64(bytes(32)), "box": "AAAA"},  # of small order
+            {"ephemeral": canonical.encode_base64(bytes(32)), "box": "AAAA"},  # of small order
             {"ephemeral": "A" * 42 + "B", "box": "AAAA"},  # bits beyond the last byte
             {"ephemeral": KEY, "box": "A"},
             {"ephemeral": KEY, "box": "AB"},
@@ -227,7 +237,7 @@ class TestItems:
         assert opened(changed(encrypted(), body=body)) is None
 
     def test_what_is_not_encrypted_opens_nothing(self) -> None:
-        assert opened(compose(HEAD, Note(text="open"))) is None
+        assert opened(build_item(HEAD, Note(text="open"))) is None
 
     @pytest.mark.parametrize(
         "plain",
@@ -237,14 +247,14 @@ class TestItems:
         """SEAL-4, SEAL-5: the author encrypts what he likes."""
         item = encrypted()
         assert isinstance(item.body, Encrypted)
-        ephemeral = canonical.unb64(item.body.ephemeral, 32)
-        key = hkdf(SCOUT.agree(ephemeral), ephemeral + SCOUT.public, b"soma/encrypted/1")
-        bound = bound_to(NETWORK, AUTHOR, READER, HEAD.salt)
+        ephemeral = canonical.decode_base64(item.body.ephemeral, 32)
+        key = hkdf_sha256(SCOUT.exchange(ephemeral), ephemeral + SCOUT.public, b"soma/encrypted/1")
+        bound = build_associated_data(NETWORK, AUTHOR, READER, HEAD.salt)
         box = ChaCha20Poly1305(key).encrypt(bytes(12), plain, bound)
-        body = {"ephemeral": item.body.ephemeral, "box": canonical.b64(box)}
+        body = {"ephemeral": item.body.ephemeral, "box": canonical.encode_base64(box)}
         assert opened(changed(item, body=body)) is None
         with pytest.raises(RuleError):
-            read_plain(item, plain)
+            parse_plaintext(item, plain)
 
     def test_unknown_kinds_and_boxes_in_boxes_are_not_understood(self) -> None:
         """SEAL-4, SEAL-5."""
@@ -256,7 +266,7 @@ class TestItems:
             ("encrypted", inner),
             ("note", 7),
         ):
-            found = read_plain(item, canonical.encode({"kind": kind, "body": body}))
+            found = parse_plaintext(item, canonical.encode({"kind": kind, "body": body}))
             assert found.item.body is None
             assert found.item.head.kind == kind
 
@@ -308,7 +318,7 @@ class TestFiles:
 def test_every_use_of_a_seed_has_a_key_of_its_own() -> None:
     """SEAL-1: the key that opens tells nothing of the one that signs."""
     signer = Signer(SEED)
-    keys = {signer.derive(use) for use in (b"soma/encryption-key/1", b"soma/other/1", b"")}
+    keys = {signer.derive_secret(use) for use in (b"soma/encryption-key/1", b"soma/other/1", b"")}
     assert len(keys) == 3
     assert SEED not in keys
-    assert signer.derive(b"a") == Signer(SEED).derive(b"a")
+    assert signer.derive_secret(b"a") == Signer(SEED).derive_secret(b"a")

@@ -9,9 +9,14 @@ from typing import Any
 import pytest
 
 from protocol import limits
-from protocol.canonical import b64, encode
+from protocol.canonical import encode_base64
+from protocol.canonical import encode
 from protocol.errors import RuleError
-from protocol.signing import Envelope, Signer, open_envelope, pae, sign_envelope
+from protocol.signing import Envelope
+from protocol.signing import Signer
+from protocol.signing import parse_envelope
+from protocol.signing import pre_auth_encode
+from protocol.signing import sign_envelope
 
 PAGE = "soma/page/1"
 SIGNERS = sorted((Signer(bytes((n,)) * 32) for n in range(3)), key=lambda signer: signer.key)
@@ -21,7 +26,7 @@ GOOD = sign_envelope(PAGE, BODY, [CORE])
 
 
 def entry(signer: Signer = CORE) -> dict[str, str]:
-    return {"key": signer.key, "sig": b64(signer.sign(b"whatever"))}
+    return {"key": signer.key, "sig": encode_base64(signer.sign(b"whatever"))}
 
 
 def document(**members: Any) -> bytes:
@@ -30,7 +35,7 @@ def document(**members: Any) -> bytes:
 
 
 def opened(data: bytes, rest: tuple[str, ...] = ()) -> Envelope:
-    return open_envelope(data, (PAGE, "soma/card/1"), limits.page_bytes_max, rest)
+    return parse_envelope(data, (PAGE, "soma/card/1"), limits.page_bytes_max, rest)
 
 
 def test_a_encrypted_document_opens() -> None:
@@ -45,7 +50,7 @@ def test_a_encrypted_document_opens() -> None:
 
 def test_the_bytes_are_one_line_a_person_can_read() -> None:
     """ENV-2: signatures first, no newline at the end."""
-    signature = b64(CORE.sign(pae(PAGE, opened(GOOD).body)))
+    signature = encode_base64(CORE.sign(pre_auth_encode(PAGE, opened(GOOD).body)))
     assert GOOD.decode() == (
         f'{{"signatures":[{{"key":"{CORE.key}","sig":"{signature}"}}],'
         '"signed":{"author":"core@lab.eu","seq":1,"type":"soma/page/1"}}'
@@ -54,12 +59,12 @@ def test_the_bytes_are_one_line_a_person_can_read() -> None:
 
 def test_size_is_checked_before_anything_else() -> None:
     """ENV-1: at the limit is fine, one byte more is not, and nothing of it is parsed."""
-    assert open_envelope(GOOD, (PAGE,), len(GOOD)).type == PAGE
+    assert parse_envelope(GOOD, (PAGE,), len(GOOD)).type == PAGE
     with pytest.raises(RuleError) as refusal:
-        open_envelope(GOOD, (PAGE,), len(GOOD) - 1)
+        parse_envelope(GOOD, (PAGE,), len(GOOD) - 1)
     assert refusal.value.rule == "ENV-1"
     with pytest.raises(RuleError) as refusal:
-        open_envelope(b"not JSON", (PAGE,), 7)
+        parse_envelope(b"not JSON", (PAGE,), 7)
     assert refusal.value.rule == "ENV-1"
 
 
@@ -125,7 +130,7 @@ def test_other_types_are_refused_where_they_are_not_expected() -> None:
     card = sign_envelope("soma/card/1", BODY, [CORE])
     assert opened(card).type == "soma/card/1"
     with pytest.raises(RuleError) as refusal:
-        open_envelope(card, (PAGE,), limits.page_bytes_max)
+        parse_envelope(card, (PAGE,), limits.page_bytes_max)
     assert refusal.value.rule == "ENV-7"
 
 
@@ -154,23 +159,23 @@ def test_members_outside_signed_are_not_signed() -> None:
 def test_signed_by_its_signer_and_nobody_else() -> None:
     """ENV-8: the key must be named and must verify."""
     envelope = opened(GOOD)
-    assert envelope.signed_by(CORE.key)
-    assert not envelope.signed_by(KAY.key)
-    assert not envelope.signed_by("")
+    assert envelope.is_signed_by(CORE.key)
+    assert not envelope.is_signed_by(KAY.key)
+    assert not envelope.is_signed_by("")
 
 
 def test_a_named_key_must_verify() -> None:
     """ENV-8: a signature of something else, under the right name, counts for nothing."""
-    assert not opened(document()).signed_by(CORE.key)
+    assert not opened(document()).is_signed_by(CORE.key)
 
 
 def test_signatures_do_not_move_to_another_type() -> None:
     """ENV-8: the same bytes of `signed` never verify as another type."""
     signed = {**BODY, "type": "soma/card/1"}
-    signature = b64(CORE.sign(pae(PAGE, encode(signed))))
+    signature = encode_base64(CORE.sign(pre_auth_encode(PAGE, encode(signed))))
     data = document(signed=signed, signatures=[{"key": CORE.key, "sig": signature}])
     assert opened(data).type == "soma/card/1"
-    assert not opened(data).signed_by(CORE.key)
+    assert not opened(data).is_signed_by(CORE.key)
 
 
 def test_several_signers_in_any_order() -> None:
@@ -178,7 +183,7 @@ def test_several_signers_in_any_order() -> None:
     data = sign_envelope(PAGE, BODY, [KAY, CORE, LIBRARIAN])
     assert data == sign_envelope(PAGE, BODY, SIGNERS)
     assert [key for key, _ in opened(data).signatures] == [signer.key for signer in SIGNERS]
-    assert all(opened(data).signed_by(signer.key) for signer in SIGNERS)
+    assert all(opened(data).is_signed_by(signer.key) for signer in SIGNERS)
 
 
 def test_the_digest_is_of_what_was_signed() -> None:

@@ -12,8 +12,9 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from protocol.messages import Note
-from protocol.page import open_page
-from protocol.signing import fingerprint, show_fingerprint
+from protocol.page import verify_page
+from protocol.signing import compute_fingerprint
+from protocol.signing import format_fingerprint
 
 SEED = b"\x01" * 32
 
@@ -62,11 +63,11 @@ def test_the_example_is_what_the_rules_say(example: dict[str, str]) -> None:
 
 def test_the_example_is_read(example: dict[str, str]) -> None:
     """PAGE-1 to PAGE-8: by this implementation."""
-    page = open_page(example["page"].encode(), "0" * 64)
+    page = verify_page(example["page"].encode(), "0" * 64)
     (item,) = page.items
     assert not isinstance(item, Exception)
     assert item is not None
     assert (page.digest, item.id) == (example["hash"], example["its id"])
     assert item.body == Note(text="hé")
-    shown = show_fingerprint(fingerprint(urlsafe_b64decode(example["key"] + "=")))
+    shown = format_fingerprint(compute_fingerprint(urlsafe_b64decode(example["key"] + "=")))
     assert shown == example["fingerprint"]

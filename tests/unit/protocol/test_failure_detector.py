@@ -6,14 +6,18 @@ from statistics import NormalDist
 
 import pytest
 
-from protocol.failure_detector import PHI_MAX, observed, own_fault, state_of, suspicion
+from protocol.failure_detector import PHI_MAX
+from protocol.failure_detector import update_mean_interval
+from protocol.failure_detector import is_local_outage
+from protocol.failure_detector import classify_phi
+from protocol.failure_detector import compute_phi
 
 PERIOD = 100_000
 
 
 def first(phi: float) -> float:
     """The silence, in periods, after which φ is reached."""
-    return next(t for t in range(0, 10 * PERIOD, 100) if suspicion(t, PERIOD, 0) >= phi) / PERIOD
+    return next(t for t in range(0, 10 * PERIOD, 100) if compute_phi(t, PERIOD, 0) >= phi) / PERIOD
 
 
 @pytest.mark.parametrize(("phi", "periods"), [(1, 1.32), (3, 1.77), (8, 2.40)])
@@ -26,7 +30,7 @@ def test_the_design_values(phi: float, periods: float) -> None:
 def test_phi_is_the_tail_of_a_normal_distribution(periods: float) -> None:
     """HEALTH-1: against the standard library's; mean 1 period, σ a quarter of it."""
     tail = 1 - NormalDist(1, 0.25).cdf(periods)
-    assert 10 ** -suspicion(int(periods * PERIOD), PERIOD, 0) == pytest.approx(tail, rel=1e-9)
+    assert 10 ** -compute_phi(int(periods * PERIOD), PERIOD, 0) == pytest.approx(tail, rel=1e-9)
 
 
 @pytest.mark.parametrize(
@@ -34,13 +38,13 @@ def test_phi_is_the_tail_of_a_normal_distribution(periods: float) -> None:
 )
 def test_phi_far_out(sigmas: int, phi: float) -> None:
     """HEALTH-1: −log10 Q(z) by its continued fraction, up to where the scale ends."""
-    assert suspicion(PERIOD + sigmas * PERIOD // 4, PERIOD, 0) == pytest.approx(phi, abs=1e-5)
-    assert suspicion(PERIOD + 22 * PERIOD // 4, PERIOD, 0) == PHI_MAX
+    assert compute_phi(PERIOD + sigmas * PERIOD // 4, PERIOD, 0) == pytest.approx(phi, abs=1e-5)
+    assert compute_phi(PERIOD + 22 * PERIOD // 4, PERIOD, 0) == PHI_MAX
 
 
 def test_at_the_announced_moment_half_of_all_beats_are_late() -> None:
     """HEALTH-1: φ = log10 2."""
-    assert suspicion(PERIOD, PERIOD, 0) == pytest.approx(0.30103, abs=1e-5)
+    assert compute_phi(PERIOD, PERIOD, 0) == pytest.approx(0.30103, abs=1e-5)
 
 
 @pytest.mark.parametrize(
@@ -48,16 +52,16 @@ def test_at_the_announced_moment_half_of_all_beats_are_late() -> None:
 )
 def test_the_larger_of_what_was_announced_and_observed_counts(announced: int, seen: int) -> None:
     """HEALTH-1: neither a promise of haste nor a habit of it makes a peer suspect."""
-    assert suspicion(150_000, announced, seen) == suspicion(150_000, PERIOD, PERIOD)
+    assert compute_phi(150_000, announced, seen) == compute_phi(150_000, PERIOD, PERIOD)
 
 
 def test_the_ends_of_the_scale() -> None:
     """HEALTH-1: no overflow, no negative zero, no division by nothing."""
     largest = 2**53 - 1
-    assert suspicion(largest, 0, 0) == suspicion(largest, 1, 1) == PHI_MAX
-    assert suspicion(0, largest, largest) < 0.001
-    assert str(suspicion(-largest, 1_000, 0)) == "0.0"
-    assert suspicion(0, 0, 0) >= 0
+    assert compute_phi(largest, 0, 0) == compute_phi(largest, 1, 1) == PHI_MAX
+    assert compute_phi(0, largest, largest) < 0.001
+    assert str(compute_phi(-largest, 1_000, 0)) == "0.0"
+    assert compute_phi(0, 0, 0) >= 0
 
 
 @pytest.mark.parametrize(
@@ -69,17 +73,17 @@ def test_the_ends_of_the_scale() -> None:
 )  # fmt: skip
 def test_states(phi: float, state: str) -> None:
     """HEALTH-2: each threshold belongs to the worse state."""
-    assert state_of(phi) == state
+    assert classify_phi(phi) == state
 
 
 def test_the_observed_mean() -> None:
     """HEALTH-3: the first interval, then a quarter of every difference."""
-    assert observed(0, 400) == 400
-    assert observed(400, 800) == 500
-    assert observed(400, 0) == 300
+    assert update_mean_interval(0, 400) == 400
+    assert update_mean_interval(400, 800) == 500
+    assert update_mean_interval(400, 0) == 300
     mean = 1_000
     for _ in range(30):
-        mean = observed(mean, 60_000)
+        mean = update_mean_interval(mean, 60_000)
     assert mean == pytest.approx(60_000, rel=0.001)
 
 
@@ -89,4 +93,4 @@ def test_the_observed_mean() -> None:
 )
 def test_when_most_fall_silent_the_fault_is_mine(watched: int, silent: int, mine: bool) -> None:
     """HEALTH-6: more than half, of four or more."""
-    assert own_fault(watched, silent) is mine
+    assert is_local_outage(watched, silent) is mine

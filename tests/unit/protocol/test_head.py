@@ -8,32 +8,32 @@ from typing import Any
 import pytest
 
 from protocol import limits
-from protocol.canonical import b64, decode, encode
+from protocol.canonical import encode_base64
+from protocol.canonical import decode
+from protocol.canonical import encode
 from protocol.errors import RuleError
-from protocol.governance.authority import open_head
-from protocol.signing import pae
-from tests.samples import (
-    CLUSTER,
-    DEPUTY,
-    HALT,
-    HEAD_DATA,
-    OTHER_NETWORK,
-    ROSTER,
-    STEWARD,
-    TRUST,
-    head_of,
-)
+from protocol.governance.authority import verify_head
+from protocol.signing import pre_auth_encode
+from tests.samples import CLUSTER
+from tests.samples import DEPUTY
+from tests.samples import HALT
+from tests.samples import HEAD_DATA
+from tests.samples import OTHER_NETWORK
+from tests.samples import ROSTER
+from tests.samples import STEWARD
+from tests.samples import TRUST
+from tests.samples import make_signed_head
 
 
 def rule_of(data: bytes) -> str:
     with pytest.raises(RuleError) as caught:
-        open_head(data, TRUST)
+        verify_head(data, TRUST)
     return caught.value.rule
 
 
 def test_what_a_steward_signed() -> None:
     """HEAD-1, HEAD-2: type, scope, number and hash of a document."""
-    head = open_head(HEAD_DATA, TRUST)
+    head = verify_head(HEAD_DATA, TRUST)
     assert (head.of, head.scope, head.number) == ("soma/roster/1", CLUSTER, ROSTER.version)
 
 
@@ -48,25 +48,25 @@ def test_what_a_steward_signed() -> None:
 )  # fmt: skip
 def test_a_head_of_another_form(members: dict[str, Any]) -> None:
     """HEAD-1: a type that this version does not know is nothing it could look for."""
-    assert rule_of(head_of(ROSTER, **members)) == "HEAD-1"
+    assert rule_of(make_signed_head(ROSTER, **members)) == "HEAD-1"
 
 
 def test_a_head_of_another_network() -> None:
     """HEAD-2: a steward may serve two networks with one key."""
-    data = head_of(ROSTER, network=OTHER_NETWORK)
+    data = make_signed_head(ROSTER, network=OTHER_NETWORK)
     assert rule_of(data) == "HEAD-2"
-    assert open_head(data, replace(TRUST, network=OTHER_NETWORK)).network == OTHER_NETWORK
+    assert verify_head(data, replace(TRUST, network=OTHER_NETWORK)).network == OTHER_NETWORK
 
 
 def test_a_head_is_signed_in_earnest() -> None:
     """HEAD-2: by one steward or by several; a steward's name is not his signature."""
-    value = decode(head_of(HALT))  # an order: both stewards may sign it
-    message = pae("soma/head/1", encode(value["signed"]))
+    value = decode(make_signed_head(HALT))  # an order: both stewards may sign it
+    message = pre_auth_encode("soma/head/1", encode(value["signed"]))
     own = value["signatures"][0]
-    other = {"key": DEPUTY.key, "sig": b64(DEPUTY.sign(message))}
-    assert open_head(encode({**value, "signatures": [other]}), TRUST).of == HALT.type
+    other = {"key": DEPUTY.key, "sig": encode_base64(DEPUTY.sign(message))}
+    assert verify_head(encode({**value, "signatures": [other]}), TRUST).of == HALT.type
     twice = sorted([own, other], key=lambda entry: entry["key"])
-    assert open_head(encode({**value, "signatures": twice}), TRUST).of == HALT.type
+    assert verify_head(encode({**value, "signatures": twice}), TRUST).of == HALT.type
     twice[0] = {**twice[0], "sig": twice[1]["sig"]}
     assert rule_of(encode({**value, "signatures": twice})) == "HEAD-2"
     forged = {"key": STEWARD.key, "sig": other["sig"]}
@@ -76,4 +76,4 @@ def test_a_head_is_signed_in_earnest() -> None:
 def test_a_head_has_no_company_and_no_great_size() -> None:
     """ENV-1, ENV-3: heads are copied into heartbeats."""
     assert rule_of(encode({**decode(HEAD_DATA), "head": {}})) == "ENV-3"
-    assert rule_of(head_of(ROSTER, more="x" * limits.document_bytes_max)) == "ENV-1"
+    assert rule_of(make_signed_head(ROSTER, more="x" * limits.document_bytes_max)) == "ENV-1"

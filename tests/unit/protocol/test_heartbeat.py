@@ -9,15 +9,26 @@ import pytest
 from protocol import limits
 from protocol.canonical import encode
 from protocol.errors import RuleError
-from protocol.self_signed import FeedHead, Heartbeat, open_heartbeat
-from tests.samples import AUTHOR, CORE, EPOCH, HASH, HEARTBEAT, LATER, NETWORK, signed
+from protocol.self_signed import FeedHead
+from protocol.self_signed import Heartbeat
+from protocol.self_signed import verify_heartbeat
+from tests.samples import AUTHOR
+from tests.samples import CORE
+from tests.samples import EPOCH
+from tests.samples import HASH
+from tests.samples import HEARTBEAT
+from tests.samples import LATER_EPOCH
+from tests.samples import NETWORK
+from tests.samples import sign_with_overrides
 
-FEED: dict[str, Any] = {"epoch": LATER, "seq": 3, "hash": HASH, "floor": 1}
+FEED: dict[str, Any] = {"epoch": LATER_EPOCH, "seq": 3, "hash": HASH, "floor": 1}
 NAMES = [f"peer-{number}" for number in range(limits.mail_flags_max)]
 
 
 def heard(**members: Any) -> Heartbeat:
-    return open_heartbeat(encode(signed(HEARTBEAT, CORE, **members)), NETWORK, AUTHOR)
+    return verify_heartbeat(
+        encode(sign_with_overrides(HEARTBEAT, CORE, **members)), NETWORK, AUTHOR
+    )
 
 
 def test_what_may_be_left_out() -> None:
@@ -25,7 +36,7 @@ def test_what_may_be_left_out() -> None:
     beat = heard(earlier_epochs=None, halted=None, software=None, feed=None, mail=None, heads=None)
     assert (beat.earlier_epochs, beat.halted, beat.software) == ((), False, "")
     assert (beat.feed, beat.mail, beat.heads) == (None, (), ())
-    assert heard(feed={"epoch": LATER, "seq": 3, "hash": HASH}).feed == FeedHead(**FEED)
+    assert heard(feed={"epoch": LATER_EPOCH, "seq": 3, "hash": HASH}).feed == FeedHead(**FEED)
 
 
 def test_a_later_version_may_know_more_words() -> None:
@@ -43,7 +54,7 @@ def test_a_later_version_may_know_more_words() -> None:
         {"lifecycle": "Idle"}, {"lifecycle": ""}, {"halted": 1}, {"halted": "no"},
         {"software": "a\nb"}, {"software": "x" * 501},
         {"feed": []}, {"feed": {**FEED, "seq": 0}}, {"feed": {**FEED, "hash": HASH[1:]}},
-        {"feed": {"epoch": LATER, "seq": 3}},
+        {"feed": {"epoch": LATER_EPOCH, "seq": 3}},
         {"mail": ["Core"]}, {"mail": "librarian"}, {"mail": [*NAMES, "core"]},
         {"heads": [1]}, {"heads": {}}, {"heads": [{}] * (limits.heads_max + 1)},
     ],

@@ -17,8 +17,13 @@ from protocol.governance.documents import (
     Root,
     Steward,
 )
-from protocol.governance.in_force import Held, Ruling, ruling_of
-from protocol.governance.trust import ROLES, StewardBody, grace_ms, scope_of
+from protocol.governance.in_force import StoredDocument
+from protocol.governance.in_force import EffectiveDocuments
+from protocol.governance.in_force import compute_effective_documents
+from protocol.governance.trust import ROLES
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import EXPIRY_GRACE_MS
+from protocol.governance.trust import get_document_scope
 from protocol.signing import Signer
 from tests.samples import AT, NETWORK, SALT
 
@@ -26,10 +31,10 @@ KAY, LEE, EVE = (Signer(word * 32) for word in (b"k", b"l", b"e"))
 CHARTER = ("soma/charter/1", "*")
 
 
-def held(body: StewardBody, digest: str, *by: Signer) -> Held:
+def held(body: StewardBody, digest: str, *by: Signer) -> StoredDocument:
     number = getattr(body, "version", 0)
     keys = frozenset(one.key for one in by)
-    return Held(body.type, scope_of(body), number, digest, keys, lambda: body)
+    return StoredDocument(body.type, get_document_scope(body), number, digest, keys, lambda: body)
 
 
 def root(version: int, prev: str | None, *keys: Signer, threshold: int = 1, **more: Any) -> Root:
@@ -42,14 +47,14 @@ def root(version: int, prev: str | None, *keys: Signer, threshold: int = 1, **mo
 FIRST = held(root(1, None, KAY, LEE), NETWORK, KAY)
 
 
-def charter(number: int, digest: str, by: Signer) -> Held:
+def charter(number: int, digest: str, by: Signer) -> StoredDocument:
     prev = None if number == 1 else "0" * 64
     return held(Charter(network=NETWORK, version=number, prev=prev, at=AT), digest, by)
 
 
 def order(
     word: str, digest: str, *by: Signer, scope: str = "*", lifts: tuple[str, ...] = ()
-) -> Held:
+) -> StoredDocument:
     ms = 5 if word == "pause" else None
     body = Order(
         network=NETWORK, order=word, scope=scope, salt=SALT, at=AT, lifts=lifts, ms=ms  # type: ignore[arg-type]
@@ -57,8 +62,8 @@ def order(
     return held(body, digest, *by)
 
 
-def ruled(*some: Held, now: int = AT) -> Ruling:
-    found = ruling_of(NETWORK, some, now)
+def ruled(*some: StoredDocument, now: int = AT) -> EffectiveDocuments:
+    found = compute_effective_documents(NETWORK, some, now)
     assert found is not None
     return found
 
@@ -68,9 +73,11 @@ def ruled(*some: Held, now: int = AT) -> Ruling:
 
 def test_nothing_is_in_force_without_the_pinned_root() -> None:
     """ROOT-2: whatever else is held."""
-    assert ruling_of(NETWORK, [], AT) is None
-    assert ruling_of(NETWORK, [held(root(2, NETWORK, KAY), "22", KAY)], AT) is None
-    assert ruling_of("f" * 64, [FIRST], AT) is None
+    assert compute_effective_documents(NETWORK, [], AT) is None
+    assert (
+        compute_effective_documents(NETWORK, [held(root(2, NETWORK, KAY), "22", KAY)], AT) is None
+    )
+    assert compute_effective_documents("f" * 64, [FIRST], AT) is None
 
 
 def test_the_chain_ends_where_one_is_missing() -> None:
@@ -114,7 +121,7 @@ def test_a_higher_threshold_asks_for_the_documents_again() -> None:
 def test_the_delegation_in_force_is_the_one_that_gives() -> None:
     """AUTH-17, AUTH-18: a later version by a delegated steward; a revocation ends them both."""
 
-    def given(scope: str, version: int, to: Signer, digest: str, by: Signer) -> Held:
+    def given(scope: str, version: int, to: Signer, digest: str, by: Signer) -> StoredDocument:
         named = (Steward(name="s", key=to.key),)
         body = Delegation(
             network=NETWORK, scope=scope, version=version, prev="0" * 64, at=AT, stewards=named,
@@ -177,15 +184,15 @@ def test_it_is_worked_out_again_when_something_ends(end: str) -> None:
         network=NETWORK, scope="eu", version=1, at=AT, roles=("order",),
         stewards=(Steward(name="eve", key=EVE.key),), until=ends,
     )  # fmt: skip
-    body = FIRST.read()
+    body = FIRST.load_body()
     assert isinstance(body, Root)
     some = [FIRST, held(one, "d1", KAY)]
     if end == "root":
         some = [held(replace(body, until=ends), NETWORK, KAY)]
     before = ruled(*some)
-    assert before.until == ends + grace_ms + 1
-    last, after = ruled(*some, now=ends + grace_ms), ruled(*some, now=before.until)
+    assert before.recompute_at_ms == ends + EXPIRY_GRACE_MS + 1
+    last, after = ruled(*some, now=ends + EXPIRY_GRACE_MS), ruled(*some, now=before.recompute_at_ms)
     assert last.trust == before.trust
     assert after.trust != before.trust
-    assert (last.until, after.until) == (before.until, None)
+    assert (last.recompute_at_ms, after.recompute_at_ms) == (before.recompute_at_ms, None)
     assert after.newest == before.newest

@@ -8,7 +8,8 @@ import pytest
 
 from protocol.canonical import decode, encode
 from protocol.errors import RuleError
-from protocol.governance.authority import form_marker, open_marker
+from protocol.governance.authority import build_marker
+from protocol.governance.authority import verify_marker
 from tests.samples import (
     CHARTER_DATA,
     CLUSTER,
@@ -26,21 +27,21 @@ FOREIGN = {"key": DEPUTY.key, "sig": "A" * 86}
 
 def rule_of(data: bytes, network: str | None = NETWORK) -> str:
     with pytest.raises(RuleError) as caught:
-        open_marker(data, network)
+        verify_marker(data, network)
     return caught.value.rule
 
 
 def test_what_is_formed_opens() -> None:
     """ROOT-4: the root keeps its bytes, so its hash is the network's id."""
     for network in (None, NETWORK):
-        cluster, document = open_marker(form_marker(CLUSTER, ROOT_DATA), network)
+        cluster, document = verify_marker(build_marker(CLUSTER, ROOT_DATA), network)
         assert (cluster, document.digest, document.body) == (CLUSTER, NETWORK, ROOT)
         assert document.data == ROOT_DATA
 
 
 def test_later_versions_may_leave_more_hints() -> None:
     """ROOT-4: members that nobody knows are ignored."""
-    cluster, document = open_marker(encode({**MARKER, "bucket": "soma"}), NETWORK)
+    cluster, document = verify_marker(encode({**MARKER, "bucket": "soma"}), NETWORK)
     assert (cluster, document.digest) == (CLUSTER, NETWORK)
 
 

@@ -13,25 +13,32 @@ import pytest
 from protocol import limits
 from protocol.canonical import decode, encode
 from protocol.errors import RuleError
-from protocol.messages import (
-    KINDS,
-    Alert,
-    Body,
-    Dispute,
-    Endorsement,
-    Head,
-    Insight,
-    Item,
-    Note,
-    Retraction,
-    compose,
-    id_of_hash,
-    item_hash,
-    item_id,
-    stored_item,
-)
-from protocol.page import open_page
-from tests.samples import AT, AUTHOR, BODIES, EPOCH, ITEM, NETWORK, READER, SALT, item, raw_page
+from protocol.messages import BODY_TYPES_BY_KIND
+from protocol.messages import Alert
+from protocol.messages import Body
+from protocol.messages import Dispute
+from protocol.messages import Endorsement
+from protocol.messages import ItemHead
+from protocol.messages import Insight
+from protocol.messages import Item
+from protocol.messages import Note
+from protocol.messages import Retraction
+from protocol.messages import build_item
+from protocol.messages import id_of_hash
+from protocol.messages import item_hash
+from protocol.messages import item_id
+from protocol.messages import load_stored_item
+from protocol.page import verify_page
+from tests.samples import AT
+from tests.samples import AUTHOR
+from tests.samples import BODIES
+from tests.samples import EPOCH
+from tests.samples import ITEM
+from tests.samples import NETWORK
+from tests.samples import RECIPIENT
+from tests.samples import SALT
+from tests.samples import make_item
+from tests.samples import make_raw_page
 
 HEAD = {"author": AUTHOR, "kind": "note", "salt": SALT, "at": AT}
 BODY = {"text": "hello"}
@@ -40,7 +47,7 @@ HUGE = "9" * 60_000
 
 def reading(value: Any) -> Item:
     """What `value` is in a page of `AUTHOR`; raises the rule that it breaks."""
-    (found,) = open_page(raw_page([value]), NETWORK).items
+    (found,) = verify_page(make_raw_page([value]), NETWORK).items
     if isinstance(found, RuleError):
         raise found
     assert found is not None
@@ -61,14 +68,16 @@ def refusal(**members: Any) -> RuleError:
 
 
 def test_the_samples_are_of_every_kind() -> None:
-    assert tuple(type(body) for body in BODIES) == get_args(Body) == tuple(KINDS.values())
-    assert [form.kind for form in KINDS.values()] == list(KINDS)
+    assert (
+        tuple(type(body) for body in BODIES) == get_args(Body) == tuple(BODY_TYPES_BY_KIND.values())
+    )
+    assert [form.kind for form in BODY_TYPES_BY_KIND.values()] == list(BODY_TYPES_BY_KIND)
 
 
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: body.kind)
 def test_what_is_composed_is_read(body: Body) -> None:
     """ITEM-2: an honest item of every kind comes back as it was meant."""
-    written = item(body, re=EPOCH, thread=SALT, auto=True, depth=3, priority=0, expires=AT + 1)
+    written = make_item(body, re=EPOCH, thread=SALT, auto=True, depth=3, priority=0, expires=AT + 1)
     read_back = reading(decode(written.data))
     assert read_back == written
     assert read_back.body == body
@@ -108,7 +117,7 @@ def test_the_id_is_the_beginning_of_the_hash() -> None:
     assert ITEM.id == item_id(ITEM.data) == expected
     assert item_hash(ITEM.data) == digest.hexdigest()
     assert id_of_hash(item_hash(ITEM.data)) == expected
-    assert item(salt="d" * 26).id != ITEM.id
+    assert make_item(salt="d" * 26).id != ITEM.id
 
 
 def test_an_item_is_as_large_as_64_kib_and_no_larger() -> None:
@@ -121,24 +130,24 @@ def test_an_item_is_as_large_as_64_kib_and_no_larger() -> None:
 
 def test_an_author_cannot_compose_what_is_too_large() -> None:
     """ITEM-1: characters of several bytes count as what they are."""
-    fits = (limits.item_bytes_max - len(item(Note(text="")).data)) // 2
-    assert len(item(Note(text="é" * fits)).data) <= limits.item_bytes_max
+    fits = (limits.item_bytes_max - len(make_item(Note(text="")).data)) // 2
+    assert len(make_item(Note(text="é" * fits)).data) <= limits.item_bytes_max
     with pytest.raises(ValueError, match="item of"):
-        item(Note(text="é" * (fits + 1)))
+        make_item(Note(text="é" * (fits + 1)))
 
 
 @pytest.mark.parametrize("form", [Note, Dispute])
 def test_an_author_cannot_compose_a_text_that_nobody_would_understand(form: Any) -> None:
     """ITEM-4: the limit is in characters, as readers count."""
     name = "text" if form is Note else "because"
-    assert item(form(**{name: "x" * limits.text_chars_max})).body is not None
+    assert make_item(form(**{name: "x" * limits.text_chars_max})).body is not None
     with pytest.raises(ValueError, match="text of over"):
-        item(form(**{name: "x" * (limits.text_chars_max + 1)}))
+        make_item(form(**{name: "x" * (limits.text_chars_max + 1)}))
 
 
 def test_head_and_body_are_of_one_kind() -> None:
     with pytest.raises(ValueError, match="kind"):
-        compose(Head(author=AUTHOR, kind="alert", salt=SALT, at=AT), Note(text="hello"))
+        build_item(ItemHead(author=AUTHOR, kind="alert", salt=SALT, at=AT), Note(text="hello"))
 
 
 @pytest.mark.parametrize(
@@ -172,7 +181,7 @@ def test_what_is_no_object_is_no_item(value: Any) -> None:
 
 def test_nobody_sends_what_somebody_else_wrote() -> None:
     """ITEM-3: an item of another author in my page is not mine."""
-    assert refusal(author=READER).rule == "ITEM-3"
+    assert refusal(author=RECIPIENT).rule == "ITEM-3"
     assert refusal(author="core@lab.eu.acme").rule == "ITEM-3"
 
 
@@ -214,16 +223,16 @@ def test_unknown_members_are_ignored_and_kept() -> None:
 @pytest.mark.parametrize("body", BODIES, ids=lambda body: body.kind)
 def test_a_stored_item_is_the_one_that_was_read(body: Body) -> None:
     """ITEM-4: from the home's own rows, understood or not."""
-    written = item(body, re=EPOCH)
-    assert stored_item(written.data, understood=True) == written
-    dark = stored_item(written.data, understood=False)
+    written = make_item(body, re=EPOCH)
+    assert load_stored_item(written.data, understood=True) == written
+    dark = load_stored_item(written.data, understood=False)
     assert (dark.head, dark.body, dark.id) == (written.head, None, written.id)
 
 
 def test_a_kind_that_a_newer_version_stored_is_not_understood() -> None:
     """ITEM-4: a home that was opened by a newer version still opens."""
     dream = read(kind="dream")
-    assert stored_item(dream.data, understood=True) == dream
+    assert load_stored_item(dream.data, understood=True) == dream
 
 
 def test_reading_what_is_stored_loads_no_pydantic() -> None:

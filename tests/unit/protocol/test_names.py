@@ -5,7 +5,10 @@ from __future__ import annotations
 import pytest
 
 from protocol.errors import RuleError
-from protocol.names import Address, check_cluster, check_name, look_alike
+from protocol.names import Address
+from protocol.names import check_cluster
+from protocol.names import check_name
+from protocol.names import are_confusable
 
 
 @pytest.mark.parametrize(
@@ -122,6 +125,6 @@ def test_bad_addresses(text: str, rule: str) -> None:
 def test_names_that_people_take_for_each_other() -> None:
     """By their letters alone, whatever the font."""
     alike = [("core", "c0re"), ("lab-1", "labl"), ("warden", "vvarden"), ("corner", "comer")]
-    assert all(look_alike(one, other) and look_alike(other, one) for one, other in alike)
+    assert all(are_confusable(one, other) and are_confusable(other, one) for one, other in alike)
     for one, other in (("core", "core"), ("core", "score"), ("node-1", "node-2")):
-        assert not look_alike(one, other)
+        assert not are_confusable(one, other)

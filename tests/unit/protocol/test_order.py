@@ -7,7 +7,11 @@ from typing import Any
 
 import pytest
 
-from protocol.governance.documents import Order, contains, describe_halts, halts_in_force, within
+from protocol.governance.documents import Order
+from protocol.governance.documents import scope_contains
+from protocol.governance.documents import describe_halts
+from protocol.governance.documents import find_active_halts
+from protocol.governance.documents import is_in_scope
 from tests.samples import AT, NETWORK, SALT
 
 
@@ -17,7 +21,7 @@ def order(word: str, scope: str = "lab.eu", *lifts: str) -> Order:
 
 
 def halted(**orders: Order) -> set[str]:
-    return set(halts_in_force(orders))
+    return set(find_active_halts(orders))
 
 
 @pytest.mark.parametrize(
@@ -41,7 +45,7 @@ def halted(**orders: Order) -> set[str]:
 )
 def test_who_is_within_a_scope(scope: str, inside: bool) -> None:
     """HALT-3: a region ends at the dots of the address, a name at its @."""
-    assert within("core@lab.eu.acme", scope) is inside
+    assert is_in_scope("core@lab.eu.acme", scope) is inside
 
 
 @pytest.mark.parametrize(
@@ -57,7 +61,7 @@ def test_who_is_within_a_scope(scope: str, inside: bool) -> None:
 )  # fmt: skip
 def test_which_scope_contains_which(outer: str, inner: str, inside: bool) -> None:
     """HALT-1: one peer's scope contains no cluster, whatever the peer is called."""
-    assert contains(outer, inner) is inside
+    assert scope_contains(outer, inner) is inside
 
 
 def test_a_halt_holds_until_a_resume_names_it() -> None:

@@ -9,15 +9,29 @@ import pytest
 from protocol import limits
 from protocol.canonical import encode
 from protocol.errors import RuleError
-from protocol.self_signed import Receipt, Refused, StreamReceipt, open_receipt, runs
-from tests.samples import AUTHOR, CORE, EPOCH, HASH, LIBRARIAN, NETWORK, READER, RECEIPT, signed
+from protocol.self_signed import Receipt
+from protocol.self_signed import RefusedPage
+from protocol.self_signed import StreamReceipt
+from protocol.self_signed import verify_receipt
+from protocol.self_signed import to_ranges
+from tests.samples import AUTHOR
+from tests.samples import CORE
+from tests.samples import EPOCH
+from tests.samples import HASH
+from tests.samples import LIBRARIAN
+from tests.samples import NETWORK
+from tests.samples import RECIPIENT
+from tests.samples import RECEIPT
+from tests.samples import sign_with_overrides
 
-STREAM = {"key": CORE.key, "epoch": EPOCH, "audience": READER, "received": 3, "processed": 2}
+STREAM = {"key": CORE.key, "epoch": EPOCH, "audience": RECIPIENT, "received": 3, "processed": 2}
 
 
 def taken(*streams: Any, **members: Any) -> Receipt:
     said = {"streams": list(streams), **members}
-    return open_receipt(encode(signed(RECEIPT, LIBRARIAN, **said)), NETWORK, READER, AUTHOR)
+    return verify_receipt(
+        encode(sign_with_overrides(RECEIPT, LIBRARIAN, **said)), NETWORK, RECIPIENT, AUTHOR
+    )
 
 
 def rule_of(*streams: Any, **members: Any) -> str:
@@ -108,7 +122,7 @@ def test_what_a_receipt_covers() -> None:
 
 def test_a_refused_page_is_covered_as_any_other() -> None:
     """RCPT-11: what was refused for its place in the stream is not offered again."""
-    assert line(received=3, refused=(Refused(seq=2, rule="STREAM-2"),)).covers(2)
+    assert line(received=3, refused=(RefusedPage(seq=2, rule="STREAM-2"),)).covers(2)
 
 
 @pytest.mark.parametrize(
@@ -122,17 +136,17 @@ def test_a_refused_page_is_covered_as_any_other() -> None:
 )
 def test_runs(numbers: list[int], expected: tuple[tuple[int, int], ...]) -> None:
     """RCPT-6: ascending numbers become closed runs."""
-    assert runs(numbers) == expected
+    assert to_ranges(numbers) == expected
 
 
 def test_only_so_many_runs_are_told() -> None:
     """RCPT-1: the lowest ones; what is left out is offered again, which harms nobody."""
     scattered = range(1, 4 * limits.receipt_ranges_max, 2)
-    told = runs(scattered)
+    told = to_ranges(scattered)
     assert len(told) == limits.receipt_ranges_max
     assert told == tuple((number, number) for number in scattered)[: limits.receipt_ranges_max]
-    assert runs([1, 2, 4, 5, 7], 2) == ((1, 2), (4, 5))
-    assert runs([1, 2, 4, 5], 1) == ((1, 2),)
+    assert to_ranges([1, 2, 4, 5, 7], 2) == ((1, 2), (4, 5))
+    assert to_ranges([1, 2, 4, 5], 1) == ((1, 2),)
 
 
 def test_runs_stop_reading_once_there_are_enough() -> None:
@@ -142,4 +156,4 @@ def test_runs_stop_reading_once_there_are_enough() -> None:
         yield from range(2, 100, 2)
         raise AssertionError("read on")
 
-    assert len(runs(holes(), 5)) == 5
+    assert len(to_ranges(holes(), 5)) == 5

@@ -25,19 +25,19 @@ OLD = Member(
 
 def test_members_are_found_by_name() -> None:
     """PAGE-11: only those that are listed."""
-    core = ROSTER.member("core")
+    core = ROSTER.get_member("core")
     assert core is not None
     assert core.name == "core"
-    assert ROSTER.member("Core") is None
-    assert ROSTER.member("scout") is None
+    assert ROSTER.get_member("Core") is None
+    assert ROSTER.get_member("scout") is None
 
 
 def test_each_key_has_its_state() -> None:
     """PAGE-11, PAGE-12: a key that is not listed has none."""
-    assert OLD.state_of(CORE.key) == "active"
-    assert OLD.state_of(LIBRARIAN.key) == "retired"
-    assert OLD.state_of(STRANGER.key) == "compromised"
-    assert OLD.state_of(STEWARD.key) is None
+    assert OLD.get_key_state(CORE.key) == "active"
+    assert OLD.get_key_state(LIBRARIAN.key) == "retired"
+    assert OLD.get_key_state(STRANGER.key) == "compromised"
+    assert OLD.get_key_state(STEWARD.key) is None
 
 
 def test_a_member_without_an_active_key_cannot_act() -> None:
@@ -64,7 +64,7 @@ def member(name: str, *keys: str) -> Member:
 )
 def test_no_roster_says_two_things(members: tuple[Member, ...], good: bool) -> None:
     """AUTH-12: names ascend, and a key speaks for one name."""
-    assert (replace(ROSTER, members=members).fault() is None) is good
+    assert (replace(ROSTER, members=members).find_inconsistency() is None) is good
 
 
 def read(**members: Any) -> Roster:

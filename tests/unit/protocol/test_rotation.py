@@ -57,25 +57,30 @@ import pytest
 from protocol import limits, wire
 from protocol.canonical import decode, encode, sha256_hex
 from protocol.errors import RuleError
-from protocol.governance.authority import (
-    StewardDocument,
-    open_next_root,
-    open_root,
-    open_steward_document,
-    sign_document,
-)
-from protocol.governance.documents import HEAD, Charter, Head, Role, Root, Steward
-from protocol.governance.in_force import Held, Ruling, ruling_of
-from protocol.governance.trust import (
-    Grant,
-    StewardBody,
-    Trust,
-    grace_ms,
-    scope_of,
-    trust_of,
-    trust_with,
-)
-from protocol.signing import Signer, pae, sign_envelope
+from protocol.governance.authority import StewardDocument
+from protocol.governance.authority import verify_next_root
+from protocol.governance.authority import verify_first_root
+from protocol.governance.authority import verify_non_root_document
+from protocol.governance.authority import sign_document
+from protocol.governance.documents import HEAD
+from protocol.governance.documents import Charter
+from protocol.governance.documents import DocumentHead
+from protocol.governance.documents import Role
+from protocol.governance.documents import Root
+from protocol.governance.documents import Steward
+from protocol.governance.in_force import StoredDocument
+from protocol.governance.in_force import EffectiveDocuments
+from protocol.governance.in_force import compute_effective_documents
+from protocol.governance.trust import Grant
+from protocol.governance.trust import StewardBody
+from protocol.governance.trust import Trust
+from protocol.governance.trust import EXPIRY_GRACE_MS
+from protocol.governance.trust import get_document_scope
+from protocol.governance.trust import build_root_trust
+from protocol.governance.trust import extend_trust
+from protocol.signing import Signer
+from protocol.signing import pre_auth_encode
+from protocol.signing import sign_envelope
 from tests.samples import AT, HASH, OTHER_NETWORK
 
 KEYS = tuple(Signer(bytes((130 + n,)) * 32) for n in range(10))
@@ -110,7 +115,7 @@ def after(trust: Trust | None, *roles: Role, **more: Any) -> Root:
 def broken(data: bytes, trust: Trust) -> str | None:
     """The rule that the next root breaks."""
     try:
-        open_next_root(data, trust)
+        verify_next_root(data, trust)
     except RuleError as error:
         assert error.reason.isprintable()
         return error.rule
@@ -120,7 +125,7 @@ def broken(data: bytes, trust: Trust) -> str | None:
 def broken_here(data: bytes, trust: Trust) -> str | None:
     """The rule that another document breaks."""
     try:
-        open_steward_document(data, trust)
+        verify_non_root_document(data, trust)
     except RuleError as error:
         return error.rule
     return None
@@ -128,7 +133,7 @@ def broken_here(data: bytes, trust: Trust) -> str | None:
 
 def trusted(document: StewardDocument, network: str) -> Trust:
     assert isinstance(document.body, Root)
-    return trust_of(network, document.body, document.digest)
+    return build_root_trust(network, document.body, document.digest)
 
 
 @cache
@@ -136,7 +141,7 @@ def first(keys: tuple[int, ...] = (1,), threshold: int = 1, until: int | None = 
     """The trust of a root whose keys have the roles root and charter."""
     roles = [role(word, keys, threshold) for word in ("root", "charter")]
     data = sign_document(after(None, *roles, until=until), "", *signers(keys))
-    document = open_root(data)
+    document = verify_first_root(data)
     return trusted(document, document.digest)
 
 
@@ -225,7 +230,7 @@ def test_root_rotation(versions: list[Version]) -> None:
         body = after(trust, role("root", one.keys, one.threshold))
         data = sign_document(body, trust.network if trust else "", *signers(one.sigs))
         try:
-            found = open_root(data) if trust is None else open_next_root(data, trust)
+            found = verify_first_root(data) if trust is None else verify_next_root(data, trust)
         except RuleError as error:
             assert error.rule == one.broken
             return
@@ -241,7 +246,7 @@ def test_non_root_rotations(one: Version) -> None:
     """AUTH-4, AUTH-16: the next root names other keys for a role; those sign from then on."""
     old = first()
     body = after(old, role("root", [1]), role("charter", one.keys, one.threshold))
-    trust = trusted(open_next_root(sign_document(body, old.network, KEYS[1]), old), old.network)
+    trust = trusted(verify_next_root(sign_document(body, old.network, KEYS[1]), old), old.network)
     data = sign_document(charter(trust), trust.network, *signers(one.sigs))
     assert broken_here(data, trust) == one.broken
 
@@ -254,7 +259,7 @@ def test_a_root_of_another_number(number: int) -> None:
     """ROOT-7: the same, lower, one skipped, fast-forwarded; under root 2 only 3 follows."""
     one = first()
     two = trusted(
-        open_next_root(sign_document(after(one, role("root", [1])), one.network, KEYS[1]), one),
+        verify_next_root(sign_document(after(one, role("root", [1])), one.network, KEYS[1]), one),
         one.network,
     )
     good = after(two, role("root", [1]))
@@ -268,7 +273,7 @@ def test_a_root_that_follows_another_one(prev: str | None) -> None:
     """ROOT-8: right number, wrong history: none, unknown, or that of the root before."""
     one = first()
     two = trusted(
-        open_next_root(sign_document(after(one, role("root", [1])), one.network, KEYS[1]), one),
+        verify_next_root(sign_document(after(one, role("root", [1])), one.network, KEYS[1]), one),
         one.network,
     )
     body = after(two, role("root", [1]), prev=one.digest if prev == "first" else prev)
@@ -283,30 +288,38 @@ def test_many_roots_in_a_row() -> None:
         body = after(trust, role("root", [(n + 1) % 10]))
         data = sign_document(body, trust.network, KEYS[n % 10], KEYS[(n + 1) % 10])
         documents.append(data)
-        trust = trusted(open_next_root(data, trust), trust.network)
+        trust = trusted(verify_next_root(data, trust), trust.network)
     assert trust.root.version == 65
     assert [broken(data, first((0,))) for data in documents] == [None, *["ROOT-7"] * 63]
     assert {broken(data, trust) for data in documents} == {"ROOT-7"}
 
 
 @cache
-def ruled(version: int, keys: tuple[int, ...], *charters: tuple[int, str, int]) -> Ruling:
+def ruled(
+    version: int, keys: tuple[int, ...], *charters: tuple[int, str, int]
+) -> EffectiveDocuments:
     """What holds under a chain of roots, the last with these keys, of charters (number, hash, key).
 
     Each of them verified once.
     """
     one = first((1,))
-    root_one = Held(one.root.type, "*", 1, one.digest, frozenset((KEYS[1].key,)), lambda: one.root)
+    root_one = StoredDocument(
+        one.root.type, "*", 1, one.digest, frozenset((KEYS[1].key,)), lambda: one.root
+    )
     held = [root_one]
     if version == 2:
         two = after(one, role("root", [1]), role("charter", keys))
-        held.append(Held(two.type, "*", 2, "2" * 64, frozenset((KEYS[1].key,)), lambda: two))
+        held.append(
+            StoredDocument(two.type, "*", 2, "2" * 64, frozenset((KEYS[1].key,)), lambda: two)
+        )
     for number, digest, key in charters:
         body = charter(one, number)
         held.append(
-            Held(body.type, "*", number, digest, frozenset((KEYS[key].key,)), lambda b=body: b)  # type: ignore[misc]
+            StoredDocument(
+                body.type, "*", number, digest, frozenset((KEYS[key].key,)), lambda b=body: b
+            )  # type: ignore[misc]
         )
-    found = ruling_of(one.network, held, AT)
+    found = compute_effective_documents(one.network, held, AT)
     assert found is not None
     return found
 
@@ -380,7 +393,7 @@ def test_an_unsigned_root(first_one: bool) -> None:
     for signatures in ([], [{"key": KEYS[1].key, "sig": "A" * 86}]):
         data = encode(value | {"signatures": signatures})
         with pytest.raises(RuleError) as caught:
-            open_root(data) if first_one else open_next_root(data, trust)
+            verify_first_root(data) if first_one else verify_next_root(data, trust)
         rules.append(caught.value.rule)
     assert rules == ["ENV-4", "AUTH-5"]
 
@@ -390,11 +403,11 @@ def test_an_initial_root_that_is_none(member: str) -> None:
     """ROOT-1, ROOT-3: a member is missing; or it is no first one."""
     value = {k: v for k, v in wire.dump(first().root).items() if k != member}
     with pytest.raises(RuleError) as caught:
-        open_root(sign_envelope("soma/root/1", value, [KEYS[1]], rest={"head": {}}))
+        verify_first_root(sign_envelope("soma/root/1", value, [KEYS[1]], rest={"head": {}}))
     assert caught.value.rule == "ROOT-1"
     follower = after(first(), role("root", [1]))
     with pytest.raises(RuleError) as caught:
-        open_root(sign_document(follower, first().network, KEYS[1]))
+        verify_first_root(sign_document(follower, first().network, KEYS[1]))
     assert caught.value.rule == "ROOT-3"
 
 
@@ -405,16 +418,16 @@ def test_custom_fields() -> None:
     value["custom-field"] = "value"
     value["roles"][0]["another-field"] = {"a": 1}
     data = assembled("soma/root/1", value, trust)
-    found = open_next_root(data, trust)
+    found = verify_next_root(data, trust)
     assert found.number == 2
-    assert found.digest == sha256_hex(pae("soma/root/1", encode(value)))
+    assert found.digest == sha256_hex(pre_auth_encode("soma/root/1", encode(value)))
 
 
 def assembled(type_: str, value: dict[str, Any], trust: Trust, **head: Any) -> bytes:
     """What one steward signs, whatever it says; with members of its head put in otherwise."""
-    digest = sha256_hex(pae(type_, encode(value)))
+    digest = sha256_hex(pre_auth_encode(type_, encode(value)))
     said = {"of": type_, "scope": "*", "number": value["version"], "hash": digest, **head}
-    honest = wire.dump(Head(**{"network": trust.network, **said}))
+    honest = wire.dump(DocumentHead(**{"network": trust.network, **said}))
     encrypted = decode(sign_envelope(HEAD, honest, [KEYS[1]]))
     return sign_envelope(type_, value, [KEYS[1]], rest={"head": encrypted})
 
@@ -435,7 +448,7 @@ def test_a_changed_scope() -> None:
     trust = first()
     eu = replace(role("charter", [2]), scope="eu")
     next_ = after(trust, role("root", [1]), eu)
-    both = trusted(open_next_root(sign_document(next_, trust.network, KEYS[1]), trust), HASH)
+    both = trusted(verify_next_root(sign_document(next_, trust.network, KEYS[1]), trust), HASH)
     both = replace(both, network=trust.network)
     said: dict[str, str | None] = {"eu": None, "lab.eu": None, "*": "AUTH-4", "us": "AUTH-4"}
     for scope, rule in said.items():
@@ -467,7 +480,7 @@ def test_wrong_types() -> None:
     assert broken(sign_document(body, trust.network, KEYS[1]), trust) == "ENV-7"
     body = after(trust, role("root", [1]))
     assert broken_here(sign_document(body, trust.network, KEYS[1]), trust) == "ENV-7"
-    assert scope_of(body) == "*"
+    assert get_document_scope(body) == "*"
     odd = sign_envelope("soma/crown/1", {"network": trust.network}, [KEYS[1]], rest={"head": {}})
     assert broken(odd, trust) == "ENV-7"
 
@@ -499,7 +512,7 @@ def test_a_root_of_another_network() -> None:
     body = after(trust, role("root", [1]))
     assert broken(sign_document(body, trust.network, KEYS[1]), other) == "AUTH-2"
     with pytest.raises(RuleError) as caught:
-        open_root(sign_document(trust.root, "", KEYS[1]), OTHER_NETWORK)
+        verify_first_root(sign_document(trust.root, "", KEYS[1]), OTHER_NETWORK)
     assert caught.value.rule == "ROOT-2"
 
 
@@ -511,7 +524,7 @@ def test_keys_of_another_role_do_not_count() -> None:
     trust = first((1, 2, 3), 2)
     body = after(trust, role("root", [1, 2, 3], 2), role("charter", [4, 5], 2))
     data = sign_document(body, trust.network, KEYS[1], KEYS[2])
-    next_ = trusted(open_next_root(data, trust), trust.network)
+    next_ = trusted(verify_next_root(data, trust), trust.network)
     for who, rule in (([4], "AUTH-16"), ([1, 2, 3], "AUTH-4"), ([1, 4, 5], "AUTH-4"), ([4, 5], "")):
         encrypted = sign_document(charter(trust), trust.network, *signers(who))
         assert (broken_here(encrypted, next_) or "") == rule
@@ -533,7 +546,7 @@ def test_a_root_that_names_one_key_twice() -> None:
     assert broken(sign_document(after(trust, twice), trust.network, KEYS[1]), trust) == "ROOT-6"
     first_one = replace(trust.root, roles=(twice,))
     with pytest.raises(RuleError) as caught:
-        open_root(sign_document(first_one, "", KEYS[1]))
+        verify_first_root(sign_document(first_one, "", KEYS[1]))
     assert caught.value.rule == "ROOT-6"
 
 
@@ -558,14 +571,14 @@ def test_an_expired_root() -> None:
     """
     trust = first(until=AT)
     data = sign_document(charter(trust), trust.network, KEYS[1])
-    late = AT + grace_ms + 1
-    for now, rule in ((AT + grace_ms, None), (late, "ROOT-11")):
-        assert broken_here(data, trust_with(trust, (), (), now)) == rule
-    over = trust_with(trust, (), (), late)
+    late = AT + EXPIRY_GRACE_MS + 1
+    for now, rule in ((AT + EXPIRY_GRACE_MS, None), (late, "ROOT-11")):
+        assert broken_here(data, extend_trust(trust, (), (), now)) == rule
+    over = extend_trust(trust, (), (), late)
     for until in (AT, None):
         next_ = after(over, role("root", [1]), role("charter", [1]), until=until)
-        found = open_next_root(sign_document(next_, trust.network, KEYS[1]), over)
-        renewed = trust_with(trusted(found, trust.network), (), (), late)
+        found = verify_next_root(sign_document(next_, trust.network, KEYS[1]), over)
+        renewed = extend_trust(trusted(found, trust.network), (), (), late)
         assert broken_here(data, renewed) == ("ROOT-11" if until else None)
 
 

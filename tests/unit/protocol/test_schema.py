@@ -11,13 +11,16 @@ from typing import Any
 
 import pytest
 
-from peer.api.schemas import FOLDER, write
+from peer.api.schemas import FOLDER
+from peer.api.schemas import write_schemas
 from protocol import canonical
-from protocol.schema import DIALECT, render, schemas
+from protocol.schema import DIALECT
+from protocol.schema import render_schema
+from protocol.schema import build_schemas
 from tests.samples import DOCUMENTS
 
 Schema = dict[str, Any]
-SCHEMAS = schemas()
+SCHEMAS = build_schemas()
 DATA = {name: canonical.decode(data) for name, data in DOCUMENTS.items()}
 
 # The words of JSON Schema that `faults` below knows.
@@ -155,15 +158,17 @@ def test_a_body_that_does_not_fit_its_kind_is_refused_and_an_unknown_kind_is_not
 def test_the_shipped_files_are_those_that_the_code_makes() -> None:
     """Run `python -m peer.api.schemas` where this fails."""
     shipped = {file.name: file.read_bytes() for file in Path(FOLDER).iterdir()}
-    assert shipped == {f"{name}.json": render(schema) for name, schema in schemas().items()}
+    assert shipped == {
+        f"{name}.json": render_schema(schema) for name, schema in build_schemas().items()
+    }
 
 
 def test_writing_replaces_what_is_stale(tmp_path: Path) -> None:
     (tmp_path / "gone.json").write_text("{}")
     (tmp_path / "README.md").write_text("kept")
-    names = write(str(tmp_path))
+    names = write_schemas(str(tmp_path))
     assert sorted(file.name for file in tmp_path.iterdir()) == sorted([*names, "README.md"])
-    assert (tmp_path / "page.json").read_bytes() == render(SCHEMAS["page"])
+    assert (tmp_path / "page.json").read_bytes() == render_schema(SCHEMAS["page"])
 
 
 def test_one_command_writes_them(tmp_path: Path) -> None:
@@ -178,7 +183,7 @@ def test_every_schema_stands_alone(name: str) -> None:
     schema = SCHEMAS[name]
     assert schema["$schema"] == DIALECT
     assert schema["$id"] == f"urn:soma:{name}:1"
-    text = render(schema).decode()
+    text = render_schema(schema).decode()
     assert text.endswith("}\n")
     used = set(re.findall(r'"\$ref": "#/\$defs/([^"]+)"', text))
     assert used == schema.get("$defs", {}).keys()

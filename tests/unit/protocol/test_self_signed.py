@@ -9,26 +9,29 @@ from typing import Any, NamedTuple
 import pytest
 
 from protocol import limits, self_signed, wire
-from protocol.canonical import b64, decode, encode
+from protocol.canonical import encode_base64
+from protocol.canonical import decode
+from protocol.canonical import encode
 from protocol.errors import RuleError
-from protocol.governance.trust import FORMS
-from protocol.self_signed import open_card, open_heartbeat, open_receipt
-from protocol.signing import Signer, pae
-from tests.samples import (
-    AUTHOR,
-    CARD,
-    CLUSTER,
-    CORE,
-    DOCUMENTS,
-    HEARTBEAT,
-    LIBRARIAN,
-    NETWORK,
-    OTHER_NETWORK,
-    READER,
-    RECEIPT,
-    STRANGER,
-    signed,
-)
+from protocol.governance.trust import BODY_TYPES
+from protocol.self_signed import verify_card
+from protocol.self_signed import verify_heartbeat
+from protocol.self_signed import verify_receipt
+from protocol.signing import Signer
+from protocol.signing import pre_auth_encode
+from tests.samples import AUTHOR
+from tests.samples import CARD
+from tests.samples import CLUSTER
+from tests.samples import CORE
+from tests.samples import DOCUMENTS
+from tests.samples import HEARTBEAT
+from tests.samples import LIBRARIAN
+from tests.samples import NETWORK
+from tests.samples import OTHER_NETWORK
+from tests.samples import RECIPIENT
+from tests.samples import RECEIPT
+from tests.samples import STRANGER
+from tests.samples import sign_with_overrides
 
 
 class Kind(NamedTuple):
@@ -44,16 +47,16 @@ class Kind(NamedTuple):
 
 KINDS = [
     Kind(
-        "HB", HEARTBEAT, CORE, open_heartbeat,
-        (NETWORK, AUTHOR), ((OTHER_NETWORK, AUTHOR), (NETWORK, READER)),
+        "HB", HEARTBEAT, CORE, verify_heartbeat,
+        (NETWORK, AUTHOR), ((OTHER_NETWORK, AUTHOR), (NETWORK, RECIPIENT)),
     ),
     Kind(
-        "RCPT", RECEIPT, LIBRARIAN, open_receipt,
-        (NETWORK, READER, AUTHOR),
-        ((OTHER_NETWORK, READER, AUTHOR), (NETWORK, AUTHOR, AUTHOR), (NETWORK, READER, READER)),
+        "RCPT", RECEIPT, LIBRARIAN, verify_receipt,
+        (NETWORK, RECIPIENT, AUTHOR),
+        ((OTHER_NETWORK, RECIPIENT, AUTHOR), (NETWORK, AUTHOR, AUTHOR), (NETWORK, RECIPIENT, RECIPIENT)),
     ),
     Kind(
-        "CARD", CARD, CORE, open_card,
+        "CARD", CARD, CORE, verify_card,
         (NETWORK, "core", CLUSTER),
         ((OTHER_NETWORK, "core", CLUSTER), (NETWORK, "coré", CLUSTER), (NETWORK, "core", "lab")),
     ),
@@ -71,7 +74,10 @@ def refused(kind: Kind, data: bytes, places: tuple[str, ...] | None = None) -> R
 @each_kind
 def test_what_is_encrypted_opens_where_it_belongs(kind: Kind) -> None:
     """HB-1, RCPT-1, CARD-1: the same value comes back."""
-    assert kind.open(self_signed.sign(kind.honest, kind.signer), *kind.places) == kind.honest
+    assert (
+        kind.open(self_signed.sign_peer_document(kind.honest, kind.signer), *kind.places)
+        == kind.honest
+    )
 
 
 @each_kind
@@ -81,24 +87,24 @@ def test_every_member_without_a_default_is_needed(kind: Kind) -> None:
     schema = wire.json_schema(type(kind.honest))
     assert {"network", "key", "at"} <= set(schema["required"])
     for member in schema["required"]:
-        value = decode(encode(signed(kind.honest, kind.signer, **{member: None})))
+        value = decode(encode(sign_with_overrides(kind.honest, kind.signer, **{member: None})))
         assert refused(kind, encode(value)).rule == f"{kind.rules}-1"
     for member in whole.keys() - {"type"}:
-        value = signed(kind.honest, kind.signer, **{member: {"another": "type"}})
+        value = sign_with_overrides(kind.honest, kind.signer, **{member: {"another": "type"}})
         assert refused(kind, encode(value)).rule == f"{kind.rules}-1"
 
 
 @each_kind
 def test_members_that_nobody_knows_are_ignored(kind: Kind) -> None:
     """ITEM-5: a later version may say more."""
-    data = encode(signed(kind.honest, kind.signer, mood={"glad": True}))
+    data = encode(sign_with_overrides(kind.honest, kind.signer, mood={"glad": True}))
     assert kind.open(data, *kind.places) == kind.honest
 
 
 @each_kind
 def test_a_document_counts_only_in_its_place(kind: Kind) -> None:
     """HB-2, RCPT-2, CARD-2: another network, author, reader or name."""
-    data = self_signed.sign(kind.honest, kind.signer)
+    data = self_signed.sign_peer_document(kind.honest, kind.signer)
     for places in kind.elsewhere:
         assert refused(kind, data, places).rule == f"{kind.rules}-2"
 
@@ -106,20 +112,26 @@ def test_a_document_counts_only_in_its_place(kind: Kind) -> None:
 @each_kind
 def test_a_document_is_signed_by_the_key_that_it_names(kind: Kind) -> None:
     """HB-3, RCPT-3, CARD-3: not by another, not twice, not with a spoiled signature."""
-    assert refused(kind, self_signed.sign(kind.honest, STRANGER)).rule == f"{kind.rules}-3"
-    value = decode(self_signed.sign(kind.honest, kind.signer))
-    message = pae(kind.honest.type, encode(value["signed"]))
-    twice = [*value["signatures"], {"key": STRANGER.key, "sig": b64(STRANGER.sign(message))}]
+    assert (
+        refused(kind, self_signed.sign_peer_document(kind.honest, STRANGER)).rule
+        == f"{kind.rules}-3"
+    )
+    value = decode(self_signed.sign_peer_document(kind.honest, kind.signer))
+    message = pre_auth_encode(kind.honest.type, encode(value["signed"]))
+    twice = [
+        *value["signatures"],
+        {"key": STRANGER.key, "sig": encode_base64(STRANGER.sign(message))},
+    ]
     twice.sort(key=lambda entry: entry["key"])
     assert refused(kind, encode({**value, "signatures": twice})).rule == f"{kind.rules}-3"
-    spoiled = [{"key": kind.signer.key, "sig": b64(kind.signer.sign(b"something else"))}]
+    spoiled = [{"key": kind.signer.key, "sig": encode_base64(kind.signer.sign(b"something else"))}]
     assert refused(kind, encode({**value, "signatures": spoiled})).rule == f"{kind.rules}-3"
 
 
 @each_kind
 def test_nothing_beside_what_is_signed(kind: Kind) -> None:
     """ENV-3: no member rides along unsigned."""
-    value = decode(self_signed.sign(kind.honest, kind.signer))
+    value = decode(self_signed.sign_peer_document(kind.honest, kind.signer))
     assert refused(kind, encode({**value, "head": {}})).rule == "ENV-3"
 
 
@@ -127,9 +139,9 @@ def test_nothing_beside_what_is_signed(kind: Kind) -> None:
 @each_kind
 def test_a_document_of_another_type_is_refused(kind: Kind, name: str) -> None:
     """ENV-7: whatever else lies at this place."""
-    if DOCUMENTS[name] != self_signed.sign(kind.honest, kind.signer):
+    if DOCUMENTS[name] != self_signed.sign_peer_document(kind.honest, kind.signer):
         expected = {"item": "ENV-2", "network": "ENV-2", "page": "ENV-3"}
-        steward = dict.fromkeys((type_.split("/")[1] for type_ in FORMS), "ENV-3")
+        steward = dict.fromkeys((type_.split("/")[1] for type_ in BODY_TYPES), "ENV-3")
         assert refused(kind, DOCUMENTS[name]).rule == (expected | steward).get(name, "ENV-7")
 
 
@@ -138,7 +150,7 @@ def test_a_signature_does_not_move_to_another_type(kind: Kind) -> None:
     """ENV-8: the same body under the type of another document."""
     for other in KINDS:
         if other.rules != kind.rules:
-            value = decode(self_signed.sign(kind.honest, kind.signer))
+            value = decode(self_signed.sign_peer_document(kind.honest, kind.signer))
             value["signed"]["type"] = other.honest.type
             with pytest.raises(RuleError):
                 other.open(encode(value), *other.places)
@@ -148,22 +160,24 @@ def test_nobody_encrypts_what_nobody_would_read() -> None:
     """ENV-1: a document over its limit is our own mistake."""
     heads = HEARTBEAT.heads * limits.heads_max
     fits = replace(HEARTBEAT, heads=heads)
-    assert open_heartbeat(self_signed.sign(fits, CORE), NETWORK, AUTHOR) == fits
+    assert verify_heartbeat(self_signed.sign_peer_document(fits, CORE), NETWORK, AUTHOR) == fits
     grown = tuple({**head, "more": "x" * 1_000} for head in heads)
     with pytest.raises(ValueError, match="are allowed"):
-        self_signed.sign(replace(HEARTBEAT, heads=grown), CORE)
+        self_signed.sign_peer_document(replace(HEARTBEAT, heads=grown), CORE)
 
 
 def test_a_document_of_exactly_the_limit_is_encrypted_and_opened() -> None:
     """ENV-1: at the limit is fine, one byte more is not."""
-    spare = limits.document_bytes_max - len(self_signed.sign(replace(HEARTBEAT, heads=({},)), CORE))
+    spare = limits.document_bytes_max - len(
+        self_signed.sign_peer_document(replace(HEARTBEAT, heads=({},)), CORE)
+    )
     full = replace(HEARTBEAT, heads=({"m": "x" * (spare - len('"m":""'))},))
-    data = self_signed.sign(full, CORE)
+    data = self_signed.sign_peer_document(full, CORE)
     assert len(data) == limits.document_bytes_max
-    assert open_heartbeat(data, NETWORK, AUTHOR) == full
+    assert verify_heartbeat(data, NETWORK, AUTHOR) == full
     more = replace(HEARTBEAT, heads=({"m": "x" * (spare - len('"m":""') + 1)},))
     with pytest.raises(ValueError, match="are allowed"):
-        self_signed.sign(more, CORE)
+        self_signed.sign_peer_document(more, CORE)
     with pytest.raises(RuleError) as caught:
-        open_heartbeat(data + b" ", NETWORK, AUTHOR)
+        verify_heartbeat(data + b" ", NETWORK, AUTHOR)
     assert caught.value.rule == "ENV-1"

@@ -16,14 +16,12 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from protocol import signing
-from protocol.signing import (
-    Signer,
-    fingerprint,
-    pae,
-    same_fingerprint,
-    show_fingerprint,
-    verify,
-)
+from protocol.signing import Signer
+from protocol.signing import compute_fingerprint
+from protocol.signing import pre_auth_encode
+from protocol.signing import is_same_fingerprint
+from protocol.signing import format_fingerprint
+from protocol.signing import verify_signature
 
 P = 2**255 - 19
 L = 2**252 + 27742317777372353535851937790883648493
@@ -130,9 +128,9 @@ class GullibleKey:
 @pytest.fixture
 def gullible(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(signing, "Ed25519PublicKey", GullibleKey)
-    signing._sound_key.cache_clear()
+    signing._load_public_key.cache_clear()
     yield
-    signing._sound_key.cache_clear()
+    signing._load_public_key.cache_clear()
 
 
 SEED = bytes(range(32))
@@ -150,56 +148,56 @@ def test_all_vectors_of_ed25519() -> None:
         signer = Signer(secret[:32])
         assert signer.public == key
         assert signer.sign(message) == signature
-        assert verify(key, message, signature)
-        assert not verify(key, message + b"x", signature)
-        assert not verify(key, message, signature[:-1] + bytes((signature[-1] ^ 1,)))
+        assert verify_signature(key, message, signature)
+        assert not verify_signature(key, message + b"x", signature)
+        assert not verify_signature(key, message, signature[:-1] + bytes((signature[-1] ^ 1,)))
     assert len(lines) == 1024
 
 
 def test_encoding_before_signing_is_dsse() -> None:
     """SIG-1: the example of the DSSE specification, and lengths in bytes, not characters."""
     example = b"DSSEv1 29 http://example.com/HelloWorld 11 hello world"
-    assert pae("http://example.com/HelloWorld", b"hello world") == example
-    assert pae("é", b"") == b"DSSEv1 2 \xc3\xa9 0 "
+    assert pre_auth_encode("http://example.com/HelloWorld", b"hello world") == example
+    assert pre_auth_encode("é", b"") == b"DSSEv1 2 \xc3\xa9 0 "
 
 
 def test_a_signature_does_not_move_to_another_type() -> None:
     """SIG-1: what is signed names the type."""
-    signature = SIGNER.sign(pae("soma/page/1", b"{}"))
-    assert verify(SIGNER.public, pae("soma/page/1", b"{}"), signature)
-    assert not verify(SIGNER.public, pae("soma/page/2", b"{}"), signature)
-    assert not verify(SIGNER.public, b"{}", signature)
+    signature = SIGNER.sign(pre_auth_encode("soma/page/1", b"{}"))
+    assert verify_signature(SIGNER.public, pre_auth_encode("soma/page/1", b"{}"), signature)
+    assert not verify_signature(SIGNER.public, pre_auth_encode("soma/page/2", b"{}"), signature)
+    assert not verify_signature(SIGNER.public, b"{}", signature)
 
 
 @pytest.mark.usefixtures("gullible")
 @pytest.mark.parametrize("length", [0, 1, 31, 33, 64])
 def test_keys_of_another_length_are_refused(length: int) -> None:
     """SIG-2: 32 bytes, nothing else."""
-    assert verify(SIGNER.public, b"hello", GOOD)
-    assert not verify((SIGNER.public * 2)[:length], b"hello", GOOD)
+    assert verify_signature(SIGNER.public, b"hello", GOOD)
+    assert not verify_signature((SIGNER.public * 2)[:length], b"hello", GOOD)
 
 
 @pytest.mark.usefixtures("gullible")
 @pytest.mark.parametrize("length", [0, 32, 63, 65, 128])
 def test_signatures_of_another_length_are_refused(length: int) -> None:
     """SIG-2: 64 bytes, nothing else."""
-    assert not verify(SIGNER.public, b"hello", (GOOD * 2)[:length])
+    assert not verify_signature(SIGNER.public, b"hello", (GOOD * 2)[:length])
 
 
 @pytest.mark.usefixtures("gullible")
 @pytest.mark.parametrize("encoding", UNREDUCED, ids=bytes.hex)
 def test_unreduced_points_are_refused(encoding: bytes) -> None:
     """SIG-3: y at p or above, in the key and in R."""
-    assert not verify(encoding, b"hello", GOOD)
-    assert not verify(SIGNER.public, b"hello", encoding + GOOD[32:])
+    assert not verify_signature(encoding, b"hello", GOOD)
+    assert not verify_signature(SIGNER.public, b"hello", encoding + GOOD[32:])
 
 
 @pytest.mark.usefixtures("gullible")
 @pytest.mark.parametrize("encoding", SMALL_ENCODINGS, ids=bytes.hex)
 def test_small_order_points_are_refused(encoding: bytes) -> None:
     """SIG-4: all eight points in all their encodings, in the key and in R."""
-    assert not verify(encoding, b"hello", GOOD)
-    assert not verify(SIGNER.public, b"hello", encoding + GOOD[32:])
+    assert not verify_signature(encoding, b"hello", GOOD)
+    assert not verify_signature(SIGNER.public, b"hello", encoding + GOOD[32:])
 
 
 @pytest.mark.usefixtures("gullible")
@@ -208,7 +206,7 @@ def test_neighbours_of_refused_points_reach_the_backend() -> None:
     for y in (2, P - 2, P - 19, 2**254, 2**254 - 1):
         for sign in (0, 1):
             encoding = (y | sign << 255).to_bytes(32, "little")
-            assert verify(encoding, b"hello", encoding + GOOD[32:])
+            assert verify_signature(encoding, b"hello", encoding + GOOD[32:])
 
 
 def test_there_are_eight_small_points_in_fourteen_encodings() -> None:
@@ -226,7 +224,7 @@ def test_a_small_key_would_sign_anything(point: Point) -> None:
     forged = r + (5).to_bytes(32, "little")
     fooled = [message for message in messages() if bare_verify(key, message, forged)]
     assert fooled
-    assert not any(verify(key, message, forged) for message in fooled)
+    assert not any(verify_signature(key, message, forged) for message in fooled)
 
 
 @pytest.mark.parametrize("point", SMALL, ids=str)
@@ -239,30 +237,32 @@ def test_a_small_r_would_pass_under_a_mixed_key(point: Point) -> None:
         s = challenge(r, key, message) * scalar % L
         signature = r + s.to_bytes(32, "little")
         fooled += bare_verify(key, message, signature)
-        assert not verify(key, message, signature)
+        assert not verify_signature(key, message, signature)
     assert fooled
 
 
 def test_s_is_below_the_group_order() -> None:
     """SIG-5: adding L to S gives no second signature."""
     s = int.from_bytes(GOOD[32:], "little")
-    assert verify(SIGNER.public, b"hello", GOOD)
+    assert verify_signature(SIGNER.public, b"hello", GOOD)
     for more in range(L, 2**256 - s, L):
-        assert not verify(SIGNER.public, b"hello", GOOD[:32] + (s + more).to_bytes(32, "little"))
+        assert not verify_signature(
+            SIGNER.public, b"hello", GOOD[:32] + (s + more).to_bytes(32, "little")
+        )
 
 
 @pytest.mark.usefixtures("gullible")
 def test_the_border_of_s_is_ours() -> None:
     """SIG-5: L − 1 reaches the backend, L does not."""
     for s, expected in ((0, True), (L - 1, True), (L, False), (L + 1, False), (2**256 - 1, False)):
-        found = verify(SIGNER.public, b"hello", GOOD[:32] + s.to_bytes(32, "little"))
+        found = verify_signature(SIGNER.public, b"hello", GOOD[:32] + s.to_bytes(32, "little"))
         assert found is expected
 
 
 def test_a_key_off_the_curve_verifies_nothing() -> None:
     """SIG-5: half of all 32 bytes are no point at all; that is False, not an error."""
     off = next(y for y in range(2, 100) if lift(y) is None)
-    assert not verify(off.to_bytes(32, "little"), b"hello", GOOD)
+    assert not verify_signature(off.to_bytes(32, "little"), b"hello", GOOD)
 
 
 def test_a_backend_that_refuses_a_key_at_once_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -274,17 +274,17 @@ def test_a_backend_that_refuses_a_key_at_once_is_no_error(monkeypatch: pytest.Mo
             raise ValueError("not on the curve")
 
     monkeypatch.setattr(signing, "Ed25519PublicKey", Fussy)
-    signing._sound_key.cache_clear()
-    assert not verify(SIGNER.public, b"hello", GOOD)
-    signing._sound_key.cache_clear()
+    signing._load_public_key.cache_clear()
+    assert not verify_signature(SIGNER.public, b"hello", GOOD)
+    signing._load_public_key.cache_clear()
 
 
 def test_checked_keys_are_kept_but_not_without_end() -> None:
     """A key's object is made once; the store of them is bounded."""
-    signing._sound_key.cache_clear()
+    signing._load_public_key.cache_clear()
     for _ in range(3):
-        assert verify(SIGNER.public, b"hello", GOOD)
-    info = signing._sound_key.cache_info()
+        assert verify_signature(SIGNER.public, b"hello", GOOD)
+    info = signing._load_public_key.cache_info()
     assert (info.hits, info.misses, info.maxsize) == (2, 1, 4096)
 
 
@@ -304,12 +304,12 @@ def test_a_fingerprint_is_26_characters_of_the_hash() -> None:
     number = int.from_bytes(hashlib.sha256(SIGNER.public).digest(), "big")
     alphabet = "abcdefghijklmnopqrstuvwxyz234567"
     by_hand = "".join(alphabet[number >> (251 - 5 * n) & 31] for n in range(26))
-    assert fingerprint(SIGNER.public) == by_hand
+    assert compute_fingerprint(SIGNER.public) == by_hand
 
 
 def test_a_fingerprint_is_shown_in_groups() -> None:
     """SIG-6: what is shown is the same fingerprint, in groups of four and five."""
-    assert show_fingerprint("abcdefghijklmnopqrstuvwxyz") == "abcde-fghi-jklm-nopqr-stuv-wxyz"
+    assert format_fingerprint("abcdefghijklmnopqrstuvwxyz") == "abcde-fghi-jklm-nopqr-stuv-wxyz"
 
 
 @pytest.mark.parametrize(
@@ -324,4 +324,4 @@ def test_a_fingerprint_is_shown_in_groups() -> None:
 )
 def test_dashes_spaces_and_case_do_not_count(a: str, b: str, same: bool) -> None:
     """SIG-6: people type fingerprints."""
-    assert same_fingerprint(a, b) is same
+    assert is_same_fingerprint(a, b) is same

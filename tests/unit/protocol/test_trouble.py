@@ -9,27 +9,25 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocol.messages import Severity
-from protocol.trouble import (
-    Known,
-    Step,
-    Trouble,
-    again_ms,
-    checked,
-    due,
-    gone_ms,
-    one_line,
-    times_max,
-)
+from protocol.trouble import IssueState
+from protocol.trouble import AlertAction
+from protocol.trouble import HealthIssue
+from protocol.trouble import REMINDER_INTERVAL_MS
+from protocol.trouble import validate_issue
+from protocol.trouble import next_alert_action
+from protocol.trouble import RESOLVE_AFTER_MS
+from protocol.trouble import sanitize_issue_text
+from protocol.trouble import MAX_ALERTS
 
-NOW = 100 * again_ms
+NOW = 100 * REMINDER_INTERVAL_MS
 
 
 def known(
     worst: Severity = "warn", *, told: int | None = 0, seen: int = 0, times: int = 1
-) -> Known:
+) -> IssueState:
     """`told` and `seen`: how long ago, ms."""
     when = None if told is None else NOW - told
-    return Known(NOW - seen, worst, when, times)
+    return IssueState(NOW - seen, worst, when, times)
 
 
 @pytest.mark.parametrize(
@@ -41,21 +39,21 @@ def known(
         ("warn", known(), "wait"),
         ("warn", known("critical"), "wait"),
         ("critical", known(), "worse"),
-        ("critical", known(times=times_max), "worse"),
-        ("warn", known(told=again_ms - 1), "wait"),
-        ("warn", known(told=again_ms), "again"),
-        ("warn", known("critical", told=again_ms), "again"),
-        ("warn", known(told=again_ms, times=times_max - 1), "again"),
-        ("warn", known(told=again_ms, times=times_max), "wait"),
-        ("warn", known(seen=gone_ms), "wait"),
-        (None, known(seen=gone_ms - 1), "wait"),
-        (None, known(seen=gone_ms), "over"),
-        (None, known(told=None, seen=gone_ms), "over"),
+        ("critical", known(times=MAX_ALERTS), "worse"),
+        ("warn", known(told=REMINDER_INTERVAL_MS - 1), "wait"),
+        ("warn", known(told=REMINDER_INTERVAL_MS), "again"),
+        ("warn", known("critical", told=REMINDER_INTERVAL_MS), "again"),
+        ("warn", known(told=REMINDER_INTERVAL_MS, times=MAX_ALERTS - 1), "again"),
+        ("warn", known(told=REMINDER_INTERVAL_MS, times=MAX_ALERTS), "wait"),
+        ("warn", known(seen=RESOLVE_AFTER_MS), "wait"),
+        (None, known(seen=RESOLVE_AFTER_MS - 1), "wait"),
+        (None, known(seen=RESOLVE_AFTER_MS), "over"),
+        (None, known(told=None, seen=RESOLVE_AFTER_MS), "over"),
     ],
 )
-def test_what_is_due(found: Severity | None, before: Known | None, step: Step) -> None:
+def test_what_is_due(found: Severity | None, before: IssueState | None, step: AlertAction) -> None:
     """CHECK-1, CHECK-2, CHECK-3, CHECK-4: once, worse, again after a day, over after an hour."""
-    assert due(found, before, NOW) == step
+    assert next_alert_action(found, before, NOW) == step
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.integers(1, 200)), max_size=300))
@@ -68,31 +66,31 @@ def test_whatever_comes_and_goes_the_others_are_not_flooded(story: list[tuple[in
         found = severities[choice]
         if found is None and before is None:
             continue
-        step = due(found, before, now)
+        step = next_alert_action(found, before, now)
         if found is not None:
             if before is None:
-                before, told = Known(now), []
+                before, told = IssueState(now), []
             said = step != "wait"
             told += [now] if said else []
-            before = Known(
-                now, found if said else before.worst, now if said else before.told_ms,
-                before.times + said,
+            before = IssueState(
+                now, found if said else before.reported_severity, now if said else before.last_alert_ms,
+                before.alert_count + said,
             )  # fmt: skip
-            assert before.told_ms is not None
+            assert before.last_alert_ms is not None
         elif step == "over":
             ends.append(now)
             before = None
-        assert len(told) <= 2 * times_max
-        assert sum(now - one < again_ms for one in told) <= 3
-    assert all(b - a > gone_ms for a, b in pairwise(ends))
+        assert len(told) <= 2 * MAX_ALERTS
+        assert sum(now - one < REMINDER_INTERVAL_MS for one in told) <= 3
+    assert all(b - a > RESOLVE_AFTER_MS for a, b in pairwise(ends))
 
 
 def test_a_trouble_is_one_harmless_line() -> None:
     """CHECK-6: whatever a check says."""
-    said = checked(Trouble("a/b", "warn", "two\nlines\x1b[31m\u202e " + "x" * 1000))
+    said = validate_issue(HealthIssue("a/b", "warn", "two\nlines\x1b[31m\u202e " + "x" * 1000))
     assert said.text.startswith("two lines?[31m? xx")
     assert len(said.text) == 300
-    assert one_line("a\tb\r\nc") == "a b c"
+    assert sanitize_issue_text("a\tb\r\nc") == "a b c"
 
 
 @pytest.mark.parametrize(
@@ -104,4 +102,4 @@ def test_a_trouble_is_one_harmless_line() -> None:
 )  # fmt: skip
 def test_what_is_no_trouble_is_refused(key: str, severity: Severity, text: str) -> None:
     with pytest.raises(ValueError, match=r"key|severity|text"):
-        checked(Trouble(key, severity, text))
+        validate_issue(HealthIssue(key, severity, text))

@@ -9,7 +9,10 @@ import pytest
 
 from protocol import limits
 from protocol.errors import RuleError
-from protocol.governance.authority import lacking, open_part, open_steward_document, sign_document
+from protocol.governance.authority import find_missing_signatures
+from protocol.governance.authority import verify_partial_document
+from protocol.governance.authority import verify_non_root_document
+from protocol.governance.authority import sign_document
 from protocol.governance.documents import (
     Decision,
     Delegation,
@@ -22,16 +25,14 @@ from protocol.governance.documents import (
     Roster,
     Steward,
 )
-from protocol.governance.trust import (
-    ROLES,
-    Grant,
-    Signed,
-    Trust,
-    delegates,
-    grace_ms,
-    trust_of,
-    trust_with,
-)
+from protocol.governance.trust import ROLES
+from protocol.governance.trust import Grant
+from protocol.governance.trust import SignedDelegation
+from protocol.governance.trust import Trust
+from protocol.governance.trust import may_delegate
+from protocol.governance.trust import EXPIRY_GRACE_MS
+from protocol.governance.trust import build_root_trust
+from protocol.governance.trust import extend_trust
 from protocol.signing import Signer
 from tests.samples import AT, HASH, NETWORK, SALT
 
@@ -44,21 +45,23 @@ ROOT = Root(
     stewards=(Steward(name="kay", key=KAY.key), Steward(name="lee", key=LEE.key)),
     roles=tuple(Role(role=role, keys=(KAY.key, LEE.key)) for role in ROLES),
 )
-BASE = trust_of(NETWORK, ROOT, HASH)
+BASE = build_root_trust(NETWORK, ROOT, HASH)
 
 
-def gives(scope: str, *to: Signer, by: Signer = KAY, version: int = 1, **more: Any) -> Signed:
+def gives(
+    scope: str, *to: Signer, by: Signer = KAY, version: int = 1, **more: Any
+) -> SignedDelegation:
     """A delegation of every role, unless told otherwise, that one steward signed."""
     values = {"roles": ALL, "stewards": tuple(Steward(name="s", key=one.key) for one in to)}
     body = Delegation(
         network=NETWORK, scope=scope, version=version, at=AT,
         prev=None if version == 1 else HASH, **(values | more),
     )  # fmt: skip
-    return Signed(body, frozenset((by.key,)), f"{scope} {version} {by.key}")
+    return SignedDelegation(body, frozenset((by.key,)), f"{scope} {version} {by.key}")
 
 
-def trust(*signed: Signed, void: tuple[Revocation, ...] = (), now: int = AT) -> Trust:
-    return trust_with(BASE, signed, void, now)
+def trust(*signed: SignedDelegation, void: tuple[Revocation, ...] = (), now: int = AT) -> Trust:
+    return extend_trust(BASE, signed, void, now)
 
 
 def void(key: Signer, scope: str) -> Revocation:
@@ -66,12 +69,12 @@ def void(key: Signer, scope: str) -> Revocation:
 
 
 def may(found: Trust, who: Signer, scope: str, act: str = "charter") -> bool:
-    return found.grant(act, scope, frozenset((who.key,))) is not None
+    return found.find_grant(act, scope, frozenset((who.key,))) is not None
 
 
 def rule(found: Trust, body: Any, *signers: Signer) -> str | None:
     try:
-        open_steward_document(sign_document(body, NETWORK, *signers), found)
+        verify_non_root_document(sign_document(body, NETWORK, *signers), found)
     except RuleError as error:
         return error.rule
     return None
@@ -114,7 +117,7 @@ def test_a_delegation_gives_no_more_than_its_signer_has(
     values: dict[str, Any] = {"roles": ("roster",), "members_max": 10, "until": AT + 1000, **more}
     one = gives(scope, FAY, by=EVE, **values)
     inside = scope in ("lab.eu", "core@lab.eu")
-    assert delegates(trust(BOUND), one.delegation, one.keys) == (good and inside)
+    assert may_delegate(trust(BOUND), one.delegation, one.keys) == (good and inside)
     expected = None if good and inside else "AUTH-15" if inside or scope == "eu" else "AUTH-4"
     assert rule(trust(BOUND), one.delegation, EVE) == expected
     if scope == "lab.eu" and "roster" in values["roles"] and values["until"] != 0:
@@ -129,8 +132,8 @@ def test_a_threshold_may_be_any_that_its_stewards_can_reach() -> None:
     assert rule(two, halt, EVE) is None
     assert rule(two, resume, EVE) == "AUTH-16"
     assert rule(two, resume, EVE, FAY) is None
-    part = open_part(sign_document(resume, NETWORK, EVE), two)
-    assert lacking(part, two).more == 1
+    part = verify_partial_document(sign_document(resume, NETWORK, EVE), two)
+    assert find_missing_signatures(part, two).more == 1
     three = gives("eu", EVE, FAY, threshold=3)
     assert rule(BASE, three.delegation, KAY) == "AUTH-12"
 
@@ -147,7 +150,7 @@ def test_two_grants_of_one_steward_are_two_ways() -> None:
     )
     for members_max, until, good in ((10, None, True), (99, AT + 5, True), (11, None, False)):
         one = gives("lab.eu", FAY, by=EVE, members_max=members_max, until=until)
-        assert delegates(both, one.delegation, one.keys) == good
+        assert may_delegate(both, one.delegation, one.keys) == good
 
 
 def test_nobody_extends_what_he_was_given() -> None:
@@ -186,7 +189,7 @@ def test_a_roster_has_no_more_members_than_its_signers_may_admit() -> None:
 # -------------------------------------------------------------------------------- how far, how long
 
 
-def chain(length: int) -> list[Signed]:
+def chain(length: int) -> list[SignedDelegation]:
     """Each steward delegates a narrower scope to the next."""
     found, by, scope = [], KAY, "x"
     for n in range(length):
@@ -218,7 +221,7 @@ def test_what_hangs_on_a_delegation_ends_with_it(cut: int) -> None:
     ended = replace(signed[cut], delegation=replace(one, until=AT))
     cuts = {
         "taken back": trust(*signed, back),
-        "ended": trust(*signed[:cut], ended, *signed[cut + 1 :], now=AT + grace_ms + 1),
+        "ended": trust(*signed[:cut], ended, *signed[cut + 1 :], now=AT + EXPIRY_GRACE_MS + 1),
         "revoked": trust(*signed, void=(void(holders[cut], "*"),)),
     }
     for how, found in cuts.items():
@@ -236,7 +239,9 @@ def test_clocks_may_be_wrong_by_two_days() -> None:
 
 def test_one_that_ended_does_not_bring_back_the_one_before() -> None:
     """AUTH-18: the later version counts, and it gives nothing any more."""
-    found = trust(gives("eu", EVE), gives("eu", FAY, version=2, until=AT), now=AT + grace_ms + 1)
+    found = trust(
+        gives("eu", EVE), gives("eu", FAY, version=2, until=AT), now=AT + EXPIRY_GRACE_MS + 1
+    )
     assert not may(found, EVE, "eu")
     assert not may(found, FAY, "eu")
 
@@ -281,7 +286,7 @@ def test_a_revoked_steward_counts_for_nothing_within_its_scope(scope: str, left:
     for where in ("eu", "x.eu", "lab.eu", "core@lab.eu"):
         halt = Order(network=NETWORK, order="halt", scope=where, salt=SALT, at=AT)
         assert rule(found, halt, EVE) == (None if where in left else "AUTH-4")
-        assert found.has_right("halt", where, EVE.key) == (where in left)
+        assert found.may_sign("halt", where, EVE.key) == (where in left)
 
 
 def test_a_revoked_one_of_three_leaves_two() -> None:
@@ -292,15 +297,17 @@ def test_a_revoked_one_of_three_leaves_two() -> None:
     assert rule(found, body, EVE, FAY) is None
     assert rule(found, body, EVE) == "AUTH-16"
     assert rule(found, body, EVE, GUS) == "AUTH-4"
-    part = open_part(sign_document(body, NETWORK, EVE), found)
-    assert lacking(part, found).more == 1
+    part = verify_partial_document(sign_document(body, NETWORK, EVE), found)
+    assert find_missing_signatures(part, found).more == 1
 
 
 def test_no_revocation_takes_a_right_of_the_root() -> None:
     """AUTH-19: that the next root does; a delegation to the same key is void all the same."""
     found = trust(gives("eu", KAY), void=(void(KAY, "*"),))
     assert may(found, KAY, "eu")
-    assert [grant.depth for grant in found.grants_by("charter", "eu", frozenset((KAY.key,)))] == [0]
+    assert [grant.depth for grant in found.list_grants("charter", "eu", frozenset((KAY.key,)))] == [
+        0
+    ]
 
 
 @pytest.mark.parametrize(

@@ -14,21 +14,19 @@ from protocol.canonical import encode
 from protocol.errors import RuleError
 from protocol.names import check_name
 from protocol.records import record
-from protocol.wire import (
-    AtMost,
-    Between,
-    Checked,
-    Form,
-    Length,
-    dump,
-    json_schema,
-    trusted,
-    validate,
-)
+from protocol.wire import AtMost
+from protocol.wire import Between
+from protocol.wire import Checked
+from protocol.wire import Matches
+from protocol.wire import Length
+from protocol.wire import dump
+from protocol.wire import json_schema
+from protocol.wire import trusted
+from protocol.wire import validate
 
-Colour = Annotated[str, Form("red|green", 5)]
-Name = Annotated[str, Form("[a-z]+", 8), Checked(check_name)]
-Dot = Annotated[str, Form(".", 1)]
+Colour = Annotated[str, Matches("red|green", 5)]
+Name = Annotated[str, Matches("[a-z]+", 8), Checked(check_name)]
+Dot = Annotated[str, Matches(".", 1)]
 
 
 @record(kw_only=True)

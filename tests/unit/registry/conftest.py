@@ -12,19 +12,19 @@ from registry.memory import MemoryShare
 from registry.share import Share
 
 
-def furnish(share: Share) -> None:
+def populate_share(share: Share) -> None:
     """A marker, the common folders, and those of core and scout."""
-    steward_documents.make_folders(share)
-    share.place(layout.MARKER, b"{}")
+    steward_documents.create_network_folders(share)
+    share.write(layout.MARKER, b"{}")
     for name in ("core", "scout"):
-        peer_folder.make_folders(share, name)
+        peer_folder.ensure_peer_folders(share, name)
 
 
 @pytest.fixture
 def share() -> MemoryShare:
     """In memory."""
     share = MemoryShare()
-    furnish(share)
+    populate_share(share)
     return share
 
 
@@ -33,5 +33,5 @@ def folder(tmp_path: Path) -> FolderShare:
     """A real folder; `tmp_path` is its root."""
     numbers = iter(range(10**6))
     share = FolderShare(str(tmp_path), "core", lambda: str(next(numbers)))
-    furnish(share)
+    populate_share(share)
     return share

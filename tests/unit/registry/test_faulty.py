@@ -13,15 +13,13 @@ from protocol.errors import (
     ShareFullError,
     ShareUnavailableError,
 )
-from registry.faulty import (
-    Call,
-    Fault,
-    FaultyShare,
-    Killed,
-    conflict_mark,
-    fault_names,
-    operations,
-)
+from registry.faulty import Call
+from registry.faulty import Fault
+from registry.faulty import FaultyShare
+from registry.faulty import Killed
+from registry.faulty import CONFLICT_SUFFIX
+from registry.faulty import FAULT_NAMES
+from registry.faulty import OPERATIONS
 from registry.memory import MemoryShare
 from registry.share import Share
 
@@ -31,28 +29,28 @@ def memory() -> MemoryShare:
     memory = MemoryShare()
     memory.make_folder("p/a")
     memory.make_folder("p/b")
-    memory.place("p/a/one", b"12345678")
-    memory.place("p/b/one", b"abcdefgh")
+    memory.write("p/a/one", b"12345678")
+    memory.write("p/b/one", b"abcdefgh")
     return memory
 
 
 everything: dict[str, Callable[[Share], object]] = {
     "read": lambda share: share.read("p/a/one", 99),
-    "read_part": lambda share: share.read_part("p/a/one", 2, 4),
-    "entries": lambda share: share.entries("p/a", 9),
-    "names": lambda share: share.names("p/a", 9),
-    "place": lambda share: share.place("p/a/two", b"abcd"),
-    "place_file": lambda share: share.place_file("p/a/three", [b"ab", b"cd"]),
+    "read_part": lambda share: share.read_range("p/a/one", 2, 4),
+    "entries": lambda share: share.list_entries("p/a", 9),
+    "names": lambda share: share.list_names("p/a", 9),
+    "place": lambda share: share.write("p/a/two", b"abcd"),
+    "place_file": lambda share: share.write_chunks("p/a/three", [b"ab", b"cd"]),
     "remove": lambda share: share.remove("p/a/one"),
     "make_folder": lambda share: share.make_folder("p/c"),
 }
-assert tuple(everything) == operations
+assert tuple(everything) == OPERATIONS
 
 
 def tree(share: Share, folder: str = "") -> dict[str, bytes | None]:
     """Everything on a share; a folder is None."""
     found: dict[str, bytes | None] = {}
-    for name, size in share.entries(folder, 99):
+    for name, size in share.list_entries(folder, 99):
         path = f"{folder}/{name}".lstrip("/")
         found[path] = None if size is None else share.read(path, 99)
         if size is None:
@@ -70,10 +68,10 @@ def test_without_faults_it_only_counts(memory: MemoryShare) -> None:
         *(("place", "p/a/two"), ("place_file", "p/a/three"), ("remove", "p/a/one")),
         *(("make_folder", "p/c"), ("read", "p/b/one"), ("read", "p/no")),
     ]
-    assert share.struck == []
+    assert share.injected == []
 
 
-@pytest.mark.parametrize("op", operations)
+@pytest.mark.parametrize("op", OPERATIONS)
 @pytest.mark.parametrize(
     ("name", "error"),
     [
@@ -90,13 +88,13 @@ def test_errors_strike_before_anything_is_done(
     share = FaultyShare(memory, [Fault(name=name)])
     if name == "full" and op not in ("place", "place_file", "make_folder"):
         everything[op](share)  # nothing that a full drive would refuse
-        assert share.struck == []
+        assert share.injected == []
         return
     with pytest.raises(error, match=f"injected {name}"):
         everything[op](share)
     assert tree(memory) == before
     everything[op](share)
-    assert [call.op for call, _ in share.struck] == [op]
+    assert [call.op for call, _ in share.injected] == [op]
 
 
 class TestWhen:
@@ -123,7 +121,7 @@ class TestWhen:
 
     def test_only_matching_calls_count(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="denied", op="read", path="p/b/*", at=2)])
-        share.names("p/b", 9)
+        share.list_names("p/b", 9)
         assert self.outcomes(share) == "......"
         assert self.outcomes(share, "p/b/one") == ".x...."
 
@@ -134,7 +132,11 @@ class TestWhen:
         assert [type(answer) for answer in answers] == [
             *(ShareUnavailableError, ShareDeniedError, ShareUnavailableError, bytes)
         ]
-        assert [fault.name for _, fault in share.struck] == ["unavailable", "denied", "unavailable"]
+        assert [fault.name for _, fault in share.injected] == [
+            "unavailable",
+            "denied",
+            "unavailable",
+        ]
 
     def test_two_shares_with_the_same_faults_do_the_same(self, memory: MemoryShare) -> None:
         faults = [Fault(name="damaged", at=2), Fault(name="stale", at=3), Fault(name="hidden")]
@@ -148,7 +150,7 @@ class TestWriting:
     def test_torn(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="torn")])
         with pytest.raises(ShareUnavailableError):
-            share.place("p/a/one", b"ABCDEFG")
+            share.write("p/a/one", b"ABCDEFG")
         assert memory.read("p/a/one", 99) == b"ABC"
 
     def test_lost(self, memory: MemoryShare) -> None:
@@ -157,15 +159,15 @@ class TestWriting:
         for op in ("place", "remove", "make_folder"):
             everything[op](share)
         assert tree(memory) == before
-        assert len(share.struck) == 3
+        assert len(share.injected) == 3
 
     def test_conflict_copy(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="conflict_copy", times=-1)])
-        share.place("p/a/x.json", b"first")
-        share.place("p/a/one", b"new")
-        assert memory.read(f"p/a/x{conflict_mark}.json", 99) == b"first"
+        share.write("p/a/x.json", b"first")
+        share.write("p/a/one", b"new")
+        assert memory.read(f"p/a/x{CONFLICT_SUFFIX}.json", 99) == b"first"
         assert memory.read("p/a/x.json", 99) == b"first"
-        assert memory.read(f"p/a/one{conflict_mark}", 99) == b"12345678"
+        assert memory.read(f"p/a/one{CONFLICT_SUFFIX}", 99) == b"12345678"
         assert memory.read("p/a/one", 99) == b"new"
 
 
@@ -175,20 +177,20 @@ class TestReading:
         data = share.read("p/a/one", 99)
         assert len(data) == 8
         assert sum(a != b for a, b in zip(data, b"12345678", strict=True)) == 1
-        memory.place("p/a/empty", b"")
+        memory.write("p/a/empty", b"")
         assert share.read("p/a/empty", 99) == b""
         assert memory.read("p/a/one", 99) == b"12345678"
 
     def test_stale_is_the_content_before(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="stale", at=2, times=2)])
-        share.place("p/a/one", b"v1")
-        share.place("p/a/one", b"v2")
+        share.write("p/a/one", b"v1")
+        share.write("p/a/one", b"v2")
         assert [share.read("p/a/one", 99) for _ in range(4)] == [b"v2", b"v1", b"v1", b"v2"]
 
     def test_stale_of_what_others_placed(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="stale", at=2, times=2)])
         assert share.read("p/a/one", 99) == b"12345678"
-        memory.place("p/a/one", b"v2")
+        memory.write("p/a/one", b"v2")
         assert share.read("p/a/one", 99) == b"12345678"
         memory.remove("p/a/one")
         assert share.read("p/a/one", 99) == b"12345678"
@@ -197,8 +199,8 @@ class TestReading:
 
     def test_stale_of_an_empty_file(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="stale", times=-1)])
-        share.place("p/a/one", b"")
-        share.place("p/a/one", b"v2")
+        share.write("p/a/one", b"")
+        share.write("p/a/one", b"v2")
         assert share.read("p/a/one", 99) == b""
 
     def test_stale_of_what_was_never_seen(self, memory: MemoryShare) -> None:
@@ -208,27 +210,27 @@ class TestReading:
             share.read("p/a/never", 99)
 
     def test_hidden_from_reads_and_listings(self, memory: MemoryShare) -> None:
-        memory.place("p/a/two", b"x")
-        memory.place("top", b"x")
+        memory.write("p/a/two", b"x")
+        memory.write("top", b"x")
         share = FaultyShare(memory, [Fault(name="hidden", path="*o[np]*", times=-1)])
-        assert share.names("p/a", 9) == ["two"]
-        assert share.entries("p/a", 9) == [("two", 1)]
-        assert share.names("", 9) == ["p"]
+        assert share.list_names("p/a", 9) == ["two"]
+        assert share.list_entries("p/a", 9) == [("two", 1)]
+        assert share.list_names("", 9) == ["p"]
         with pytest.raises(MissingError):
             share.read("p/a/one", 99)
         assert share.read("p/a/two", 99) == b"x"
         share.remove("p/a/one")
-        assert memory.names("p/a", 9) == ["two"]
+        assert memory.list_names("p/a", 9) == ["two"]
 
     def test_hidden_counts_what_would_have_shown_it(self, memory: MemoryShare) -> None:
         share = FaultyShare(memory, [Fault(name="hidden", op="names", path="p/a/one", at=2)])
-        assert share.names("p/b", 9) == ["one"]
-        assert [share.names("p/a", 9) for _ in range(3)] == [["one"], [], ["one"]]
-        assert [call for call, _ in share.struck] == [("names", "p/a")]
+        assert share.list_names("p/b", 9) == ["one"]
+        assert [share.list_names("p/a", 9) for _ in range(3)] == [["one"], [], ["one"]]
+        assert [call for call, _ in share.injected] == [("names", "p/a")]
 
 
 class TestKills:
-    @pytest.mark.parametrize("op", operations)
+    @pytest.mark.parametrize("op", OPERATIONS)
     def test_before_and_after(self, memory: MemoryShare, op: str) -> None:
         before = tree(memory)
         with pytest.raises(Killed):
@@ -240,10 +242,10 @@ class TestKills:
 
     def test_torn(self, memory: MemoryShare) -> None:
         with pytest.raises(Killed):
-            FaultyShare(memory, [Fault(name="kill_torn")]).place("p/a/two", b"abcd")
+            FaultyShare(memory, [Fault(name="kill_torn")]).write("p/a/two", b"abcd")
         assert memory.read("p/a/two", 99) == b"ab"
         with pytest.raises(Killed):
-            FaultyShare(memory, [Fault(name="kill_torn")]).place_file("p/a/two", [b"ef", b"gh"])
+            FaultyShare(memory, [Fault(name="kill_torn")]).write_chunks("p/a/two", [b"ef", b"gh"])
         assert memory.read("p/a/two", 99) == b"ef"
 
     def test_a_kill_is_no_exception_and_may_be_another(self, memory: MemoryShare) -> None:
@@ -261,7 +263,7 @@ class TestKills:
         def run(share: Share) -> None:
             share.make_folder("f")
             for name in ("a", "b"):
-                share.place(f"f/{name}", name.encode())
+                share.write(f"f/{name}", name.encode())
             share.remove("f/a")
 
         counted = FaultyShare(MemoryShare())
@@ -273,7 +275,7 @@ class TestKills:
                 run(share)
             assert share.calls == counted.calls[:at]
             run(memory)
-            assert memory.names("f", 9) == ["b"]
+            assert memory.list_names("f", 9) == ["b"]
 
 
 def test_slow_waits_with_the_sleep_that_is_given(memory: MemoryShare) -> None:
@@ -281,7 +283,7 @@ def test_slow_waits_with_the_sleep_that_is_given(memory: MemoryShare) -> None:
     share = FaultyShare(memory, [Fault(name="slow", seconds=46.0)], sleep=waited.append)
     assert share.read("p/a/one", 99) == b"12345678"
     assert waited == [46.0]
-    assert FaultyShare(memory, [Fault(name="slow")]).names("", 9) == ["p"]
+    assert FaultyShare(memory, [Fault(name="slow")]).list_names("", 9) == ["p"]
 
 
 @pytest.mark.parametrize(
@@ -302,5 +304,5 @@ def test_a_fault_that_could_never_strike_is_our_own_mistake(
 
 
 def test_every_fault_has_a_name_and_is_data() -> None:
-    assert {Fault(name=name) for name in fault_names} == {Fault(name=name) for name in fault_names}
+    assert {Fault(name=name) for name in FAULT_NAMES} == {Fault(name=name) for name in FAULT_NAMES}
     assert Call("read", "a") == ("read", "a")

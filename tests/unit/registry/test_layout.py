@@ -24,25 +24,25 @@ def test_where_everything_stands() -> None:
     assert layout.document_path("soma/roster/1", 3, digest) == "charter/3.roster.01234567.json"
     assert layout.document_path("soma/order/1", 0, digest) == "orders/0123456789abcdef.json"
     assert layout.peer_folder("core") == "peers/core"
-    assert layout.card("core") == "peers/core/card.json"
-    assert layout.heartbeat("core") == "peers/core/heartbeat.json"
-    assert layout.inbox("core") == "peers/core/inbox"
-    assert layout.feed("core") == "peers/core/outbox/feed"
-    assert layout.mail("core", "scout") == "peers/core/outbox/mail/scout"
-    assert layout.receipts("core", "lab.eu") == "peers/core/receipts/lab.eu"
-    assert layout.receipt("core", "lab.eu", "scout") == "peers/core/receipts/lab.eu/scout.json"
-    assert layout.message_file(LETTER) == "core.abcdefg2.17.page"
-    assert layout.page_file(LETTER) == "abcdefg2.17.page"
+    assert layout.card_path("core") == "peers/core/card.json"
+    assert layout.heartbeat_path("core") == "peers/core/heartbeat.json"
+    assert layout.inbox_folder("core") == "peers/core/inbox"
+    assert layout.feed_folder("core") == "peers/core/outbox/feed"
+    assert layout.mail_folder("core", "scout") == "peers/core/outbox/mail/scout"
+    assert layout.receipts_folder("core", "lab.eu") == "peers/core/receipts/lab.eu"
+    assert layout.receipt_path("core", "lab.eu", "scout") == "peers/core/receipts/lab.eu/scout.json"
+    assert layout.inbox_file_name(LETTER) == "core.abcdefg2.17.page"
+    assert layout.outbox_file_name(LETTER) == "abcdefg2.17.page"
 
 
 @given(names, base32, seqs)
 def test_page_names_are_read_as_they_were_written(name: str, epoch: str, seq: int) -> None:
     """LAYOUT-1, LAYOUT-2: author, beginning of the epoch, seq."""
     page = PageName(name, epoch[:8], seq)
-    assert layout.read_message_file(layout.message_file(page)) == page
-    assert layout.read_page_file(layout.page_file(page), name) == page
-    assert layout.read_page_file(layout.message_file(page), name) is None
-    assert layout.read_message_file(layout.page_file(page)) is None
+    assert layout.parse_inbox_file_name(layout.inbox_file_name(page)) == page
+    assert layout.parse_outbox_file_name(layout.outbox_file_name(page), name) == page
+    assert layout.parse_outbox_file_name(layout.inbox_file_name(page), name) is None
+    assert layout.parse_inbox_file_name(layout.outbox_file_name(page)) is None
 
 
 @given(st.sampled_from(["root", "charter", "roster", "order"]), seqs, hashes)
@@ -61,12 +61,12 @@ def test_every_path_is_one_that_a_share_takes(
     """LAYOUT-1, SHARE-1: the longest names, too, fit on every drive."""
     page = PageName(name, epoch[:8], seq)
     for path in (
-        layout.card(name),
-        layout.heartbeat(name),
-        f"{layout.inbox(other)}/{layout.message_file(page)}",
-        f"{layout.feed(name)}/{layout.page_file(page)}",
-        f"{layout.mail(name, other)}/{layout.page_file(page)}",
-        layout.receipt(name, cluster, other),
+        layout.card_path(name),
+        layout.heartbeat_path(name),
+        f"{layout.inbox_folder(other)}/{layout.inbox_file_name(page)}",
+        f"{layout.feed_folder(name)}/{layout.outbox_file_name(page)}",
+        f"{layout.mail_folder(name, other)}/{layout.outbox_file_name(page)}",
+        layout.receipt_path(name, cluster, other),
     ):
         assert check_path(path)
 
@@ -87,17 +87,17 @@ JUNK = [
 @pytest.mark.parametrize("name", JUNK)
 def test_other_names_are_nobody_s(name: str) -> None:
     """LAYOUT-2: copies that sync tools make, temporaries, other spellings."""
-    assert layout.read_message_file(name) is None
-    assert layout.read_page_file(name.removeprefix("core."), "core") is None
+    assert layout.parse_inbox_file_name(name) is None
+    assert layout.parse_outbox_file_name(name.removeprefix("core."), "core") is None
 
 
 def test_as_long_as_numbers_may_be() -> None:
     """LAYOUT-2: sixteen digits hold every seq there is."""
     assert len(str(int_abs_max)) == 16
-    page = layout.read_message_file(f"core.abcdefg2.{int_abs_max}.page")
+    page = layout.parse_inbox_file_name(f"core.abcdefg2.{int_abs_max}.page")
     assert page == PageName("core", "abcdefg2", int_abs_max)
     longest = "c" * 32
-    assert layout.read_message_file(f"{longest}.abcdefg2.1.page") == PageName(
+    assert layout.parse_inbox_file_name(f"{longest}.abcdefg2.1.page") == PageName(
         longest, "abcdefg2", 1
     )
 

@@ -9,16 +9,16 @@ from protocol.errors import MissingError, OversizedError, ShareDeniedError
 from registry import peer_folder
 from registry.faulty import Fault, FaultyShare
 from registry.memory import MemoryShare
-from registry.share import digest
+from registry.share import content_digest
 
 
 def test_a_card_is_placed_and_fetched(share: MemoryShare) -> None:
     """LAYOUT-1: and is as large as a document, no larger."""
     with pytest.raises(MissingError):
         peer_folder.fetch_card(share, "core")
-    peer_folder.place_card(share, "core", b"x" * limits.document_bytes_max)
+    peer_folder.write_card(share, "core", b"x" * limits.document_bytes_max)
     assert len(peer_folder.fetch_card(share, "core")) == limits.document_bytes_max
-    peer_folder.place_card(share, "core", b"x" * (limits.document_bytes_max + 1))
+    peer_folder.write_card(share, "core", b"x" * (limits.document_bytes_max + 1))
     with pytest.raises(OversizedError):
         peer_folder.fetch_card(share, "core")
 
@@ -26,9 +26,9 @@ def test_a_card_is_placed_and_fetched(share: MemoryShare) -> None:
 def test_heartbeats_are_fetched_in_the_order_of_the_names(share: MemoryShare) -> None:
     """LAYOUT-3: of the peers that the caller names, errors in their places."""
     for name in ("scout", "core"):
-        peer_folder.place_heartbeat(share, name, name.encode())
+        peer_folder.write_heartbeat(share, name, name.encode())
     share.make_folder("peers/intruder")
-    share.place("peers/intruder/heartbeat.json", b"me too")
+    share.write("peers/intruder/heartbeat.json", b"me too")
     found = peer_folder.fetch_heartbeats(share, ["scout", "nobody", "core"], [None, None, None])
     assert (found[0], found[2]) == (b"scout", b"core")
     assert isinstance(found[1], MissingError)
@@ -36,18 +36,18 @@ def test_heartbeats_are_fetched_in_the_order_of_the_names(share: MemoryShare) ->
 
 def test_an_unchanged_heartbeat_is_no_news(share: MemoryShare) -> None:
     """SHARE-8: so that nothing is verified again."""
-    peer_folder.place_heartbeat(share, "core", b"beat")
-    known = digest(b"beat")
+    peer_folder.write_heartbeat(share, "core", b"beat")
+    known = content_digest(b"beat")
     assert peer_folder.fetch_heartbeats(share, ["core"], [known]) == [None]
-    peer_folder.place_heartbeat(share, "core", b"boat")
+    peer_folder.write_heartbeat(share, "core", b"boat")
     (other,) = peer_folder.fetch_heartbeats(share, ["core"], [known])
     assert other == b"boat"
 
 
 def test_an_oversized_heartbeat_is_an_error_in_its_place(share: MemoryShare) -> None:
     """ENV-1: one peer's flood keeps nobody else from being heard."""
-    peer_folder.place_heartbeat(share, "core", b"x" * (limits.document_bytes_max + 1))
-    peer_folder.place_heartbeat(share, "scout", b"x" * limits.document_bytes_max)
+    peer_folder.write_heartbeat(share, "core", b"x" * (limits.document_bytes_max + 1))
+    peer_folder.write_heartbeat(share, "scout", b"x" * limits.document_bytes_max)
     found = peer_folder.fetch_heartbeats(share, ["core", "scout"], [None, None])
     assert isinstance(found[0], OversizedError)
     assert isinstance(found[1], bytes)
@@ -57,8 +57,8 @@ def test_nobody_lists_peers(share: MemoryShare) -> None:
     """LAYOUT-3: whoever makes a folder there is not thereby a peer."""
     watched = FaultyShare(share)
     peer_folder.fetch_heartbeats(watched, ["core"], [None])
-    peer_folder.place_heartbeat(watched, "core", b"x")
-    peer_folder.place_card(watched, "core", b"x")
+    peer_folder.write_heartbeat(watched, "core", b"x")
+    peer_folder.write_card(watched, "core", b"x")
     peer_folder.fetch_card(watched, "core")
     assert not [call for call in watched.calls if call.path in ("", "peers")]
 
@@ -66,17 +66,17 @@ def test_nobody_lists_peers(share: MemoryShare) -> None:
 def test_only_the_own_folder_is_written(share: MemoryShare) -> None:
     """LAYOUT-4: card, heartbeat and canary."""
     watched = FaultyShare(share)
-    peer_folder.place_heartbeat(watched, "core", b"x")
-    peer_folder.place_card(watched, "core", b"x")
+    peer_folder.write_heartbeat(watched, "core", b"x")
+    peer_folder.write_card(watched, "core", b"x")
     peer_folder.probe_write(watched, "core", b"la")
     assert all(call.path.startswith("peers/core/") for call in watched.calls)
 
 
 def test_a_canary_leaves_nothing_behind(share: MemoryShare) -> None:
     """TICK-5: written, read back, removed."""
-    before = share.names("peers/core", 99)
+    before = share.list_names("peers/core", 99)
     assert peer_folder.probe_write(share, "core", b"la")
-    assert share.names("peers/core", 99) == before
+    assert share.list_names("peers/core", 99) == before
 
 
 @pytest.mark.parametrize(
@@ -85,9 +85,9 @@ def test_a_canary_leaves_nothing_behind(share: MemoryShare) -> None:
 def test_a_share_that_lies_is_heard(share: MemoryShare, fault: str, op: str) -> None:
     """TICK-5: what is read is an old song, or none of ours."""
     lying = FaultyShare(share, [Fault(name=fault, op=op, at=2 if op == "place" else 1)])
-    lying.place("peers/core/canary", b"do")
+    lying.write("peers/core/canary", b"do")
     assert not peer_folder.probe_write(lying, "core", b"la")
-    assert lying.struck
+    assert lying.injected
 
 
 def test_a_share_that_cannot_be_written_is_an_error(share: MemoryShare) -> None:

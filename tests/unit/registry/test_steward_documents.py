@@ -14,7 +14,9 @@ from protocol.errors import (
     ShareUnavailableError,
     WrongShareError,
 )
-from protocol.governance.authority import StewardDocument, open_root, open_steward_document
+from protocol.governance.authority import StewardDocument
+from protocol.governance.authority import verify_first_root
+from protocol.governance.authority import verify_non_root_document
 from registry import layout, steward_documents
 from registry.faulty import FaultyShare
 from registry.folder import FolderShare
@@ -24,16 +26,16 @@ from tests.samples import CHARTER_DATA, ORDER_DATA, ROOT_DATA, ROSTER_DATA, TRUS
 
 def opened() -> list[StewardDocument]:
     stewards = [
-        open_steward_document(data, TRUST) for data in (CHARTER_DATA, ROSTER_DATA, ORDER_DATA)
+        verify_non_root_document(data, TRUST) for data in (CHARTER_DATA, ROSTER_DATA, ORDER_DATA)
     ]
-    return [open_root(ROOT_DATA), *stewards]
+    return [verify_first_root(ROOT_DATA), *stewards]
 
 
 def test_placed_documents_are_found(share: MemoryShare) -> None:
     """LAYOUT-1: each under its number, type and hash, with its bytes as they were signed."""
     for document in opened():
-        steward_documents.place_document(share, document)
-    paths = list(steward_documents.documents(share))
+        steward_documents.publish_document(share, document)
+    paths = list(steward_documents.iter_document_paths(share))
     assert sorted(path.partition("/")[0] for path in paths) == ["charter"] * 3 + ["orders"]
     assert {steward_documents.fetch_document(share, path) for path in paths} == {
         ROOT_DATA, CHARTER_DATA, ROSTER_DATA, ORDER_DATA,
@@ -47,18 +49,18 @@ def test_junk_is_ignored(share: MemoryShare) -> None:
             document.type, document.number, document.digest
         ).partition("/")
         other = layout.ORDERS if folder == layout.CHARTER else layout.CHARTER
-        share.place(f"{other}/{name}", document.data)
-    share.place("charter/readme.txt", b"hello")
-    assert list(steward_documents.documents(share)) == []
+        share.write(f"{other}/{name}", document.data)
+    share.write("charter/readme.txt", b"hello")
+    assert list(steward_documents.iter_document_paths(share)) == []
 
 
 @pytest.mark.parametrize("folder", [layout.CHARTER, layout.ORDERS])
 def test_a_folder_that_is_no_folder_is_an_error(share: MemoryShare, folder: str) -> None:
     """HALT-6: a halt could be hidden there."""
     share.remove(folder)
-    share.place(folder, b"a file")
+    share.write(folder, b"a file")
     with pytest.raises(ShareUnavailableError, match=f"{folder}/ cannot be listed"):
-        list(steward_documents.documents(share))
+        list(steward_documents.iter_document_paths(share))
 
 
 @pytest.mark.parametrize(
@@ -72,28 +74,30 @@ def test_who_must_have_seen_all_sees_all_of_a_flood(
     """HALT-9, LAYOUT-2: each once, with a few names in memory; another form crowds out nothing."""
     monkeypatch.setattr(steward_documents, "names_max", 3)
     for number in range(10):
-        share.place(f"{folder}/junk{number}", b"x")
+        share.write(f"{folder}/junk{number}", b"x")
     placed = [f"{folder}/{name.format(10 + number)}" for number in range(count)]
     for path in placed:
-        share.place(path, b"x")
-    assert list(steward_documents.documents(share)) == placed
+        share.write(path, b"x")
+    assert list(steward_documents.iter_document_paths(share)) == placed
 
 
 def test_of_a_flood_only_what_comes_first_is_listed(share: MemoryShare) -> None:
     """LAYOUT-2: by a rank of the paths, so many of each folder."""
     for number in range(10, 20):
-        share.place(f"orders/{number}23456789abcdef.json", b"x")
-        share.place(f"orders/{number}.txt", b"x")
-    found = steward_documents.listed(share, 2, lambda path: path[::-1] if "17" not in path else "")
+        share.write(f"orders/{number}23456789abcdef.json", b"x")
+        share.write(f"orders/{number}.txt", b"x")
+    found = steward_documents.list_document_paths(
+        share, 2, lambda path: path[::-1] if "17" not in path else ""
+    )
     assert found == ["orders/1723456789abcdef.json", "orders/1023456789abcdef.json"]
 
 
 def test_a_document_is_as_large_as_its_limit_and_no_larger(share: MemoryShare) -> None:
     """ENV-1: 1 MiB."""
-    share.place("orders/0123456789abcdef.json", b"x" * limits.steward_bytes_max)
+    share.write("orders/0123456789abcdef.json", b"x" * limits.steward_bytes_max)
     data = steward_documents.fetch_document(share, "orders/0123456789abcdef.json")
     assert len(data) == limits.steward_bytes_max
-    share.place("orders/0123456789abcdef.json", b"x" * (limits.steward_bytes_max + 1))
+    share.write("orders/0123456789abcdef.json", b"x" * (limits.steward_bytes_max + 1))
     with pytest.raises(OversizedError):
         steward_documents.fetch_document(share, "orders/0123456789abcdef.json")
     with pytest.raises(MissingError):
@@ -105,16 +109,16 @@ def test_the_marker_is_told_from_an_empty_mount_point_and_another_folder() -> No
     share = MemoryShare()
     with pytest.raises(ShareUnavailableError, match="mount"):
         steward_documents.fetch_marker(share)
-    share.place("holiday.jpg", b"x")
+    share.write("holiday.jpg", b"x")
     with pytest.raises(WrongShareError, match="no network"):
         steward_documents.fetch_marker(share)
-    share.place(layout.MARKER, b"{}")
+    share.write(layout.MARKER, b"{}")
     assert steward_documents.fetch_marker(share) == b"{}"
 
 
 def test_the_marker_has_a_limit(share: MemoryShare) -> None:
     """ENV-1: it holds a root, which has one."""
-    share.place(layout.MARKER, b"x" * (limits.steward_bytes_max + 4_097))
+    share.write(layout.MARKER, b"x" * (limits.steward_bytes_max + 4_097))
     with pytest.raises(OversizedError):
         steward_documents.fetch_marker(share)
 
@@ -123,7 +127,7 @@ def test_reading_writes_nothing(share: MemoryShare) -> None:
     """ROOT-5: looking at a share leaves no trace."""
     watched = FaultyShare(share)
     steward_documents.fetch_marker(watched)
-    assert not list(steward_documents.documents(watched))
+    assert not list(steward_documents.iter_document_paths(watched))
     assert {call.op for call in watched.calls} == {"read", "names"}
 
 
