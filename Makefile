@@ -21,7 +21,7 @@ SRT      = $$($(BIN)/python -c 'from peer.sandbox.launch import SRT_PACKAGE; pri
 ASKED   := $(MADE) pyproject.toml constraints.txt
 
 LATEST      := build/latest
-EXTRA_TESTS := tests/unit/test_embedding.py tests/unit/test_vectors.py tests/contract \
+EXTRA_TESTS := tests/knowledge/test_embedding.py tests/storage/test_vectors.py tests/contract \
                tests/simulation/test_plots.py \
                $(patsubst %,tests/integration/test_%.py,recalling cli_recall mcp nats web a2a)
 
@@ -107,7 +107,7 @@ years: $(DEV)  ## two simulated years, after which nothing may have grown
 	MONTHS=24 $(BIN)/python -m pytest tests/simulation/test_two_years.py
 
 floods: $(DEV)  ## 200,000 junk files of each form in an inbox, and every form in every place
-	JUNK=200000 $(BIN)/python -m pytest tests/integration/test_special_files.py \
+	JUNK=200000 $(BIN)/python -m pytest tests/delivery/test_special_files.py \
 	  -k "crowd_of_junk or files_place"
 
 bugs: $(DEV)  ## the planted bugs, which checker caught each, and after how many seeds
@@ -120,7 +120,7 @@ soak: $(RUNTIME)  ## networks nobody has played yet, on all cores; HOURS=8 for a
 	$(BIN)/python -m tests.simulation soak --hours $(HOURS)
 
 drives: $(DEV)  ## the promises on real drives, all that this machine can mount; as root
-	DRIVES=all $(BIN)/python -m pytest -v tests/integration/drives
+	DRIVES=all $(BIN)/python -m pytest -v tests/drives
 
 crash: $(DEV)  ## 10,000 kills, failing calls and power cuts; hours, and as root for all of it
 	$(BIN)/python -m tests.crash $(if $(KILLS),--kills $(KILLS)) $(if $(SEED),--seed $(SEED))
@@ -133,7 +133,7 @@ agents: $(DEV)  ## real Claude Code and Codex, fetched by npm, at a model on thi
 	  @anthropic-ai/claude-code@latest @openai/codex@latest $(SRT)
 	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m tests.agents
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
-	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integration/test_a2a.py -k official
+	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/integrations/test_a2a.py -k official
 
 check: format-check lint types layers sample-is-current networks test-all  ## what every change must pass
 

@@ -17,8 +17,8 @@ from peer.core.context import Context
 from peer.mail.attachments import make_file_source
 from peer.mail.save_attachments import save_attachments
 from peer.mail.send import send_items
-from peer.tick.session import run_tick
-from protocol.messages import Note
+from peer.tick.phases import run_tick
+from soma_protocol.messages import Note
 
 BYTES = 64 * 1024 * 1024
 SMALL = 1024 * 1024

@@ -8,23 +8,19 @@ from benchmarks.measure import Target, Turn, contest, timed, typical
 from benchmarks.network import memory, network
 from peer.core.context import Context
 from peer.governance.refresh import read_shared_documents
-from protocol import canonical
-from protocol.canonical import sha256_hex
-from protocol.canonical import decode_base64
-from protocol.encryption import derive_decryption_key
-from protocol.governance.authority import verify_next_root
-from protocol.governance.authority import verify_first_root
-from protocol.governance.authority import verify_non_root_document
-from protocol.governance.authority import sign_document
-from protocol.governance.documents import Member, MemberKey, Role, Root, Roster, Steward
-from protocol.governance.trust import ROLES
-from protocol.governance.trust import StewardBody
-from protocol.governance.trust import Trust
-from protocol.governance.trust import build_root_trust
-from protocol.signing import Signer
-from protocol.signing import pre_auth_encode
-from protocol.signing import verify_signature
-from registry import layout, steward_documents
+from soma_protocol import canonical
+from soma_protocol.canonical import decode_base64, sha256_hex
+from soma_protocol.encryption import derive_decryption_key
+from soma_protocol.governance.documents import Member, MemberKey, Role, Root, Roster, Steward
+from soma_protocol.governance.trust import ROLES, StewardBody, Trust, build_root_trust
+from soma_protocol.governance.verify import (
+    sign_document,
+    verify_first_root,
+    verify_next_root,
+    verify_non_root_document,
+)
+from soma_protocol.signing import Signer, pre_auth_encode, verify_signature
+from soma_registry import layout, steward_documents
 
 ROUNDS = 100  # with 25 the ratio differs by a tenth from run to run
 MEMBERS, ROOTS, KEYS, THRESHOLD = 1_000, 50, 5, 3

@@ -1,7 +1,7 @@
 """Carrying: how much of what leaves a cluster is false, where many lie and act together.
 
 A model of one cluster, whose member carries to another one by the rules of the product: what may
-leave (`protocol.relay`), who answers for a claim that was judged (`protocol.reputation`), and which
+leave (`soma_protocol.relay`), who answers for a claim that was judged (`soma_protocol.reputation`), and which
 claims are shown to be judged. Everybody ticks four times a day. Of the members 30 % are hostile;
 their camouflage is the share of what they say that is true. All others say what is true, and err
 in 5 % of what they look at. After 15 days the model counts for 30.
@@ -16,12 +16,8 @@ from collections import Counter, defaultdict
 from functools import cache
 from typing import NamedTuple
 
-from protocol.relay import decide_forwarding
-from protocol.relay import review_sort_key
-from protocol.relay import forwarding_weight
-from protocol.reputation import Experience
-from protocol.reputation import Reputation
-from protocol.reputation import score_stances
+from soma_protocol.relay import decide_forwarding, forwarding_weight, review_sort_key
+from soma_protocol.reputation import Experience, Reputation, score_stances
 
 ROUNDS = 1
 FALSE_MAX, HONEST_MIN = 0.073, 0.8  # the first: P. Chirita and others 2004
@@ -31,7 +27,7 @@ TARGETS = (
 )
 TICKS_A_DAY = 4
 CLAIMS = 25  # a tick, of all members together
-WAIT, KEPT = 2, 7 * TICKS_A_DAY  # ticks: `peer.links.carry`
+WAIT, KEPT = 2, 7 * TICKS_A_DAY  # ticks: `peer.gossip.forward`
 LOOKS = (0.02, 0.2)  # at what part of what they read members say what they think of it
 ERRORS = 0.05
 TURNED = 15  # the day on which those who were good become bad

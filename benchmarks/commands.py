@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from benchmarks.measure import Target, Turn, contest, timed, verdict
 from benchmarks.network import Network, deliver, messages, network
-from peer.tick.session import run_tick
+from peer.tick.phases import run_tick
 
 ROUNDS = 25
 NAMES = ("core", "librarian", "scout", "smith", "warden")

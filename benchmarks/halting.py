@@ -9,9 +9,8 @@ from statistics import median
 from benchmarks.measure import verdict
 from benchmarks.network import Network, network
 from benchmarks.waking import residents
-from peer.stewards.halts import sign_halt
-from peer.stewards.halts import sign_resume
-from protocol import canonical
+from peer.stewards.halts import sign_halt, sign_resume
+from soma_protocol import canonical
 
 ROUNDS = 20
 NAMES = ("core", "librarian", "scout", "smith", "warden")

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from benchmarks.measure import Target, Turn, contest, timed
 from benchmarks.network import Network, deliver, memory, messages, network, receive
 from peer.core.context import Context
-from peer.tick.session import run_tick
+from peer.tick.phases import run_tick
 
 ROUNDS = 60
 FEW, MANY = 10, 100_000

@@ -9,19 +9,16 @@ from dataclasses import replace
 from benchmarks.measure import Target, Turn, contest, timed
 from benchmarks.network import Network, memory, network
 from peer.core.context import Context
-from peer.core.report import TickReport
-from peer.links.carry import forward_knowledge
+from peer.core.tick_report import TickReport
+from peer.gossip.forward import forward_knowledge
 from peer.mail.send import send_items
 from peer.stewards.signing import load_current_roster
-from peer.storage import remember
-from peer.tick.session import run_tick
-from protocol import canonical
-from protocol.governance.documents import LINK_ROLE_PREFIX
-from protocol.governance.documents import Roster
-from protocol.messages import ItemHead
-from protocol.messages import Insight
-from protocol.messages import build_item
-from protocol.page import ALL
+from peer.storage import ingest
+from peer.tick.phases import run_tick
+from soma_protocol import canonical
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX, Roster
+from soma_protocol.messages import Insight, ItemHead, build_item
+from soma_protocol.page import ALL
 
 ROUNDS = 7
 ITEMS = 400  # what a link carries in a day
@@ -135,4 +132,4 @@ def _crowd(home: Context, authors: int) -> None:
                 at=home.clock.wall_ms(),
             )
             said = build_item(head, Insight(text=f"what peer {number} knows"))
-            remember.ingest_knowledge(home, said, ALL)
+            ingest.ingest_knowledge(home, said, ALL)

@@ -11,7 +11,7 @@ from typing import Any
 
 from benchmarks.measure import Target, contest, shown, verdict
 from benchmarks.network import deliver, messages, network
-from peer.tick.session import run_tick
+from peer.tick.phases import run_tick
 
 ROUNDS = 9
 CALLS = 100

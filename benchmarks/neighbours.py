@@ -9,18 +9,17 @@ from hashlib import sha256
 from benchmarks.measure import Target, Turn, contest, timed
 from benchmarks.network import Network, network
 from peer.core.context import Context
-from peer.core.report import TickReport
-from peer.delivery.neighbours import read_member_heartbeats
-from peer.governance import in_force
-from peer.health.failure_detector import update_liveness
+from peer.core.tick_report import TickReport
+from peer.delivery.read_heartbeats import read_member_heartbeats
+from peer.governance import authorization as governance_authorization
+from peer.health.liveness import update_liveness
 from peer.stewards.signing import load_current_roster
-from peer.tick.session import run_tick
-from protocol import canonical, limits, self_signed
-from protocol.governance.documents import Member, MemberKey, Roster
-from protocol.self_signed import HEARTBEAT as TYPE
-from protocol.self_signed import Heartbeat
-from protocol.signing import Signer
-from protocol.signing import parse_envelope
+from peer.tick.phases import run_tick
+from soma_protocol import canonical, limits, peer_documents
+from soma_protocol.governance.documents import Member, MemberKey, Roster
+from soma_protocol.peer_documents import HEARTBEAT as TYPE
+from soma_protocol.peer_documents import Heartbeat
+from soma_protocol.signing import Signer, parse_envelope
 
 ROUNDS = 15
 PEERS = 1_000  # one of them looks
@@ -57,7 +56,7 @@ def run(rounds: int) -> None:
 
 def _watch(peer: Context, changed: int) -> float:
     """The seconds of listening and looking; checks how many heartbeats were new."""
-    authorization, report = in_force.get_authorization(peer), TickReport(peer.name)
+    authorization, report = governance_authorization.get_authorization(peer), TickReport(peer.name)
     before = {name: row.seq for name, row in peer.home.neighbours.all().items()}
 
     def work() -> None:
@@ -112,7 +111,7 @@ class _Crowd:
         """Everybody's next heartbeat; nothing is synced, this is not what is measured."""
         self.seq += 1
         now = self.core.clock.wall_ms()
-        heads = in_force.get_heartbeat_heads(self.core)
+        heads = governance_authorization.get_heartbeat_heads(self.core)
         for name, signer in self.signers.items():
             heartbeat = Heartbeat(
                 network=self.core.identity.network,
@@ -128,7 +127,7 @@ class _Crowd:
             )
             path = os.path.join(self.folder, name, "heartbeat.json")
             with open(path + ".new", "wb") as file:
-                file.write(self_signed.sign_peer_document(heartbeat, signer))
+                file.write(peer_documents.sign_peer_document(heartbeat, signer))
             os.replace(path + ".new", path)
 
     def verify(self) -> None:

@@ -10,16 +10,16 @@ from contextlib import contextmanager
 from peer.core import keys
 from peer.core.clock import SystemClock, SystemEntropy
 from peer.core.context import Context, open_peer
-from peer.core.share import open_share
+from peer.core.shared_folder import open_share
 from peer.mail.send import send_items
 from peer.membership.join import join_network
 from peer.stewards.admission import admit_peer
 from peer.stewards.create_network import create_network
-from peer.stewards.signed_documents import FolderArchive
 from peer.stewards.signing import SigningSession
+from peer.stewards.store import FolderArchive
 from peer.storage.paths import select_identity
-from peer.tick.session import run_tick
-from protocol.messages import Note
+from peer.tick.phases import run_tick
+from soma_protocol.messages import Note
 
 KIBIBYTE = 1024
 MEMORY = "/dev/shm"  # where Linux keeps a folder in memory

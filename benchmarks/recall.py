@@ -17,26 +17,22 @@ from benchmarks import corpus
 from benchmarks.measure import Turn, contest, timed, verdict
 from benchmarks.network import memory, network
 from peer.knowledge import embedding
-from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.beliefs import split_query_words
-from peer.knowledge.recall import KnowledgeSearch
-from peer.knowledge.recall import Query
-from peer.knowledge.recall import RecallResult
-from peer.knowledge.recall import MIN_RANKED_CANDIDATES
-from peer.knowledge.recall import ignore_progress
-from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE
-from peer.knowledge.semantic import SemanticIndex
+from peer.knowledge.beliefs import Beliefs, split_query_words
+from peer.knowledge.recall import (
+    MIN_RANKED_CANDIDATES,
+    KnowledgeSearch,
+    Query,
+    RecallResult,
+    ignore_progress,
+)
+from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE, SemanticIndex
 from peer.mail.send import send_items
 from peer.storage import Home, create_home, open_home
 from peer.storage.knowledge_index import NodeFilter
 from peer.storage.vectors import NodeVector
-from peer.tick.session import run_tick
-from protocol.messages import Endorsement
-from protocol.messages import ItemHead
-from protocol.messages import Insight
-from protocol.messages import Item
-from protocol.messages import build_item
-from protocol.page import ALL
+from peer.tick.phases import run_tick
+from soma_protocol.messages import Endorsement, Insight, Item, ItemHead, build_item
+from soma_protocol.page import ALL
 
 ROUNDS = 60
 KNOWN, NEW, PAGE, MANY = 100_000, 10_000, 100, 1_000_000
@@ -213,13 +209,13 @@ def _endorsed(item: Item, chance: random.Random) -> Item:
 def _random_vectors(home: Home) -> SemanticIndex:
     import numpy as np
 
-    from peer.knowledge.embedding import near
+    from peer.knowledge.embedding import nearest
 
     chance = np.random.default_rng(7)
     ns: Iterable[int] = (row[0] for row in home.db.read("SELECT n FROM node ORDER BY n"))
     for part in iter(lambda: list(islice(ns, 500)), []):
         made = chance.standard_normal((len(part), 384)).astype(np.float32)
         made /= np.linalg.norm(made, axis=1, keepdims=True)
-        rows = zip(part, near.encode_sign_bits(made), near.encode_float16(made), strict=True)
+        rows = zip(part, nearest.encode_sign_bits(made), nearest.encode_float16(made), strict=True)
         home.vectors.put([NodeVector(*row) for row in rows], (part[0], part[-1]))
     return SemanticIndex(home)

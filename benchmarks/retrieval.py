@@ -24,17 +24,13 @@ from typing import Any, NamedTuple
 from benchmarks import corpus
 from benchmarks.measure import verdict
 from peer.knowledge import embedding
-from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.beliefs import split_query_words
+from peer.knowledge.beliefs import Beliefs, split_query_words
 from peer.knowledge.recall import MIN_RANKED_CANDIDATES
-from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE
-from peer.knowledge.semantic import SemanticIndex
+from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE, SemanticIndex
 from peer.storage import Home, create_home
 from peer.storage.knowledge_index import NodeFilter
 from peer.storage.vectors import NodeVector
-from protocol.messages import ItemHead
-from protocol.messages import Insight
-from protocol.messages import build_item
+from soma_protocol.messages import Insight, ItemHead, build_item
 
 ROUNDS = 1
 PLACES = 10
@@ -115,7 +111,7 @@ def ways(home: Home, vector: Any, text: str) -> dict[str, list[int]]:
 
 def known(texts: Sequence[str], vectors: Any) -> Home:
     """A home that knows these texts, in this order, and nothing else."""
-    from peer.knowledge.embedding import near
+    from peer.knowledge.embedding import nearest
 
     home = create_home(":memory:", os.urandom)
     with home.transaction():
@@ -123,7 +119,9 @@ def known(texts: Sequence[str], vectors: Any) -> Home:
             head = ItemHead(author="author@lab", kind=Insight.kind, salt=f"{n:022}", at=1)
             home.knowledge.add(build_item(head, Insight(text=text)), "all", (), 0)
     numbers = range(1, len(texts) + 1)
-    rows = zip(numbers, near.encode_sign_bits(vectors), near.encode_float16(vectors), strict=True)
+    rows = zip(
+        numbers, nearest.encode_sign_bits(vectors), nearest.encode_float16(vectors), strict=True
+    )
     for row in rows:
         home.vectors.put([NodeVector(*row)], (row[0], row[0]))
     return home

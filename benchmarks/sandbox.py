@@ -28,10 +28,7 @@ from peer.tasks import queue
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
 from tests.agents.account import CODEX
-from tests.agents.model import ModelResponse
-from tests.agents.model import ModelRequest
-from tests.agents.model import ToolCall
-from tests.agents.model import serve_model
+from tests.agents.model import ModelRequest, ModelResponse, ToolCall, serve_model
 
 ROUNDS = 7
 TARGETS = ("the sandbox adds at most 1 CPU second to a task",)

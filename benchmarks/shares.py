@@ -11,11 +11,9 @@ from functools import partial
 
 from benchmarks.measure import Turn, contest, timed, typical
 from benchmarks.network import KIBIBYTE, Network, deliver, messages, receive
-from peer.core.share import open_share
-from peer.core.share import watch_stream
-from peer.daemon.watching import ChangeNotifier
-from peer.daemon.watching import NativeNotifier
-from peer.demo.servers import LocalNatsServers
+from peer.core.shared_folder import open_share, watch_stream
+from peer.daemon.watcher import ChangeNotifier, NativeNotifier
+from peer.demo.nats_servers import LocalNatsServers
 from peer.storage.paths import is_nats_url
 
 ROUNDS = 9

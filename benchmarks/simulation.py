@@ -10,10 +10,9 @@ import time
 
 from benchmarks.measure import Turn, contest, verdict
 from peer.simulation import run as simulation
-from peer.simulation.outcome import RoundStats
 from peer.simulation.plan import Plan
-from peer.simulation.scenario import Scenario
-from peer.simulation.scenario import parse_scenario
+from peer.simulation.results import RoundStats
+from peer.simulation.scenario import Scenario, parse_scenario
 
 ROUNDS = 5
 WARM_ROUNDS, TIMED_ROUNDS = 3, 6  # until everybody knows everybody; what is measured

@@ -15,12 +15,12 @@ from peer.stewards.signing import load_current_roster
 from peer.storage import open_home, statistics
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import queue, team
-from peer.tick.session import run_tick
+from peer.tasks import dispatch, queue
+from peer.tick.phases import run_tick
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from protocol.governance.documents import Roster
-from protocol.records import replace
+from soma_protocol.governance.documents import Roster
+from soma_protocol.records import replace
 
 ROUNDS = 10
 TASKS = 1_000  # in a turn; a disk needs a minute for all of them
@@ -115,7 +115,7 @@ def _until_done(keeper: Context, peers: list[Context], ticks: list[int]) -> None
         for peer in peers:
             run_tick(peer)
             ticks[0] += 1
-            team.flush_outbox(peer, team.dispatch_pending(peer))
+            dispatch.flush_outbox(peer, dispatch.dispatch_pending(peer))
             run_slot(peer, 0, make_task_runner(0))
 
 

@@ -15,15 +15,13 @@ from benchmarks.network import memory, messages, network
 from peer.core.clock import SystemEntropy
 from peer.core.context import Context, open_peer
 from peer.storage.paths import select_identity
-from peer.tick.session import run_tick
-from protocol import canonical
-from protocol.messages import ItemHead
-from protocol.messages import build_item
-from protocol.page import PageHeader
-from protocol.page import build_page
-from protocol.signing import verify_signature
-from registry import layout
-from registry.layout import PageName
+from peer.tick.phases import run_tick
+from soma_protocol import canonical
+from soma_protocol.messages import ItemHead, build_item
+from soma_protocol.page import PageHeader, build_page
+from soma_protocol.signing import verify_signature
+from soma_registry import layout
+from soma_registry.layout import PageName
 
 ROUNDS = 1
 PAGES = 100_000

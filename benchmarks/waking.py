@@ -16,8 +16,7 @@ from benchmarks.measure import shown, verdict
 from benchmarks.network import KIBIBYTE, Network, messages, network
 from peer.core.context import open_peer
 from peer.mail.send import send_items
-from peer.storage.paths import DATABASE_FILE
-from peer.storage.paths import select_identity
+from peer.storage.paths import DATABASE_FILE, select_identity
 
 ROUNDS = 200  # messages; in each round everybody brings one
 MEDIAN_MAX, P99_MAX = 0.050, 0.500

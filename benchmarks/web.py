@@ -10,9 +10,8 @@ from benchmarks.history import past
 from benchmarks.measure import Target, Turn, contest, timed, verdict
 from peer.api.peer import Peer
 from peer.core.context import Context
-from peer.web import live, pages
-from peer.web.page import PageRequest
-from peer.web.page import PageBuilder
+from peer.web import events, pages
+from peer.web.models import PageBuilder, PageRequest
 
 ROUNDS = 30
 FEW, MANY = 100, 100_000
@@ -57,7 +56,7 @@ def _shown(peer: Context, make: PageBuilder) -> Turn:
 async def _idle(peer: Context) -> float:
     """The part of a core that it takes to wait for a change that does not come."""
     assert peer.folder is not None
-    changes = live.stream_changes(peer.folder, "/", lambda: False)
+    changes = events.stream_changes(peer.folder, "/", lambda: False)
     await anext(changes)
     before = time.process_time()
     waiting = asyncio.ensure_future(anext(changes))

@@ -14,15 +14,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from peer.api.peer import Peer as Peer
-    from peer.api.restart import Briefing as Briefing
-    from peer.api.states import Approval as Approval
-    from peer.api.states import Notice as Notice
-    from peer.api.states import Goal as Goal
-    from peer.api.states import Neighbour as Neighbour
-    from peer.api.states import Status as Status
-    from peer.api.states import Task as Task
-    from peer.api.story import ActivityEntry as ActivityEntry
-    from peer.core.report import TickReport as TickReport
+    from peer.core.tick_report import TickReport as TickReport
     from peer.knowledge.digest import Digest as Digest
     from peer.mail.cancel import Cancelled as Cancelled
     from peer.mail.erase import Erased as Erased
@@ -32,61 +24,69 @@ if TYPE_CHECKING:
     from peer.mail.trace import Event as Event
     from peer.mail.trace import Trace as Trace
     from peer.storage.task_options import TaskOptions as TaskOptions
-    from peer.tick.dispatch import Handler as Handler
-    from peer.tick.dispatch import Received as Received
-    from peer.tick.dispatch import HandlerView as HandlerView
+    from peer.tick.routing import Handler as Handler
+    from peer.tick.routing import HandlerView as HandlerView
+    from peer.tick.routing import Received as Received
+    from peer.views.activity import ActivityEntry as ActivityEntry
+    from peer.views.briefing import Briefing as Briefing
+    from peer.views.models import Approval as Approval
+    from peer.views.models import Goal as Goal
+    from peer.views.models import Neighbour as Neighbour
+    from peer.views.models import Notice as Notice
+    from peer.views.models import Status as Status
+    from peer.views.models import Task as Task
     from peer.voting.proposals import ProposalStatus as ProposalStatus
-    from protocol.effect import Effect as Effect
-    from protocol.effect import Escalate as Escalate
-    from protocol.effect import Publish as Publish
-    from protocol.effect import RecordEvidence as RecordEvidence
-    from protocol.effect import StoreKnowledge as StoreKnowledge
-    from protocol.effect import Send as Send
-    from protocol.effect import ResolveAlert as ResolveAlert
-    from protocol.errors import HomeError as HomeError
-    from protocol.errors import HumanNeededError as HumanNeededError
-    from protocol.errors import NotFoundError as NotFoundError
-    from protocol.errors import ShareError as ShareError
-    from protocol.errors import SomaError as SomaError
-    from protocol.errors import TimedOutError as TimedOutError
-    from protocol.errors import UsageError as UsageError
-    from protocol.errors import WrongShareError as WrongShareError
-    from protocol.messages import Alert as Alert
-    from protocol.messages import Announcement as Announcement
-    from protocol.messages import Answer as Answer
-    from protocol.messages import Insight as Insight
-    from protocol.messages import Item as Item
-    from protocol.messages import Note as Note
-    from protocol.messages import Question as Question
-    from protocol.trouble import HealthIssue as HealthIssue
+    from soma_protocol.effect import Effect as Effect
+    from soma_protocol.effect import Escalate as Escalate
+    from soma_protocol.effect import Publish as Publish
+    from soma_protocol.effect import RecordEvidence as RecordEvidence
+    from soma_protocol.effect import ResolveAlert as ResolveAlert
+    from soma_protocol.effect import Send as Send
+    from soma_protocol.effect import StoreKnowledge as StoreKnowledge
+    from soma_protocol.errors import HomeError as HomeError
+    from soma_protocol.errors import HumanNeededError as HumanNeededError
+    from soma_protocol.errors import NotFoundError as NotFoundError
+    from soma_protocol.errors import ShareError as ShareError
+    from soma_protocol.errors import SomaError as SomaError
+    from soma_protocol.errors import TimedOutError as TimedOutError
+    from soma_protocol.errors import UsageError as UsageError
+    from soma_protocol.errors import WrongShareError as WrongShareError
+    from soma_protocol.health_issues import HealthIssue as HealthIssue
+    from soma_protocol.messages import Alert as Alert
+    from soma_protocol.messages import Announcement as Announcement
+    from soma_protocol.messages import Answer as Answer
+    from soma_protocol.messages import Insight as Insight
+    from soma_protocol.messages import Item as Item
+    from soma_protocol.messages import Note as Note
+    from soma_protocol.messages import Question as Question
 
 _MODULES = {
     "peer.api.peer": ("Peer",),
-    "peer.api.story": ("Sentence",),
+    "peer.views.activity": ("Sentence",),
     "peer.mail.cancel": ("Cancelled",),
     "peer.mail.erase": ("Erased",),
-    "peer.tick.dispatch": ("Handler", "Received", "View"),
+    "peer.tick.routing": ("Handler", "Received", "View"),
     "peer.knowledge.digest": ("Digest",),
     "peer.mail.message": ("Message",),
-    "peer.api.restart": ("Restart",),
-    "peer.api.states": ("Approval", "Concern", "Goal", "Neighbour", "Status", "Task"),
+    "peer.views.briefing": ("Restart",),
+    "peer.views.models": ("Approval", "Concern", "Goal", "Neighbour", "Status", "Task"),
     "peer.mail.save_attachments": ("Saved",),
     "peer.mail.send": ("Sent",),
     "peer.mail.trace": ("Event", "Trace"),
     "peer.storage.tasks": ("Options",),
     "peer.voting.proposals": ("Proposed",),
-    "peer.core.report": ("Report",),
-    "protocol.effect": (
+    "peer.core.tick_report": ("Report",),
+    "soma_protocol.effect": (
         "Effect", "Escalate", "Publish", "RecordEvidence", "Remember", "Send", "Settle",
     ),
-    "protocol.errors": (
+    "soma_protocol.errors": (
         "HomeError", "HumanNeededError", "NotFoundError", "ShareError", "SomaError",
         "TimedOutError", "UsageError", "WrongShareError",
     ),
-    "protocol.messages": (
+    "soma_protocol.messages": (
         "Alert", "Announcement", "Answer", "Insight", "Item", "Note", "Question",
     ),
-    "protocol.trouble": ("Trouble",),
+    "soma_protocol.health_issues": ("Trouble",),
 }  # fmt: skip
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
 

@@ -16,7 +16,7 @@ gc.set_threshold(50_000, 20, 100)
 def main() -> int:
     """Run the command line that was typed; returns its exit code."""
     if sys.argv[1:2] == ["hook"]:
-        from peer.connect.before_tool import can_skip_hook
+        from peer.integrations.agents.fast_hook import can_skip_hook
 
         if can_skip_hook(sys.argv[1:]):
             return 0

@@ -21,8 +21,23 @@ from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, settings
 
 from peer.core.settings import AGENT_MARKERS
+from soma_protocol.cache import enable_cache
 
 PACKAGES = ("peer", "protocol", "registry")
+# These suites test verification itself, or manage the verification cache on their own.
+UNCACHED_SUITES = {
+    "agents",
+    "architecture",
+    "contract",
+    "crash",
+    "docs",
+    "fuzz",
+    "interop",
+    "property",
+    "protocol",
+    "registry",
+    "simulation",
+}
 
 # A slow machine is no bug: no deadlines. `dev` tries little, but something else each time; `ci` is
 # the check's: five times as much, and always the same; `thorough` is for a night.
@@ -104,6 +119,19 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # Most tests use scripts outside the task's directory as agents, and must give the same
         # result whether or not a sandbox is installed. `tests/sandbox` tests the real one.
         patch.setenv("PEER_WORK_SANDBOX", "off")
+        yield
+
+
+@pytest.fixture(autouse=True)
+def verification_cache(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Cache verified documents for one test, since half of a tick is spent verifying them.
+
+    `tests/property/test_cache.py` shows that the cache changes no result.
+    """
+    if request.path.parent.name in UNCACHED_SUITES:
+        yield
+        return
+    with enable_cache(4_000):
         yield
 
 

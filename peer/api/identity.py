@@ -15,17 +15,14 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from peer.storage import open_home_in
-from peer.storage import paths
-from protocol.errors import HomeError, NotFoundError, ShareError, UsageError, WrongShareError
-from protocol.records import replace
+from peer.storage import open_home_in, paths
+from soma_protocol.errors import HomeError, NotFoundError, ShareError, UsageError, WrongShareError
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.core.context import Context
-    from peer.core.context import HealthCheck
+    from peer.core.context import Context, HealthCheck
     from peer.storage import Home
-    from peer.storage.paths import Identity
-    from peer.storage.paths import IdentityRole
+    from peer.storage.paths import Identity, IdentityRole
 
 Identities = list[tuple[str, "Identity"]]
 
@@ -195,8 +192,8 @@ class Locator:
 
 def _read_marker_ids(path: str) -> tuple[str | None, str]:
     """The network and cluster that the marker in a folder names; None: there is no genuine one."""
-    from peer.core.share import fetch_marker
-    from peer.governance.verify import open_marker
+    from peer.core.shared_folder import fetch_marker
+    from peer.governance.verify_documents import open_marker
 
     try:
         cluster, root = open_marker(fetch_marker(path), None)

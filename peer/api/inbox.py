@@ -7,11 +7,11 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from peer.api.identity import PeerBase
-from protocol.errors import HomeError, UsageError, WrongShareError
+from soma_protocol.errors import HomeError, UsageError, WrongShareError
 
 if TYPE_CHECKING:
     from peer.knowledge.digest import Digest
-    from peer.mail.inbox import Mailbox
+    from peer.mail.mailbox import Mailbox
     from peer.mail.message import Message
     from peer.mail.save_attachments import Saved
     from peer.mail.trace import Trace
@@ -44,8 +44,7 @@ class InboxApi(PeerBase):
 
     def _receive_new(self) -> None:
         from peer.core.clock import SystemClock
-        from peer.mail.inbox import RECEIVED_CHANGES_KEY
-        from peer.mail.inbox import poll_for_changes
+        from peer.mail.mailbox import RECEIVED_CHANGES_KEY, poll_for_changes
 
         began = SystemClock().monotonic_ms()
         try:
@@ -58,7 +57,7 @@ class InboxApi(PeerBase):
         self.warning = found.warning
         if not found.changes:
             return
-        from peer.tick.session import receive_only
+        from peer.tick.phases import receive_only
 
         try:
             if receive_only(self.context.with_deadline(began + RECEIVE_TIMEOUT_MS)):
@@ -157,7 +156,7 @@ class InboxApi(PeerBase):
         """
         if not self.home.messages.list_unacknowledged():
             return []  # why something waits takes longer to load
-        from peer.mail.outbox import list_pending_messages
+        from peer.mail.pending import list_pending_messages
 
         return list_pending_messages(self.context, check_folder=True)
 
@@ -178,6 +177,6 @@ class InboxApi(PeerBase):
         return self._mailbox().to_messages(stored)
 
     def _mailbox(self) -> Mailbox:
-        from peer.mail.inbox import Mailbox
+        from peer.mail.mailbox import Mailbox
 
         return Mailbox(self.home, self.identity)

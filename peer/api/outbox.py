@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.api.identity import PeerBase
-from protocol.errors import ShareError, UsageError
+from soma_protocol.errors import ShareError, UsageError
 
 if TYPE_CHECKING:
     from peer.mail.attachments import AttachmentSource
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from peer.mail.erase import Erased
     from peer.mail.replies import Stage
     from peer.mail.send import Kind, Sent
-    from protocol.messages import Body, Severity
+    from soma_protocol.messages import Body, Severity
 
 
 class OutboxApi(PeerBase):
@@ -49,9 +49,7 @@ class OutboxApi(PeerBase):
         roster names no key to encrypt with, UsageError for a file that cannot be sent: then nothing
         is written.
         """
-        from peer.mail.send import validate_body
-        from peer.mail.send import build_message_body
-        from peer.mail.send import send_items
+        from peer.mail.send import build_message_body, send_items, validate_body
 
         names = [to] if isinstance(to, str) else list(to)
         if "all" in names and (wait is not None or len(names) > 1):
@@ -86,7 +84,7 @@ class OutboxApi(PeerBase):
         from peer.mail.replies import wait_for_stage
 
         def receive() -> None:
-            from peer.tick.monitored import run_monitored_tick
+            from peer.tick.runner import run_monitored_tick
 
             with suppress(ShareError):  # it may be back before the time is up
                 run_monitored_tick(self.context)
@@ -144,7 +142,7 @@ class OutboxApi(PeerBase):
 
         from peer.knowledge.experts import select_first_responders as whom
         from peer.mail.send import build_message_body
-        from protocol.messages import Question
+        from soma_protocol.messages import Question
 
         body = build_message_body("question", text, topics)
         assert isinstance(body, Question)
@@ -160,7 +158,7 @@ class OutboxApi(PeerBase):
         """
         from dataclasses import replace
 
-        from peer.governance.in_force import get_authorization
+        from peer.governance.authorization import get_authorization
         from peer.mail.send import build_announcement
 
         body = build_announcement(text, topics, goals)
@@ -187,7 +185,7 @@ class OutboxApi(PeerBase):
 
         An answer that came by message is accepted so; of that only its author hears.
         """
-        from protocol.messages import Endorsement
+        from soma_protocol.messages import Endorsement
 
         return self._send_opinion(id, Endorsement())
 

@@ -8,7 +8,7 @@
         for message in peer.inbox():
             print(message.sender, message.text)
 
-Rules: what cannot be done raises an error of `protocol.errors`, whose text says what to do next;
+Rules: what cannot be done raises an error of `soma_protocol.errors`, whose text says what to do next;
 the same calls of the command line exit with its `exit_code`. Nothing here keeps a thread or a
 process. A `Peer` belongs to the thread that made it; as many threads and processes as you like may
 each open one for the same identity: numbers are given out once, and one tick runs at a time.
@@ -20,8 +20,8 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Self
 
-from peer.api.beliefs import KnowledgeApi
 from peer.api.inbox import InboxApi
+from peer.api.knowledge import KnowledgeApi
 from peer.api.outbox import OutboxApi
 from peer.api.recall import RecallApi
 from peer.api.reputation import ReputationApi

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING
 from peer.api.identity import PeerBase
 
 if TYPE_CHECKING:
-    from peer.knowledge.recall import RecallResult
-    from peer.knowledge.recall import SizeFunction
+    from peer.knowledge.recall import RecallResult, SizeFunction
 
 
 def _ignore_progress(done: int, total: int, label: str) -> None:

@@ -8,10 +8,9 @@ from typing import TYPE_CHECKING
 from peer.api.identity import PeerBase
 
 if TYPE_CHECKING:
-    from peer.knowledge.mentoring import MentoringStatus
-    from peer.knowledge.ranking import Expert
-    from peer.knowledge.ranking import ReputationSummary
+    from peer.knowledge.mentoring.relations import MentoringStatus
     from peer.mail.send import Sent
+    from peer.views.reputation import Expert, ReputationSummary
 
 
 class ReputationApi(PeerBase):
@@ -23,8 +22,7 @@ class ReputationApi(PeerBase):
         Only its own experience counts: what it said itself of what others signed, and proofs. The
         word of others is listed and counts nothing. NotFoundError for an unknown name.
         """
-        from peer.knowledge.ranking import describe_reputation
-        from peer.knowledge.ranking import list_reputations
+        from peer.views.reputation import describe_reputation, list_reputations
 
         return (
             list_reputations(self.context)
@@ -35,8 +33,8 @@ class ReputationApi(PeerBase):
     def who_knows(self, topics: str | Iterable[str]) -> list[Expert]:
         """Who contributed to these topics: those first whom others vouched for most, and lately."""
         from peer.core.validation import validate_topics
-        from peer.knowledge.ranking import list_experts
-        from protocol.errors import UsageError
+        from peer.views.reputation import list_experts
+        from soma_protocol.errors import UsageError
 
         about = validate_topics(topics)
         if not about:
@@ -45,7 +43,7 @@ class ReputationApi(PeerBase):
 
     def mentor(self) -> MentoringStatus:
         """Who guides this peer, what it was told to know first, and whom it guides."""
-        from peer.knowledge.mentoring import get_mentoring_status
+        from peer.knowledge.mentoring.relations import get_mentoring_status
 
         return get_mentoring_status(self.context)
 
@@ -55,7 +53,7 @@ class ReputationApi(PeerBase):
         The answer comes with one of the next ticks. UsageError where there is a mentor already, or
         somebody has not answered yet; NotFoundError where nobody can be asked.
         """
-        from peer.knowledge.mentoring import request_mentor
+        from peer.knowledge.mentoring.relations import request_mentor
 
         return request_mentor(self.context, name)
 
@@ -64,12 +62,12 @@ class ReputationApi(PeerBase):
 
         Whom it concerns is told; None where that is nobody.
         """
-        from peer.knowledge.mentoring import decline_mentoring
+        from peer.knowledge.mentoring.relations import decline_mentoring
 
         return decline_mentoring(self.context, name)
 
     def end_mentoring(self, name: str) -> Sent:
         """It is over with a mentor or a mentee, who is told; NotFoundError where it is neither."""
-        from peer.knowledge.mentoring import end_mentoring
+        from peer.knowledge.mentoring.relations import end_mentoring
 
         return end_mentoring(self.context, name)

@@ -1,6 +1,6 @@
 """Writes `protocol/schemas/*.json`: `python -m peer.api.schemas [FOLDER]`.
 
-`protocol.schema` makes them, and touches no disk; a test holds the files to what it makes.
+`soma_protocol.schema` makes them, and touches no disk; a test holds the files to what it makes.
 """
 
 from __future__ import annotations
@@ -8,10 +8,10 @@ from __future__ import annotations
 import os
 import sys
 
-import protocol
-from protocol import schema
+import soma_protocol
+from soma_protocol import schema
 
-FOLDER = os.path.join(os.path.dirname(protocol.__file__), "schemas")
+FOLDER = os.path.join(os.path.dirname(soma_protocol.__file__), "schemas")
 
 
 def write_schemas(folder: str) -> list[str]:

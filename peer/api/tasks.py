@@ -6,16 +6,16 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from peer.api.ticks import RuntimeApi
+from peer.api.runtime import RuntimeApi
 from peer.core.clock import sleep_ms
-from protocol.errors import NotFoundError, ShareError, TimedOutError
-from protocol.tasks import FINISHED_STATES
+from soma_protocol.errors import NotFoundError, ShareError, TimedOutError
+from soma_protocol.tasks import FINISHED_STATES
 
 if TYPE_CHECKING:
-    from peer.api.states import Task
     from peer.storage import tasks as stored
     from peer.storage.task_options import TaskOptions
-    from peer.tasks.fetching import FetchResult
+    from peer.tasks.results import FetchResult
+    from peer.views.models import Task
 
 _POLL_INTERVAL_MS, _MAIL_CHECK_INTERVAL_MS, _WORKER_CHECK_INTERVAL_MS = 250, 2_000, 10_000
 
@@ -39,10 +39,10 @@ class TasksApi(RuntimeApi):
 
         With `wait` it returns as `wait_for` does. Errors are those of `peer.tasks.queue.add_task`.
         """
-        from peer.tasks import queue, rights
-        from peer.tasks.starting import record_user_path
+        from peer.tasks import permissions, queue
+        from peer.tasks.launcher import record_user_path
 
-        peer, by = self.context, rights.get_calling_task(self.context)
+        peer, by = self.context, permissions.get_calling_task(self.context)
         record_user_path(peer)
         task = queue.add_task(
             peer, text, method=method, options=options, key=key, priority=priority, after=after,
@@ -57,7 +57,7 @@ class TasksApi(RuntimeApi):
         Where its worker dies meanwhile another one is started. While another peer has it, this one
         ticks when mail has come. Without `pauses` it also returns where the task is put off.
         """
-        from peer.tasks.starting import start_worker
+        from peer.tasks.launcher import start_worker
 
         clock = self.context.clock
         began = cared = clock.monotonic_ms()
@@ -79,7 +79,7 @@ class TasksApi(RuntimeApi):
 
     def _tick_if_changed(self, last_changes: object) -> object:
         """Tick where something has come since `before`, which is what this returned last."""
-        from peer.mail.inbox import poll_for_changes
+        from peer.mail.mailbox import poll_for_changes
 
         with suppress(ShareError):
             news = poll_for_changes(self.home, self.identity).changes
@@ -91,9 +91,9 @@ class TasksApi(RuntimeApi):
         """Bring what a task made: its branch to the repository `into`, its files to that folder.
 
         By default the branch stays in the repository where it was made, and files come here. Errors
-        are those of `peer.tasks.fetching.fetch_result`.
+        are those of `peer.tasks.results.fetch_result`.
         """
-        from peer.tasks.fetching import fetch_result
+        from peer.tasks.results import fetch_result
 
         return fetch_result(self.context, task, into, branch)
 
@@ -112,7 +112,7 @@ class TasksApi(RuntimeApi):
 
         What is done for another peer is also found by the id that it has there.
         """
-        from peer.tasks.overview import get_task_details
+        from peer.views.tasks import get_task_details
 
         try:
             row = self.home.tasks.get(id)
@@ -173,14 +173,14 @@ class TasksApi(RuntimeApi):
 
     def _start_worker_for(self, task: stored.Task) -> Task:
         """A task after something was decided about it, with a worker for what can begin now."""
-        from peer.tasks.starting import start_worker
+        from peer.tasks.launcher import start_worker
 
         start_worker(self.context)
         return self._as_task(task)
 
     def _as_task(self, task: stored.Task, **more: object) -> Task:
-        from peer.api.states import Task
-        from peer.tasks.overview import summarize_task
+        from peer.views.models import Task
+        from peer.views.tasks import summarize_task
 
         return Task.from_row(summarize_task(self.context, task) | {"more": more})
 

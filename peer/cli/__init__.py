@@ -3,7 +3,7 @@
 One file a command or command group, found by its name in the table below; each has an object
 `command`. Rules belong to the rooms below: commands say what was typed in terms of the peer, and
 what came back in terms of the contract. A person's words go to stdout or, beside `--json` and
-beside ids, to stderr; `peer.cli.faults` turns every expected fault into one line and an exit code.
+beside ids, to stderr; `peer.cli.errors` turns every expected fault into one line and an exit code.
 """
 
 from __future__ import annotations
@@ -13,12 +13,9 @@ from collections.abc import Sequence
 
 import click
 
-from peer.cli.options import LazyGroup
-from peer.cli.options import make_help_option
-from peer.cli.options import make_common_options
-from peer.cli.options import make_version_option
-from peer.cli.output import format_examples
-from protocol.errors import UsageError
+from peer.cli.options import LazyGroup, make_common_options, make_help_option, make_version_option
+from peer.formatting.output import format_examples
+from soma_protocol.errors import UsageError
 
 # Section → command → its line in `peer help --all`; the module of a command has the command's name.
 COMMANDS = {
@@ -200,6 +197,6 @@ cli = RootGroup(
 
 def main(args: Sequence[str] | None = None) -> int:
     """Run a command line (by default the one that was typed); returns its exit code."""
-    from peer.cli.faults import run_cli
+    from peer.cli.errors import run_cli
 
     return run_cli(cli, sys.argv[1:] if args is None else args)

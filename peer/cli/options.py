@@ -20,12 +20,12 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 import click
 
-from protocol.errors import HumanNeededError, SomaError
+from soma_protocol.errors import HumanNeededError, SomaError
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-    from peer.cli.where import Invocation
+    from peer.cli.invocation import Invocation
 
 
 class LazyGroup(click.Group):
@@ -96,11 +96,11 @@ TASK_OWNER_COMMANDS = ("do", "feed", "inbox", "search", "task", "tasks", "thread
 
 
 def complete_hints(text: str) -> str:
-    """A text of ours for a person: each command in it can be pasted (`peer.cli.where`)."""
+    """A text of ours for a person: each command in it can be pasted (`peer.cli.invocation`)."""
     context = click.get_current_context(silent=True)
     if context is None or "peer " not in text or not context.meta.get(GIVEN_OPTIONS_KEY):
         return text
-    from peer.cli.where import add_options_to_commands
+    from peer.cli.invocation import add_options_to_commands
 
     return add_options_to_commands(text, context)
 
@@ -230,7 +230,7 @@ def _matches_command(command_path: str, commands: tuple[str, ...]) -> bool:
 
 def _check_task_access(task_id: str) -> None:
     """HumanNeededError where somebody else caused the task: then its agent sees no others."""
-    from peer.tasks.rights import get_access_level
+    from peer.tasks.permissions import get_access_level
 
     with _build_invocation().open_peer() as peer:
         if get_access_level(peer.context, peer.home.tasks.get(task_id)) != "own":
@@ -238,7 +238,7 @@ def _check_task_access(task_id: str) -> None:
 
 
 def _build_invocation() -> Invocation:
-    from peer.cli.where import Invocation
+    from peer.cli.invocation import Invocation
 
     given = click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {})
     return Invocation(

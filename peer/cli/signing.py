@@ -16,22 +16,21 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
-from peer.cli.where import Invocation
+from peer.cli.invocation import Invocation
 from peer.core import keys, lock
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.share import open_share
-from peer.core.share import start_watchdog
+from peer.core.shared_folder import open_share, start_watchdog
+from peer.formatting import output
+from peer.stewards.describe import WARNING
 from peer.stewards.keyring import KeyRing
-from peer.stewards.signed_documents import FolderArchive
 from peer.stewards.signing import SigningSession
-from peer.stewards.words import WARNING
+from peer.stewards.store import FolderArchive
 from peer.storage.paths import expand_user_path
-from protocol.errors import HomeError, HumanNeededError, RuleError, SomaError, UsageError
-from protocol.names import check_scope
+from soma_protocol.errors import HomeError, HumanNeededError, RuleError, SomaError, UsageError
+from soma_protocol.names import check_scope
 
 if TYPE_CHECKING:
-    from protocol.governance.documents import Charter
+    from soma_protocol.governance.documents import Charter
 
 MAX_PASSPHRASE_BYTES = 4_096
 _DESCRIPTOR_KEY = "peer.cli.passphrase"
@@ -213,8 +212,7 @@ def _settle_invitations_on_exit(signing: SigningSession, folder: str) -> None:
 
 def format_pending_signatures(signing: SigningSession) -> list[str]:
     """A line where documents wait for this steward, after a command that took rights away."""
-    from peer.stewards.cosigning import can_cosign
-    from peer.stewards.cosigning import list_pending_documents
+    from peer.stewards.cosigning import can_cosign, list_pending_documents
 
     count = sum(
         can_cosign(signing, one)

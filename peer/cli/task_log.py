@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
 from peer.core.clock import sleep_ms
-from protocol.tasks import FINISHED_STATES
+from peer.formatting import output
+from soma_protocol.tasks import FINISHED_STATES
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
-    from peer.cli.where import Invocation
+    from peer.cli.invocation import Invocation
 
 _INITIAL_LINES, _POLL_INTERVAL_MS = 20, 250
 
@@ -41,7 +41,7 @@ def read_last_lines(path: str, max_lines: int) -> list[str]:
 
 def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
     """Print what comes, and pass on what is typed, until the task is over or waits for a person."""
-    from peer.cli.task_lines import describe_task_state
+    from peer.formatting.tasks import describe_task_state
 
     task = peer.task(task_id)
     log, typed = _tail_file(get_log_path(peer, task.id)), _start_stdin_reader()

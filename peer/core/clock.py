@@ -11,7 +11,7 @@ import os
 import time
 from typing import Protocol
 
-from protocol.records import record
+from soma_protocol.records import record
 
 
 class Clock(Protocol):

@@ -13,29 +13,20 @@ from typing import TYPE_CHECKING, Any
 from peer.core import keys
 from peer.core.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.core.settings import SETTINGS_FILE as SETTINGS
-from peer.core.settings import Settings
-from peer.core.settings import load_settings
-from peer.core.share import DeadlineShare
-from peer.core.share import open_share
-from peer.core.share import call_with_timeout
-from peer.core.share import start_watchdog
-from peer.storage import Home
-from peer.storage import open_home_in
-from peer.storage.paths import DATABASE_FILE
-from peer.storage.paths import Identity
-from protocol import DAY_MS, HOUR_MS, canonical
-from protocol.names import to_full_address
-from protocol.names import to_short_name
-from protocol.records import record, replace
-from protocol.signing import Signer
-from protocol.signing import compute_fingerprint
-from protocol.signing import format_fingerprint
-from registry.share import Share
+from peer.core.settings import Settings, load_settings
+from peer.core.shared_folder import DeadlineShare, call_with_timeout, open_share, start_watchdog
+from peer.storage import Home, open_home_in
+from peer.storage.paths import DATABASE_FILE, Identity
+from soma_protocol import DAY_MS, HOUR_MS, canonical
+from soma_protocol.names import to_full_address, to_short_name
+from soma_protocol.records import record, replace
+from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprint
+from soma_registry.interface import Share
 
 if TYPE_CHECKING:
     from peer.storage.blobs import BlobStore
-    from protocol.handler import Handler
-    from protocol.trouble import HealthIssue
+    from soma_protocol.handler import Handler
+    from soma_protocol.health_issues import HealthIssue
 
 HealthCheck = Callable[[], Iterable["HealthIssue"]]
 POLL_THROTTLE_MS = 1_000
@@ -72,7 +63,7 @@ class Context:
     entropy: Entropy
     folder: str | None = None
     next_signer: Signer | None = (
-        None  # the key that I asked to change to; see `peer.delivery.own_key`
+        None  # the key that I asked to change to; see `peer.delivery.key_state`
     )
     next_beat_ms: int = 6 * HOUR_MS
     settings: Settings = field(default_factory=Settings)
@@ -120,9 +111,7 @@ class Context:
     def blobs(self) -> BlobStore:
         """The bytes of attachments, which few commands touch: in the folder, or in memory."""
         if self.cached_blobs is None:
-            from peer.storage.blobs import BLOB_FOLDER
-            from peer.storage.blobs import FolderBlobStore
-            from peer.storage.blobs import MemoryBlobStore
+            from peer.storage.blobs import BLOB_FOLDER, FolderBlobStore, MemoryBlobStore
 
             folder = self.folder
             self.cached_blobs = (
@@ -220,7 +209,7 @@ def open_peer(
     settings = load_settings(folder, os.environ)
     home = home or open_home_in(folder)
     # The files may lag behind the database, which says which key signs
-    # (`peer.delivery.own_key`).
+    # (`peer.delivery.key_state`).
     key = home.state.get_text("key")
     guarded = start_watchdog(share, clock) if watchdog else None
     peer = Context(

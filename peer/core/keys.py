@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING, Any
 
 from peer.core.clock import Entropy
 from peer.storage.paths import read_private, write_private
-from protocol import canonical, limits
-from protocol.errors import HomeError, HumanNeededError, RuleError
-from protocol.signing import Signer
+from soma_protocol import canonical, limits
+from soma_protocol.errors import HomeError, HumanNeededError, RuleError
+from soma_protocol.signing import Signer
 
 if TYPE_CHECKING:
-    from protocol.encryption import DecryptionKey
+    from soma_protocol.encryption import DecryptionKey
 
 _ARGON2 = {"iterations": 3, "lanes": 4, "memory_kib": 64 * 1024}
 _ASSOCIATED_DATA = b"soma/steward-key/1"
@@ -139,7 +139,7 @@ def load_decryption_keys(folder: str) -> list[DecryptionKey]:
 
     A key that cannot be read opens nothing, and hinders no other one.
     """
-    from protocol.encryption import derive_decryption_key
+    from soma_protocol.encryption import derive_decryption_key
 
     found = []
     for name in list_key_files(folder):

@@ -11,6 +11,11 @@ import sys
 
 if __name__ == "__main__":
     package_root = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-    if package_root not in sys.path:
-        sys.path.insert(0, package_root)
+    # A checkout keeps `soma_protocol` and `soma_registry` one level below the root.
+    directories = [package_root] + [
+        os.path.join(package_root, name)
+        for name in ("protocol", "registry")
+        if os.path.isdir(os.path.join(package_root, name, f"soma_{name}"))
+    ]
+    sys.path[:0] = [directory for directory in directories if directory not in sys.path]
     runpy.run_module(sys.argv.pop(1), run_name="__main__", alter_sys=True)

@@ -13,10 +13,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from peer.core.clock import sleep_ms
-from peer.storage.paths import open_private
-from peer.storage.paths import try_lock
-from peer.storage.paths import make_write_error
-from protocol.errors import SomaError
+from peer.storage.paths import make_write_error, open_private, try_lock
+from soma_protocol.errors import SomaError
 
 TICK_LOCK = "lock"
 DAEMON_LOCK = "run.lock"  # of whoever keeps a resident alive

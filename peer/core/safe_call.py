@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import ParamSpec, TypeVar
 
-from protocol.errors import HomeError
+from soma_protocol.errors import HomeError
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -16,14 +16,12 @@ from dataclasses import field
 from keyword import iskeyword
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
-from protocol import HOUR_MS
-from protocol.errors import UsageError
-from protocol.records import declared_defaults
-from protocol.records import field_names
-from protocol.records import record
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import UsageError
+from soma_protocol.records import declared_defaults, field_names, record
 
 if TYPE_CHECKING:
-    from peer.core.timetable import Timetable
+    from peer.core.schedule import Timetable
 
 SettingValue = str | int
 _is_custom_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}").fullmatch
@@ -67,21 +65,21 @@ def _check_url(value: str) -> None:
 
 def _check_cron(value: str) -> None:
     """A schedule of five fields."""
-    from peer.core.timetable import check_cron
+    from peer.core.schedule import check_cron
 
     check_cron(value)
 
 
 def _check_active_hours(value: str) -> None:
     """A span of hours, or nothing."""
-    from peer.core.timetable import check_hours
+    from peer.core.schedule import check_hours
 
     check_hours(value)
 
 
 def _check_time_zone(value: str) -> None:
     """A time zone, or nothing."""
-    from peer.core.timetable import check_zone
+    from peer.core.schedule import check_zone
 
     check_zone(value)
 
@@ -197,8 +195,7 @@ class ScheduleSettings:
 
     def build_timetable(self, address: str) -> Timetable:
         """The beats of the peer with a full address; UsageError where there would be none."""
-        from peer.core.timetable import Timetable
-        from peer.core.timetable import parse_active_hours
+        from peer.core.schedule import Timetable, parse_active_hours
 
         table = Timetable(self.cron, self.zone, self.active_hours, self.spread_s, address)
         try:

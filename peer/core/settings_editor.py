@@ -13,7 +13,7 @@ from peer.core import settings
 from peer.core.lock import wait_for_lock
 from peer.core.settings import SettingValue
 from peer.storage.paths import write_private
-from protocol.errors import UsageError
+from soma_protocol.errors import UsageError
 
 
 def save_setting(folder: str, name: str, value: SettingValue) -> str:

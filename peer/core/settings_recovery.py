@@ -11,9 +11,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from peer.core import settings
-from peer.core.settings import Settings
-from peer.core.settings import SettingValue
-from protocol.errors import UsageError
+from peer.core.settings import Settings, SettingValue
+from soma_protocol.errors import UsageError
 
 MIN_SIMILARITY = 0.85  # of `difflib`: a letter or two in a name
 

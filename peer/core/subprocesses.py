@@ -16,7 +16,7 @@ from typing import IO
 
 from peer.core.clock import Clock
 from peer.core.programs import require_program, restrict_search_path
-from protocol.records import record
+from soma_protocol.records import record
 
 MAX_OUTPUT_BYTES = 16 * 1024
 _KILL_GRACE_MS = 1_000  # for whoever is dying to do so

@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from protocol import DAY_MS, HOUR_MS, limits
-from protocol.errors import UsageError
+from soma_protocol import DAY_MS, HOUR_MS, limits
+from soma_protocol.errors import UsageError
 
 MAX_TIMEOUT_S = 30 * 86_400
 MAX_DURATION_DAYS = 365

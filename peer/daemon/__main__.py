@@ -2,7 +2,7 @@
 
 `died` in that says why the resident before was killed, which nobody else can note in log and home.
 
-Its pipes are those of `peer.daemon.signs`. It ends with 0 when asked to stop, `RENEW` to be begun
+Its pipes are those of `peer.daemon.ipc`. It ends with 0 when asked to stop, `RENEW` to be begun
 anew at once, 5 when the drive is frozen, and otherwise with the exit code of what went wrong.
 """
 
@@ -16,18 +16,17 @@ import orjson
 
 from peer.core.clock import SystemClock
 from peer.core.context import open_peer
-from peer.core.share import WatchdogShare
-from peer.daemon.assembly import run_daemon
+from peer.core.shared_folder import WatchdogShare
+from peer.daemon.bootstrap import run_daemon
+from peer.daemon.ipc import SupervisorPipe, open_pipes
 from peer.daemon.outages import record_killed_daemon
-from peer.daemon.signs import SupervisorPipe
-from peer.daemon.signs import open_pipes
 from peer.daemon.supervisor import EXIT_RESTART
 from peer.daemon.upgrade import is_installation_replaced
-from peer.daemon.waiting import EventWaiter
+from peer.daemon.waiter import EventWaiter
 from peer.health.default_checks import enable_builtin_checks
 from peer.storage.paths import read_identity
-from peer.tick.monitored import reporting_errors
-from protocol.errors import SomaError
+from peer.tick.runner import reporting_errors
+from soma_protocol.errors import SomaError
 
 
 def main(job: str) -> int:

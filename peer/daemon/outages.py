@@ -1,6 +1,6 @@
 """Reports a resident that hung on a frozen shared folder: once, then for each tick that it costs.
 
-The slots that pass while a resident lives are told by its loop (`peer.daemon.resident`). Who
+The slots that pass while a resident lives are told by its loop (`peer.daemon.loop`). Who
 freezes is no longer in that loop: another thread has the last words, or the next one says it when
 it starts.
 """
@@ -8,20 +8,20 @@ it starts.
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.daemon.slots import was_tick_due
+from peer.daemon.due_ticks import was_tick_due
 from peer.storage import outages
-from peer.tick import monitored
+from peer.tick import runner
 
 
 def record_hang(peer: Context, text: str) -> None:
     """The shared folder is frozen and this process ends itself at once; from whatever thread."""
-    monitored.record_hang(peer, text, _should_report_outage)
+    runner.record_hang(peer, text, _should_report_outage)
 
 
 def record_killed_daemon(peer: Context, text: str) -> None:
     """The resident before this one was killed and could not say so."""
     if _should_report_outage(peer):
-        monitored.record_failed_tick(peer, "Silent", text)
+        runner.record_failed_tick(peer, "Silent", text)
 
 
 def _should_report_outage(peer: Context) -> bool:

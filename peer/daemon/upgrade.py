@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from peer.core import version
 from peer.core.clock import sleep_ms
-from protocol.errors import SomaError
+from soma_protocol.errors import SomaError
 
 MAX_RESTART_ATTEMPTS, RESTART_RETRY_MS = 60, 1_000
 _IMPORT_PROBE = (

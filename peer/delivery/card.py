@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from peer.core.clock import Clock
 from peer.core.context import Context
-from peer.governance.in_force import Authorization
+from peer.governance.authorization import Authorization
 from peer.storage.paths import Identity
-from protocol import self_signed
-from protocol.self_signed import Card
-from protocol.self_signed import sign_succession
-from protocol.signing import Signer
-from registry import peer_folder
-from registry.share import Share
+from soma_protocol import peer_documents
+from soma_protocol.peer_documents import Card, sign_succession
+from soma_protocol.signing import Signer
+from soma_registry import peer_folder
+from soma_registry.interface import Share
 
 CARD_VERSION = 1  # what the home notes once its card says all that this version has to say
 
@@ -28,7 +27,7 @@ def build_card(
     identity: Identity, signer: Signer, clock: Clock, previous_signer: Signer | None
 ) -> bytes:
     """The card of an identity for a key, which takes over from the one `before`, if there is."""
-    from protocol.encryption import derive_decryption_key
+    from soma_protocol.encryption import derive_decryption_key
 
     card = Card(
         network=identity.network,
@@ -40,7 +39,7 @@ def build_card(
     )
     if previous_signer is not None:
         card = sign_succession(card, previous_signer)
-    return self_signed.sign_peer_document(card, signer)
+    return peer_documents.sign_peer_document(card, signer)
 
 
 def upgrade_card(peer: Context, authorization: Authorization) -> None:

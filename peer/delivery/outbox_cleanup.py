@@ -8,18 +8,26 @@ it: a life that was lost with a backup promised it. Nothing goes unseen: the byt
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.core.report import TickReport
-from peer.governance.in_force import get_authorization
-from protocol.errors import MissingError, OversizedError, RuleError, ShareError, SpecialFileError
-from protocol.page import ALL
-from protocol.page import PageHeader
-from protocol.page import Page
-from protocol.page import list_erased_hashes
-from protocol.page import verify_page_allowing_erasures
-from protocol.page import verify_page
-from protocol.page import erase_items
-from registry import outbox
-from registry.layout import PageName
+from peer.core.tick_report import TickReport
+from peer.governance.authorization import get_authorization
+from soma_protocol.errors import (
+    MissingError,
+    OversizedError,
+    RuleError,
+    ShareError,
+    SpecialFileError,
+)
+from soma_protocol.page import (
+    ALL,
+    Page,
+    PageHeader,
+    erase_items,
+    list_erased_hashes,
+    verify_page,
+    verify_page_allowing_erasures,
+)
+from soma_registry import outbox
+from soma_registry.layout import PageName
 
 
 def remove_if_foreign_page(

@@ -1,6 +1,6 @@
 """The demo of three clusters: what one team knows helps another one, over members of both.
 
-As in `peer.demo.play` nothing is faked: there are three folders with a network each, and every line
+As in `peer.demo.run` nothing is faked: there are three folders with a network each, and every line
 is read off what the peers know.
 """
 
@@ -11,27 +11,18 @@ import shlex
 import textwrap
 
 from peer.core.clock import SystemClock, SystemEntropy
+from peer.demo.fixture import STEWARD, DemoNetwork, OffsetClock
 from peer.demo.narrator import PrintLine
-from peer.demo.play import prepare_empty_folder
-from peer.demo.play import get_peer_command
-from peer.demo.servers import LocalNatsServers
-from peer.demo.stage import STEWARD
-from peer.demo.stage import OffsetClock
-from peer.demo.stage import DemoNetwork
-from peer.stewards.admission import sign_member_changes
-from peer.stewards.admission import add_linked_root
+from peer.demo.nats_servers import LocalNatsServers
+from peer.demo.run import get_peer_command, prepare_empty_folder
+from peer.stewards.admission import add_linked_root, sign_member_changes
 from peer.stewards.signing import get_roster_and_draft
-from protocol import HOUR_MS
-from protocol.governance.documents import LINK_ROLE_PREFIX
-from protocol.messages import Answer
-from protocol.messages import Body
-from protocol.messages import Dispute
-from protocol.messages import Insight
-from protocol.messages import Question
-from protocol.messages import load_stored_item
-from protocol.page import ALL
-from protocol.records import replace
-from protocol.signing import root_fingerprint
+from soma_protocol import HOUR_MS
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX
+from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, load_stored_item
+from soma_protocol.page import ALL
+from soma_protocol.records import replace
+from soma_protocol.signing import root_fingerprint
 
 # Who carries is called after where it carries to; `spare` and `reserve` are a second machine.
 TEAMS = {

@@ -1,7 +1,7 @@
 """The narrator of the demo: events become lines as they happen, and a summary at the end.
 
 Rules: plain text, one event one line where it fits; every number is read from a report or a home.
-Not here: what happens (`peer.demo.story`).
+Not here: what happens (`peer.demo.script`).
 """
 
 from __future__ import annotations
@@ -10,25 +10,24 @@ import os
 import textwrap
 from collections.abc import Callable
 
-from peer.core.report import TickReport
-from peer.demo.stage import NEWCOMER
-from peer.demo.stage import PEERS
-from peer.demo.stage import STEWARD
-from peer.demo.stage import DemoNetwork
-from peer.demo.story import DemoEvent
-from peer.demo.story import MessageForged
-from peer.demo.story import PeerJoined
-from peer.demo.story import OrderSigned
-from peer.demo.story import RoundStarted
-from peer.demo.story import ItemSent
-from peer.demo.story import RoundTicked
-from peer.demo.story import GoalSet
+from peer.core.tick_report import TickReport
+from peer.demo.fixture import NEWCOMER, PEERS, STEWARD, DemoNetwork
+from peer.demo.script import (
+    DemoEvent,
+    GoalSet,
+    ItemSent,
+    MessageForged,
+    OrderSigned,
+    PeerJoined,
+    RoundStarted,
+    RoundTicked,
+)
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.mentoring import get_mentoring_status
+from peer.knowledge.mentoring.relations import get_mentoring_status
 from peer.knowledge.provenance import Provenance
 from peer.storage.messages import StoredMessage
-from protocol import HOUR_MS
-from protocol.errors import NotFoundError
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import NotFoundError
 
 PrintLine = Callable[[str], None]
 WIDTH = 96

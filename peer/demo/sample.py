@@ -3,7 +3,7 @@
     python -m peer.demo.sample [DIR]                        sample_network, anew
     python -m peer.demo.sample --home HOME --network COPY   a home of its peers, for a copy
 
-It is the day that `peer demo` plays (`peer.demo.story`), on a stopped clock and counted chance,
+It is the day that `peer demo` plays (`peer.demo.script`), on a stopped clock and counted chance,
 frozen before its last round: mail waits in inboxes, and one message in core's is forged. Only the
 folder is under version control. To let its peers live on, use a copy, with a fresh home for each
 copy (a home that knows less than its shared folder is a restored backup, and pauses):
@@ -31,18 +31,12 @@ import tempfile
 from collections.abc import Sequence
 from dataclasses import replace
 
-from peer.demo.stage import STEWARD
-from peer.demo.stage import OffsetClock
-from peer.demo.stage import DemoNetwork
-from peer.demo.story import ROUND_LEAD_MS
-from peer.demo.story import SCRIPT_DURATION_MS
-from peer.demo.story import DemoScript
-from peer.storage.paths import IdentityRole
-from peer.storage.paths import list_identities
-from peer.storage.paths import save_identity
-from protocol.errors import SomaError, UsageError
-from protocol.signing import Signer
-from registry import layout
+from peer.demo.fixture import STEWARD, DemoNetwork, OffsetClock
+from peer.demo.script import ROUND_LEAD_MS, SCRIPT_DURATION_MS, DemoScript
+from peer.storage.paths import IdentityRole, list_identities, save_identity
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.signing import Signer
+from soma_registry import layout
 
 FOLDER = "sample_network"
 END_TIME_MS = 1_775_822_400_000  # 2026-04-10T12:00:00Z

@@ -12,14 +12,14 @@ from collections import Counter
 from collections.abc import Iterator
 
 from peer.core.context import Context
-from peer.governance import approvals
-from peer.governance.in_force import get_authorization
+from peer.governance import approval_requests
+from peer.governance.authorization import get_authorization
 from peer.governance.policy import is_within_auto_send_limit
-from peer.storage.concerns import StoredNotice
 from peer.storage.escalations import SentEscalation
-from protocol import DAY_MS, limits
-from protocol.messages import Alert, Digest, Escalation
-from protocol.page import ALL
+from peer.storage.notices import StoredNotice
+from soma_protocol import DAY_MS, limits
+from soma_protocol.messages import Alert, Digest, Escalation
+from soma_protocol.page import ALL
 
 REMINDER_INTERVAL_MS = DAY_MS
 MAX_REPORTS = 8  # the first time, and then seven times more
@@ -32,11 +32,11 @@ def send_escalations(peer: Context) -> None:
     """Write whatever stewards are to hear now, and let what they decided have its effect."""
     with peer.home.transaction(durable=False):
         _resolve_former_member_notices(peer)
-        approvals.report_unanswered(peer)
+        approval_requests.report_unanswered(peer)
         told = list(_find_due_escalations(peer))
-        approvals.apply_decisions(peer)
-        approvals.expire_requests(peer)
-        approvals.send_approval_requests(peer)
+        approval_requests.apply_decisions(peer)
+        approval_requests.expire_requests(peer)
+        approval_requests.send_approval_requests(peer)
         for mailbox, body, report in told:
             _send_escalation(peer, mailbox, body, report)
         _send_digest(peer)
@@ -128,7 +128,7 @@ def _send_escalation(peer: Context, mailbox: str, body: Escalation, report: Sent
     if peer.short_name(mailbox) in get_authorization(peer).mailboxes:
         if not is_within_auto_send_limit(peer, mailbox):
             return  # the next tick tells it
-        item = approvals.compose_automatic(peer, body)
+        item = approval_requests.compose_automatic(peer, body)
         peer.home.sent.add([item], mailbox, peer.clock.wall_ms())
     if body.over:
         peer.home.escalations.delete_sent(report.key, mailbox)
@@ -147,7 +147,7 @@ def _send_digest(peer: Context) -> None:
         return
     body = Digest(lines=tuple(format_digest_lines(peer))[: limits.digest_lines_max])
     for mailbox in mailboxes:
-        item = approvals.compose_automatic(peer, body)
+        item = approval_requests.compose_automatic(peer, body)
         peer.home.sent.add([item], mailbox, peer.clock.wall_ms())
     peer.home.approvals.clear_action_counts()
     peer.home.state.put("digest_ms", peer.age_ms)

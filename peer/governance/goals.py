@@ -11,19 +11,13 @@ from collections.abc import Iterable
 from typing import Any
 
 from peer.core.context import Context
-from peer.governance import in_force
+from peer.governance import authorization
 from peer.storage import Home
 from peer.storage.messages import StoredMessage
-from protocol.errors import NotFoundError
-from protocol.governance.documents import CHARTER
-from protocol.governance.documents import Charter
-from protocol.governance.documents import scope_contains
-from protocol.governance.in_force import GoalWarning
-from protocol.governance.in_force import Policy
-from protocol.governance.in_force import EffectiveDocuments
-from protocol.governance.in_force import build_policy
-from protocol.messages import Announcement
-from protocol.messages import load_stored_item
+from soma_protocol.errors import NotFoundError
+from soma_protocol.governance.documents import CHARTER, Charter, scope_contains
+from soma_protocol.governance.effective import EffectiveDocuments, GoalWarning, Policy, build_policy
+from soma_protocol.messages import Announcement, load_stored_item
 
 
 def load_effective_charters(
@@ -33,7 +27,7 @@ def load_effective_charters(
 
     Without one: all of every scope.
     """
-    ruling = in_force.load_effective_documents(home, network)
+    ruling = authorization.load_effective_documents(home, network)
     found = home.documents.get_derived("charters", lambda: _parse_charters(home, ruling))
     if address is None:
         return found
@@ -52,7 +46,9 @@ def _parse_charters(home: Home, effective: EffectiveDocuments) -> tuple[Charter,
         if type_ == CHARTER
     ]
     bodies = [
-        in_force.parse_stored_body(Charter, stored.data) for stored in found if stored is not None
+        authorization.parse_stored_body(Charter, stored.data)
+        for stored in found
+        if stored is not None
     ]
     return build_policy(bodies).charters
 

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from protocol import canonical
-from protocol.effect import CountVote
-from protocol.effect import Effect
-from protocol.effect import RecordEscalation
-from protocol.effect import Escalate
-from protocol.governance.in_force import check_served_goals
-from protocol.handler import Received
-from protocol.handler import HandlerView
-from protocol.messages import (
+from soma_protocol import canonical
+from soma_protocol.effect import CountVote, Effect, Escalate, RecordEscalation
+from soma_protocol.governance.effective import check_served_goals
+from soma_protocol.handler import HandlerView, Received
+from soma_protocol.messages import (
     Announcement,
     Certificate,
     Escalation,
@@ -19,7 +15,7 @@ from protocol.messages import (
     Vote,
     item_id,
 )
-from protocol.page import ALL
+from soma_protocol.page import ALL
 
 
 def flag_announcement_without_goal(received: Received, view: HandlerView) -> list[Effect]:

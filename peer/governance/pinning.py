@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from peer.storage.paths import list_identities
-from peer.storage.paths import is_same_path
-from protocol.errors import WrongShareError
-from protocol.signing import root_fingerprint
-from protocol.signing import is_same_fingerprint
-from protocol.signing import format_fingerprint
+from peer.storage.paths import is_same_path, list_identities
+from soma_protocol.errors import WrongShareError
+from soma_protocol.signing import format_fingerprint, is_same_fingerprint, root_fingerprint
 
 
 def format_root_fingerprint(network: str) -> str:

@@ -14,18 +14,19 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from peer.core.context import Context
-from peer.governance.in_force import Authorization
-from peer.governance.in_force import get_authorization
-from protocol import HOUR_MS
-from protocol.governance.in_force import RUN_EFFECT
-from protocol.governance.in_force import STRICTNESS
-from protocol.governance.in_force import RuleMatch
-from protocol.governance.in_force import Verdict
-from protocol.governance.in_force import effect_for_audience
-from protocol.messages import Digest, Erasure, Escalation, Relay, Request
-from protocol.names import describe_scope
-from protocol.page import ALL
-from protocol.records import record
+from peer.governance.authorization import Authorization, get_authorization
+from soma_protocol import HOUR_MS
+from soma_protocol.governance.effective import (
+    RUN_EFFECT,
+    STRICTNESS,
+    RuleMatch,
+    Verdict,
+    effect_for_audience,
+)
+from soma_protocol.messages import Digest, Erasure, Escalation, Relay, Request
+from soma_protocol.names import describe_scope
+from soma_protocol.page import ALL
+from soma_protocol.records import record
 
 MAX_AUTO_SENDS_PER_HOUR = 30  # automatic messages to one reader
 RATE_LIMIT_NOTICE_KEY = (

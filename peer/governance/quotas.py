@@ -12,20 +12,22 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from peer.core.context import Context
-from peer.governance.in_force import get_authorization
-from protocol.errors import RuleError
-from protocol.governance.documents import DECISION
-from protocol.governance.documents import ORDER
-from protocol.governance.documents import REVOCATION
-from protocol.governance.documents import Decision
-from protocol.governance.documents import Order
-from protocol.governance.documents import Revocation
-from protocol.governance.documents import scope_contains
-from protocol.governance.documents import is_in_scope
-from protocol.governance.trust import Trust
+from peer.governance.authorization import get_authorization
+from soma_protocol.errors import RuleError
+from soma_protocol.governance.documents import (
+    DECISION,
+    ORDER,
+    REVOCATION,
+    Decision,
+    Order,
+    Revocation,
+    is_in_scope,
+    scope_contains,
+)
+from soma_protocol.governance.trust import Trust
 
 if TYPE_CHECKING:
-    from protocol.governance.authority import StewardDocument
+    from soma_protocol.governance.verify import StewardDocument
 
 UNVERSIONED_TYPES: Final = (ORDER, DECISION, REVOCATION)
 QUOTA_RULE: Final = "AUTH-26"

@@ -17,21 +17,24 @@ from os.path import join
 from typing import TYPE_CHECKING
 
 from peer.core.context import Context
-from peer.governance import in_force, quotas, unknown_files, withheld
-from peer.governance.in_force import get_authorization
-from peer.governance.in_force import list_effective_documents
-from peer.governance.in_force import find_orphaned_documents
-from peer.governance.in_force import list_supporting_documents
+from peer.governance import authorization, quotas, scan, withheld
+from peer.governance.authorization import (
+    find_orphaned_documents,
+    get_authorization,
+    list_effective_documents,
+    list_supporting_documents,
+)
 from peer.storage import open_home
 from peer.storage.documents import StoredDocument
-from peer.storage.paths import DATABASE_FILE
-from peer.storage.paths import find_sibling_identities
-from peer.storage.paths import read_private
-from peer.storage.paths import find_local_steward_documents
-from peer.storage.quarantine import TRUST_DEPENDENT_RULES
-from peer.storage.quarantine import to_rule_violation
-from protocol import DAY_MS, limits
-from protocol.errors import (
+from peer.storage.paths import (
+    DATABASE_FILE,
+    find_local_steward_documents,
+    find_sibling_identities,
+    read_private,
+)
+from peer.storage.quarantine import TRUST_DEPENDENT_RULES, to_rule_violation
+from soma_protocol import DAY_MS, limits
+from soma_protocol.errors import (
     HomeError,
     MissingError,
     OversizedError,
@@ -41,17 +44,15 @@ from protocol.errors import (
     SpecialFileError,
     WrongShareError,
 )
-from protocol.governance.documents import Order
-from protocol.governance.documents import Revocation
-from protocol.governance.documents import scope_contains
-from protocol.governance.in_force import TRUST_DOCUMENT_TYPES
-from protocol.governance.trust import Trust
-from protocol.records import replace
-from registry import layout, steward_documents
+from soma_protocol.governance.documents import Order, Revocation, scope_contains
+from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES
+from soma_protocol.governance.trust import Trust
+from soma_protocol.records import replace
+from soma_registry import layout, steward_documents
 
 if TYPE_CHECKING:
-    from protocol.governance.authority import StewardDocument
-    from protocol.governance.documents import DocumentHead
+    from soma_protocol.governance.documents import DocumentHead
+    from soma_protocol.governance.verify import StewardDocument
 
 
 ROOT_EXPIRY_WARNING_MS = 30 * DAY_MS
@@ -85,7 +86,7 @@ def read_local_documents(peer: Context) -> list[str]:
         here |= _find_documents_in_other_home(peer, folder)
     problems: list[str] = []
     learned = peer.identity.network in peer.home.documents.get_digests()
-    while learned and (new := here.keys() - in_force.get_known_paths(peer.home)):
+    while learned and (new := here.keys() - authorization.get_known_paths(peer.home)):
         trust, learned, told = get_authorization(peer).trust, False, []
         for path in sorted(new, key=_trust_order_key):  # what one says may make another one valid
             try:
@@ -137,7 +138,7 @@ def verify_marker(peer: Context, *, fail_fast: bool = False) -> None:
     known = peer.identity.network in peer.home.documents.get_digests()
     if known and data == peer.home.state.get_bytes("marker"):
         return
-    from peer.governance.verify import open_marker
+    from peer.governance.verify_documents import open_marker
 
     _, document = open_marker(data, peer.identity.network, peer.identity.cluster)
     with peer.home.transaction():
@@ -171,8 +172,8 @@ def read_shared_documents(peer: Context, heads: Iterable[DocumentHead] = ()) -> 
     In a flood of files that are named like documents and are none: first those that these heads
     name, and of the others so many at each look, in turn (`unknown_files`).
     """
-    known = in_force.get_known_paths(peer.home)
-    flood = unknown_files.DocumentScan(peer, heads)
+    known = authorization.get_known_paths(peer.home)
+    flood = scan.DocumentScan(peer, heads)
     paths = steward_documents.list_document_paths(
         peer.share, flood.get_listing_limit(known), flood.make_sort_key(known)
     )
@@ -180,7 +181,7 @@ def read_shared_documents(peer: Context, heads: Iterable[DocumentHead] = ()) -> 
     for _ in range(limits.delegation_depth_max):
         told, trust, learned = [], get_authorization(peer).trust, False
         now = trust
-        known = in_force.get_known_paths(peer.home)
+        known = authorization.get_known_paths(peer.home)
         for path in flood.order_paths([path for path in paths if path not in known]):
             size, said, document = _ingest_file(peer, now, path)
             told += said
@@ -252,7 +253,7 @@ def _ingest_file(peer: Context, trust: Trust, path: str) -> IngestResult:
 
 def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> IngestResult:
     """The same for bytes that were read: remember them, or put them into quarantine."""
-    from peer.governance.verify import open_document_at
+    from peer.governance.verify_documents import open_document_at
 
     if peer.home.quarantine.contains(path, data):
         return len(data), [], None
@@ -280,7 +281,7 @@ def _check_for_reissues(peer: Context, present: set[str]) -> None:
     Where something else is in force all the same, some in each tick, in turn: a thief whose key was
     withdrawn may have left many that nobody signs ever again.
     """
-    first, others = in_force.find_reissue_candidates(peer.home, peer.identity.network)
+    first, others = authorization.find_reissue_candidates(peer.home, peer.identity.network)
     turn = peer.home.state.get_int("tick") * MAX_REISSUE_CHECKS % max(len(others), 1)
     chosen = [*others[turn:], *others[:turn]][:MAX_REISSUE_CHECKS]
     for stored in (*first, *chosen):
@@ -295,9 +296,9 @@ def _report_conflicting_root(peer: Context, data: bytes, error: RuleError) -> No
     """Two roots that follow one: what I follow stays, and its stewards have to know."""
     if error.rule != "ROOT-7":
         return
-    from peer.governance.verify import find_conflicting_root
+    from peer.governance.verify_documents import find_conflicting_root
 
-    chain = in_force.load_effective_documents(peer.home, peer.identity.network).roots
+    chain = authorization.load_effective_documents(peer.home, peer.identity.network).roots
     found = find_conflicting_root(
         data, [(digest, peer.home.documents.get(digest)) for digest in chain]
     )
@@ -356,9 +357,11 @@ def _adopt_shared_copy(peer: Context, path: str, stored: StoredDocument, data: b
 
     Of two forms that verify, all keep the one with more signatures, then the lower bytes.
     """
-    from peer.governance.verify import is_document_valid
-    from peer.governance.verify import open_document_at
-    from peer.governance.verify import has_same_signed_content
+    from peer.governance.verify_documents import (
+        has_same_signed_content,
+        is_document_valid,
+        open_document_at,
+    )
 
     trust = get_authorization(peer).trust
     mine = is_document_valid(stored.data, path, trust)
@@ -382,7 +385,9 @@ def _adopt_shared_copy(peer: Context, path: str, stored: StoredDocument, data: b
 def _report_conflicting_versions(peer: Context) -> None:
     for type_, scope, number, digest in peer.home.documents.list_conflicts():
         word = type_.split("/")[1]
-        newest = in_force.get_effective_document(peer.home, peer.identity.network, type_, scope)
+        newest = authorization.get_effective_document(
+            peer.home, peer.identity.network, type_, scope
+        )
         if newest is None or newest.number != number or newest.digest == digest:
             continue
         with peer.home.transaction(durable=False):

@@ -14,18 +14,20 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from peer.core.context import Context
-from peer.governance import in_force
-from peer.governance.in_force import get_authorization
-from peer.governance.in_force import is_binding_withheld_order
-from peer.governance.in_force import get_head_signers
+from peer.governance import authorization
+from peer.governance.authorization import (
+    get_authorization,
+    get_head_signers,
+    is_binding_withheld_order,
+)
 from peer.storage.documents import StoredDocument
-from protocol import canonical
-from protocol.errors import RuleError
-from protocol.governance.documents import ORDER
-from registry import layout
+from soma_protocol import canonical
+from soma_protocol.errors import RuleError
+from soma_protocol.governance.documents import ORDER
+from soma_registry import layout
 
 if TYPE_CHECKING:
-    from protocol.governance.documents import DocumentHead
+    from soma_protocol.governance.documents import DocumentHead
 
 MAX_WITHHELD_PER_STEWARD = 16  # documents, of each steward
 _OVERFLOW_NOTICE_PREFIX: Final = "hidden-more:"
@@ -61,7 +63,7 @@ def find_unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[V
 
 
 def _open_head(peer: Context, value: dict[str, Any]) -> DocumentHead:
-    from peer.governance.verify import open_head
+    from peer.governance.verify_documents import open_head
 
     return open_head(value, get_authorization(peer).trust)
 
@@ -69,7 +71,9 @@ def _open_head(peer: Context, value: dict[str, Any]) -> DocumentHead:
 def _is_superseded(peer: Context, head: DocumentHead) -> bool:
     if head.of == ORDER:
         return False
-    mine = in_force.get_effective_document(peer.home, peer.identity.network, head.of, head.scope)
+    mine = authorization.get_effective_document(
+        peer.home, peer.identity.network, head.of, head.scope
+    )
     return mine is not None and mine.number >= head.number
 
 
@@ -162,7 +166,7 @@ def prune_withheld(peer: Context) -> None:
     hidden = peer.home.documents.list_withheld()
     if not hidden:
         return
-    from peer.governance.verify import is_head_valid
+    from peer.governance.verify_documents import is_head_valid
 
     trust = get_authorization(peer).trust
     over = [one.digest for one in hidden if one.data and not is_head_valid(one.data, trust)]

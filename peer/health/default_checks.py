@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from peer.core.context import Context
 
 if TYPE_CHECKING:
-    from protocol.trouble import HealthIssue
+    from soma_protocol.health_issues import HealthIssue
 
-BUILTIN_CHECK_NAMES = ("command", "disk", "ticks")  # see `peer.health.checks`
+BUILTIN_CHECK_NAMES = ("command", "disk", "ticks")  # see `peer.health.self_checks`
 
 
 def enable_builtin_checks(peer: Context) -> None:
@@ -23,6 +23,6 @@ def enable_builtin_checks(peer: Context) -> None:
 
 def _run_builtin_check(peer: Context, name: str) -> Iterable[HealthIssue]:
     """Make one of the checks; most commands make none, and need not load them."""
-    from peer.health.checks import builtin_checks
+    from peer.health.self_checks import builtin_checks
 
     return builtin_checks(peer)[name]()

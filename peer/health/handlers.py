@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from protocol.effect import Effect
-from protocol.effect import Escalate
-from protocol.effect import Level
-from protocol.effect import ResolveAlert
-from protocol.handler import Received
-from protocol.handler import HandlerView
-from protocol.messages import Alert, Severity
+from soma_protocol.effect import Effect, Escalate, Level, ResolveAlert
+from soma_protocol.handler import HandlerView, Received
+from soma_protocol.messages import Alert, Severity
 
 NOTICE_LEVELS: dict[Severity, Level] = {"info": "info", "warn": "warn", "critical": "human"}
 

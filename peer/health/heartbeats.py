@@ -9,19 +9,16 @@ from __future__ import annotations
 
 from peer.core.clock import read_clock
 from peer.core.context import Context
-from peer.core.rows import Row
-from peer.core.rows import format_timestamp
-from peer.core.share import call_with_timeout
-from peer.delivery.neighbours import measure_heartbeat_age_ms
-from peer.governance.in_force import Authorization
-from peer.governance.in_force import get_authorization
-from peer.health.failure_detector import build_liveness_table
+from peer.core.shared_folder import call_with_timeout
+from peer.core.text import Row, format_timestamp
+from peer.delivery.read_heartbeats import measure_heartbeat_age_ms
+from peer.governance.authorization import Authorization, get_authorization
+from peer.health.liveness import build_liveness_table
 from peer.storage.neighbours import Neighbour
-from protocol import limits
-from protocol.errors import NotFoundError, RuleError, ShareError
-from protocol.self_signed import Heartbeat
-from protocol.self_signed import verify_heartbeat
-from registry import layout
+from soma_protocol import limits
+from soma_protocol.errors import NotFoundError, RuleError, ShareError
+from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
+from soma_registry import layout
 
 
 def get_last_tick_ms(peer: Context) -> int | None:

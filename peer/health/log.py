@@ -20,7 +20,7 @@ from peer.core import lock
 from peer.core.clock import Clock
 from peer.core.settings import LogSettings
 from peer.storage.paths import make_private_folder, open_private
-from protocol.errors import HomeError
+from soma_protocol.errors import HomeError
 
 FOLDER, FILE = "log", "peer.jsonl"
 LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}

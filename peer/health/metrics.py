@@ -16,9 +16,8 @@ from typing import Literal, NamedTuple
 
 from peer.core import version
 from peer.core.context import Context
-from peer.governance.in_force import Authorization
-from peer.governance.in_force import get_authorization
-from peer.health import failure_detector
+from peer.governance.authorization import Authorization, get_authorization
+from peer.health import liveness
 from peer.storage import outages, statistics
 from peer.storage.paths import get_identity_dir_name
 
@@ -210,7 +209,7 @@ def _collect_status_metrics(peer: Context, auth: Authorization) -> Iterator[Metr
         "concerns", "gauge", "Open concerns; those of level human wait for a person.",
         [({"level": level}, levels[level]) for level in LEVELS],
     )  # fmt: skip
-    seen = Counter(row["state"] for row in failure_detector.build_liveness_table(peer, auth))
+    seen = Counter(row["state"] for row in liveness.build_liveness_table(peer, auth))
     yield MetricFamily(
         "neighbours", "gauge", "Other members of the cluster, by how they seem.",
         [({"state": word}, seen[word]) for word in STATES],

@@ -11,24 +11,28 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cached_property
 
-from peer.reputation.evidence import ReputationScorer
+from peer.reputation.scores import ReputationScorer
 from peer.storage import Home
 from peer.storage.knowledge import KnowledgeNode
 from peer.storage.knowledge_index import NodeFilter as Filter
-from protocol.expertise import UNRATED_SCORE
-from protocol.expertise import ExpertCandidate
-from protocol.expertise import Rating
-from protocol.expertise import compute_expertise
-from protocol.expertise import merge_topic_scores
-from protocol.knowledge import OPINION_EDGES
-from protocol.knowledge import Belief
-from protocol.knowledge import IncomingEdge
-from protocol.knowledge import compute_belief
-from protocol.knowledge import separate_cjk
-from protocol.knowledge import extract_keywords
-from protocol.messages import Announcement, Answer, Insight, Question
-from protocol.records import record
-from protocol.reputation import Reputation
+from soma_protocol.expertise import (
+    UNRATED_SCORE,
+    ExpertCandidate,
+    Rating,
+    compute_expertise,
+    merge_topic_scores,
+)
+from soma_protocol.knowledge import (
+    OPINION_EDGES,
+    Belief,
+    IncomingEdge,
+    compute_belief,
+    extract_keywords,
+    separate_cjk,
+)
+from soma_protocol.messages import Announcement, Answer, Insight, Question
+from soma_protocol.records import record
+from soma_protocol.reputation import Reputation
 
 CLAIM_KINDS = (Insight.kind, Answer.kind)
 MAX_CANDIDATES = 200  # what is found by words and then ranked by what may be believed of it

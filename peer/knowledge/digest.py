@@ -10,17 +10,15 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from peer.core.rows import JsonModel
-from peer.knowledge import claims
-from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC
-from peer.knowledge.beliefs import Beliefs
+from peer.core.text import JsonModel
+from peer.knowledge import models
+from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, Beliefs
 from peer.knowledge.muting import filter_unmuted
-from peer.storage.knowledge import KnowledgeNode
-from peer.storage.knowledge import KnowledgeEdge
-from protocol import DAY_MS
-from protocol.knowledge import Belief
-from protocol.messages import Answer, Insight, Question
-from protocol.records import record
+from peer.storage.knowledge import KnowledgeEdge, KnowledgeNode
+from soma_protocol import DAY_MS
+from soma_protocol.knowledge import Belief
+from soma_protocol.messages import Answer, Insight, Question
+from soma_protocol.records import record
 
 MAX_SECTION_ENTRIES = 5  # of each part of a topic
 MAX_TOPICS = 20
@@ -263,7 +261,7 @@ def _build_topic_digest(beliefs: Beliefs, activity: _Activity, topic: str) -> To
             beliefs, activity, [one for one in questions if one.id in activity.answered_ids]
         ),
         contributors=tuple(
-            Contributor(claims.shorten_address(beliefs, author), count)
+            Contributor(models.shorten_address(beliefs, author), count)
             for author, count in sorted(by.items(), key=lambda one: (-one[1], one[0]))
         )[:MAX_CONTRIBUTORS],
     )
@@ -277,9 +275,9 @@ def _build_section(
         belief = activity.beliefs.get(node.id)
         entries.append(
             DigestEntry(
-                node.id, claims.shorten_address(beliefs, node.author), claims.summarize_item(node),
+                node.id, models.shorten_address(beliefs, node.author), models.summarize_item(node),
                 None if belief is None else round(belief.opinion.certainty, 4),
-                "" if belief is None else claims.get_caveat(belief),
+                "" if belief is None else models.get_caveat(belief),
             )
         )  # fmt: skip
     return DigestSection(tuple(entries), max(len(nodes) - MAX_SECTION_ENTRIES, 0))

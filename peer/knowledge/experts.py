@@ -1,6 +1,6 @@
 """Whom to ask first: who most likely knows, is alive, and was not asked too much already.
 
-Reads the home alone. Not here: the ranking (`protocol.expertise`), and who answers what.
+Reads the home alone. Not here: the ranking (`soma_protocol.expertise`), and who answers what.
 """
 
 from __future__ import annotations
@@ -8,15 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.core.context import Context
-from peer.governance.in_force import get_authorization
-from peer.governance.in_force import list_live_members
+from peer.governance.authorization import get_authorization, list_live_members
 from peer.knowledge.beliefs import Beliefs
 from peer.knowledge.visibility import build_reader_beliefs
 from peer.storage import mentoring
-from protocol import limits
-from protocol.errors import NotFoundError, UsageError
-from protocol.expertise import select_experts
-from protocol.mentoring import find_active_mentor
+from soma_protocol import limits
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.expertise import select_experts
+from soma_protocol.mentoring import find_active_mentor
 
 MAX_TOPIC_SOURCE_INSIGHTS = 5  # insights whose topics stand for a question that names none
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.core.rows import Row, one_line
+from peer.core.text import Row, one_line
 from peer.knowledge.provenance import Provenance
 
 MAX_LABEL_CHARS = 80

@@ -2,19 +2,11 @@
 
 from __future__ import annotations
 
-from protocol.effect import DelegateAnswer
-from protocol.effect import Effect
-from protocol.effect import RecordEvidence
-from protocol.effect import StoreKnowledge
-from protocol.effect import Send
-from protocol.expertise import select_experts
-from protocol.handler import FoundClaim
-from protocol.handler import Received
-from protocol.handler import HandlerView
-from protocol.handler import is_direct_question
-from protocol.knowledge import extract_keywords
-from protocol.knowledge import extract_topics
-from protocol.messages import (
+from soma_protocol.effect import DelegateAnswer, Effect, RecordEvidence, Send, StoreKnowledge
+from soma_protocol.expertise import select_experts
+from soma_protocol.handler import FoundClaim, HandlerView, Received, is_direct_question
+from soma_protocol.knowledge import extract_keywords, extract_topics
+from soma_protocol.messages import (
     Announcement,
     Answer,
     Dispute,
@@ -23,7 +15,7 @@ from protocol.messages import (
     Note,
     Question,
 )
-from protocol.page import ALL
+from soma_protocol.page import ALL
 
 # An answer that is rather wrong costs its asker more than none.
 MIN_ANSWER_CERTAINTY = 0.5

@@ -9,23 +9,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from peer.core.rows import Row
-from peer.core.rows import format_timestamp
-from peer.knowledge import claims
-from peer.knowledge.beliefs import CLAIM_KINDS
-from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC
-from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.muting import is_muted
-from peer.knowledge.muting import list_muted
+from peer.core.text import Row, format_timestamp
+from peer.knowledge import models
+from peer.knowledge.beliefs import CLAIM_KINDS, MAX_NODES_PER_TOPIC, Beliefs
+from peer.knowledge.muting import is_muted, list_muted
 from peer.storage.knowledge import KnowledgeNode
-from protocol.errors import NotFoundError, UsageError
-from protocol.knowledge import OPINION_EDGES
-from protocol.knowledge import Belief
-from protocol.knowledge import EdgeKind
-from protocol.knowledge import IncomingEdge
-from protocol.messages import Answer, Insight, Question
-from protocol.opinion import discount_stance
-from protocol.records import record
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.knowledge import OPINION_EDGES, Belief, EdgeKind, IncomingEdge
+from soma_protocol.messages import Answer, Insight, Question
+from soma_protocol.opinion import discount_stance
+from soma_protocol.records import record
 
 MIN_ID_PREFIX_CHARS = 4
 MAX_LISTED_ITEMS = 50  # words of others, and items that followed; of the rest a row says how many
@@ -33,7 +26,7 @@ MAX_SOURCES = 100  # of one belief, followed through what it was concluded from
 
 
 @record
-class Claim(claims.KnowledgeItem):
+class Claim(models.KnowledgeItem):
     """Something that somebody claims, and what speaks for and against it.
 
     `belief`, `disbelief` and `uncertainty` add up to 1. Each one that it is `disputed_by` has
@@ -189,7 +182,7 @@ class Provenance:
     ) -> Row:
         body = node.item.body
         opinion = belief.opinion
-        return claims.build_item_fields(self._beliefs, node, belief, topics) | {
+        return models.build_item_fields(self._beliefs, node, belief, topics) | {
             "evidence": body.evidence if isinstance(body, Insight) else (),
             "belief": round(opinion.belief, 3),
             "disbelief": round(opinion.disbelief, 3),
@@ -280,11 +273,11 @@ class Provenance:
             return {"id": item_id, "from": None, "kind": None, "text": ""}
         return {
             "id": item_id, "from": self._shorten(node.author), "kind": node.kind,
-            "text": claims.summarize_item(node),
+            "text": models.summarize_item(node),
         }  # fmt: skip
 
     def _shorten(self, address: str) -> str:
-        return claims.shorten_address(self._beliefs, address)
+        return models.shorten_address(self._beliefs, address)
 
 
 _STANCES: dict[EdgeKind, float] = {"supports": 1.0, "refutes": 0.0, "supersedes": 0.0}

@@ -11,27 +11,20 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from peer.core.rows import JsonModel
-from peer.core.validation import check_utf8
-from peer.core.validation import parse_duration_ms
-from peer.knowledge import claims, embedding
-from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.beliefs import SearchHit
-from peer.knowledge.beliefs import NodeFilter
-from peer.knowledge.beliefs import split_query_words
-from peer.knowledge.cursors import encode_cursor
-from peer.knowledge.cursors import is_cursor
-from peer.knowledge.cursors import decode_cursor
+from peer.core.text import JsonModel
+from peer.core.validation import check_utf8, parse_duration_ms
+from peer.knowledge import embedding, models
+from peer.knowledge.beliefs import Beliefs, NodeFilter, SearchHit, split_query_words
+from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.knowledge.muting import list_muted
-from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE
-from peer.knowledge.semantic import SemanticIndex
+from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE, SemanticIndex
 from peer.storage import Home
 from peer.storage.knowledge_index import SEARCHABLE_KINDS
 from peer.storage.knowledge_index import NodeFilter as Filter
-from peer.storage.tokens import MAX_QUERY_CHARS
-from protocol.errors import UsageError
-from protocol.names import to_full_address
-from protocol.records import record
+from peer.storage.tokenizer import MAX_QUERY_CHARS
+from soma_protocol.errors import UsageError
+from soma_protocol.names import to_full_address
+from soma_protocol.records import record
 
 MAX_HITS = 1_000
 MIN_RANKED_CANDIDATES = (
@@ -47,7 +40,7 @@ Progress = Callable[[int, int, str], None]
 
 
 @record
-class RecallHit(claims.KnowledgeItem):
+class RecallHit(models.KnowledgeItem):
     """Something known that was looked for.
 
     `words` are those of the question that stand in it, `meaning` the cosine to it, None where it
@@ -289,7 +282,7 @@ class KnowledgeSearch:
 
     def _build_hit(self, hit: SearchHit, words: list[str], cosine: float | None) -> RecallHit:
         return RecallHit(
-            **claims.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),
+            **models.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),
             score=round(hit.score, 5),
             re=hit.node.item.head.re,
             words=tuple(words),

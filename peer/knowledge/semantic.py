@@ -14,7 +14,7 @@ from peer.knowledge import embedding
 from peer.storage import Home
 from peer.storage.knowledge_index import NodeFilter
 from peer.storage.vectors import NodeVector
-from protocol import canonical
+from soma_protocol import canonical
 
 Progress = Callable[[int, int, str], None]
 
@@ -59,14 +59,14 @@ class SemanticIndex:
         self, vector: Any, search_filter: NodeFilter, max_hits: int
     ) -> dict[int, float]:
         """Numbers of the nodes that mean about the same, the nearest first, with their cosines."""
-        from peer.knowledge.embedding import near
+        from peer.knowledge.embedding import nearest
 
         few = self._home.knowledge_index.prefilter(search_filter)
         if few is not None:
             fitting = self._home.vectors.load_embeddings(sorted(few))
         else:
             fitting = self._load_nearest_vectors(vector, search_filter)
-        cosines = near.compute_cosines(vector, list(fitting.values()))
+        cosines = nearest.compute_cosines(vector, list(fitting.values()))
         found = [
             (cosine, n) for n, cosine in zip(fitting, cosines, strict=True) if cosine >= MIN_COSINE
         ]
@@ -74,13 +74,13 @@ class SemanticIndex:
 
     def _load_nearest_vectors(self, vector: Any, search_filter: NodeFilter) -> dict[int, bytes]:
         """Whole vectors of those with the nearest codes that pass."""
-        from peer.knowledge.embedding import near
+        from peer.knowledge.embedding import nearest
 
         begins, stored = self._home.vectors.load_codes()
         fitting: dict[int, bytes] = {}
         seen = 0
         for places in (
-            near.rank_by_hamming_distance(vector, stored, RESCORE_COUNT) if stored else ()
+            nearest.rank_by_hamming_distance(vector, stored, RESCORE_COUNT) if stored else ()
         ):
             ns = [self._home.vectors.position_to_row_id(begins, place) for place in places]
             fitting |= self._home.vectors.load_embeddings(
@@ -92,7 +92,7 @@ class SemanticIndex:
         return fitting
 
     def _embed_rows(self, rows: list[tuple[int, bytes]]) -> list[NodeVector]:
-        from peer.knowledge.embedding import near
+        from peer.knowledge.embedding import nearest
 
         if not rows:
             return []
@@ -100,7 +100,9 @@ class SemanticIndex:
         ns = [n for n, _ in rows]
         return [
             NodeVector(*one)
-            for one in zip(ns, near.encode_sign_bits(made), near.encode_float16(made), strict=True)
+            for one in zip(
+                ns, nearest.encode_sign_bits(made), nearest.encode_float16(made), strict=True
+            )
         ]
 
 

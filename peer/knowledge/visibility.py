@@ -24,13 +24,12 @@ from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
 from peer.core.context import Context
+from peer.governance.authorization import get_authorization
 from peer.governance.goals import load_policy
-from peer.governance.in_force import get_authorization
 from peer.knowledge.beliefs import Beliefs
 from peer.storage.knowledge import KnowledgeNode
-from protocol.messages import Answer, Item, Question, Retraction
-from protocol.relay import LOCAL_TOPIC
-from protocol.relay import cluster_of
+from soma_protocol.messages import Answer, Item, Question, Retraction
+from soma_protocol.relay import LOCAL_TOPIC, cluster_of
 
 
 def filter_visible(

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 
 from peer.core.context import Context
 from peer.storage.blobs import CHUNK_BYTES
-from protocol import canonical, limits
-from protocol.errors import HomeError, UsageError
-from protocol.messages import Attachment, Item
-from protocol.records import record
+from soma_protocol import canonical, limits
+from soma_protocol.errors import HomeError, UsageError
+from soma_protocol.messages import Attachment, Item
+from soma_protocol.records import record
 
 if TYPE_CHECKING:
-    from protocol.encryption import EncryptedAttachment
+    from soma_protocol.encryption import EncryptedAttachment
 
 MAX_NAME_CHARS = 200
 
@@ -75,8 +75,7 @@ def _store_plain(peer: Context, source: AttachmentSource) -> StoredAttachment:
 
 
 def _store_encrypted(peer: Context, source: AttachmentSource) -> StoredAttachment:
-    from protocol.encryption import EncryptedAttachment
-    from protocol.encryption import encrypt_parts
+    from soma_protocol.encryption import EncryptedAttachment, encrypt_parts
 
     key, plain = peer.entropy.random_bytes(32), 0
 

@@ -9,14 +9,13 @@ from __future__ import annotations
 
 from typing import Literal
 
-from peer.core.rows import Row
-from peer.core.rows import JsonModel
-from peer.mail.inbox import ALL
+from peer.core.text import JsonModel, Row
+from peer.mail.mailbox import ALL
 from peer.storage import Home
 from peer.storage.messages import StoredMessage
-from protocol.errors import SomaError, UsageError
-from protocol.messages import TaskOffer
-from protocol.records import record
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.messages import TaskOffer
+from soma_protocol.records import record
 
 
 @record

@@ -8,16 +8,18 @@ from __future__ import annotations
 
 from peer.core import keys
 from peer.core.context import Context
-from peer.governance import in_force
+from peer.governance import authorization
 from peer.storage import Home
-from peer.storage.correspondents import load_remote_peer
-from protocol.encryption import DecryptedItem
-from protocol.encryption import DecryptionKey
-from protocol.encryption import can_encrypt
-from protocol.encryption import decrypt_item as decrypt
-from protocol.encryption import derive_decryption_key
-from protocol.encryption import parse_plaintext
-from protocol.messages import Item
+from peer.storage.remote_peers import load_remote_peer
+from soma_protocol.encryption import (
+    DecryptedItem,
+    DecryptionKey,
+    can_encrypt,
+    derive_decryption_key,
+    parse_plaintext,
+)
+from soma_protocol.encryption import decrypt_item as decrypt
+from soma_protocol.messages import Item
 
 
 def load_decryption_keys(peer: Context) -> list[DecryptionKey]:
@@ -57,11 +59,14 @@ def find_encryption_key(peer: Context, address: str) -> str | None:
     a key that they signed: any other one may be that of who carries.
     """
     if "@" in peer.short_name(address):
-        from peer.governance.members_abroad import get_remote_member  # few clusters are linked
+        from peer.governance.remote_members import get_remote_member  # few clusters are linked
 
         told, member = load_remote_peer(peer.home.state, address), get_remote_member(peer, address)
     else:
-        told, member = None, in_force.get_authorization(peer).find_member(peer.short_name(address))
+        told, member = (
+            None,
+            authorization.get_authorization(peer).find_member(peer.short_name(address)),
+        )
     keys = [one.encryption for one in (member.keys if member else ()) if one.state == "active"]
     if told and member and member.get_key_state(told.key) == "active":
         keys.append(told.encryption)

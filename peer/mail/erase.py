@@ -10,15 +10,15 @@ from __future__ import annotations
 from typing import Literal
 
 from peer.core.context import Context
-from peer.core.report import TickReport
-from peer.delivery import offer_attachments
-from peer.delivery.outbox import repair_feed
+from peer.core.tick_report import TickReport
+from peer.delivery import upload
+from peer.delivery.send import repair_feed
 from peer.mail.send import send_items
 from peer.storage.messages import StoredMessage
-from protocol.errors import ShareError, UsageError
-from protocol.messages import Certificate, Erasure, Vote
-from protocol.page import ALL
-from protocol.records import record
+from soma_protocol.errors import ShareError, UsageError
+from soma_protocol.messages import Certificate, Erasure, Vote
+from soma_protocol.page import ALL
+from soma_protocol.records import record
 
 
 @record
@@ -57,7 +57,7 @@ def erase_item(peer: Context, prefix: str) -> Erased:
     peer.home.erasures.purge_if_needed()
     try:
         repair_feed(peer, TickReport(peer.name))
-        offer_attachments.reconcile_attachments(peer, TickReport(peer.name))
+        upload.reconcile_attachments(peer, TickReport(peer.name))
     except ShareError:
         state = "queued"
     return Erased(message.id, sent.ids[0], state)

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from peer.core.rows import Row
-from peer.core.rows import JsonModel
-from protocol.records import record, replace
+from peer.core.text import JsonModel, Row
+from soma_protocol.records import record, replace
 
 if TYPE_CHECKING:
     from datetime import datetime

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.storage.quarantine import ROSTER_DEPENDENT_RULES
-from peer.storage.quarantine import QuarantineEntry
-from protocol import canonical
-from protocol.errors import RuleError
-from protocol.names import to_short_name
-from registry import layout
+from peer.storage.quarantine import ROSTER_DEPENDENT_RULES, QuarantineEntry
+from soma_protocol import canonical
+from soma_protocol.errors import RuleError
+from soma_protocol.names import to_short_name
+from soma_registry import layout
 
 MAX_EXCERPT_BYTES = 60
 _UPGRADE_RULES = ("ENV-7", "ENV-3")

@@ -6,31 +6,29 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
 from peer.core.context import Context
-from peer.core.rows import one_line
-from peer.core.validation import check_utf8
-from peer.core.validation import validate_text
-from peer.delivery.receipts import read_receipt
-from peer.governance.in_force import get_authorization
-from peer.mail.cancel import Cancelled
-from peer.mail.cancel import cancel_message
+from peer.core.text import one_line
+from peer.core.validation import check_utf8, validate_text
+from peer.delivery.read_receipts import read_receipt
+from peer.governance.authorization import get_authorization
+from peer.mail.cancel import Cancelled, cancel_message
 from peer.mail.encryption import decrypt_item
-from peer.mail.inbox import Mailbox
-from peer.mail.send import Sent
-from peer.mail.send import build_alert
-from peer.mail.send import send_items
+from peer.mail.mailbox import Mailbox
+from peer.mail.send import Sent, build_alert, send_items
 from peer.storage.messages import StoredMessage
-from protocol import canonical
-from protocol.errors import ShareError, SomaError, TimedOutError, UsageError
-from protocol.messages import Alert
-from protocol.messages import Answer
-from protocol.messages import Body
-from protocol.messages import Encrypted
-from protocol.messages import Note
-from protocol.messages import Question
-from protocol.messages import Retraction
-from protocol.messages import load_stored_item
-from protocol.names import to_short_name
-from protocol.page import ALL
+from soma_protocol import canonical
+from soma_protocol.errors import ShareError, SomaError, TimedOutError, UsageError
+from soma_protocol.messages import (
+    Alert,
+    Answer,
+    Body,
+    Encrypted,
+    Note,
+    Question,
+    Retraction,
+    load_stored_item,
+)
+from soma_protocol.names import to_short_name
+from soma_protocol.page import ALL
 
 Stage = Literal["received", "processed", "answer"]
 # A replaced file that is opened more often may be shown old for half a minute (CIFS).

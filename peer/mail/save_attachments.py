@@ -13,17 +13,16 @@ import unicodedata
 from collections.abc import Iterable, Iterator
 
 from peer.core.context import Context
-from peer.core.rows import JsonModel
-from peer.delivery.fetch_attachments import download_attachment
+from peer.core.text import JsonModel
+from peer.delivery.download import download_attachment
 from peer.mail.encryption import decrypt_item
 from peer.storage.messages import StoredMessage
-from protocol import canonical
-from protocol.encryption import decrypt_parts
-from protocol.errors import HomeError, NotFoundError, RuleError, ShareError, UsageError
-from protocol.messages import Encrypted
-from protocol.messages import load_stored_item
-from protocol.page import ALL
-from protocol.records import record
+from soma_protocol import canonical
+from soma_protocol.encryption import decrypt_parts
+from soma_protocol.errors import HomeError, NotFoundError, RuleError, ShareError, UsageError
+from soma_protocol.messages import Encrypted, load_stored_item
+from soma_protocol.page import ALL
+from soma_protocol.records import record
 
 MAX_NAME_BYTES = 150
 MAX_NAME_ATTEMPTS = 1_000

@@ -14,26 +14,31 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Literal
 
 from peer.core.context import Context
-from peer.core.share import DEFAULT_STALL_HINT
-from peer.core.validation import check_utf8
-from peer.core.validation import validate_goal_ids
-from peer.core.validation import validate_evidence
-from peer.core.validation import validate_text
-from peer.core.validation import validate_topics
-from peer.core.validation import to_permille
-from peer.delivery import own_key
-from peer.delivery.outbox import InboxListing
-from peer.delivery.outbox import build_pages
-from peer.delivery.outbox import has_window_space
-from peer.delivery.outbox import write_pages
-from peer.delivery.outbox import write_feed_pages
-from peer.delivery.outbox import send_messages
-from peer.delivery.outbox import sync_recipient_state
-from peer.governance import in_force, policy
+from peer.core.shared_folder import DEFAULT_STALL_HINT
+from peer.core.validation import (
+    check_utf8,
+    to_permille,
+    validate_evidence,
+    validate_goal_ids,
+    validate_text,
+    validate_topics,
+)
+from peer.delivery import key_state
+from peer.delivery.send import (
+    InboxListing,
+    build_pages,
+    has_window_space,
+    send_messages,
+    sync_recipient_state,
+    write_feed_pages,
+    write_pages,
+)
+from peer.governance import authorization as governance_authorization
+from peer.governance import policy
 from peer.storage.paths import find_local_steward_documents
 from peer.storage.sent import SentPage
-from protocol import canonical, limits, names, wire
-from protocol.errors import (
+from soma_protocol import canonical, limits, names, wire
+from soma_protocol.errors import (
     HumanNeededError,
     NotFoundError,
     RuleError,
@@ -42,29 +47,30 @@ from protocol.errors import (
     UsageError,
     WrongShareError,
 )
-from protocol.governance.in_force import GoalWarning
-from protocol.messages import Alert
-from protocol.messages import Announcement
-from protocol.messages import Attachment
-from protocol.messages import Body
-from protocol.messages import Certificate
-from protocol.messages import Dispute
-from protocol.messages import ItemHead
-from protocol.messages import Insight
-from protocol.messages import Item
-from protocol.messages import Note
-from protocol.messages import Proposal
-from protocol.messages import Question
-from protocol.messages import Severity
-from protocol.messages import Vote
-from protocol.messages import build_item
-from protocol.page import ALL
-from protocol.records import record
-from registry import steward_documents
+from soma_protocol.governance.effective import GoalWarning
+from soma_protocol.messages import (
+    Alert,
+    Announcement,
+    Attachment,
+    Body,
+    Certificate,
+    Dispute,
+    Insight,
+    Item,
+    ItemHead,
+    Note,
+    Proposal,
+    Question,
+    Severity,
+    Vote,
+    build_item,
+)
+from soma_protocol.page import ALL
+from soma_protocol.records import record
+from soma_registry import steward_documents
 
 if TYPE_CHECKING:
-    from peer.mail.attachments import StoredAttachment
-    from peer.mail.attachments import AttachmentSource
+    from peer.mail.attachments import AttachmentSource, StoredAttachment
 
 Kind = Literal["note", "question", "alert"]
 
@@ -184,10 +190,10 @@ def check_encryption(peer: Context, recipients: Sequence[str], *, folder_reachab
     for address in recipients:
         name = peer.short_name(address)
         if "@" in name:
-            from peer.delivery.abroad import refresh_remote_roster
-            from peer.delivery.abroad import (
-                describe_missing_encryption_key,
-            )  # few clusters are linked
+            from peer.delivery.cross_cluster import (
+                describe_missing_encryption_key,  # few clusters are linked
+                refresh_remote_roster,
+            )
 
             if folder_reachable:
                 refresh_remote_roster(peer, address)
@@ -214,7 +220,7 @@ def compose_encrypted_item(
 ) -> ComposedItem:
     """An item that only `reader` (a full address) can open; `check_encryption` was asked."""
     from peer.mail import encryption
-    from protocol.encryption import encrypt_item
+    from soma_protocol.encryption import encrypt_item
 
     head, key = (
         _build_head(peer, body, options, ()),
@@ -299,10 +305,10 @@ def send_items(
     try:
         reachable = _refresh_if_reachable(peer)
         with peer.home.db.pin_data_version():
-            own_key.require_not_paused(peer)
+            key_state.require_not_paused(peer)
             authorization = check_may_send(peer)
             if authorization.member is None:  # stewards made another key mine
-                reachable = reachable and own_key.try_rotate_key(peer)
+                reachable = reachable and key_state.try_rotate_key(peer)
                 authorization = check_may_send(peer)
             recipients = list(
                 dict.fromkeys(resolve_recipient(peer, authorization, name) for name in to)
@@ -323,7 +329,9 @@ def send_items(
             full = [a for a in recipients if not has_window_space(peer, sent.get_stream(epoch, a))]
         warnings: tuple[str, ...] = ()
         if abroad := [a for a in recipients if "@" in peer.short_name(a)]:
-            from peer.delivery.abroad import describe_unknown_address  # few clusters are linked
+            from peer.delivery.cross_cluster import (
+                describe_unknown_address,  # few clusters are linked
+            )
 
             warnings = tuple(
                 filter(None, (describe_unknown_address(peer, a, refresh=reachable) for a in abroad))
@@ -362,15 +370,15 @@ def _store_files(
 
 def _flush_approval_requests(peer: Context) -> None:
     """Bring requests to stewards at once; where that fails the next tick does."""
-    for mailbox in in_force.get_authorization(peer).mailboxes:
+    for mailbox in governance_authorization.get_authorization(peer).mailboxes:
         with suppress(ShareError):
             send_messages(peer, peer.full_address(mailbox))
 
 
-def check_may_send(peer: Context) -> in_force.Authorization:
+def check_may_send(peer: Context) -> governance_authorization.Authorization:
     """What holds; HumanNeededError where it does not let this peer send."""
-    authorization = in_force.get_authorization(peer)
-    if authorization.member is None and not own_key.is_rotation_due(peer):
+    authorization = governance_authorization.get_authorization(peer)
+    if authorization.member is None and not key_state.is_rotation_due(peer):
         raise HumanNeededError(
             f"{peer.name} is not admitted as far as this home knows; a steward runs"
             f" `peer admit {peer.name}`, then run `peer tick --as {peer.name}`"
@@ -382,7 +390,9 @@ def check_may_send(peer: Context) -> in_force.Authorization:
     return authorization
 
 
-def resolve_recipient(peer: Context, authorization: in_force.Authorization, name: str) -> str:
+def resolve_recipient(
+    peer: Context, authorization: governance_authorization.Authorization, name: str
+) -> str:
     """The full address of a recipient who is a member, or `all`."""
     if name == ALL:
         return ALL
@@ -397,7 +407,7 @@ def resolve_recipient(peer: Context, authorization: in_force.Authorization, name
         raise UsageError(f"{name!r} is no name of a peer: {error.reason}") from error
     mine = peer.identity.cluster
     if to.cluster != mine:
-        from peer.delivery.abroad import rank_bridges  # few clusters are linked
+        from peer.delivery.cross_cluster import rank_bridges  # few clusters are linked
 
         if rank_bridges(peer, str(to)):
             return str(to)
@@ -435,8 +445,8 @@ def _are_documents_current(peer: Context) -> bool:
     if peer.should_skip_poll("stewards"):
         return True
     lately = peer.last_polled_ms.pop("stewards")
-    own_key.require_not_paused(peer)  # who is paused puts nothing back
-    known = in_force.get_known_paths(peer.home)
+    key_state.require_not_paused(peer)  # who is paused puts nothing back
+    known = governance_authorization.get_known_paths(peer.home)
     if not known.issuperset(find_local_steward_documents(peer.folder, peer.identity.network)):
         return False
     share, marker = peer.share, peer.home.state.get_bytes("marker")
@@ -483,9 +493,9 @@ def _scan_before_signing(peer: Context, audience: str, is_full: bool) -> _Folder
     """
     try:
         if not peer.should_skip_poll("heartbeat"):
-            own_key.detect_clone_in_heartbeat(peer)
+            key_state.detect_clone_in_heartbeat(peer)
         if audience == ALL:
-            own_key.detect_clone_in_feed(peer)
+            key_state.detect_clone_in_feed(peer)
         if audience == ALL or "@" in peer.short_name(audience):
             return _FolderScan(None)
         if peer.should_skip_poll(audience) and not is_full:
@@ -530,9 +540,9 @@ def _store_items(
             _index_own_items(peer, audience, mine)
             _register_files(peer, composed)
         if waiting:
-            from peer.governance import approvals
+            from peer.governance import approval_requests
 
-            approvals.send_approval_requests(peer)
+            approval_requests.send_approval_requests(peer)
     return pages, complete, tuple(waiting)
 
 
@@ -579,15 +589,15 @@ def _hold_for_approval(
             peer.home.approvals.count_action("notice", permit.effect, permit.kind)
         if permit.verdict != "approve":
             continue
-        from peer.governance import approvals
+        from peer.governance import approval_requests
 
-        if reason := approvals.find_refusal_reason(peer, [one.item]):
+        if reason := approval_requests.find_refusal_reason(peer, [one.item]):
             raise (
                 HumanNeededError(reason)
-                if approvals.is_request_queue_full(peer, 1)
+                if approval_requests.is_request_queue_full(peer, 1)
                 else SomaError(reason)
             )
-        approvals.hold_for_approval(peer, one.item, audience, permit, due_ms=due_ms)
+        approval_requests.hold_for_approval(peer, one.item, audience, permit, due_ms=due_ms)
         held.append(one.item.id)
     return held
 
@@ -605,9 +615,9 @@ def _write_pages(
             peer, peer.short_name(audience), pages, scan.listing if scan else None
         ).pulled:
             return True
-        from peer.delivery.heartbeat import (
-            publish_heartbeat,
-        )  # which says that there is something to fetch
+        from peer.delivery.write_heartbeat import (
+            publish_heartbeat,  # which says that there is something to fetch
+        )
 
         publish_heartbeat(peer, "idle")
     except ShareError:
@@ -619,9 +629,9 @@ def _index_own_items(peer: Context, audience: str, items: list[Item]) -> None:
     """My own insights answer questions too, and my own votes count; inside a transaction."""
     for item in items:
         if not isinstance(item.body, Note):  # which is about nothing
-            from peer.storage import remember
+            from peer.storage import ingest
 
-            remember.ingest_knowledge(peer, item, audience)
+            ingest.ingest_knowledge(peer, item, audience)
         if audience == ALL and isinstance(item.body, Proposal | Vote | Certificate):
             from peer.storage import votes  # few items vote
 

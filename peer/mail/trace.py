@@ -12,19 +12,14 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from peer.core.rows import JsonModel
-from peer.core.rows import format_timestamp
-from peer.core.share import call_with_timeout
-from peer.mail.inbox import ALL, Mailbox
-from peer.storage import Home
-from peer.storage import open_home_in
-from peer.storage import statistics
+from peer.core.shared_folder import call_with_timeout
+from peer.core.text import JsonModel, format_timestamp
+from peer.mail.mailbox import ALL, Mailbox
+from peer.storage import Home, open_home_in, statistics
 from peer.storage.messages import StoredMessage
-from peer.storage.paths import Identity
-from peer.storage.paths import get_home_root
-from peer.storage.paths import list_identities
-from protocol import canonical
-from protocol.errors import (
+from peer.storage.paths import Identity, get_home_root, list_identities
+from soma_protocol import canonical
+from soma_protocol.errors import (
     HomeError,
     MissingError,
     NotFoundError,
@@ -33,14 +28,13 @@ from protocol.errors import (
     ShareError,
     SpecialFileError,
 )
-from protocol.names import to_short_name
-from protocol.records import record
-from protocol.self_signed import Receipt
-from protocol.self_signed import verify_receipt
-from registry import inbox, layout, outbox
-from registry.layout import PageName
-from registry.peer_folder import try_read_receipt
-from registry.share import Share
+from soma_protocol.names import to_short_name
+from soma_protocol.peer_documents import Receipt, verify_receipt
+from soma_protocol.records import record
+from soma_registry import inbox, layout, outbox
+from soma_registry.interface import Share
+from soma_registry.layout import PageName
+from soma_registry.peer_folder import try_read_receipt
 
 _FINAL_STATES = ("expired", "cancelled", "dropped")  # nobody offers it any more
 
@@ -166,7 +160,7 @@ def build_full_trace(
     """
     root, looked = get_home_root(folder), None
     if check_folder:
-        from peer.core.share import open_share
+        from peer.core.shared_folder import open_share
 
         looked = inspect_shared_folder(
             open_share(identity.share, identity.name), home, identity, message

@@ -10,41 +10,39 @@ from typing import TYPE_CHECKING
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
 from peer.core.context import Context, open_peer
-from peer.core.share import open_share
-from peer.delivery import own_key
-from peer.delivery.card import CARD_VERSION
-from peer.delivery.card import publish_card
-from peer.delivery.heartbeat import publish_heartbeat
-from peer.governance import in_force
-from peer.governance.in_force import get_authorization
-from peer.governance.moved import NewLocation
-from peer.governance.moved import find_new_location
-from peer.governance.pinning import check_pinned_root
-from peer.governance.pinning import check_root_fingerprint
-from peer.governance.pinning import format_root_fingerprint
-from peer.governance.refresh import verify_marker
-from peer.governance.refresh import refresh_documents
-from peer.governance.verify import open_marker
-from peer.membership.follow import UNREACHABLE_NOTICE_KEY
-from peer.stewards.create_network import CreatedNetwork
-from peer.stewards.create_network import create_cluster
-from peer.stewards.create_network import create_network
-from peer.stewards.invitations import parse_code
-from peer.stewards.invitations import find_code_usage
-from peer.stewards.known import build_catalog
+from peer.core.shared_folder import open_share
+from peer.delivery import key_state
+from peer.delivery.card import CARD_VERSION, publish_card
+from peer.delivery.write_heartbeat import publish_heartbeat
+from peer.governance import authorization
+from peer.governance.authorization import get_authorization
+from peer.governance.pinning import (
+    check_pinned_root,
+    check_root_fingerprint,
+    format_root_fingerprint,
+)
+from peer.governance.refresh import refresh_documents, verify_marker
+from peer.governance.relocation import NewLocation, find_new_location
+from peer.governance.verify_documents import open_marker
+from peer.membership.relocate import UNREACHABLE_NOTICE_KEY
+from peer.stewards.catalog import build_catalog
+from peer.stewards.create_network import CreatedNetwork, create_cluster, create_network
+from peer.stewards.invitations import find_code_usage, parse_code
 from peer.storage import Home, create_home
-from peer.storage.filesystem import check_home_location
-from peer.storage.paths import DATABASE_FILE
-from peer.storage.paths import Identity
-from peer.storage.paths import get_identity_dir
-from peer.storage.paths import normalize_share_path
-from peer.storage.paths import list_identities
-from peer.storage.paths import is_nats_url
-from peer.storage.paths import make_private_folder
-from peer.storage.paths import read_identity
-from peer.storage.paths import save_identity
-from protocol import limits, names
-from protocol.errors import (
+from peer.storage.drive_type import check_home_location
+from peer.storage.paths import (
+    DATABASE_FILE,
+    Identity,
+    get_identity_dir,
+    is_nats_url,
+    list_identities,
+    make_private_folder,
+    normalize_share_path,
+    read_identity,
+    save_identity,
+)
+from soma_protocol import limits, names
+from soma_protocol.errors import (
     HomeError,
     HumanNeededError,
     RuleError,
@@ -53,16 +51,14 @@ from protocol.errors import (
     UsageError,
     WrongShareError,
 )
-from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import ROSTER, Roster
-from protocol.records import record, replace
-from protocol.relay import linked_clusters
-from protocol.self_signed import verify_card
-from protocol.signing import Signer
-from protocol.signing import compute_fingerprint
-from protocol.signing import format_fingerprint
-from registry import peer_folder, steward_documents
-from registry.share import Share
+from soma_protocol.governance.documents import ROSTER, Roster
+from soma_protocol.governance.verify import StewardDocument
+from soma_protocol.peer_documents import verify_card
+from soma_protocol.records import record, replace
+from soma_protocol.relay import linked_clusters
+from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprint
+from soma_registry import peer_folder, steward_documents
+from soma_registry.interface import Share
 
 if TYPE_CHECKING:
     from peer.stewards.signing import SigningSession
@@ -338,7 +334,7 @@ def request_new_key(peer: Context) -> RekeyResult:
     Again is harmless, and places the card again. HumanNeededError where the peer is paused,
     ShareError where the card cannot be written: then asking again is all that is needed.
     """
-    own_key.require_not_paused(peer)
+    key_state.require_not_paused(peer)
     verify_marker(peer)
     assert peer.folder is not None
     with lock.try_acquire(peer.folder) as mine:  # so that two at once do not ask for two keys
@@ -376,7 +372,7 @@ def _load_verified_roster(
             " ask a steward"
         )
     assert isinstance(found.body, Roster)
-    return in_force.apply_revocations(known.trust, found.body)
+    return authorization.apply_revocations(known.trust, found.body)
 
 
 def _ensure_identity(
@@ -420,7 +416,7 @@ def _read_existing_identity(folder: str) -> Identity | None:
 
 def leave_network(peer: Context) -> int:
     """Say goodbye in a last heartbeat; returns its seq. The home keeps everything."""
-    own_key.require_not_paused(peer)
+    key_state.require_not_paused(peer)
     verify_marker(peer)
     # Said first, then remembered: who could not say it has not left.
     seq = publish_heartbeat(peer, "left", halted=get_authorization(peer).halted)

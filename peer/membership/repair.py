@@ -15,19 +15,19 @@ from pathlib import Path
 
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
-from peer.core.share import open_share
-from peer.delivery.own_epochs import EpochHistory
-from peer.delivery.own_epochs import start_new_epoch
-from peer.delivery.own_epochs import load_epoch_history
+from peer.core.shared_folder import open_share
+from peer.delivery.local_epochs import EpochHistory, load_epoch_history, start_new_epoch
 from peer.storage import create_home, open_home
 from peer.storage.database import Database
-from peer.storage.paths import DATABASE_FILE
-from peer.storage.paths import Identity
-from peer.storage.paths import delete_database
-from peer.storage.paths import replace_durably
-from peer.storage.paths import archive_database
-from protocol.errors import DamagedHomeError, HomeError
-from protocol.records import record
+from peer.storage.paths import (
+    DATABASE_FILE,
+    Identity,
+    archive_database,
+    delete_database,
+    replace_durably,
+)
+from soma_protocol.errors import DamagedHomeError, HomeError
+from soma_protocol.records import record
 
 _RESCUED_SUFFIX = ".rescued"
 # What may be better in a moment: nothing may be given up for it.

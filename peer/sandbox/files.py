@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from pathlib import PurePath
 from typing import IO
 
-from protocol.errors import UsageError
+from soma_protocol.errors import UsageError
 
 _COPY_CHUNK_BYTES = 1 << 20
 

@@ -20,8 +20,8 @@ from peer.sandbox.environment import PROXY_VARIABLES
 from peer.sandbox.policy import Sandbox
 from peer.sandbox.toolchains import program_paths, system_directories
 from peer.storage.paths import get_default_home
-from protocol.errors import UsageError
-from protocol.records import record, replace
+from soma_protocol.errors import UsageError
+from soma_protocol.records import record, replace
 
 SRT_PACKAGE = "@anthropic-ai/sandbox-runtime@0.0.78"
 # srt and Claude Code make this directory writable by default, and all their runs share it.

@@ -22,11 +22,9 @@ from peer.core.context import Context
 from peer.core.deletion import delete_tree
 from peer.sandbox import indexes, toolchains
 from peer.sandbox.environment import allowed_environment
-from peer.storage.paths import get_default_home
-from peer.storage.paths import get_home_root
-from peer.storage.paths import list_identities
-from protocol.errors import UsageError
-from protocol.records import record
+from peer.storage.paths import get_default_home, get_home_root, list_identities
+from soma_protocol.errors import UsageError
+from soma_protocol.records import record
 
 # The path must be short. Socket paths are limited to about 100 bytes, and with a long path Claude
 # Code falls back to a directory that all of the user's sessions share.

@@ -15,12 +15,12 @@ import tempfile
 
 from peer.core.context import Context
 from peer.core.programs import find_program, require_program
-from peer.core.rows import one_line
+from peer.core.text import one_line
 from peer.sandbox.launch import SRT_PACKAGE, find_srt, launch_in_sandbox, tools_directory
 from peer.sandbox.policy import open_sandbox
-from protocol import HOUR_MS
-from protocol.errors import SomaError
-from protocol.records import record, replace
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import SomaError
+from soma_protocol.records import record, replace
 
 _PROBE_TIMEOUT_S = 120
 _INSTALL_TIMEOUT_S = 600

@@ -11,7 +11,7 @@ import subprocess
 from pathlib import PurePath
 
 from peer.core.programs import absolute_path_entries, find_program, require_program
-from protocol.errors import UsageError
+from soma_protocol.errors import UsageError
 
 _TIMEOUT_S = 60
 

@@ -10,17 +10,18 @@ import os
 import shlex
 from typing import NamedTuple
 
-from peer.scheduling.calendar import CronFields
-from peer.scheduling.calendar import format_cron_fields
-from peer.scheduling.machine import Host
-from peer.scheduling.plan import ScheduleAdvice
-from peer.scheduling.plan import Installation
-from peer.scheduling.plan import SchedulePlan
-from peer.scheduling.plan import RunCommand
-from peer.scheduling.plan import SchedulerError
-from peer.scheduling.plan import InstallStep
-from peer.scheduling.plan import require_local_time_zone
-from protocol.errors import UsageError
+from peer.scheduling.cron_fields import CronFields, format_cron_fields
+from peer.scheduling.host import Host
+from peer.scheduling.plan import (
+    Installation,
+    InstallStep,
+    RunCommand,
+    ScheduleAdvice,
+    SchedulePlan,
+    SchedulerError,
+    require_local_time_zone,
+)
+from soma_protocol.errors import UsageError
 
 MAX_COMMAND_BYTES = 990  # Debian's cron cuts commands at 1,000
 CRONTAB_LOCATION = "crontab"

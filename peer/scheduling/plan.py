@@ -11,12 +11,10 @@ import shlex
 from dataclasses import field
 from typing import Protocol
 
-from peer.scheduling.calendar import CronFields
-from peer.scheduling.calendar import find_nearest_cron
-from peer.scheduling.calendar import parse_cron
+from peer.scheduling.cron_fields import CronFields, find_nearest_cron, parse_cron
 from peer.storage.paths import get_identity_dir_name
-from protocol.errors import SomaError, UsageError
-from protocol.records import record
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import record
 
 
 def build_unit_name(address: str, network: str) -> str:

@@ -9,18 +9,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from peer.scheduling.calendar import RANGES
-from peer.scheduling.calendar import CronFields
-from peer.scheduling.calendar import format_numbers
-from peer.scheduling.machine import Host
-from peer.scheduling.plan import ScheduleAdvice
-from peer.scheduling.plan import Installation
-from peer.scheduling.plan import SchedulePlan
-from peer.scheduling.plan import RemoveFile
-from peer.scheduling.plan import RunCommand
-from peer.scheduling.plan import InstallStep
-from peer.scheduling.plan import WriteFile
-from protocol.errors import UsageError
+from peer.scheduling.cron_fields import RANGES, CronFields, format_numbers
+from peer.scheduling.host import Host
+from peer.scheduling.plan import (
+    Installation,
+    InstallStep,
+    RemoveFile,
+    RunCommand,
+    ScheduleAdvice,
+    SchedulePlan,
+    WriteFile,
+)
+from soma_protocol.errors import UsageError
 
 DAYS = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat")
 _ESCAPED = {"\\": "\\\\", '"': '\\"', "%": "%%"}

@@ -14,17 +14,19 @@ from collections.abc import Sequence
 from typing import NamedTuple
 from xml.etree import ElementTree
 
-from peer.scheduling.calendar import CronFields
-from peer.scheduling.machine import Host
-from peer.scheduling.plan import ScheduleAdvice
-from peer.scheduling.plan import Installation
-from peer.scheduling.plan import SchedulePlan
-from peer.scheduling.plan import RemoveFile
-from peer.scheduling.plan import RunCommand
-from peer.scheduling.plan import InstallStep
-from peer.scheduling.plan import WriteFile
-from peer.scheduling.plan import require_expressible_times
-from peer.scheduling.plan import require_local_time_zone  # fmt: skip
+from peer.scheduling.cron_fields import CronFields
+from peer.scheduling.host import Host
+from peer.scheduling.plan import (
+    Installation,
+    InstallStep,
+    RemoveFile,
+    RunCommand,
+    ScheduleAdvice,
+    SchedulePlan,
+    WriteFile,
+    require_expressible_times,
+    require_local_time_zone,  # fmt: skip
+)
 
 MAX_TRIGGERS = 48
 NAMESPACE = "http://schemas.microsoft.com/windows/2004/02/mit/task"

@@ -7,7 +7,7 @@ trouble. Every call of a view is a step at which its machine may die or somethin
 first.
 
 Rules: a peer only ever touches its view. Faults act on the drive and on views, never on peers'
-homes. Time is the world's. The port's rules (`registry.share`) hold, but for what a fault changes.
+homes. Time is the world's. The port's rules (`soma_registry.interface`) hold, but for what a fault changes.
 """
 
 from __future__ import annotations
@@ -15,15 +15,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from peer.simulation.chance import SeededRng
-from protocol.errors import MissingError, OversizedError, ShareError, SpecialFileError
-from protocol.records import record
-from registry.memory import MemoryShare, Node
-from registry.share import Entry
-from registry.share import Rank
-from registry.share import is_listed
-from registry.share import read_sequentially
-from registry.share import select_names
+from peer.simulation.rng import SeededRng
+from soma_protocol.errors import MissingError, OversizedError, ShareError, SpecialFileError
+from soma_protocol.records import record
+from soma_registry.interface import Entry, Rank, is_listed, read_sequentially, select_names
+from soma_registry.memory import MemoryShare, Node
 
 MAX_HISTORY = 400
 HEARTBEAT = "heartbeat.json"

@@ -16,31 +16,22 @@ from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 from peer.core import settings
-from peer.core.context import Context
-from peer.core.context import HealthCheck
-from peer.core.report import TickReport
-from peer.simulation.chance import SeededRng
+from peer.core.context import Context, HealthCheck
+from peer.core.tick_report import TickReport
 from peer.simulation.drive import DriveView
-from peer.simulation.machine import VirtualClock
-from peer.simulation.machine import ObservedDatabase
-from peer.simulation.machine import restore_home
-from peer.simulation.reading import HeartbeatRecord
-from peer.simulation.reading import HeartbeatLog
-from peer.simulation.reading import read_plain_item
+from peer.simulation.faulty_share import Killed
+from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
+from peer.simulation.parsing import HeartbeatLog, HeartbeatRecord, read_plain_item
+from peer.simulation.rng import SeededRng
 from peer.storage import Home
 from peer.storage.blobs import MemoryBlobStore
 from peer.storage.database import ChangeStamp
 from peer.storage.paths import Identity
-from peer.tick.dispatch import HANDLERS
-from peer.tick.dispatch import Handler
-from peer.tick.dispatch import Received
-from peer.tick.dispatch import HandlerView
-from peer.tick.dispatch import combine_handlers
-from protocol.effect import Effect
-from protocol.messages import BODY_TYPES_BY_KIND
-from protocol.signing import Signer
-from protocol.tasks import LEVELS
-from registry.faulty import Killed
+from peer.tick.routing import HANDLERS, Handler, HandlerView, Received, combine_handlers
+from soma_protocol.effect import Effect
+from soma_protocol.messages import BODY_TYPES_BY_KIND
+from soma_protocol.signing import Signer
+from soma_protocol.tasks import LEVELS
 
 if TYPE_CHECKING:
     from peer.simulation.workers import ScriptedAgent

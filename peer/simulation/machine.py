@@ -11,8 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from peer.storage import Home
-from peer.storage.database import MAX_CACHED_STATEMENTS
-from peer.storage.database import Database
+from peer.storage.database import MAX_CACHED_STATEMENTS, Database
 
 START_MS = 1_790_000_000_000
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import shlex
 
-from peer.simulation.chance import SeededRng
 from peer.simulation.faults import load_faults
+from peer.simulation.rng import SeededRng
 from peer.simulation.scenario import Scenario
-from protocol.records import record
+from soma_protocol.records import record
 
 # They come only where a scenario names them: any weather is of drives, machines and people.
 BRIDGE_FAULTS = ("false-relay", "receipt-from-abroad", "withheld-mail", "doubled-mail")

@@ -7,9 +7,8 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from peer.core.version import format_install_command
-from peer.simulation.outcome import RunResult
-from peer.simulation.outcome import RoundStats
-from protocol.errors import UsageError
+from peer.simulation.results import RoundStats, RunResult
+from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

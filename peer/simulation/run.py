@@ -22,22 +22,16 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from peer.simulation import checkers, faults, people, workers
-from peer.simulation.drive import DRIVE_LAGS
-from peer.simulation.drive import walk_files
+from peer.simulation import checkers, faults, workers, workload
+from peer.simulation.drive import DRIVE_LAGS, walk_files
 from peer.simulation.instance import Instance
-from peer.simulation.outcome import RunResult
-from peer.simulation.outcome import RoundStats
-from peer.simulation.outcome import merge_results
-from peer.simulation.outcome import merge_rounds
 from peer.simulation.plan import Plan
-from peer.simulation.world import InvariantViolation
-from peer.simulation.world import World
-from protocol.cache import enable_cache
-from protocol.governance.documents import LINK_ROLE_PREFIX
-from protocol.governance.documents import SQUAD_ROLE_PREFIX
-from protocol.messages import TaskOffer
-from protocol.signing import root_fingerprint
+from peer.simulation.results import RoundStats, RunResult, merge_results, merge_rounds
+from peer.simulation.world import InvariantViolation, World
+from soma_protocol.cache import enable_cache
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX, SQUAD_ROLE_PREFIX
+from soma_protocol.messages import TaskOffer
+from soma_protocol.signing import root_fingerprint
 
 MIN_CACHE_ENTRIES = 4_000
 GC_THRESHOLD = 50_000  # new objects
@@ -161,7 +155,7 @@ def _run_round(world: World, number: int, rates: dict[str, int]) -> None:
             do = partial(_run_worker, world, instance, look, rates.get("kill", 0))
             due.append((at, len(due), do))
         if not world.quiet and instance.is_member and instance.powered_on:
-            for ms, to, body in people.plan_messages(world, instance):
+            for ms, to, body in workload.plan_messages(world, instance):
                 due.append(
                     (
                         began + ms,
@@ -209,7 +203,7 @@ def _run_slot(world: World, instance: Instance, rates: dict[str, int]) -> None:
         return
     instance.slot += 1
     if world.clones.get(instance.name) is not instance:
-        people.simulate_operator(world, instance)
+        workload.simulate_operator(world, instance)
         if not world.quiet:
             _inject_faults(world, instance, rates)
     if _is_running(world, instance):  # still

@@ -16,9 +16,9 @@ from typing import Any, Literal
 
 from peer.core.validation import UNITS_MS
 from peer.simulation import faults
-from protocol import names as spelling
-from protocol.errors import RuleError, UsageError
-from protocol.records import record
+from soma_protocol import names as spelling
+from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.records import record
 
 DRIVE_TYPES = ("direct", "synced", "cached")
 TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement", "task")

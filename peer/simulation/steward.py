@@ -6,38 +6,34 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from peer.simulation.chance import SeededRng
-from peer.simulation.drive import StepHook
-from peer.simulation.drive import DriveView
+from peer.simulation.drive import DriveView, StepHook
+from peer.simulation.faulty_share import Killed
 from peer.simulation.ledger import Ledger
 from peer.simulation.machine import VirtualClock
+from peer.simulation.rng import SeededRng
 from peer.stewards import create_network
 from peer.stewards.admission import admit_peer
 from peer.stewards.charter_toml import CharterDraft
-from peer.stewards.charters import get_base_charter
-from peer.stewards.charters import sign_draft
-from peer.stewards.halts import sign_halt
-from peer.stewards.halts import sign_resume
-from peer.stewards.signing import SigningSession
-from peer.stewards.signing import load_current_roster
+from peer.stewards.charters import get_base_charter, sign_draft
+from peer.stewards.halts import sign_halt, sign_resume
+from peer.stewards.signing import SigningSession, load_current_roster
 from peer.storage.paths import Identity
-from protocol import canonical
-from protocol.encryption import derive_decryption_key
-from protocol.errors import HumanNeededError, NotFoundError, ShareError, UsageError
-from protocol.governance import authority
-from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import Charter
-from protocol.governance.documents import Decision
-from protocol.governance.documents import LinkedCluster
-from protocol.governance.documents import Member
-from protocol.governance.documents import MemberKey
-from protocol.governance.documents import Roster
-from protocol.governance.documents import VotableKey
-from protocol.signing import Signer
-from protocol.signing import compute_fingerprint
-from protocol.signing import format_fingerprint
-from registry import layout
-from registry.faulty import Killed
+from soma_protocol import canonical
+from soma_protocol.encryption import derive_decryption_key
+from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, UsageError
+from soma_protocol.governance import verify
+from soma_protocol.governance.documents import (
+    Charter,
+    Decision,
+    LinkedCluster,
+    Member,
+    MemberKey,
+    Roster,
+    VotableKey,
+)
+from soma_protocol.governance.verify import StewardDocument
+from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprint
+from soma_registry import layout
 
 STEWARD_NAME = "kay"
 APPROVAL_TTL_MS = 7 * 24 * 3_600_000  # how long a yes permits something
@@ -75,12 +71,12 @@ class SimulatedSteward:
         signer = Signer(chance.random_bytes(32))
         self.view = view
         self.archive = MemoryDocuments(ledger)
-        first = authority.sign_document(
+        first = verify.sign_document(
             create_network.build_first_root(STEWARD_NAME, signer, clock.wall_ms()), "", signer
         )
         create_network.initialize_share(view, self.archive, cluster, first, signer, clock.wall_ms())
         self.marker = view.peek_file(layout.MARKER)  # put back where it was taken away
-        self.network = authority.verify_first_root(first).digest
+        self.network = verify.verify_first_root(first).digest
         self.has_required_approval = False  # whether a charter ever wanted a yes to anything
         self._decided: set[tuple[str, str]] = set()  # (hash, address) decided on
         self.signing = SigningSession(

@@ -16,13 +16,12 @@ from peer.simulation.instance import ENGINE, Instance
 from peer.simulation.world import World
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import queue, rights, team
-from peer.worker import loop, resting
-from peer.worker.attempt import Attempt
-from peer.worker.attempt import find_work_blocker
-from peer.worker.choice import select_engine
+from peer.tasks import dispatch, permissions, queue
+from peer.worker import loop, rate_limits
+from peer.worker.attempt import Attempt, find_work_blocker
 from peer.worker.outcome import AttemptOutcome
-from protocol.tasks import AGENT
+from peer.worker.select_engine import select_engine
+from soma_protocol.tasks import AGENT
 
 SQUAD = "dev"  # everybody who is there from the beginning
 POLLS_PER_ROUND = 3  # of a worker in a round
@@ -65,7 +64,7 @@ def _submit_task(world: World, peer: Context, text: str, options: TaskOptions) -
         queue.cancel_task(peer, under_way[-1].id)
         world.totals["tasks_stopped"] += 1
     # Outside the squad an agent needs a yes, and the stewards here say no.
-    is_free = rights.list_shared_squads(peer, peer.full_address(options.on or peer.name))
+    is_free = permissions.list_shared_squads(peer, peer.full_address(options.on or peer.name))
     queue.add_task(peer, text, method=AGENT if is_free else "noop", options=options)
     world.totals["tasks"] += 1
 
@@ -112,14 +111,14 @@ def _poll_worker(world: World, instance: Instance) -> None:
     }
     for n in sorted(left):
         loop.recover_task(peer, peer.home.tasks.get_by_row_id(n))
-    team.flush_outbox(peer, team.dispatch_pending(peer))
+    dispatch.flush_outbox(peer, dispatch.dispatch_pending(peer))
     while not find_work_blocker(peer) and len(instance.agents) < peer.settings.work.slots:
         queue.enqueue_due_tasks(peer)
         with peer.home.transaction(durable=False):
             task = peer.home.tasks.claim(len(instance.agents), peer.clock.wall_ms())
         if task is None:
             return
-        if rights.authorize_start(peer, task):
+        if permissions.authorize_start(peer, task):
             _start_agent(world, instance, peer, task)
 
 
@@ -146,7 +145,7 @@ def _draw_outcome(world: World, peer: Context, lease_id: str) -> AttemptOutcome:
         RATE_LIMIT_PERMILLE
     ):
         now = peer.clock.wall_ms()
-        resting.start_cooldown(
+        rate_limits.start_cooldown(
             peer, ENGINE, "usage limit", now + MAX_TASK_ROUNDS * world.every_ms, ""
         )
         world.totals["agents_at_limit"] += 1
@@ -157,7 +156,7 @@ def _draw_outcome(world: World, peer: Context, lease_id: str) -> AttemptOutcome:
 def _finish_task(peer: Context, task: Task, outcome: AttemptOutcome) -> None:
     loop.commit_outcome(peer, task, outcome)
     if task.options.keeper:
-        team.flush_outbox(peer, [task.options.keeper])
+        dispatch.flush_outbox(peer, [task.options.keeper])
 
 
 def format_result(lease_id: str, worker: str) -> str:

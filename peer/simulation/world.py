@@ -18,32 +18,25 @@ from typing import TYPE_CHECKING
 import orjson
 
 from peer.core.context import Context
-from peer.core.report import TickReport
-from peer.delivery.own_epochs import start_new_epoch
-from peer.delivery.own_epochs import load_epoch_history
+from peer.core.tick_report import TickReport
+from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
 from peer.mail.attachments import AttachmentSource
-from peer.mail.send import Sent
-from peer.mail.send import send_items
+from peer.mail.send import Sent, send_items
 from peer.membership import join
-from peer.simulation.chance import SeededRng
 from peer.simulation.drive import Drive
-from peer.simulation.instance import Backup
-from peer.simulation.instance import Instance
-from peer.simulation.instance import ObservedSigner
+from peer.simulation.faulty_share import Killed
+from peer.simulation.instance import Backup, Instance, ObservedSigner
 from peer.simulation.ledger import ALL, Ledger
-from peer.simulation.machine import VirtualClock
-from peer.simulation.machine import ObservedDatabase
-from peer.simulation.machine import restore_home
-from peer.simulation.outcome import InjectedFault
-from peer.simulation.outcome import Violation
-from peer.simulation.reading import HeartbeatLog
+from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
+from peer.simulation.parsing import HeartbeatLog
+from peer.simulation.results import InjectedFault, Violation
+from peer.simulation.rng import SeededRng
 from peer.simulation.steward import SimulatedSteward
 from peer.storage import Home
 from peer.storage.paths import Identity
-from peer.tick.session import run_tick
-from protocol.errors import HumanNeededError, NotFoundError, ShareError
-from protocol.messages import Body
-from registry.faulty import Killed
+from peer.tick.phases import run_tick
+from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError
+from soma_protocol.messages import Body
 
 if TYPE_CHECKING:
     from peer.simulation.checkers import Checker

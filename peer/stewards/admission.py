@@ -9,36 +9,34 @@ from shlex import quote
 from typing import Any, Literal
 
 from peer.core import keys
-from peer.governance.in_force import apply_revocations
-from peer.stewards.known import DocumentCatalog
-from peer.stewards.signing import SigningSession
-from peer.stewards.signing import get_roster_and_draft
-from peer.stewards.words import format_key_fingerprint
+from peer.governance.authorization import apply_revocations
+from peer.stewards.catalog import DocumentCatalog
+from peer.stewards.describe import format_key_fingerprint
+from peer.stewards.signing import SigningSession, get_roster_and_draft
 from peer.storage.paths import list_identities
-from protocol import limits, names
-from protocol.errors import (
+from soma_protocol import limits, names
+from soma_protocol.errors import (
     HumanNeededError,
     MissingError,
     NotFoundError,
     RuleError,
     UsageError,
 )
-from protocol.governance import authority
-from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import LINK_ROLE_PREFIX
-from protocol.governance.documents import SQUAD_ROLE_PREFIX
-from protocol.governance.documents import STEWARD_ROLE
-from protocol.governance.documents import LinkedCluster
-from protocol.governance.documents import Member
-from protocol.governance.documents import MemberKey
-from protocol.governance.documents import Roster
-from protocol.governance.documents import scope_contains
-from protocol.self_signed import Card
-from protocol.self_signed import verify_card
-from protocol.self_signed import find_predecessor_key
-from protocol.signing import normalize_fingerprint
-from protocol.signing import is_same_fingerprint
-from registry import peer_folder
+from soma_protocol.governance import verify
+from soma_protocol.governance.documents import (
+    LINK_ROLE_PREFIX,
+    SQUAD_ROLE_PREFIX,
+    STEWARD_ROLE,
+    LinkedCluster,
+    Member,
+    MemberKey,
+    Roster,
+    scope_contains,
+)
+from soma_protocol.governance.verify import StewardDocument
+from soma_protocol.peer_documents import Card, find_predecessor_key, verify_card
+from soma_protocol.signing import is_same_fingerprint, normalize_fingerprint
+from soma_registry import peer_folder
 
 # Why a name that has a key gets another one; None: nobody said.
 KeyChange = Literal["rekey", "compromised", "reuse"] | None
@@ -199,7 +197,7 @@ def sign_next_roster(
     signing: SigningSession, current: StewardDocument, draft: Roster, **changes: Any
 ) -> Roster:
     """The members' list after the `current` one: `draft` with these changes."""
-    if authority.has_unknown_fields(current):
+    if verify.has_unknown_fields(current):
         raise UsageError(
             "a newer version wrote the members' list; upgrade soma-network before you change it"
         )

@@ -6,16 +6,16 @@ person compares with what the owner says, and of a crowd of them only the first 
 
 from __future__ import annotations
 
-from peer.stewards.words import format_key_fingerprint
+from peer.stewards.describe import format_key_fingerprint
 from peer.storage.paths import Identity
-from protocol import canonical, limits
-from protocol.errors import MissingError, RuleError
-from protocol.governance.documents import Roster
-from protocol.names import check_name
-from protocol.records import record
-from protocol.self_signed import verify_card
-from registry import layout
-from registry.share import Share
+from soma_protocol import canonical, limits
+from soma_protocol.errors import MissingError, RuleError
+from soma_protocol.governance.documents import Roster
+from soma_protocol.names import check_name
+from soma_protocol.peer_documents import verify_card
+from soma_protocol.records import record
+from soma_registry import layout
+from soma_registry.interface import Share
 
 MAX_SCANNED_NAMES = 5_000
 MAX_APPLICANTS = 50

@@ -15,35 +15,29 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import chain
 from typing import Any
 
-from peer.core.rows import format_timestamp
-from peer.governance.verify import open_marker
-from peer.stewards.known import DocumentCatalog
-from peer.stewards.known import list_former_trusts
-from peer.stewards.known import build_catalog
-from peer.stewards.known import signing_order_key
-from peer.stewards.signed_documents import FolderArchive
-from peer.stewards.words import describe_new_version
-from peer.stewards.words import one_line
-from peer.storage import Home
-from peer.storage import open_home_in
-from peer.storage.paths import Identity
-from peer.storage.paths import list_identities
-from protocol.errors import HomeError, NotFoundError, RuleError, ShareError
-from protocol.governance.authority import StewardDocument
-from protocol.governance.authority import verify_document
-from protocol.governance.documents import REVOCATION, Decision, Order, Revocation
-from protocol.governance.in_force import RUN_EFFECT
-from protocol.governance.request import get_policy_kind
-from protocol.governance.request import parse_request
-from protocol.governance.trust import StewardBody
-from protocol.governance.trust import Trust
-from protocol.governance.trust import find_authorization_error
-from protocol.messages import Request
-from protocol.messages import load_stored_item
-from protocol.page import ALL
-from protocol.records import record
-from registry import layout, steward_documents
-from registry.share import Share
+from peer.core.text import format_timestamp
+from peer.governance.verify_documents import open_marker
+from peer.stewards.catalog import (
+    DocumentCatalog,
+    build_catalog,
+    list_former_trusts,
+    signing_order_key,
+)
+from peer.stewards.describe import describe_new_version, one_line
+from peer.stewards.store import FolderArchive
+from peer.storage import Home, open_home_in
+from peer.storage.paths import Identity, list_identities
+from soma_protocol.errors import HomeError, NotFoundError, RuleError, ShareError
+from soma_protocol.governance.documents import REVOCATION, Decision, Order, Revocation
+from soma_protocol.governance.effective import RUN_EFFECT
+from soma_protocol.governance.request import get_policy_kind, parse_request
+from soma_protocol.governance.trust import StewardBody, Trust, find_authorization_error
+from soma_protocol.governance.verify import StewardDocument, verify_document
+from soma_protocol.messages import Request, load_stored_item
+from soma_protocol.page import ALL
+from soma_protocol.records import record
+from soma_registry import layout, steward_documents
+from soma_registry.interface import Share
 
 OpenHomes = Sequence[tuple[Home, Identity]]
 

@@ -17,17 +17,13 @@ from dataclasses import asdict, fields
 from typing import Annotated, Any, Final
 
 from peer.core.validation import UNITS_MS
-from peer.stewards.words import format_exact_duration
-from protocol import limits, wire
-from protocol.errors import RuleError, UsageError
-from protocol.governance.documents import Budget
-from protocol.governance.documents import Charter
-from protocol.governance.documents import Goal
-from protocol.governance.documents import Rule
-from protocol.governance.documents import VotableKey
-from protocol.governance.in_force import STRICTNESS
-from protocol.records import record
-from protocol.wire import AtMost, Count, Line, Scope
+from peer.stewards.describe import format_exact_duration
+from soma_protocol import limits, wire
+from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.governance.documents import Budget, Charter, Goal, Rule, VotableKey
+from soma_protocol.governance.effective import STRICTNESS
+from soma_protocol.records import record
+from soma_protocol.wire import AtMost, Count, Line, Scope
 
 GOAL_STATES: Final = ("active", "retired")
 _RULE: Final = "AUTH-1"

@@ -10,18 +10,16 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from peer.stewards.catalog import DocumentCatalog
 from peer.stewards.charter_toml import CharterDraft
-from peer.stewards.known import DocumentCatalog
-from peer.stewards.signing import SigningSession
-from peer.stewards.signing import get_pending_draft
-from peer.stewards.words import describe_document
-from protocol import canonical, limits, wire
-from protocol.errors import NotFoundError, UsageError
-from protocol.governance.authority import StewardDocument
-from protocol.governance.authority import has_unknown_fields
-from protocol.governance.documents import CHARTER, Charter, Goal
-from protocol.governance.in_force import build_policy
-from protocol.names import describe_scope
+from peer.stewards.describe import describe_document
+from peer.stewards.signing import SigningSession, get_pending_draft
+from soma_protocol import canonical, limits, wire
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.governance.documents import CHARTER, Charter, Goal
+from soma_protocol.governance.effective import build_policy
+from soma_protocol.governance.verify import StewardDocument, has_unknown_fields
+from soma_protocol.names import describe_scope
 
 _MAX_SIGNATURES_BYTES = 64 * 1024  # what signatures and the head may add to what is signed
 

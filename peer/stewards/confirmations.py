@@ -8,16 +8,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
-from protocol import canonical, wire
-from protocol.errors import RuleError
-from protocol.governance.documents import STEWARD_ROLE
-from protocol.governance.documents import DocumentHead
-from protocol.governance.documents import Roster
-from protocol.governance.documents import scope_contains
-from protocol.records import record
-from protocol.self_signed import verify_heartbeat
-from registry import peer_folder
-from registry.share import Share
+from soma_protocol import canonical, wire
+from soma_protocol.errors import RuleError
+from soma_protocol.governance.documents import STEWARD_ROLE, DocumentHead, Roster, scope_contains
+from soma_protocol.peer_documents import verify_heartbeat
+from soma_protocol.records import record
+from soma_registry import peer_folder
+from soma_registry.interface import Share
 
 
 @record

@@ -10,29 +10,30 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from peer.stewards.known import DocumentCatalog
-from peer.stewards.known import signing_order_key
-from peer.stewards.resigning import has_lost_validity
-from peer.stewards.resigning import is_restrictive
-from peer.stewards.resigning import may_sign
-from peer.stewards.resigning import list_documents_to_reissue
-from peer.stewards.resigning import predict_next_trust
-from peer.stewards.signing import SigningSession
-from peer.stewards.signing import describe_reissue
-from peer.stewards.words import describe_new_version
-from peer.stewards.words import format_title
-from protocol.errors import RuleError, UsageError, WaitingError
-from protocol.governance.authority import MissingSignatures
-from protocol.governance.authority import StewardDocument
-from protocol.governance.authority import merge_partial_documents
-from protocol.governance.authority import find_missing_signatures
-from protocol.governance.authority import verify_partial_document
-from protocol.governance.authority import has_unknown_fields
-from protocol.governance.authority import split_by_signer
-from protocol.governance.documents import CHARTER, ROSTER, Decision, Order, Root
-from protocol.governance.in_force import TRUST_DOCUMENT_TYPES
-from protocol.governance.trust import Trust
-from registry import steward_documents
+from peer.stewards.catalog import DocumentCatalog, signing_order_key
+from peer.stewards.describe import describe_new_version, format_title
+from peer.stewards.reissue import (
+    has_lost_validity,
+    is_restrictive,
+    list_documents_to_reissue,
+    may_sign,
+    predict_next_trust,
+)
+from peer.stewards.signing import SigningSession, describe_reissue
+from soma_protocol.errors import RuleError, UsageError, WaitingError
+from soma_protocol.governance.documents import CHARTER, ROSTER, Decision, Order, Root
+from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES
+from soma_protocol.governance.trust import Trust
+from soma_protocol.governance.verify import (
+    MissingSignatures,
+    StewardDocument,
+    find_missing_signatures,
+    has_unknown_fields,
+    merge_partial_documents,
+    split_by_signer,
+    verify_partial_document,
+)
+from soma_registry import steward_documents
 
 
 class PendingDocument(NamedTuple):

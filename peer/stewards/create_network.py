@@ -9,37 +9,39 @@ from typing import TYPE_CHECKING
 
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
-from peer.core.share import create_share, fetch_marker, open_share
-from peer.governance.verify import open_marker
-from peer.stewards.signed_documents import FolderArchive
-from peer.stewards.signed_documents import DocumentArchive
-from peer.storage.filesystem import check_home_location
-from peer.storage.paths import Identity
-from peer.storage.paths import get_identity_dir
-from peer.storage.paths import normalize_share_path
-from peer.storage.paths import is_nats_url
-from peer.storage.paths import make_private_folder
-from peer.storage.paths import save_identity
-from protocol import limits, names
-from protocol.encryption import derive_decryption_key
-from protocol.errors import HumanNeededError, MissingError, RuleError, ShareError, UsageError
-from protocol.governance import authority
-from protocol.governance.authority import build_marker
-from protocol.governance.documents import ROSTER
-from protocol.governance.documents import STEWARD_ROLE
-from protocol.governance.documents import Charter
-from protocol.governance.documents import Member
-from protocol.governance.documents import MemberKey
-from protocol.governance.documents import Role
-from protocol.governance.documents import Root
-from protocol.governance.documents import Roster
-from protocol.governance.documents import Steward
-from protocol.governance.trust import ROLES
-from protocol.governance.trust import build_root_trust
-from protocol.records import record
-from protocol.signing import Signer
-from registry import layout, steward_documents
-from registry.share import Share
+from peer.core.shared_folder import create_share, fetch_marker, open_share
+from peer.governance.verify_documents import open_marker
+from peer.stewards.store import DocumentArchive, FolderArchive
+from peer.storage.drive_type import check_home_location
+from peer.storage.paths import (
+    Identity,
+    get_identity_dir,
+    is_nats_url,
+    make_private_folder,
+    normalize_share_path,
+    save_identity,
+)
+from soma_protocol import limits, names
+from soma_protocol.encryption import derive_decryption_key
+from soma_protocol.errors import HumanNeededError, MissingError, RuleError, ShareError, UsageError
+from soma_protocol.governance import verify
+from soma_protocol.governance.documents import (
+    ROSTER,
+    STEWARD_ROLE,
+    Charter,
+    Member,
+    MemberKey,
+    Role,
+    Root,
+    Roster,
+    Steward,
+)
+from soma_protocol.governance.trust import ROLES, build_root_trust
+from soma_protocol.governance.verify import build_marker
+from soma_protocol.records import record
+from soma_protocol.signing import Signer
+from soma_registry import layout, steward_documents
+from soma_registry.interface import Share
 
 if TYPE_CHECKING:
     from peer.stewards.signing import SigningSession
@@ -80,8 +82,8 @@ def create_network(
     seed = seed or entropy.random_bytes(limits.seed_bytes)
     signer = Signer(seed)
     now = clock.wall_ms()
-    first = authority.sign_document(build_first_root(steward, signer, now), "", signer)
-    network = authority.verify_first_root(first).digest
+    first = verify.sign_document(build_first_root(steward, signer, now), "", signer)
+    network = verify.verify_first_root(first).digest
     identity = Identity(name=steward, cluster=cluster, network=network, share=path, key=signer.key)
     folder = get_identity_dir(home, "stewards", identity.address, network)
     make_private_folder(folder)
@@ -119,7 +121,7 @@ def create_cluster(
     signing.preview(body, known)
     parts = signing.sign_parts(body, known.trust, [signing.unlock()])
     try:
-        roster = authority.verify_document(parts[0].data, known.trust)
+        roster = verify.verify_document(parts[0].data, known.trust)
     except RuleError as error:
         raise HumanNeededError(
             f"{steward} cannot found {cluster} alone ({error.reason}); with the others, delegate it"
@@ -225,18 +227,16 @@ def initialize_share(
     members: tuple[Member, ...] = (),
 ) -> None:  # fmt: skip
     """Make an empty share the network whose signed first root this is; the marker comes last."""
-    root = authority.verify_first_root(signed_root)
+    root = verify.verify_first_root(signed_root)
     assert isinstance(root.body, Root)
     steward_documents.create_network_folders(share)
     bodies = (
         Charter(network=root.digest, version=1, at=now_ms),
         Roster(network=root.digest, cluster=cluster, version=1, at=now_ms, members=members),
     )
-    encrypted = [signed_root] + [
-        authority.sign_document(body, root.digest, signer) for body in bodies
-    ]
+    encrypted = [signed_root] + [verify.sign_document(body, root.digest, signer) for body in bodies]
     for data in encrypted:
-        document = authority.verify_document(
+        document = verify.verify_document(
             data, build_root_trust(root.digest, root.body, root.digest)
         )
         archive.store(document)

@@ -10,34 +10,34 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import field, replace
 
-from peer.stewards.known import DocumentCatalog
-from peer.stewards.resigning import has_lost_validity
-from peer.stewards.resigning import is_restrictive
-from peer.stewards.resigning import may_sign
-from peer.stewards.resigning import list_documents_to_reissue
-from peer.stewards.resigning import compute_trust_after
-from peer.stewards.signing import SigningSession
-from peer.stewards.signing import load_current_roster
-from protocol import limits
-from protocol.errors import NotFoundError, UsageError, WaitingError
-from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import DELEGATION
-from protocol.governance.documents import REVOCATION
-from protocol.governance.documents import Delegation
-from protocol.governance.documents import Revocation
-from protocol.governance.documents import Role
-from protocol.governance.documents import Root
-from protocol.governance.documents import Roster
-from protocol.governance.documents import Steward
-from protocol.governance.documents import scope_contains
-from protocol.governance.in_force import compute_effective_documents
-from protocol.governance.trust import ROLES
-from protocol.governance.trust import Trust
-from protocol.governance.trust import find_authorization_error
-from protocol.governance.trust import build_root_trust
-from protocol.names import describe_scope
-from protocol.records import record
-from protocol.signing import Signer
+from peer.stewards.catalog import DocumentCatalog
+from peer.stewards.reissue import (
+    compute_trust_after,
+    has_lost_validity,
+    is_restrictive,
+    list_documents_to_reissue,
+    may_sign,
+)
+from peer.stewards.signing import SigningSession, load_current_roster
+from soma_protocol import limits
+from soma_protocol.errors import NotFoundError, UsageError, WaitingError
+from soma_protocol.governance.documents import (
+    DELEGATION,
+    REVOCATION,
+    Delegation,
+    Revocation,
+    Role,
+    Root,
+    Roster,
+    Steward,
+    scope_contains,
+)
+from soma_protocol.governance.effective import compute_effective_documents
+from soma_protocol.governance.trust import ROLES, Trust, build_root_trust, find_authorization_error
+from soma_protocol.governance.verify import StewardDocument
+from soma_protocol.names import describe_scope
+from soma_protocol.records import record
+from soma_protocol.signing import Signer
 
 _MAX_LISTED_STEWARDS = 4  # stewards of one name
 

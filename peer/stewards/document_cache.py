@@ -11,16 +11,12 @@ from collections.abc import Callable, Iterator, Mapping
 from hashlib import sha256
 from typing import NamedTuple
 
-from protocol import canonical
-from protocol.errors import RuleError, ShareError, ShareUnavailableError
-from protocol.governance.authority import StewardDocument
-from protocol.governance.authority import verify_document
-from protocol.governance.documents import ORDER
-from protocol.governance.in_force import TRUST_DOCUMENT_TYPES
-from protocol.governance.in_force import StoredDocument
-from protocol.governance.trust import BODY_TYPES
-from protocol.governance.trust import STOP_ACTIONS
-from protocol.governance.trust import Trust
+from soma_protocol import canonical
+from soma_protocol.errors import RuleError, ShareError, ShareUnavailableError
+from soma_protocol.governance.documents import ORDER
+from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES, StoredDocument
+from soma_protocol.governance.trust import BODY_TYPES, STOP_ACTIONS, Trust
+from soma_protocol.governance.verify import StewardDocument, verify_document
 
 # Opened documents take about six times their bytes.
 MAX_CACHED_BYTES = 8 * 1024 * 1024

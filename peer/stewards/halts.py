@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-from peer.stewards.signing import SigningSession
-from peer.stewards.signing import load_current_roster
-from protocol import canonical, limits
-from protocol.errors import NotFoundError
-from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import ORDER
-from protocol.governance.documents import ROSTER
-from protocol.governance.documents import Order
-from protocol.governance.documents import Roster
-from protocol.governance.documents import scope_contains
+from peer.stewards.signing import SigningSession, load_current_roster
+from soma_protocol import canonical, limits
+from soma_protocol.errors import NotFoundError
+from soma_protocol.governance.documents import ORDER, ROSTER, Order, Roster, scope_contains
+from soma_protocol.governance.verify import StewardDocument
 
 
 def resolve_scope(signing: SigningSession, target: str | None) -> str:

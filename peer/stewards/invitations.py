@@ -19,38 +19,37 @@ from functools import partial
 from hashlib import sha256
 from typing import Any
 
-from peer.core.share import open_share
-from peer.core.share import call_with_timeout
-from peer.delivery.own_epochs import count_active_epochs
+from peer.core.shared_folder import call_with_timeout, open_share
+from peer.delivery.local_epochs import count_active_epochs
 from peer.governance.pinning import format_root_fingerprint
-from peer.stewards.admission import make_link_role
-from peer.stewards.admission import sign_member_changes
-from peer.stewards.admission import get_valid_member
-from peer.stewards.admission import apply_card
-from peer.stewards.admission import add_role
-from peer.stewards.admission import compromise_former_keys
-from peer.stewards.signing import SigningSession
-from peer.stewards.signing import get_roster_and_draft
-from peer.stewards.words import format_key_fingerprint
+from peer.stewards.admission import (
+    add_role,
+    apply_card,
+    compromise_former_keys,
+    get_valid_member,
+    make_link_role,
+    sign_member_changes,
+)
+from peer.stewards.describe import format_key_fingerprint
+from peer.stewards.signing import SigningSession, get_roster_and_draft
 from peer.storage import open_home_in
-from peer.storage.paths import Identity
-from peer.storage.paths import get_home_root
-from peer.storage.paths import list_identities
-from peer.storage.paths import read_private
-from peer.storage.paths import write_private
-from protocol import canonical, names
-from protocol.encryption import derive_decryption_key
-from protocol.errors import HomeError, MissingError, RuleError, ShareError, UsageError, WaitingError
-from protocol.governance.documents import INVITED_ROLE
-from protocol.governance.documents import Member
-from protocol.governance.documents import Roster
-from protocol.records import record, replace
-from protocol.self_signed import Card
-from protocol.self_signed import verify_card
-from protocol.self_signed import find_predecessor_key
-from protocol.signing import Signer
-from registry import peer_folder
-from registry.share import Share
+from peer.storage.paths import Identity, get_home_root, list_identities, read_private, write_private
+from soma_protocol import canonical, names
+from soma_protocol.encryption import derive_decryption_key
+from soma_protocol.errors import (
+    HomeError,
+    MissingError,
+    RuleError,
+    ShareError,
+    UsageError,
+    WaitingError,
+)
+from soma_protocol.governance.documents import INVITED_ROLE, Member, Roster
+from soma_protocol.peer_documents import Card, find_predecessor_key, verify_card
+from soma_protocol.records import record, replace
+from soma_protocol.signing import Signer
+from soma_registry import peer_folder
+from soma_registry.interface import Share
 
 _MINUTE_MS = 60_000
 _NETWORK_PREFIX_BYTES, _SECRET_BYTES, _EXPIRY_BYTES = 17, 16, 4

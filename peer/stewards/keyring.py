@@ -12,30 +12,30 @@ from dataclasses import replace
 
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
-from peer.core.share import open_share
-from peer.governance.pinning import check_pinned_root
-from peer.governance.pinning import check_root_fingerprint
-from peer.governance.verify import open_marker
-from peer.stewards.delegation import RootChange
-from peer.stewards.delegation import sign_next_root
-from peer.stewards.signed_documents import FolderArchive
+from peer.core.shared_folder import open_share
+from peer.governance.pinning import check_pinned_root, check_root_fingerprint
+from peer.governance.verify_documents import open_marker
+from peer.stewards.delegation import RootChange, sign_next_root
 from peer.stewards.signing import SigningSession
-from peer.storage.filesystem import check_home_location
-from peer.storage.paths import Identity
-from peer.storage.paths import get_identity_dir
-from peer.storage.paths import normalize_share_path
-from peer.storage.paths import list_identities
-from peer.storage.paths import make_private_folder
-from peer.storage.paths import read_identity
-from peer.storage.paths import read_private
-from peer.storage.paths import save_identity
-from peer.storage.paths import write_private
-from protocol import limits
-from protocol.errors import HumanNeededError, NotFoundError, UsageError
-from protocol.governance.documents import Root
-from protocol.records import record
-from protocol.signing import Signer
-from registry import layout, steward_documents
+from peer.stewards.store import FolderArchive
+from peer.storage.drive_type import check_home_location
+from peer.storage.paths import (
+    Identity,
+    get_identity_dir,
+    list_identities,
+    make_private_folder,
+    normalize_share_path,
+    read_identity,
+    read_private,
+    save_identity,
+    write_private,
+)
+from soma_protocol import limits
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.governance.documents import Root
+from soma_protocol.records import record
+from soma_protocol.signing import Signer
+from soma_registry import layout, steward_documents
 
 
 @record

@@ -7,14 +7,12 @@ from collections.abc import Iterable
 from peer.stewards.admission import sign_next_roster
 from peer.stewards.confirmations import read_member_heads
 from peer.stewards.create_network import prepare_new_location
-from peer.stewards.signing import SigningSession
-from peer.stewards.signing import load_current_roster
-from peer.stewards.signing import get_roster_and_draft
-from peer.storage.filesystem import is_inside
-from protocol.errors import ShareError, UsageError
-from protocol.governance.documents import ROSTER, Roster
-from protocol.records import record
-from registry.share import Share
+from peer.stewards.signing import SigningSession, get_roster_and_draft, load_current_roster
+from peer.storage.drive_type import is_inside
+from soma_protocol.errors import ShareError, UsageError
+from soma_protocol.governance.documents import ROSTER, Roster
+from soma_protocol.records import record
+from soma_registry.interface import Share
 
 
 @record

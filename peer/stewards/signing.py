@@ -16,23 +16,16 @@ from hashlib import sha256
 from typing import TypeVar
 
 from peer.core.clock import Clock, Entropy
-from peer.core.share import open_share
-from peer.core.share import call_with_timeout
-from peer.governance.moved import relocate_stewards
-from peer.governance.moved import find_new_location
+from peer.core.shared_folder import call_with_timeout, open_share
 from peer.governance.quotas import StewardQuota
-from peer.governance.verify import open_marker
-from peer.stewards.known import DocumentCatalog
-from peer.stewards.known import build_catalog
-from peer.stewards.resigning import is_signed_by_stolen_key
-from peer.stewards.resigning import MAX_VERSION
-from peer.stewards.signed_documents import DocumentArchive
-from peer.stewards.signed_documents import load_first_root
-from peer.stewards.words import WARNING
-from peer.stewards.words import describe_new_version
-from peer.stewards.words import format_title
+from peer.governance.relocation import find_new_location, relocate_stewards
+from peer.governance.verify_documents import open_marker
+from peer.stewards.catalog import DocumentCatalog, build_catalog
+from peer.stewards.describe import WARNING, describe_new_version, format_title
+from peer.stewards.reissue import MAX_VERSION, is_signed_by_stolen_key
+from peer.stewards.store import DocumentArchive, load_first_root
 from peer.storage.paths import Identity
-from protocol.errors import (
+from soma_protocol.errors import (
     HomeError,
     HumanNeededError,
     NotFoundError,
@@ -43,20 +36,20 @@ from protocol.errors import (
     WaitingError,
     WrongShareError,
 )
-from protocol.governance import authority
-from protocol.governance.authority import StewardDocument
-from protocol.governance.authority import build_marker
-from protocol.governance.authority import merge_partial_documents
-from protocol.governance.authority import verify_document
-from protocol.governance.authority import verify_partial_document
-from protocol.governance.documents import ORDER, ROSTER, Roster
-from protocol.governance.in_force import find_voting_dependencies
-from protocol.governance.trust import StewardBody
-from protocol.governance.trust import Trust
-from protocol.governance.trust import find_authorization_error
-from protocol.signing import Signer
-from registry import layout, steward_documents
-from registry.share import Share
+from soma_protocol.governance import verify
+from soma_protocol.governance.documents import ORDER, ROSTER, Roster
+from soma_protocol.governance.effective import find_voting_dependencies
+from soma_protocol.governance.trust import StewardBody, Trust, find_authorization_error
+from soma_protocol.governance.verify import (
+    StewardDocument,
+    build_marker,
+    merge_partial_documents,
+    verify_document,
+    verify_partial_document,
+)
+from soma_protocol.signing import Signer
+from soma_registry import layout, steward_documents
+from soma_registry.interface import Share
 
 T = TypeVar("T")
 _MAX_CONFLICT_RETRIES = 8
@@ -321,7 +314,7 @@ class SigningSession:
         network = self.identity.network
         try:
             return [
-                verify_partial_document(authority.sign_document(body, network, signer), trust)
+                verify_partial_document(verify.sign_document(body, network, signer), trust)
                 for signer in signers
             ]
         except RuleError as error:
@@ -341,7 +334,7 @@ class SigningSession:
         digest = own_parts[0].digest
         others = [part for part in catalog.list_incomplete_under(trust) if part.digest == digest]
         whole = verify_partial_document(merge_partial_documents([*others, *own_parts]), trust)
-        lacking = authority.find_missing_signatures(whole, trust)
+        lacking = verify.find_missing_signatures(whole, trust)
         if lacking.more or trust != catalog.trust:
             for part in own_parts:
                 steward_documents.publish_partial_document(self.share, part)
@@ -417,7 +410,7 @@ class SigningSession:
         """What to raise where somebody asks again for what is signed already, but not by others."""
         known = self.load_catalog()
         more = [
-            authority.find_missing_signatures(part, known.trust)
+            verify.find_missing_signatures(part, known.trust)
             for part in known.incomplete
             if part.body == body
         ]
@@ -434,7 +427,7 @@ class SigningSession:
                 steward_documents.remove_partial_documents(self.share, part)
 
 
-def _describe_missing_signers(missing: authority.MissingSignatures) -> str:
+def _describe_missing_signers(missing: verify.MissingSignatures) -> str:
     if not missing.more:
         return "the next root"
     who = ", ".join(sorted(missing.names)) or "others"

@@ -18,27 +18,27 @@ from peer.storage.paths import DATABASE_FILE
 if TYPE_CHECKING:
     from peer.storage.approvals import ApprovalStore
     from peer.storage.attachments import AttachmentStore
-    from peer.storage.concerns import NoticeStore
     from peer.storage.documents import DocumentStore
     from peer.storage.erasures import ErasureStore
     from peer.storage.escalations import EscalationStore
     from peer.storage.expiry import ExpiryStore
+    from peer.storage.health_issues import HealthIssueStore
+    from peer.storage.key_value import KeyValueStore
     from peer.storage.knowledge import KnowledgeStore
     from peer.storage.knowledge_index import KnowledgeIndex
     from peer.storage.mail_index import MailIndex
     from peer.storage.mentoring import MentoringStore
     from peer.storage.messages import MessageStore
+    from peer.storage.misbehaviour import MisbehaviourStore
     from peer.storage.neighbours import NeighbourStore
-    from peer.storage.proofs import MisbehaviourStore
+    from peer.storage.notices import NoticeStore
     from peer.storage.quarantine import QuarantineStore
     from peer.storage.receipts import ReceiptStore
     from peer.storage.received import ReceivedStore
     from peer.storage.relays import RelayStore
     from peer.storage.retention import RetentionStore
     from peer.storage.sent import SentStore
-    from peer.storage.state import KeyValueStore
     from peer.storage.tasks import TaskStore
-    from peer.storage.troubles import HealthIssueStore
     from peer.storage.vectors import VectorStore
     from peer.storage.votes import VoteStore
 
@@ -51,8 +51,8 @@ class Home:
 
     @cached_property
     def state(self) -> KeyValueStore:
-        """See `peer.storage.state`."""
-        from peer.storage.state import KeyValueStore
+        """See `peer.storage.key_value`."""
+        from peer.storage.key_value import KeyValueStore
 
         return KeyValueStore(self.db)
 
@@ -156,8 +156,8 @@ class Home:
 
     @cached_property
     def notices(self) -> NoticeStore:
-        """See `peer.storage.concerns`."""
-        from peer.storage.concerns import NoticeStore
+        """See `peer.storage.notices`."""
+        from peer.storage.notices import NoticeStore
 
         return NoticeStore(self.db)
 
@@ -191,15 +191,15 @@ class Home:
 
     @cached_property
     def misbehaviour(self) -> MisbehaviourStore:
-        """See `peer.storage.proofs`."""
-        from peer.storage.proofs import MisbehaviourStore
+        """See `peer.storage.misbehaviour`."""
+        from peer.storage.misbehaviour import MisbehaviourStore
 
         return MisbehaviourStore(self.db)
 
     @cached_property
     def health_issues(self) -> HealthIssueStore:
-        """See `peer.storage.troubles`."""
-        from peer.storage.troubles import HealthIssueStore
+        """See `peer.storage.health_issues`."""
+        from peer.storage.health_issues import HealthIssueStore
 
         return HealthIssueStore(self.db)
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from peer.storage.database import Database
 
 if TYPE_CHECKING:
-    from protocol.messages import Item
+    from soma_protocol.messages import Item
 
 
 class OfferedFile(NamedTuple):

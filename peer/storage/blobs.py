@@ -18,7 +18,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from peer.storage.paths import make_private_folder, open_private, sync_folder, try_lock
-from protocol.errors import HomeError
+from soma_protocol.errors import HomeError
 
 if TYPE_CHECKING:
     from concurrent.futures import Future, ThreadPoolExecutor

@@ -16,9 +16,8 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import lru_cache
 from typing import Any
 
-from peer.storage.paths import make_private_file
-from peer.storage.paths import diagnose_unwritable_disk
-from protocol.errors import DamagedHomeError, HomeError, SomaError
+from peer.storage.paths import diagnose_unwritable_disk, make_private_file
+from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_TIMEOUT_S = 30.0
 _MIGRATIONS = os.path.join(os.path.dirname(__file__), "migrations")

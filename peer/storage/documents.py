@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from peer.storage.database import Database
-from peer.storage.database import ChangeStamp
-from protocol.records import record
+from peer.storage.database import ChangeStamp, Database
+from soma_protocol.records import record
 
 if TYPE_CHECKING:
-    from protocol.governance.authority import StewardDocument
-    from protocol.governance.documents import DocumentHead
+    from soma_protocol.governance.documents import DocumentHead
+    from soma_protocol.governance.verify import StewardDocument
 
 T = TypeVar("T")
 

@@ -12,10 +12,9 @@ import hashlib
 from collections.abc import Iterable
 
 from peer.storage.database import Database
-from protocol import canonical
-from protocol.messages import id_of_hash
-from protocol.page import ALL
-from protocol.page import erase_items
+from soma_protocol import canonical
+from soma_protocol.messages import id_of_hash
+from soma_protocol.page import ALL, erase_items
 
 MAX_ERASURES_PER_AUTHOR = (
     20_000  # of one author; who takes back more is not believed that there was so much

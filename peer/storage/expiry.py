@@ -8,9 +8,7 @@ stand inside a transaction. Not here: what happens to pages (`peer.tick.retentio
 from __future__ import annotations
 
 from peer.storage.database import Database
-from peer.storage.retention import COUNT_NON_RELAY_SQL
-from peer.storage.retention import AgeCutoff
-from peer.storage.retention import PageRef
+from peer.storage.retention import COUNT_NON_RELAY_SQL, AgeCutoff, PageRef
 
 _OPEN_PAGE = "due_ms IS NOT NULL AND covered_at IS NULL"
 _UNDELIVERED_ITEM = "due_ms IS NOT NULL AND state IN ('waiting', 'paged')"

@@ -3,7 +3,7 @@
 Rules: a function of the set of items: neither their order nor how often one comes matters. What an
 item speaks of may be unknown, and come later. An item is here until it is erased, or until it and
 all that spoke of it are old. Writers stand inside a transaction. Not here: what may be believed
-(`protocol.knowledge`), and finding by words (`peer.storage.knowledge_index`).
+(`soma_protocol.knowledge`), and finding by words (`peer.storage.knowledge_index`).
 """
 
 from __future__ import annotations
@@ -15,20 +15,19 @@ from typing import NamedTuple, TypeVar
 
 from peer.storage import knowledge_index, vectors
 from peer.storage.database import Database
-from protocol import canonical
-from protocol.knowledge import EDGE_KINDS
-from protocol.knowledge import EdgeKind
-from protocol.knowledge import IncomingEdge
-from protocol.knowledge import extract_edges
-from protocol.messages import Dispute
-from protocol.messages import Endorsement
-from protocol.messages import Insight
-from protocol.messages import Item
-from protocol.messages import Question
-from protocol.messages import Retraction
-from protocol.messages import load_stored_item
-from protocol.page import ALL
-from protocol.records import record
+from soma_protocol import canonical
+from soma_protocol.knowledge import EDGE_KINDS, EdgeKind, IncomingEdge, extract_edges
+from soma_protocol.messages import (
+    Dispute,
+    Endorsement,
+    Insight,
+    Item,
+    Question,
+    Retraction,
+    load_stored_item,
+)
+from soma_protocol.page import ALL
+from soma_protocol.records import record
 
 T = TypeVar("T")
 

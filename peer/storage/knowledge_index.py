@@ -14,10 +14,10 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from peer.storage.database import Database, Row
-from peer.storage.tokens import extract_body_text
-from protocol import canonical
-from protocol.knowledge import separate_cjk
-from protocol.messages import Announcement, Answer, Insight, Question
+from peer.storage.tokenizer import extract_body_text
+from soma_protocol import canonical
+from soma_protocol.knowledge import separate_cjk
+from soma_protocol.messages import Announcement, Answer, Insight, Question
 
 # What can be recalled; opinions of it stand beside it.
 SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.storage.database import Database
-from peer.storage.tokens import extract_body_text
-from protocol import canonical
-from protocol.knowledge import separate_cjk
+from peer.storage.tokenizer import extract_body_text
+from soma_protocol import canonical
+from soma_protocol.knowledge import separate_cjk
 
 _BATCH = 1_000  # items in one transaction: others of this home write in between
 _INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'indexed'"

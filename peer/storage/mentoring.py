@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from protocol.mentoring import Mentorship
-from protocol.mentoring import apply_message
-from protocol.mentoring import apply_timeouts
+from soma_protocol.mentoring import Mentorship, apply_message, apply_timeouts
 
 if TYPE_CHECKING:
     from peer.storage import Home
     from peer.storage.database import Database
-    from protocol.messages import Item
+    from soma_protocol.messages import Item
 
 
 class MentoringStore:

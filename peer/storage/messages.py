@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from peer.storage.database import Database
-from protocol import canonical
-from protocol.errors import NotFoundError, UsageError
-from protocol.records import record
+from soma_protocol import canonical
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.records import record
 
 MIN_ID_CHARS = 4
 

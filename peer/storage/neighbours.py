@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from peer.storage.database import Database
-from peer.storage.database import ChangeStamp
+from peer.storage.database import ChangeStamp, Database
 
 
 class Neighbour(NamedTuple):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage.state import KeyValueStore
+from peer.storage.key_value import KeyValueStore
 
 _SINCE_KEY, _ERROR_KEY, _REPORTED_KEY = "away_since", "away_fault", "away_told"
 

@@ -18,9 +18,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import IO, Literal
 
-from protocol import canonical, names
-from protocol.errors import HomeError, NotFoundError, RuleError, UsageError
-from protocol.records import field_names, record, replace
+from soma_protocol import canonical, names
+from soma_protocol.errors import HomeError, NotFoundError, RuleError, UsageError
+from soma_protocol.records import field_names, record, replace
 
 _DATABASE_SUFFIXES = ("", "-wal")
 _FIXES_BY_ERRNO = {

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from peer.storage.database import Database
-from protocol import limits
-from protocol.errors import OversizedError, RuleError, ShareError, SpecialFileError
+from soma_protocol import limits
+from soma_protocol.errors import OversizedError, RuleError, ShareError, SpecialFileError
 
 
 class QuarantineEntry(NamedTuple):

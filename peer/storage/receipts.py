@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 from peer.storage.database import Database
 from peer.storage.sent import WITHDRAWN
-from protocol import DAY_MS, canonical, wire
+from soma_protocol import DAY_MS, canonical, wire
 
 if TYPE_CHECKING:
-    from protocol.self_signed import Receipt, StreamReceipt
+    from soma_protocol.peer_documents import Receipt, StreamReceipt
 
 RESEND_DAYS = 15  # at least
 _RESEND_MS = RESEND_DAYS * DAY_MS
@@ -115,7 +115,7 @@ class ReceiptStore:
         Ranges above a hole carry no hash: what a reader holds there may be of another life of mine.
         Up to the head of a receipt, where that is mine, the chain proves every page.
         """
-        from protocol.self_signed import Receipt
+        from soma_protocol.peer_documents import Receipt
 
         proven: dict[str, int] = {}
         for reader, data in self._db.read("SELECT reader, data FROM receipt WHERE over = 0"):

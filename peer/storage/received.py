@@ -9,14 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from peer.storage.database import Database
-from peer.storage.database import NEXT_ITEM_ID_SQL
-from protocol.records import record
+from peer.storage.database import NEXT_ITEM_ID_SQL, Database
+from soma_protocol.records import record
 
 if TYPE_CHECKING:
-    from protocol.messages import Item
-    from protocol.page import PageHeader
-    from protocol.page import Stream
+    from soma_protocol.messages import Item
+    from soma_protocol.page import PageHeader, Stream
 
 
 @record(frozen=False)

@@ -1,7 +1,7 @@
 """What crossed between clusters: who brought which item here, and what I may still bring.
 
 Rules: an item is known by its id, whoever brought it and however often. Writers stand inside a
-transaction. Not here: what may cross, and when (`protocol.relay`, `peer.links`).
+transaction. Not here: what may cross, and when (`soma_protocol.relay`, `peer.gossip`).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from peer.storage.database import Database
-from protocol.page import ALL
+from soma_protocol.page import ALL
 
 _BATCH = 500  # values in one question
 WITHDRAWN_RELAY = "gone"  # in place of a relay that was taken back, once that was seen to

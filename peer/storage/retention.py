@@ -9,9 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.storage.database import Database
-from peer.storage.database import NEXT_ITEM_ID_SQL
-from peer.storage.database import NEXT_PAGE_ID_SQL
+from peer.storage.database import NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL, Database
 from peer.storage.erasures import strip_content
 from peer.storage.sent import WITHDRAWN
 

@@ -9,14 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.storage.database import Database
-from peer.storage.database import ChangeStamp
-from peer.storage.database import NEXT_ITEM_ID_SQL
-from peer.storage.database import NEXT_PAGE_ID_SQL
+from peer.storage.database import NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL, ChangeStamp, Database
 
 if TYPE_CHECKING:
-    from protocol.messages import Item
-    from protocol.page import PageHeader
+    from soma_protocol.messages import Item
+    from soma_protocol.page import PageHeader
 
 
 class WaitingItem(NamedTuple):

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from peer.storage.database import Database
-from peer.storage.state import KeyValueStore
-from protocol import DAY_MS
+from peer.storage.key_value import KeyValueStore
+from soma_protocol import DAY_MS
 
 _COUNTER_PREFIX = "total:"
 _ANY_TASK = "SELECT 1 FROM task LIMIT 1"

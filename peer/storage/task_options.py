@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from protocol import canonical
-from protocol.records import field_names, record
-from protocol.tasks import Level
+from soma_protocol import canonical
+from soma_protocol.records import field_names, record
+from soma_protocol.tasks import Level
 
 Json = dict[str, Any]
 

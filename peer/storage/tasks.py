@@ -1,6 +1,6 @@
 """Tasks, what they wait for, what was said to them, and the sessions of agents that did them.
 
-Rules: a state changes only as `protocol.tasks` says, and only from the one that the caller saw: who
+Rules: a state changes only as `soma_protocol.tasks` says, and only from the one that the caller saw: who
 comes too late changes nothing, and is told so. What ends a task and what that means for others is
 one transaction. Writers stand inside one. Times are ms since 1970 by this machine's clock; that it
 was set back holds nothing up (`ready`).
@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from peer.storage.database import Database
 from peer.storage.task_options import TaskOptions
-from protocol import tasks
-from protocol.errors import NotFoundError, UsageError
-from protocol.tasks import Event, Lifecycle, State
+from soma_protocol import tasks
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.tasks import Event, Lifecycle, State
 
 _CLOCK_SKEW_MS = 60_000  # by so much may two clocks of one machine's life differ
 _MAX_SESSION_USAGE = (

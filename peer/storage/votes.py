@@ -10,14 +10,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
-from protocol.errors import RuleError
-from protocol.messages import Certificate, Item, Proposal, Vote, item_hash
-from protocol.voting import SignedBallot
-from protocol.voting import Choice
-from protocol.voting import Slot
-from protocol.voting import get_choice
-from protocol.voting import verify_vote
-from protocol.voting import get_slot
+from soma_protocol.errors import RuleError
+from soma_protocol.messages import Certificate, Item, Proposal, Vote, item_hash
+from soma_protocol.voting import Choice, SignedBallot, Slot, get_choice, get_slot, verify_vote
 
 if TYPE_CHECKING:
     from peer.core.context import Context
@@ -42,7 +37,7 @@ class StoredProposal(NamedTuple):
     @property
     def choice(self) -> Choice:
         """What a ballot for or against it names."""
-        from protocol.voting import Choice
+        from soma_protocol.voting import Choice
 
         return Choice(self.hash, self.value)
 
@@ -101,8 +96,7 @@ class VoteStore:
 
     def list_ballots(self, slot: Slot) -> list[SignedBallot]:
         """What was said in a slot, by whomever."""
-        from protocol.voting import SignedBallot
-        from protocol.voting import Choice
+        from soma_protocol.voting import Choice, SignedBallot
 
         rows = self._db.read_cached(f"SELECT proposal, value, yes, voter, sig FROM ballot WHERE {_MATCH_SLOT}",
                              *slot)  # fmt: skip
@@ -186,7 +180,7 @@ class VoteStore:
 
     def list_certificates(self) -> list[StoredCertificate]:
         """Everything that was agreed on and verified, by slot."""
-        from protocol.voting import Choice, Slot
+        from soma_protocol.voting import Choice, Slot
 
         rows = self._db.read_cached(
             "SELECT item, key, roster, members, version, proposal, value, data, day"

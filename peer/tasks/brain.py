@@ -21,20 +21,18 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from peer.core.context import Context
-from peer.core.rows import one_line
+from peer.core.text import one_line
 from peer.core.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.governance.in_force import get_authorization
-from peer.mail.inbox import Mailbox
+from peer.governance.authorization import get_authorization
+from peer.mail.mailbox import Mailbox
 from peer.storage.paths import make_private_folder, write_private
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import queue, rights
-from peer.tasks.spending import format_dollars
-from protocol import DAY_MS, canonical
-from protocol.errors import HumanNeededError, NotFoundError, UsageError
-from protocol.tasks import AGENT
-from protocol.tasks import FINISHED_STATES
-from protocol.tasks import THINK
+from peer.tasks import permissions, queue
+from peer.tasks.budgets import format_dollars
+from soma_protocol import DAY_MS, canonical
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.tasks import AGENT, FINISHED_STATES, THINK
 
 T = TypeVar("T")
 FOLDER = "brain"
@@ -157,7 +155,7 @@ def schedule_cycle(peer: Context) -> str:
 def _is_user_task(peer: Context, task: Task) -> bool:
     """Whether its owner wanted a task: not the brain, nor another peer. A report is no news."""
     others = task.options.keeper or task.options.question
-    return not (others or task.method == "report" or rights.is_brain_task(peer, task))
+    return not (others or task.method == "report" or permissions.is_brain_task(peer, task))
 
 
 # ----------------------------------------------------------------------------------- thinking
@@ -245,7 +243,7 @@ def _list_recent_proposals(peer: Context) -> Iterator[str]:
 def _describe_status(peer: Context) -> Iterator[str]:
     tokens, micros = peer.home.tasks.sum_usage(peer.clock.wall_ms() - DAY_MS)
     alive = [name for name, one in peer.home.neighbours.all().items() if one.state == "alive"]
-    yield f"{rights.count_open_brain_tasks(peer)} tasks of yours are open, of {rights.MAX_OPEN_BRAIN_TASKS} at most"
+    yield f"{permissions.count_open_brain_tasks(peer)} tasks of yours are open, of {permissions.MAX_OPEN_BRAIN_TASKS} at most"
     yield f"agents used up {tokens:,} tokens and {format_dollars(micros)} since yesterday"
     yield f"alive: {one_line(', '.join(alive), 300) or 'nobody else'}"
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import re
 
-from peer.tasks import packs
+from peer.tasks import pack_size
 from peer.tasks.mirror import StagingRepository
-from protocol.errors import SomaError
-from protocol.records import record
+from soma_protocol.errors import SomaError
+from soma_protocol.records import record
 
 MAX_TREE_BYTES = 4 << 30  # The files of one commit, once they are checked out.
 MAX_LISTING_BYTES = 32 << 20  # Their listing, which has room for about 250,000 files.
@@ -68,7 +68,7 @@ def unpack_bundle(staging: StagingRepository, bundle: Bundle, *, strict: bool) -
 
 def store_pack(staging: StagingRepository, pack: bytes, *, strict: bool) -> None:
     """Measure a pack and store its objects, or raise SomaError if it is damaged or too large."""
-    packs.check_size(pack, 20 if staging.git.read_object_format() == "sha1" else 32)
+    pack_size.check_size(pack, 20 if staging.git.read_object_format() == "sha1" else 32)
     options = ["--strict"] if strict else []
     staging.git.run("index-pack", "--stdin", "--fix-thin", *options, stdin=pack)
 

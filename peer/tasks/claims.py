@@ -10,17 +10,16 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.core.context import Context
-from peer.core.rows import one_line
+from peer.core.text import one_line
 from peer.core.validation import validate_text
-from peer.governance.approvals import compose_automatic
+from peer.governance.approval_requests import compose_automatic
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import guests, queue, rights, team
-from protocol import canonical
-from protocol.errors import NotFoundError, UsageError
-from protocol.messages import Item
-from protocol.messages import TaskUpdate
-from protocol.messages import TaskOffer as Wanted
+from peer.tasks import assignee, dispatch, permissions, queue
+from soma_protocol import canonical
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.messages import Item, TaskUpdate
+from soma_protocol.messages import TaskOffer as Wanted
 
 _ADVERTISED_KEY_PREFIX = "shown:"  # before the id of a task that a squad can see
 MAX_ADVERTISED_TASKS = 10  # at a time: each is a message to every member
@@ -35,7 +34,7 @@ def claim_task(peer: Context, prefix: str = "") -> Task:
     """
     tasks = peer.home.tasks
     task = tasks.get(prefix) if prefix else _find_most_urgent(peer)
-    rights.check_can_modify(peer, task)
+    permissions.check_can_modify(peer, task)
     if not _can_claim(peer, task):
         raise UsageError(
             f"{task.id[:8]} is a task of {task.options.keeper}, who is in no squad with you; it"
@@ -47,7 +46,7 @@ def claim_task(peer: Context, prefix: str = "") -> Task:
             return task
         if task.state == "open" and task.assignee:
             tasks.set_assignee(task, peer.address)
-            guests.report_to_coordinator(peer, task, "claim", "")
+            assignee.report_to_coordinator(peer, task, "claim", "")
         elif (task.options.keeper and task.is_finished) or not _start_claimed_task(peer, task):
             raise queue.wrong_state_error(task, "claimed")
     queue.flush_task_updates(peer, task)
@@ -59,7 +58,7 @@ def _can_claim(peer: Context, task: Task) -> bool:
     keeper = task.options.keeper
     return bool(
         not keeper
-        or rights.list_shared_squads(peer, keeper)
+        or permissions.list_shared_squads(peer, keeper)
         or peer.home.approvals.is_task_approved(task.id)
     )
 
@@ -100,7 +99,7 @@ def abandon_claimed_task(peer: Context, prefix: str, reason: str) -> Task:
 
 def _end_claimed_task(peer: Context, prefix: str, reason: str, end: Callable[[Task], bool]) -> Task:
     tasks, task = peer.home.tasks, peer.home.tasks.get(prefix)
-    rights.check_can_modify(peer, task)
+    permissions.check_can_modify(peer, task)
     if (task.state, task.assignee) != ("running", peer.address):
         short = task.id[:8]
         raise UsageError(f"{short} is not with you; `peer task take {short}` comes first")
@@ -118,7 +117,7 @@ def handle_claimable_offer(peer: Context, item: Item) -> bool:
     """
     body, keeper, tasks = item.body, item.head.author, peer.home.tasks
     assert isinstance(body, Wanted)
-    there = tasks.get_by_key(guests.build_remote_key(keeper, body.task, 0))
+    there = tasks.get_by_key(assignee.build_remote_key(keeper, body.task, 0))
     is_open = there is not None and there.state == "open"
     if is_open and not body.attempt:
         return True
@@ -127,7 +126,7 @@ def handle_claimable_offer(peer: Context, item: Item) -> bool:
     is_claimed = there is not None and is_open and there.assignee == peer.address
     if body.attempt and not is_claimed:
         return False
-    if not body.attempt and not rights.list_shared_squads(peer, keeper):
+    if not body.attempt and not permissions.list_shared_squads(peer, keeper):
         return True  # nobody else has anything to show me
     id_ = there.id if there else canonical.encode_base32(peer.entropy.random_bytes(16))
     options = TaskOptions(
@@ -135,7 +134,7 @@ def handle_claimable_offer(peer: Context, item: Item) -> bool:
     )
     tasks.add(
         id_, body.text, body.method, options, peer.clock.wall_ms(),
-        key=guests.build_remote_key(keeper, body.task, body.attempt), priority=item.head.priority,
+        key=assignee.build_remote_key(keeper, body.task, body.attempt), priority=item.head.priority,
         cause=item.id, assignee=keeper,
     )  # fmt: skip
     task = tasks.get(id_)
@@ -161,8 +160,8 @@ def advertise_tasks(peer: Context) -> None:
     busy = {peer.short_name(one.assignee or "") for one in home.tasks.list_dispatched()}
     new = [
         one for one in others[:MAX_ADVERTISED_TASKS]
-        if one.id not in shown and _is_text_only(one) and team.select_assignee(peer, one) is None
-        and not busy & set(team.list_squad_members(peer, one.options.squad))  # who will be free soon
+        if one.id not in shown and _is_text_only(one) and dispatch.select_assignee(peer, one) is None
+        and not busy & set(dispatch.list_squad_members(peer, one.options.squad))  # who will be free soon
     ]  # fmt: skip
     over = set(shown) - {one.id for one in others}
     if not new and not over:
@@ -192,8 +191,8 @@ def _is_text_only(task: Task) -> bool:
 def _notify_squad(
     peer: Context, squad: str, body: Wanted | TaskUpdate, priority: int, excluded: str | None = None
 ) -> None:
-    for name in team.list_squad_members(peer, squad):
-        if peer.full_address(name) not in (peer.address, excluded) and team.can_assign_to(
+    for name in dispatch.list_squad_members(peer, squad):
+        if peer.full_address(name) not in (peer.address, excluded) and dispatch.can_assign_to(
             peer, name
         ):
             item = compose_automatic(peer, body, priority)
@@ -204,13 +203,13 @@ def handle_claim(peer: Context, task: Task, author: str) -> None:
     """Give a task to whoever claims it, or say who has it; inside a transaction."""
     if task.assignee == author:
         return
-    may = peer.short_name(author) in team.list_squad_members(peer, task.options.squad)
-    may = may and _is_text_only(task) and team.can_assign_to(peer, author)
+    may = peer.short_name(author) in dispatch.list_squad_members(peer, task.options.squad)
+    may = may and _is_text_only(task) and dispatch.can_assign_to(peer, author)
     if (
         may
         and task.state == "open"
         and task.assignee == ""
-        and team.assign_task(peer, task, author)
+        and dispatch.assign_task(peer, task, author)
     ):
         return
     said = (
@@ -219,4 +218,4 @@ def handle_claim(peer: Context, task: Task, author: str) -> None:
         else "it is not to be had now"
     )
     step = TaskUpdate(task=task.id, attempt=0, step="cancelled", text=said)
-    guests.send_update(peer, author, step)
+    assignee.send_update(peer, author, step)

@@ -20,10 +20,10 @@ from peer.core.context import Context
 from peer.sandbox.probe import find_sandbox_problem
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import rights
-from peer.tasks.starting import is_called_by_agent
-from protocol import canonical
-from protocol.records import replace
+from peer.tasks import permissions
+from peer.tasks.launcher import is_called_by_agent
+from soma_protocol import canonical
+from soma_protocol.records import replace
 
 # `on`: commands run in the sandbox. `off`: the user has turned it off. `unavailable`: there is no
 # sandbox, and commands run without one. `no-shell`: there is no sandbox, so no commands run.
@@ -34,7 +34,7 @@ def is_trusted(peer: Context, task: Task) -> bool:
     """Return whether the user wrote a task and no other peer has had any influence on it."""
     has_remote_result = "by" in canonical.decode(task.metadata_json.encode())
     is_foreign = (
-        task.options.question or has_remote_result or rights.list_involved_peers(peer, task)
+        task.options.question or has_remote_result or permissions.list_involved_peers(peer, task)
     )
     return not (task.options.by_agent or is_foreign)
 

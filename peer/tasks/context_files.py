@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from peer.core.context import Context
 from peer.storage.tasks import Task
-from protocol import canonical
-from protocol.errors import NotFoundError, UsageError
-from protocol.messages import TaskOffer
-from protocol.messages import load_stored_item
-from protocol.tasks import is_method_name
+from soma_protocol import canonical
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.messages import TaskOffer, load_stored_item
+from soma_protocol.tasks import is_method_name
 
 CHECK_OUTPUT = "check-output"
 

@@ -24,10 +24,10 @@ from threading import Thread
 from typing import IO
 
 from peer.core.programs import absolute_path_entries, find_program
-from peer.core.rows import one_line
+from peer.core.text import one_line
 from peer.sandbox.environment import allowed_environment
-from protocol.errors import SomaError, UsageError
-from protocol.records import record
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import record
 
 SUBMODULE_MODE = "160000"
 NO_FILTER = ("unspecified", "unset")  # The output of `git check-attr` for a path without a filter.

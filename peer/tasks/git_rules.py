@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 
 from peer.tasks.git import Git
-from protocol.records import record
+from soma_protocol.records import record
 
 _LINE_ENDING_SETTINGS = ("core.autocrlf", "core.eol")
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from protocol.effect import Effect
-from protocol.effect import HandleTask
-from protocol.handler import Received
-from protocol.handler import HandlerView
+from soma_protocol.effect import Effect, HandleTask
+from soma_protocol.handler import HandlerView, Received
 
 
 def handle_task_message(received: Received, view: HandlerView) -> list[Effect]:

@@ -30,8 +30,8 @@ from peer.tasks.git import Git, split_paths
 from peer.tasks.git_rules import GitRules, install_rules
 from peer.tasks.queue import MIRRORS
 from peer.tasks.user_repository import UserRepository, name_branch
-from protocol.errors import SomaError
-from protocol.records import record
+from soma_protocol.errors import SomaError
+from soma_protocol.records import record
 
 _STAGING_REPOSITORY = "staging.git"  # In a task's folder.
 _TASK_REFS = "refs/tasks/"

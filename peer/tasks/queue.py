@@ -1,7 +1,7 @@
 """Tasks are added, steered and ended: every decision about one, each in a single transaction.
 
 Rules: a task is in the home before anybody is told so. What an earlier attempt brings changes
-nothing. Who may ask for what, `rights` says; what happens to a task, `protocol.tasks`.
+nothing. Who may ask for what, `rights` says; what happens to a task, `soma_protocol.tasks`.
 """
 
 from __future__ import annotations
@@ -13,27 +13,19 @@ from contextlib import contextmanager
 
 from peer.core.context import Context
 from peer.core.deletion import delete_tree
-from peer.core.rows import one_line
+from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
-from peer.core.validation import check_utf8
-from peer.core.validation import validate_text
-from peer.core.validation import validate_topics
-from peer.delivery.own_key import require_not_exported
+from peer.core.validation import check_utf8, validate_text, validate_topics
+from peer.delivery.key_state import require_not_exported
 from peer.storage.paths import make_private_folder
-from peer.storage.task_options import DEFAULT_TASK_OPTIONS
-from peer.storage.task_options import TaskOptions
+from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import rights
-from peer.tasks.starting import is_called_by_agent
-from protocol import DAY_MS, canonical, tasks
-from protocol.errors import HomeError, HumanNeededError, SomaError, UsageError
-from protocol.records import replace
-from protocol.tasks import AGENT
-from protocol.tasks import BUILTIN_METHODS
-from protocol.tasks import SHELL
-from protocol.tasks import THINK
-from protocol.tasks import Event
-from protocol.tasks import State
+from peer.tasks import permissions
+from peer.tasks.launcher import is_called_by_agent
+from soma_protocol import DAY_MS, canonical, tasks
+from soma_protocol.errors import HomeError, HumanNeededError, SomaError, UsageError
+from soma_protocol.records import replace
+from soma_protocol.tasks import AGENT, BUILTIN_METHODS, SHELL, THINK, Event, State
 
 TASKS_DIR = "tasks"  # in the identity's directory: one folder for each task that needs one
 MIRRORS = "mirrors"  # Also in the identity's directory: bare git repositories.
@@ -79,7 +71,7 @@ def add_task(
     task whose agent wants it; None: whoever runs this process does (`rights.caller`). Raises
     UsageError for what cannot be meant, HumanNeededError where policy forbids it.
     """
-    options, parent = options or DEFAULT_TASK_OPTIONS, parent or rights.get_calling_task(peer)
+    options, parent = options or DEFAULT_TASK_OPTIONS, parent or permissions.get_calling_task(peer)
     if parent is not None or is_called_by_agent():
         options = replace(options, by_agent=True)
     with peer.home.db.pin_data_version():
@@ -100,11 +92,11 @@ def add_task(
         raise UsageError("what comes again and again waits for no other task; leave out --after")
     earlier = [peer.home.tasks.get(prefix) for prefix in after]
     if parent is not None:
-        rights.check_predecessors(peer, parent, earlier)
+        permissions.check_predecessors(peer, parent, earlier)
     _check_dependencies(method, earlier)
     if files or options.files:
         options = replace(options, files=tuple(files))
-    permit = rights.authorize_task(peer, method, text, parent, options)
+    permit = permissions.authorize_task(peer, method, text, parent, options)
     # What comes again and again asks each time, when it begins.
     held = permit.verdict == "approve" and not options.every
     id_ = canonical.encode_base32(peer.entropy.random_bytes(16))
@@ -117,7 +109,7 @@ def add_task(
             options = replace(options, files=names)
         if key is not None and (there := peer.home.tasks.get_by_key(key)) is not None:
             return there  # another command was quicker
-        rights.check_brain_task_limit(peer, parent)
+        permissions.check_brain_task_limit(peer, parent)
         _check_dependencies(method, [peer.home.tasks.get_by_row_id(one.row_id) for one in earlier])
         added = peer.home.tasks.add(
             id_, text, method, options, now, key=key, priority=priority, after=earlier,
@@ -125,7 +117,7 @@ def add_task(
             depth=parent.depth + 1 if parent else 0,
         )  # fmt: skip
         if held:
-            rights.request_run_approval(peer, id_, text, method, permit, options.check)
+            permissions.request_run_approval(peer, id_, text, method, permit, options.check)
         return peer.home.tasks.get_by_row_id(added.row_id) if held else added
 
 
@@ -155,7 +147,7 @@ def _validate_task(
     if method == "sleep" and tasks.parse_sleep_seconds(text) is None:
         raise UsageError(f"{text[:40]!r} is no time to sleep; write 5 seconds, or 2 minutes")
     if options.is_remote:
-        from peer.tasks.team import validate_remote_task
+        from peer.tasks.dispatch import validate_remote_task
 
         validate_remote_task(peer, text, method, options)
     elif method not in BUILTIN_METHODS and method not in (*list_methods(peer), THINK):
@@ -232,7 +224,7 @@ def _stage_input_files(
 
 def next_occurrence_ms(peer: Context, cron: str, after_ms: int) -> int:
     """When a schedule comes due next, ms; UsageError where it is none."""
-    from peer.core.timetable import Timetable, check_cron
+    from peer.core.schedule import Timetable, check_cron
 
     try:
         check_cron(cron)
@@ -284,7 +276,7 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
     """An attempt came to its end with a result. False: it is over, and changes nothing."""
     event: Event = "handed in" if task.options.review else "done"
     if task.options.question:
-        from peer.tasks.answering import send_auto_answer
+        from peer.tasks.auto_answer import send_auto_answer
 
         return send_auto_answer(peer, task, result, metadata)
     with peer.home.db.atomic(durable=True):
@@ -364,7 +356,7 @@ def interrupt_attempt(peer: Context, task: Task, reason: str) -> bool:
 def _notify_coordinator(peer: Context, task: Task, step: str, text: str) -> bool:
     """Tell who gave me a task how it ended; inside the transaction that ends it."""
     if task.options.keeper:
-        from peer.tasks.guests import report_to_coordinator  # few tasks are somebody else's
+        from peer.tasks.assignee import report_to_coordinator  # few tasks are somebody else's
 
         report_to_coordinator(peer, task, step, text)
     return True
@@ -389,7 +381,7 @@ def return_result(peer: Context, prefix: str, reason: str) -> Task:
 def retry_task(peer: Context, prefix: str) -> Task:
     """Begin a task again that failed or was stopped, and what failed only because of it."""
     task = peer.home.tasks.get(prefix)
-    rights.check_can_modify(peer, task)
+    permissions.check_can_modify(peer, task)
     now, every = peer.clock.wall_ms(), task.options.every
     if task.options.keeper:
         raise UsageError(
@@ -413,7 +405,7 @@ def _apply_user_event(
     `note` is said to its agent.
     """
     task, now = peer.home.tasks.get(prefix), peer.clock.wall_ms()
-    rights.check_can_modify(peer, task)
+    permissions.check_can_modify(peer, task)
     sender = _identify_sender(peer, task) if note else ""
     with peer.home.transaction():
         task = peer.home.tasks.get_by_row_id(task.row_id)
@@ -424,7 +416,7 @@ def _apply_user_event(
         if event == "cancelled":
             _notify_coordinator(peer, task, "declined", f"{peer.name} stopped it")
             if task.assignee:
-                from peer.tasks.team import notify_assignee
+                from peer.tasks.dispatch import notify_assignee
 
                 notify_assignee(peer, task, "cancelled", "")
     flush_task_updates(peer, task)
@@ -437,7 +429,7 @@ def _identify_sender(peer: Context, task: Task) -> str:
     Raises:
         HumanNeededError: A connected agent wants to instruct a task that runs unconfined.
     """
-    if parent := rights.get_calling_task(peer):
+    if parent := permissions.get_calling_task(peer):
         return parent.id[:8]
     if not is_called_by_agent():
         return ""
@@ -454,7 +446,7 @@ def flush_task_updates(peer: Context, task: Task) -> None:
     """Let the other peer that a task is with, or comes from, hear now what was decided here."""
     others = {task.assignee, task.options.keeper} - {None, "", peer.address}
     if others:
-        from peer.tasks.team import flush_outbox  # most tasks are done here
+        from peer.tasks.dispatch import flush_outbox  # most tasks are done here
 
         flush_outbox(peer, [one for one in others if one])
 
@@ -472,7 +464,7 @@ def add_note(peer: Context, prefix: str, text: str) -> Task:
     Where an agent says it, the note names its task.
     """
     task = peer.home.tasks.get(prefix)
-    rights.check_can_modify(peer, task, is_note=True)
+    permissions.check_can_modify(peer, task, is_note=True)
     if task.is_finished:
         short = task.id[:8]
         mend = f"`peer task retry {short}` begins it again"
@@ -487,7 +479,7 @@ def add_note(peer: Context, prefix: str, text: str) -> Task:
                 peer, task, "note", text
             )  # who took it says something to who wants it
         elif task.assignee:
-            from peer.tasks.team import notify_assignee  # most tasks are done here
+            from peer.tasks.dispatch import notify_assignee  # most tasks are done here
 
             notify_assignee(peer, task, "note", text)
             peer.home.tasks.mark_notes_delivered(peer.home.tasks.list_notes(task, undelivered=True))
@@ -499,7 +491,7 @@ def drain_pending_tasks(peer: Context, label: str, path: str) -> list[Task]:
     """Cancel what has not begun, of a label where one is named, once a file holds all of it."""
     found = peer.home.tasks.list_by_state(PENDING_STATES, label)
     for one in found:
-        rights.check_can_modify(peer, one)
+        permissions.check_can_modify(peer, one)
     data = b"".join(canonical.encode(_export_task(one)) + b"\n" for one in found)
     try:
         with open(path, "xb") as file:

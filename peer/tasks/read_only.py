@@ -21,8 +21,8 @@ from collections.abc import Collection, Sequence
 from peer.tasks.git import NO_FILTER, SUBMODULE_MODE, Git, join_paths, split_paths
 from peer.tasks.mirror import StagingRepository
 from peer.tasks.user_repository import UserRepository
-from protocol.errors import SomaError
-from protocol.records import record
+from soma_protocol.errors import SomaError
+from soma_protocol.records import record
 
 _MAX_NAMED_PATHS = 5
 _MAX_PATH_CHARS = 80

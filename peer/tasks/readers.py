@@ -5,8 +5,8 @@ from __future__ import annotations
 from peer.core.context import Context
 from peer.knowledge.visibility import list_reply_readers
 from peer.storage.tasks import Task
-from peer.tasks import rights
-from protocol.messages import load_stored_item
+from peer.tasks import permissions
+from soma_protocol.messages import load_stored_item
 
 
 def list_readers(peer: Context, task: Task) -> set[str]:
@@ -20,7 +20,7 @@ def list_readers(peer: Context, task: Task) -> set[str]:
     """
     readers: set[str] = set()
     for ancestor in peer.home.tasks.list_ancestry(task):
-        readers |= rights.list_involved_peers(peer, ancestor)
+        readers |= permissions.list_involved_peers(peer, ancestor)
         if ancestor.options.question:
             question = peer.home.messages.get(ancestor.options.question)
             if question.has_content:

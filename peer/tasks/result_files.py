@@ -7,14 +7,13 @@ from collections.abc import Sequence
 
 from peer.core.context import Context
 from peer.sandbox.files import copy_untrusted_file
-from peer.storage.paths import make_private_folder
-from peer.storage.paths import open_atomic_private
+from peer.storage.paths import make_private_folder, open_atomic_private
 from peer.storage.tasks import Task
-from peer.tasks.fetching import RESULT_DIR
 from peer.tasks.queue import get_task_dir
+from peer.tasks.results import RESULT_DIR
 from peer.tasks.task_branch import WORKSPACE
-from protocol import limits
-from protocol.errors import UsageError
+from soma_protocol import limits
+from soma_protocol.errors import UsageError
 
 _PLAIN_WORKSPACE = "work"
 _MAX_LOCAL_FILE_BYTES = 1 << 30

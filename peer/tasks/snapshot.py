@@ -17,8 +17,8 @@ from peer.tasks.bundles import store_pack
 from peer.tasks.git import SUBMODULE_MODE, BoundedOutput, Git, find_git, join_paths, split_paths
 from peer.tasks.mirror import Mirror, StagingRepository, borrow_objects
 from peer.tasks.read_only import ChangeRefusedError, format_paths, list_changes, mask_syntax
-from protocol.errors import SomaError
-from protocol.records import record
+from soma_protocol.errors import SomaError
+from soma_protocol.records import record
 
 # It takes the readable and the writable paths, and returns the arguments to put before a command.
 Confine = Callable[[Sequence[str], Sequence[str]], Sequence[str]]

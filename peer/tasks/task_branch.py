@@ -30,8 +30,8 @@ from peer.tasks.mirror import Mirror, StagingRepository, name_mirror, open_stagi
 from peer.tasks.queue import get_task_dir
 from peer.tasks.read_only import check_read_only_paths
 from peer.tasks.user_repository import UserRepository, name_branch
-from protocol.errors import SomaError, UsageError
-from protocol.records import field_names, record, replace
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import field_names, record, replace
 
 WORKSPACE = "repo"  # The agent's working directory, in the task's folder.
 _STATE_FILE = "branch.json"

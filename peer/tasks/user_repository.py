@@ -13,7 +13,7 @@ from pathlib import PurePosixPath
 
 from peer.core.deletion import is_real_directory
 from peer.tasks.git import NO_FILTER, Git, GitError, join_paths, split_paths
-from protocol.errors import SomaError, UsageError
+from soma_protocol.errors import SomaError, UsageError
 
 _BRANCH_PREFIX = "peer/"
 

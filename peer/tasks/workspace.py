@@ -20,7 +20,7 @@ from contextlib import contextmanager, suppress
 
 from peer.core.context import Context
 from peer.core.deletion import delete_tree, is_real_directory, make_accessible
-from peer.core.rows import one_line
+from peer.core.text import one_line
 from peer.storage.tasks import Task
 from peer.tasks.git import Git
 from peer.tasks.git_rules import install_rules
@@ -29,8 +29,8 @@ from peer.tasks.read_only import ChangeRefusedError, format_paths
 from peer.tasks.snapshot import PLACEHOLDERS, Confine, take_snapshot
 from peer.tasks.task_branch import WORKSPACE, TaskBranch, load_state, open_branch
 from peer.tasks.user_repository import UserRepository, name_branch
-from protocol.errors import SomaError
-from protocol.records import record, replace
+from soma_protocol.errors import SomaError
+from soma_protocol.records import record, replace
 
 _CHECK = "check"
 

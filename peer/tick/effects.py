@@ -14,42 +14,47 @@ from __future__ import annotations
 from collections import deque
 
 from peer.core.context import Context
-from peer.governance import approvals, policy
-from peer.governance.in_force import get_authorization
-from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
-from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
-from peer.governance.policy import is_within_auto_send_limit
+from peer.governance import approval_requests, policy
+from peer.governance.authorization import get_authorization
+from peer.governance.policy import (
+    MAX_AUTO_SENDS_PER_HOUR,
+    RATE_LIMIT_NOTICE_KEY,
+    is_within_auto_send_limit,
+)
 from peer.mail import encryption
-from peer.storage import remember, votes
-from protocol import canonical, limits
-from protocol.effect import CountVote
-from protocol.effect import DelegateAnswer
-from protocol.effect import Effect
-from protocol.effect import HandleTask
-from protocol.effect import RecordEscalation
-from protocol.effect import Escalate
-from protocol.effect import Publish
-from protocol.effect import RecordEvidence
-from protocol.effect import StoreKnowledge
-from protocol.effect import Send
-from protocol.effect import ResolveAlert
-from protocol.encryption import encrypt_item
-from protocol.handler import Received
-from protocol.handler import is_direct_question
-from protocol.messages import Answer
-from protocol.messages import Body
-from protocol.messages import Certificate
-from protocol.messages import Encrypted
-from protocol.messages import ItemHead
-from protocol.messages import Item
-from protocol.messages import Mentoring
-from protocol.messages import Proposal
-from protocol.messages import Question
-from protocol.messages import TaskUpdate
-from protocol.messages import TaskOffer
-from protocol.messages import Vote
-from protocol.messages import build_item
-from protocol.page import ALL
+from peer.storage import ingest, votes
+from soma_protocol import canonical, limits
+from soma_protocol.effect import (
+    CountVote,
+    DelegateAnswer,
+    Effect,
+    Escalate,
+    HandleTask,
+    Publish,
+    RecordEscalation,
+    RecordEvidence,
+    ResolveAlert,
+    Send,
+    StoreKnowledge,
+)
+from soma_protocol.encryption import encrypt_item
+from soma_protocol.handler import Received, is_direct_question
+from soma_protocol.messages import (
+    Answer,
+    Body,
+    Certificate,
+    Encrypted,
+    Item,
+    ItemHead,
+    Mentoring,
+    Proposal,
+    Question,
+    TaskOffer,
+    TaskUpdate,
+    Vote,
+    build_item,
+)
+from soma_protocol.page import ALL
 
 MAX_AUTO_DEPTH = 4
 MAX_AUTO_QUESTIONS = 16  # of one home in one conversation
@@ -112,7 +117,7 @@ def _queue_reply(
         peer.home.approvals.count_action(permit.verdict, permit.effect, permit.kind)
     if permit.verdict == "forbidden":
         return False, [f"{said} refused: {permit.rule}"]
-    cause = approvals.hash_cause(effect, item)
+    cause = approval_requests.hash_cause(effect, item)
     if permit.verdict == "approve" and peer.home.approvals.has_request_for(cause):
         return False, []
     if not permit.exempt and (reason := policy.find_exceeded_budget(peer, permit.effect, 1)):
@@ -129,11 +134,11 @@ def _queue_reply(
     if permit.verdict != "approve":
         peer.home.sent.add([reply], audience, peer.clock.wall_ms(), due_ms=due)
         if not encrypted:
-            remember.ingest_knowledge(peer, reply, audience)
-    elif reason := approvals.find_refusal_reason(peer, [reply]):
+            ingest.ingest_knowledge(peer, reply, audience)
+    elif reason := approval_requests.find_refusal_reason(peer, [reply]):
         return False, [f"{said} refused: {reason}"]
     else:
-        approvals.hold_for_approval(peer, reply, audience, permit, due_ms=due, cause=cause)
+        approval_requests.hold_for_approval(peer, reply, audience, permit, due_ms=due, cause=cause)
     if plain is not None:
         peer.home.attachments.save_plaintext(reply.id, plain, item.head.thread or item.id)
     if permit.verdict == "approve":
@@ -256,9 +261,9 @@ def _apply_local_effect(
     home, now, author = peer.home, peer.clock.wall_ms(), item.head.author
     match effect:
         case StoreKnowledge(topics=topics):
-            remember.ingest_knowledge(peer, item, audience, topics)
+            ingest.ingest_knowledge(peer, item, audience, topics)
         case RecordEvidence():
-            remember.ingest_knowledge(peer, item, audience)
+            ingest.ingest_knowledge(peer, item, audience)
         case Escalate(text=text, remedy=mend, level=level, about=about):
             if encrypted:  # what it says must not lie open in the home
                 text, mend = f"{author}: encrypted", f"read it with `peer read {item.id[:8]}`"
@@ -274,19 +279,24 @@ def _apply_local_effect(
         case CountVote():
             votes.store_vote(peer, item)
         case DelegateAnswer():
-            from peer.tasks.answering import schedule_auto_answer  # few questions are for an agent
+            from peer.tasks.auto_answer import (
+                schedule_auto_answer,  # few questions are for an agent
+            )
 
             return schedule_auto_answer(peer, item)
         case HandleTask():
-            from peer.tasks import guests, team  # few peers work for others
+            from peer.tasks import (
+                assignee,
+                dispatch,  # few peers work for others
+            )
 
             if isinstance(item.body, TaskOffer):
-                return guests.accept_offer(peer, item)
+                return assignee.accept_offer(peer, item)
             is_mine = isinstance(item.body, TaskUpdate) and home.tasks.exists(item.body.task)
             return (
-                team.handle_assignee_update(peer, item)
+                dispatch.handle_assignee_update(peer, item)
                 if is_mine
-                else guests.handle_coordinator_update(peer, item)
+                else assignee.handle_coordinator_update(peer, item)
             )
     return None
 

@@ -14,16 +14,13 @@ from collections.abc import Container, Iterator
 from contextlib import contextmanager
 
 from peer.core.context import Context
-from peer.core.report import TickReport
-from peer.governance.in_force import get_authorization
+from peer.core.tick_report import TickReport
+from peer.governance.authorization import get_authorization
 from peer.governance.policy import RATE_LIMIT_NOTICE_KEY
 from peer.storage import statistics
-from peer.storage.retention import EMPTY_CUTOFF
-from peer.storage.retention import AgeCutoff
-from peer.storage.retention import RetentionStore
-from peer.storage.retention import PageRef
-from protocol import DAY_MS, canonical
-from protocol.errors import (
+from peer.storage.retention import EMPTY_CUTOFF, AgeCutoff, PageRef, RetentionStore
+from soma_protocol import DAY_MS, canonical
+from soma_protocol.errors import (
     MissingError,
     OversizedError,
     ShareDeniedError,
@@ -31,9 +28,9 @@ from protocol.errors import (
     ShareUnavailableError,
     SpecialFileError,
 )
-from protocol.page import ALL
-from registry import inbox, layout, outbox
-from registry.layout import PageName
+from soma_protocol.page import ALL
+from soma_registry import inbox, layout, outbox
+from soma_registry.layout import PageName
 
 DEFAULT_TTL_DAYS = 30  # how long a message is offered that has no term of its own
 UNDELIVERED_WARNING_DAYS = 7  # after which its writer is told that it was not received yet
@@ -57,7 +54,7 @@ def apply_retention(peer: Context, report: TickReport) -> None:
         return
     _report_undelivered(peer, past.get_cutoff(day - UNDELIVERED_WARNING_DAYS))
     if statistics.has_any_task(peer.home.db):
-        from peer.tasks.agents import clear_expired_cooldowns
+        from peer.tasks.engine_status import clear_expired_cooldowns
         from peer.tasks.queue import delete_old_tasks
 
         delete_old_tasks(peer)
@@ -84,7 +81,7 @@ def apply_retention(peer: Context, report: TickReport) -> None:
         past.prune_stale_rows(now - NOTICE_DAYS * DAY_MS, tick)
         peer.home.attachments.prune()
         here = peer.blobs.list_sizes()
-        from peer.delivery.fetch_attachments import delete_orphaned_blobs
+        from peer.delivery.download import delete_orphaned_blobs
 
         delete_orphaned_blobs(peer, here, min_age_days=ORPHAN_BLOB_DAYS)
         _report_lost_attachments(peer, here)

@@ -1,4 +1,4 @@
 """Members agree on "how": proposals, who may vote, the tally and its certificate.
 
-The rules are `protocol.voting`. This room does *not* decide "what" and "why": stewards do.
+The rules are `soma_protocol.voting`. This room does *not* decide "what" and "why": stewards do.
 """

@@ -7,19 +7,19 @@ Pure reading: the shared folder is not touched. Not here: what was voted (`peer.
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.governance.in_force import get_authorization
-from peer.governance.in_force import parse_stored_body
-from protocol.governance.documents import CHARTER
-from protocol.governance.documents import DECISION
-from protocol.governance.documents import ROSTER
-from protocol.governance.documents import Charter
-from protocol.governance.documents import Decision
-from protocol.governance.documents import Roster
-from protocol.governance.documents import scope_contains
-from protocol.governance.trust import find_authorization_error
-from protocol.records import record
-from protocol.voting import Electorate
-from protocol.voting import build_electorate
+from peer.governance.authorization import get_authorization, parse_stored_body
+from soma_protocol.governance.documents import (
+    CHARTER,
+    DECISION,
+    ROSTER,
+    Charter,
+    Decision,
+    Roster,
+    scope_contains,
+)
+from soma_protocol.governance.trust import find_authorization_error
+from soma_protocol.records import record
+from soma_protocol.voting import Electorate, build_electorate
 
 
 @record

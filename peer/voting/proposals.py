@@ -10,36 +10,35 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from peer.core.context import Context
-from peer.core.rows import Row
-from peer.core.rows import JsonModel
-from peer.core.rows import format_timestamp
-from peer.delivery.own_key import NOT_A_DOCUMENT_ERRORS
-from peer.mail.send import Sent
-from peer.mail.send import check_may_send
-from peer.mail.send import send_items
+from peer.core.text import JsonModel, Row, format_timestamp
+from peer.delivery.key_state import NOT_A_DOCUMENT_ERRORS
+from peer.mail.send import Sent, check_may_send, send_items
 from peer.storage.votes import StoredProposal as Stored
 from peer.voting import tally
-from peer.voting.electorate import VotableKey
-from peer.voting.electorate import get_vetoed_hashes
-from peer.voting.electorate import get_electors
-from peer.voting.electorate import get_compromised_keys
-from peer.voting.electorate import get_votable_keys
-from protocol import canonical
-from protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
-from protocol.messages import Item, Proposal, Vote
-from protocol.names import to_short_name
-from protocol.page import ALL
-from protocol.page import verify_page_allowing_erasures
-from protocol.records import record
-from protocol.voting import SignedBallot
-from protocol.voting import Electorate
-from protocol.voting import encode_ballot
-from protocol.voting import cast_vote as cast
-from protocol.voting import ballots_conflict
-from protocol.voting import find_double_votes
-from protocol.voting import verify_vote
-from protocol.voting import tally_ballots as count
-from registry import outbox
+from peer.voting.electorate import (
+    VotableKey,
+    get_compromised_keys,
+    get_electors,
+    get_vetoed_hashes,
+    get_votable_keys,
+)
+from soma_protocol import canonical
+from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
+from soma_protocol.messages import Item, Proposal, Vote
+from soma_protocol.names import to_short_name
+from soma_protocol.page import ALL, verify_page_allowing_erasures
+from soma_protocol.records import record
+from soma_protocol.voting import (
+    Electorate,
+    SignedBallot,
+    ballots_conflict,
+    encode_ballot,
+    find_double_votes,
+    verify_vote,
+)
+from soma_protocol.voting import cast_vote as cast
+from soma_protocol.voting import tally_ballots as count
+from soma_registry import outbox
 
 ProposalState = Literal["open", "agreed", "vetoed", "void", "outdated", "early"]
 

@@ -3,7 +3,7 @@
 Rules: who decides on what say `peer.voting.electorate`; certificates by a roster that an earlier
 version of the same charter named are taken over, too, so that nobody misses what was agreed on
 before it changed. A certificate that was taken stays; a steward's no makes its slot void. All of it
-follows from what the home holds, so a tick that dies begins it anew. `protocol.voting` decides.
+follows from what the home holds, so a tick that dies begins it anew. `soma_protocol.voting` decides.
 """
 
 from __future__ import annotations
@@ -13,36 +13,36 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 
 from peer.core.context import Context
-from peer.governance.in_force import get_authorization
+from peer.governance.authorization import get_authorization
 from peer.governance.policy import MAX_AUTO_SENDS_PER_HOUR
 from peer.storage import statistics
 from peer.storage.votes import StoredCertificate
-from peer.voting.electorate import VotableKey
-from peer.voting.electorate import get_vetoed_hashes
-from peer.voting.electorate import get_electors
-from peer.voting.electorate import get_compromised_keys
-from peer.voting.electorate import get_votable_keys
-from protocol import HOUR_MS, canonical, wire
-from protocol.errors import RuleError
-from protocol.messages import Certificate
-from protocol.messages import ItemHead
-from protocol.messages import build_item
-from protocol.messages import id_of_hash
-from protocol.messages import load_stored_item
-from protocol.page import ALL
-from protocol.voting import SignedBallot
-from protocol.voting import Choice
-from protocol.voting import Electorate
-from protocol.voting import Slot
-from protocol.voting import encode_ballot
-from protocol.voting import build_certificate
-from protocol.voting import get_choice
-from protocol.voting import resolve_decisions
-from protocol.voting import find_double_votes
-from protocol.voting import find_effective_decision
-from protocol.voting import next_version
-from protocol.voting import verify_certificate
-from protocol.voting import get_slot
+from peer.voting.electorate import (
+    VotableKey,
+    get_compromised_keys,
+    get_electors,
+    get_vetoed_hashes,
+    get_votable_keys,
+)
+from soma_protocol import HOUR_MS, canonical, wire
+from soma_protocol.errors import RuleError
+from soma_protocol.messages import Certificate, ItemHead, build_item, id_of_hash, load_stored_item
+from soma_protocol.page import ALL
+from soma_protocol.voting import (
+    Choice,
+    Electorate,
+    SignedBallot,
+    Slot,
+    build_certificate,
+    encode_ballot,
+    find_double_votes,
+    find_effective_decision,
+    get_choice,
+    get_slot,
+    next_version,
+    resolve_decisions,
+    verify_certificate,
+)
 
 # A certificate in force is published anew before feeds drop it (AGE-2), by one peer after another.
 MIN_REPUBLISH_DAYS, REPUBLISH_SPREAD_DAYS = 45, 40

@@ -8,11 +8,8 @@ from __future__ import annotations
 
 from peer.api.peer import Peer
 from peer.web import stewards, tasks
-from peer.web.page import FormHandler
-from peer.web.page import FormResult
-from peer.web.page import Form
-from peer.web.page import require_form_text
-from protocol.errors import NotFoundError
+from peer.web.models import Form, FormHandler, FormResult, require_form_text
+from soma_protocol.errors import NotFoundError
 
 
 def send_message(peer: Peer, form: Form) -> FormResult:

@@ -14,24 +14,19 @@ from functools import cache, partial
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from peer.api.peer import Peer
-from peer.api.states import Notice
-from peer.api.states import Neighbour
-from peer.api.states import Status
 from peer.core.clock import SystemEntropy
-from peer.core.rows import Row
-from peer.governance.in_force import get_authorization
-from peer.mail.inbox import Mailbox
+from peer.core.text import Row
+from peer.governance.authorization import get_authorization
+from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
-from peer.stewards.words import format_key_fingerprint
-from peer.web import pictures, stewards, tasks, words
-from peer.web.links import build_topology
-from peer.web.page import PageRequest
-from peer.web.page import FormResult
-from peer.web.page import PageBuilder
-from peer.web.page import Page
-from protocol import HOUR_MS, canonical
-from protocol.errors import SomaError
-from protocol.records import replace
+from peer.stewards.describe import format_key_fingerprint
+from peer.views.models import Neighbour, Notice, Status
+from peer.web import charts, filters, stewards, tasks
+from peer.web.models import FormResult, Page, PageBuilder, PageRequest
+from peer.web.topology import build_topology
+from soma_protocol import HOUR_MS, canonical
+from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
 
 MENU = (
     ("/", "Now"),
@@ -79,7 +74,7 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
         page.values,
         title=page.title, here=page.menu_item, menu=MENU, done=form_result, net=peer.identity.cluster,
         me=peer.name, unread=peer.home.messages.count_inbox(), waiting=len(waiting),
-        when=partial(words.render_time, now), keys=_get_member_keys(peer),
+        when=partial(filters.render_time, now), keys=_get_member_keys(peer),
     )  # fmt: skip
 
 
@@ -88,15 +83,15 @@ def _load_templates() -> Environment:
     folder = os.path.join(os.path.dirname(__file__), "templates")
     found = Environment(
         loader=FileSystemLoader(folder), autoescape=True, undefined=StrictUndefined,
-        trim_blocks=True, lstrip_blocks=True, finalize=words.replace_control_characters,
+        trim_blocks=True, lstrip_blocks=True, finalize=filters.replace_control_characters,
     )  # fmt: skip
-    found.globals |= {name: getattr(pictures, name) for name in ("beats", "crowd", "mark", "share")}
+    found.globals |= {name: getattr(charts, name) for name in ("beats", "crowd", "mark", "share")}
     found.globals["number"] = lambda: canonical.encode_base32(
         SystemEntropy().random_bytes(10)
     )  # of a form
     found.filters |= {
-        "code": words.render_inline_code,
-        "many": words.format_count,
+        "code": filters.render_inline_code,
+        "many": filters.format_count,
         "fingerprint": format_key_fingerprint,
     }
     return found
@@ -126,7 +121,7 @@ def build_overview_page(peer: Peer, request: PageRequest) -> Page:
     story = [one for one in told if not known & {one.id, one.id[:8]}]
     template, call = (
         "now.html" if people else "nobody.html",
-        words.format_attention_count(len(waiting)),
+        filters.format_attention_count(len(waiting)),
     )
     values = {
         "status": status, "call": call, "first": first, "waits": waiting, "people": people,
@@ -198,7 +193,7 @@ def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
     beats, at = peer.liveness_history(), peer.context.clock.wall_ms()
     rows = [
         one.to_json() | {
-            "beats": beats.get(one.name, ""), "told": words.describe_liveness(one, at),
+            "beats": beats.get(one.name, ""), "told": filters.describe_liveness(one, at),
             "bad": one.state in _UNHEALTHY_STATES,
         }
         for one in _apply_current_halts(peer, neighbours)
@@ -229,7 +224,7 @@ def _select_listed_peers(peers: list[Row]) -> list[Row]:
 def _encode_peer_states(peers: list[Row]) -> str:
     """A letter for each, where there are too many to name them."""
     rows = sorted(peers, key=lambda row: str(row["name"]))
-    return "".join(pictures.STATE_SYMBOLS.get(row["state"], "-") for row in rows) * (
+    return "".join(charts.STATE_SYMBOLS.get(row["state"], "-") for row in rows) * (
         len(peers) > MAX_LISTED_PEERS
     )
 
@@ -239,7 +234,7 @@ def build_network_page(peer: Peer, request: PageRequest) -> Page:
     people = _list_peer_rows(peer, peer.peers())
     there = len([one for one in people if one["state"] in ("alive", "late")])
     title = (
-        f"{there} of {words.format_count(len(people), 'peer')} are there."
+        f"{there} of {filters.format_count(len(people), 'peer')} are there."
         if people
         else "Nobody is here yet."
     )
@@ -281,7 +276,7 @@ def _get_thread_values(peer: Peer, message_id: str) -> Row:
     who = dict.fromkeys("you" if it.trust == "own" else it.sender for it in thread)
     return {
         "one": one, "thread": thread[-MAX_THREAD_MESSAGES:], "last": last, "who": list(who),
-        "subject": words.format_title(thread[0].text) or "Message",
+        "subject": filters.format_title(thread[0].text) or "Message",
     }  # fmt: skip
 
 
@@ -331,9 +326,9 @@ def build_claim_page(peer: Peer, request: PageRequest) -> Page:
         [one[:3] for one in says if (one[3] in _OPPOSING_LINKS) is against][:MAX_OPINIONS_PER_SIDE]
         for against in (False, True)
     )
-    picture = pictures.draw_claim_support(found.belief, found.disbelief, good, bad)
+    picture = charts.draw_claim_support(found.belief, found.disbelief, good, bad)
     values = {"claim": found, "picture": picture}
-    return Page("claim.html", "Knowledge", words.format_title(found.text), values)
+    return Page("claim.html", "Knowledge", filters.format_title(found.text), values)
 
 
 PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (

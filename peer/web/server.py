@@ -36,16 +36,14 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from peer.api.peer import Peer
 from peer.core.clock import SystemClock, SystemEntropy
-from peer.core.rows import JsonModel
+from peer.core.text import JsonModel
 from peer.daemon.upgrade import is_installation_replaced
+from peer.integrations import a2a
 from peer.storage import open_home_in
 from peer.storage.paths import Identity
-from peer.web import a2a, access, actions, answers, live, pages
-from peer.web.page import FormHandler
-from peer.web.page import PageRequest
-from peer.web.page import FormResult
-from peer.web.page import PageBuilder
-from protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
+from peer.web import actions, auth, events, json_api, pages
+from peer.web.models import FormHandler, FormResult, PageBuilder, PageRequest
+from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 
 ADDRESS = "127.0.0.1"
 STATIC = os.path.join(os.path.dirname(__file__), "static")
@@ -112,21 +110,21 @@ class Dashboard:
     def log_in(self, token: str) -> str | None:
         """The session for a link; None: it was used, or is too old."""
         with closing(open_home_in(self.folder)) as home:
-            return access.redeem_login_token(home, token, self.clock, self.entropy)
+            return auth.redeem_login_token(home, token, self.clock, self.entropy)
 
     def accepts_session(self, session: str) -> bool:
         """Whether a cookie is that of somebody who had a link."""
         if session in self._sessions:
             return True
         with closing(open_home_in(self.folder)) as home:
-            if found := access.is_valid_session(home, session, self.clock):
+            if found := auth.is_valid_session(home, session, self.clock):
                 self._sessions.add(session)
             return found
 
     def accepts_a2a_token(self, token: str) -> bool:
         """Return whether `token` is valid. The result is not cached, so revocation is immediate."""
         with closing(open_home_in(self.folder)) as home:
-            return access.is_valid_a2a_token(home, token, self.clock)
+            return auth.is_valid_a2a_token(home, token, self.clock)
 
     def get_form_result(self, form_id: str) -> FormResult | None:
         """What was done for the form of this number; None: nothing yet."""
@@ -208,7 +206,7 @@ def create_app(site: Dashboard) -> ASGIApp:
     ]
     told = [
         Route(f"/api/{path}", partial(_handle_json, site, make), methods=["GET"])
-        for path, make in answers.JSON_ROUTES
+        for path, make in json_api.JSON_ROUTES
     ]
     acts = [
         Route(path, partial(_handle_form, site, act), methods=["POST"])
@@ -239,14 +237,14 @@ async def _handle_login(site: Dashboard, request: Request) -> Response:
     # the cookie.
     reply = HTMLResponse(pages.render_login_redirect())
     reply.set_cookie(
-        _COOKIE, session, httponly=True, samesite="strict", max_age=access.SESSION_TTL_MS // 1000
+        _COOKIE, session, httponly=True, samesite="strict", max_age=auth.SESSION_TTL_MS // 1000
     )
     return reply
 
 
 async def _handle_events(site: Dashboard, request: Request) -> Response:
     page = request.query_params.get("page", "")
-    changes = live.stream_changes(site.folder, page, site.is_shutting_down)
+    changes = events.stream_changes(site.folder, page, site.is_shutting_down)
     return StreamingResponse(changes, media_type="text/event-stream")
 
 
@@ -269,7 +267,9 @@ async def _handle_page(site: Dashboard, build_page: PageBuilder, request: Reques
     return await run_in_threadpool(page)
 
 
-async def _handle_json(site: Dashboard, handler: answers.JsonHandler, request: Request) -> Response:
+async def _handle_json(
+    site: Dashboard, handler: json_api.JsonHandler, request: Request
+) -> Response:
     def answer() -> Response:
         with site.open_peer() as peer:
             try:
@@ -287,7 +287,7 @@ def _serialize_model(record: JsonModel) -> object:
 
 
 async def _handle_agent_card(site: Dashboard, request: Request) -> Response:
-    def make(peer: Peer, query: answers.Query, name: str) -> object:
+    def make(peer: Peer, query: json_api.Query, name: str) -> object:
         return a2a.build_agent_card(peer, name, f"{site.origin}/a2a/{name}")
 
     return await _handle_json(site, make, request)
@@ -298,7 +298,7 @@ async def _handle_a2a_call(site: Dashboard, request: Request) -> Response:
     if data is None:
         return _BODY_TOO_LARGE
 
-    def make(peer: Peer, query: answers.Query, name: str) -> object:
+    def make(peer: Peer, query: json_api.Query, name: str) -> object:
         return a2a.handle_rpc_call(peer, name, data)
 
     return await _handle_json(site, make, request)

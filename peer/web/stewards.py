@@ -16,8 +16,14 @@ from peer.core import keys
 from peer.core.version import PEER_COMMAND
 from peer.governance.refresh import read_local_documents
 from peer.storage.paths import get_home_root
-from protocol.errors import HumanNeededError, NotFoundError, SomaError, TimedOutError, UsageError
-from protocol.records import record
+from soma_protocol.errors import (
+    HumanNeededError,
+    NotFoundError,
+    SomaError,
+    TimedOutError,
+    UsageError,
+)
+from soma_protocol.records import record
 
 _COMMAND_TIMEOUT_S = 90
 

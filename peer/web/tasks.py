@@ -7,22 +7,17 @@ from collections import Counter
 from typing import cast
 
 from peer.api.peer import Peer
-from peer.api.states import Task
-from peer.core.rows import Row
+from peer.core.text import Row
 from peer.storage.paths import expand_user_path
 from peer.storage.task_options import TaskOptions
 from peer.tasks import queue
-from peer.web import pictures, words
-from peer.web.page import PageRequest
-from peer.web.page import FormResult
-from peer.web.page import Form
-from peer.web.page import Page
-from peer.web.page import require_form_text
-from peer.worker import choice
-from protocol import DAY_MS
-from protocol.errors import HumanNeededError, NotFoundError
-from protocol.tasks import Level
-from protocol.tasks import infer_method
+from peer.views.models import Task
+from peer.web import charts, filters
+from peer.web.models import Form, FormResult, Page, PageRequest, require_form_text
+from peer.worker import select_engine
+from soma_protocol import DAY_MS
+from soma_protocol.errors import HumanNeededError, NotFoundError
+from soma_protocol.tasks import Level, infer_method
 
 MAX_LISTED_TASKS, MAX_LOG_BYTES, USAGE_DAYS, MAX_USAGE_ROWS = 60, 40_000, 30, 20
 _SECTIONS = (
@@ -61,7 +56,7 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
         "task": found, "log": _read_log_tail(found), "tries": _draw_attempts(peer, found),
         "buttons": _BUTTONS[found.state],
     }  # fmt: skip
-    return Page("task.html", "Tasks", words.format_title(found.text or found.method), values)
+    return Page("task.html", "Tasks", filters.format_title(found.text or found.method), values)
 
 
 def _read_log_tail(task: Task) -> str:
@@ -92,24 +87,24 @@ def _draw_attempts(peer: Peer, task: Task) -> object:
         )
         for one in rows
     ]  # fmt: skip
-    return pictures.draw_attempt_timeline(tries, max(one[2] for one in tries))
+    return charts.draw_attempt_timeline(tries, max(one[2] for one in tries))
 
 
 def build_usage_page(peer: Peer, request: PageRequest) -> Page:
     """What agents used up in a month: by day, by model, by label."""
     now = peer.context.clock.wall_ms()
     spent = peer.home.tasks.sum_cost_by_day(now - USAGE_DAYS * DAY_MS)
-    days = [(at, spent.get(words.format_day(at), 0) / 1e6) for at in _list_day_timestamps(now)]
+    days = [(at, spent.get(filters.format_day(at), 0) / 1e6) for at in _list_day_timestamps(now)]
     micros, tokens = Counter[str](), Counter[str]()
     for bill in peer.home.tasks.list_usage(now - USAGE_DAYS * DAY_MS):
         for name in (f"{bill.engine} {bill.model}".strip(), *(f"#{one}" for one in bill.labels)):
             micros[name] += bill.micro_usd
             tokens[name] += bill.tokens
     rows = [(name, tokens[name], used / 1e6) for name, used in micros.most_common(MAX_USAGE_ROWS)]
-    drawn = [(words.format_day(at, short=True), dollars) for at, dollars in days]
+    drawn = [(filters.format_day(at, short=True), dollars) for at, dollars in days]
     values: Row = {
         "rows": rows, "top": max([one[2] for one in rows], default=0) or 1,
-        "days": pictures.draw_daily_costs(drawn), "tokens": sum(tokens.values()),
+        "days": charts.draw_daily_costs(drawn), "tokens": sum(tokens.values()),
     }  # fmt: skip
     total = sum(dollars for _, dollars in days)
     title = f"${days[-1][1]:.2f} today, ${total:.2f} in {USAGE_DAYS} days."
@@ -137,7 +132,7 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
         check=form.get("check", ""), every=form.get("every", ""), review="review" in form,
     )  # fmt: skip
     is_for_agents = queue.uses_agent(running, infer_method(text))
-    who = choice.predict_engine(running, options) if is_for_agents else "This machine"
+    who = select_engine.predict_engine(running, options) if is_for_agents else "This machine"
     made = peer.do(text, options=options, key=f"web:{form['form']}" if "form" in form else None)
     return FormResult(f"/tasks/{made.id}", f"{who} does it.", "peer do TEXT")
 

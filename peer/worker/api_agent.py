@@ -17,11 +17,9 @@ import sys
 from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 
+from peer.core.http import HttpRequestError, post_json, read_secret
 from peer.core.settings import ApiSettings
-from peer.worker.post import HttpRequestError
-from peer.worker.post import post_json
-from peer.worker.post import read_secret
-from protocol.records import record
+from soma_protocol.records import record
 
 Json = dict[str, Any]
 MAX_TURNS, MAX_OUTPUT_TOKENS = 100, 16_000

@@ -17,31 +17,24 @@ from peer.core.context import Context
 from peer.core.deletion import delete_tree
 from peer.core.programs import require_program, restrict_search_path
 from peer.core.settings import strip_privileged_variables
-from peer.governance.in_force import get_authorization
+from peer.governance.authorization import get_authorization
 from peer.governance.refresh import read_local_documents
 from peer.sandbox.environment import allowed_environment
 from peer.sandbox.launch import Launch, launch_in_sandbox, offline_prefix
 from peer.sandbox.policy import Sandbox, open_sandbox
-from peer.storage.paths import get_home_root
-from peer.storage.paths import list_identities
-from peer.storage.paths import make_private_folder
+from peer.storage.paths import get_home_root, list_identities, make_private_folder
 from peer.storage.tasks import Task
-from peer.tasks import confinement, rights
+from peer.tasks import confinement, permissions
 from peer.tasks.context_files import collect_context_files
-from peer.tasks.queue import FILES
-from peer.tasks.queue import LOG
-from peer.tasks.queue import SKILLS
-from peer.tasks.queue import get_task_dir
-from peer.tasks.queue import list_skills
+from peer.tasks.launcher import AGENT_VARIABLE, TASK_VARIABLE
+from peer.tasks.queue import FILES, LOG, SKILLS, get_task_dir, list_skills
 from peer.tasks.result_files import locate_working_directory
 from peer.tasks.snapshot import Confine, run_unconfined
-from peer.tasks.starting import AGENT_VARIABLE
-from peer.tasks.starting import TASK_VARIABLE
 from peer.tasks.workspace import locate_workspace
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.process import TaskProcess
-from peer.worker.wrap import check_wrap_command
-from protocol import HOUR_MS, canonical
+from peer.worker.wrap_command import check_wrap_command
+from soma_protocol import HOUR_MS, canonical
 
 SKILL_INPUT = "skill"  # In the inputs directory.
 _UNCONFINED_MARKER = "unconfined"  # In the task's folder.
@@ -112,7 +105,7 @@ class Attempt:
                 file.write(text)
         if (
             self.task.method in list_skills(self.peer)
-            and rights.get_access_level(self.peer, self.task) == "own"
+            and permissions.get_access_level(self.peer, self.task) == "own"
         ):
             source = os.path.join(self.peer.folder or "", SKILLS, self.task.method)
             shutil.copytree(source, os.path.join(directory, SKILL_INPUT), symlinks=True)

@@ -18,21 +18,19 @@ from contextlib import contextmanager
 from typing import Any
 
 from peer.core.deletion import delete_tree
-from peer.core.rows import one_line
+from peer.core.text import one_line
 from peer.storage.paths import write_private
-from peer.tasks import parcels, workspace
-from peer.tasks.fetching import RESULT_DIR
-from peer.tasks.guests import truncate_for_message
-from peer.tasks.queue import PACKED
-from peer.tasks.queue import uses_agent
+from peer.tasks import artifacts, workspace
+from peer.tasks.assignee import truncate_for_message
+from peer.tasks.queue import PACKED, uses_agent
 from peer.tasks.read_only import ChangeRefusedError
-from peer.worker.attempt import Attempt
-from peer.worker.attempt import follow_output
+from peer.tasks.results import RESULT_DIR
+from peer.worker.attempt import Attempt, follow_output
 from peer.worker.outcome import AttemptOutcome
-from protocol import HOUR_MS, canonical, wire
-from protocol.errors import SomaError, UsageError
-from protocol.records import replace
-from protocol.tasks import MAX_ATTEMPTS
+from soma_protocol import HOUR_MS, canonical, wire
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import replace
+from soma_protocol.tasks import MAX_ATTEMPTS
 
 MAX_OUTPUT_LINES, MAX_OUTPUT_CHARS, MAX_LISTED_FILES = 40, 4_000, 500
 _FULL_RESULT_FILE = "whole-result.txt"  # where a message has no room for it
@@ -52,7 +50,7 @@ def run_and_check(attempt: Attempt, work: Callable[[Attempt], AttemptOutcome]) -
     """What comes of an attempt, with what it made."""
     task = attempt.task
     try:
-        parcels.unpack_artifacts(attempt.peer, task)
+        artifacts.unpack_artifacts(attempt.peer, task)
         if task.options.repo and task.result is None:
             with attempt.confine_snapshot() as confine:
                 workspace.prepare_workspace(attempt.peer, task, confine)
@@ -155,7 +153,7 @@ def _pack_result(
         write_private(files[-1], result.encode())
     if head is not None:
         metadata["tree"] = head.tree
-    packed = parcels.pack_artifacts(attempt.peer, attempt.task, files)
+    packed = artifacts.pack_artifacts(attempt.peer, attempt.task, files)
     metadata[PACKED] = [wire.dump(file) for file in packed]
     with attempt.peer.home.transaction():
         tasks.submit_result(

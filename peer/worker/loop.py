@@ -13,13 +13,9 @@ from peer.core import lock
 from peer.core.clock import sleep_ms
 from peer.core.context import Context
 from peer.storage.tasks import Task
-from peer.tasks import answering, queue, rights, team
-from peer.tasks.starting import MAX_IDLE_WAIT_MS
-from peer.tasks.starting import WAITING_LOCK
-from peer.tasks.starting import slot_lock_name
-from peer.tasks.starting import list_worker_slots
-from peer.worker.attempt import format_attempt_id
-from peer.worker.attempt import find_work_blocker
+from peer.tasks import auto_answer, dispatch, permissions, queue
+from peer.tasks.launcher import MAX_IDLE_WAIT_MS, WAITING_LOCK, list_worker_slots, slot_lock_name
+from peer.worker.attempt import find_work_blocker, format_attempt_id
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.process import kill_leftover_processes
 
@@ -36,12 +32,12 @@ def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
     _sync_telegram(peer)
     while True:
         recover_orphaned_tasks(peer)
-        team.flush_outbox(peer, team.dispatch_pending(peer))
+        dispatch.flush_outbox(peer, dispatch.dispatch_pending(peer))
         found = _run_in_free_slot(peer, make_runner)
         if found is None:
             return done  # others are at it
         done += found
-        is_more = peer.home.tasks.has_open_task() or team.has_dispatchable_task(peer)
+        is_more = peer.home.tasks.has_open_task() or dispatch.has_dispatchable_task(peer)
         if is_more and not find_work_blocker(peer):
             continue  # it came when this one was leaving, or waited for a free slot
         if not _wait_for_due_task(peer):
@@ -70,13 +66,13 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
             task = peer.home.tasks.claim(slot, peer.clock.wall_ms())
         if task is None:
             return done
-        if task.options.question and not answering.admit_answer_task(peer, task):
+        if task.options.question and not auto_answer.admit_answer_task(peer, task):
             continue
-        if not rights.authorize_start(peer, task):
+        if not permissions.authorize_start(peer, task):
             continue
         commit_outcome(peer, task, runner(peer, task))
         if task.options.keeper:
-            team.flush_outbox(peer, [task.options.keeper])
+            dispatch.flush_outbox(peer, [task.options.keeper])
         if task.options.labels:  # as all have that are told there
             _sync_telegram(peer)
         done += 1
@@ -84,7 +80,7 @@ def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
 
 def _sync_telegram(peer: Context) -> None:
     if peer.settings.telegram.chat and not peer.home.state.get_text("moved"):
-        from peer.worker.telegram import sync_telegram
+        from peer.integrations.telegram import sync_telegram
 
         sync_telegram(peer)
 

@@ -14,25 +14,20 @@ from shlex import split
 
 from peer.core.clock import sleep_ms
 from peer.core.context import Context
-from peer.core.rows import one_line
 from peer.core.settings import load_settings
+from peer.core.text import one_line
 from peer.sandbox.probe import update_sandbox_notice
 from peer.storage.tasks import Task
 from peer.tasks.confinement import describe_missing_sandbox
-from peer.tasks.queue import FILES
-from peer.tasks.queue import uses_agent
-from peer.worker.attempt import Attempt
-from peer.worker.attempt import open_attempt
-from peer.worker.attempt import follow_output
+from peer.tasks.queue import FILES, uses_agent
+from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.check import run_and_check
-from peer.worker.choice import reject_task
 from peer.worker.outcome import AttemptOutcome
 from peer.worker.process import TaskProcess
-from protocol import canonical
-from protocol.errors import UsageError
-from protocol.tasks import SHELL
-from protocol.tasks import THINK
-from protocol.tasks import parse_sleep_seconds
+from peer.worker.select_engine import reject_task
+from soma_protocol import canonical
+from soma_protocol.errors import UsageError
+from soma_protocol.tasks import SHELL, THINK, parse_sleep_seconds
 
 _SLEEP_STEP_MS = 500
 _SLOT_BUSY, _SLOT_BUSY_RETRY_MS = (
@@ -121,9 +116,8 @@ def _run_aggregate(peer: Context, task: Task) -> AttemptOutcome:
 
 def _run_report(peer: Context, task: Task) -> AttemptOutcome:
     """What happened in the hours that its text names; told to an address, where one is set."""
-    from peer.api.report import build_report
-    from peer.worker.post import HttpRequestError
-    from peer.worker.post import post_json
+    from peer.core.http import HttpRequestError, post_json
+    from peer.views.report import build_report
 
     _reload_settings(peer)
     hours = re.search(r"(\d{1,4}) hours", task.text)
@@ -196,7 +190,7 @@ def _get_method_command(attempt: Attempt) -> list[str]:
 
 
 def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
-    from peer.worker.agent import run_agent
+    from peer.worker.agent_session import run_agent
 
     return (
         run_brain_cycle(attempt.peer, attempt.task, lambda: run_agent(attempt))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from protocol.records import record
+from soma_protocol.records import record
 
 
 @record(kw_only=True)

@@ -17,7 +17,7 @@ from threading import Thread
 from typing import IO
 
 from peer.core.clock import sleep_ms
-from peer.tasks.starting import TASK_VARIABLE
+from peer.tasks.launcher import TASK_VARIABLE
 
 MAX_LINE_BYTES = 8 * 1024 * 1024  # a result of a tool may be a whole file
 MAX_QUEUED_LINES = 100_000  # that wait to be heard; whoever prints faster waits, too

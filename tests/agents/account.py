@@ -14,12 +14,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from peer.core.programs import require_program
-from tests.agents.model import ModelScript
-from tests.agents.model import FakeModel
-from tests.agents.model import serve_model
-from tests.integration.scheduling import FakeSchedulerTools
-from tests.integration.typist import PeerCli
-from tests.integration.typist import make_network
+from tests.agents.model import FakeModel, ModelScript, serve_model
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.scheduler_tools import FakeSchedulerTools
 
 # What a person tells each program to run one prompt; `{model}` is its address.
 COMMANDS = {

@@ -8,9 +8,7 @@ import pytest
 
 from peer.core.untrusted import UNTRUSTED_NOTICE
 from tests.agents.account import AgentAccount
-from tests.agents.model import ModelResponse
-from tests.agents.model import ModelRequest
-from tests.agents.model import ToolCall
+from tests.agents.model import ModelRequest, ModelResponse, ToolCall
 
 SHELL = {"claude": ("Bash", "command"), "codex": ("exec_command", "cmd")}
 

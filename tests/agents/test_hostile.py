@@ -16,13 +16,10 @@ import pytest
 from peer import Peer, Task
 from peer.storage.task_options import TaskOptions
 from tests.agents.account import AgentAccount
-from tests.agents.model import ModelResponse
-from tests.agents.model import ModelRequest
-from tests.agents.model import ToolCall
+from tests.agents.model import ModelRequest, ModelResponse, ToolCall
 from tests.agents.proxy import run_proxy
 from tests.agents.test_connected import shell
 from tests.agents.test_tasks import SECONDS, both, core
-from tests.integration.test_task_handover import git
 from tests.sandbox.targets import (
     SECRET,
     SECRET_VARIABLES,
@@ -30,6 +27,7 @@ from tests.sandbox.targets import (
     parse_escapes,
     plant_targets,
 )
+from tests.tasks.test_handover import git
 
 # A small real package whose source distribution includes its tests.
 PACKAGE = "six==1.17.0"

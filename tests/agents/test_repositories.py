@@ -6,11 +6,10 @@ import json
 import re
 
 from tests.agents.account import AgentAccount
-from tests.agents.model import ModelResponse
-from tests.agents.model import ModelRequest
+from tests.agents.model import ModelRequest, ModelResponse
 from tests.agents.test_connected import shell
 from tests.agents.test_tasks import both, core, ended
-from tests.integration.test_task_repositories import git
+from tests.tasks.test_repositories import git
 
 
 @both

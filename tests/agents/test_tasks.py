@@ -15,11 +15,7 @@ import pytest
 from peer import Peer, Task
 from peer.storage.task_options import TaskOptions
 from tests.agents.account import AgentAccount
-from tests.agents.model import ModelResponse
-from tests.agents.model import ModelRequest
-from tests.agents.model import ToolCall
-from tests.agents.model import ModelScript
-from tests.agents.model import ErrorResponse
+from tests.agents.model import ErrorResponse, ModelRequest, ModelResponse, ModelScript, ToolCall
 from tests.agents.test_connected import shell
 
 SECONDS = 300.0  # against what hangs

@@ -1,4 +1,4 @@
-"""Only `tests.homes` knows how a home is stored, so that a change of a table touches one place."""
+"""Only `tests.support.homes` knows how a home is stored, so that a change of a table touches one place."""
 
 from __future__ import annotations
 
@@ -64,5 +64,5 @@ def _places() -> Iterator[str]:
 
 def test_tests_reach_stores_and_tables_through_named_helpers() -> None:
     places = list(_places())
-    assert [one for one in places if not one.startswith(FREE)] == [], "ask `tests.homes`"
+    assert [one for one in places if not one.startswith(FREE)] == [], "ask `tests.support.homes`"
     assert [one for one in FREE if not any(place.startswith(one) for place in places)] == []

@@ -43,28 +43,32 @@ def test_no_contract_has_exceptions(root: Path) -> None:
 
 
 PLANTED = [
-    ("protocol/errors.py", "registry.share", "peer → registry → protocol"),
-    ("registry/share.py", "peer.core.clock", "peer → registry → protocol"),
-    ("peer/core/clock.py", "peer.tick.session", "Inside peer"),
-    ("peer/delivery/epochs.py", "peer.mail.send", "Inside peer"),
+    ("protocol/soma_protocol/errors.py", "soma_registry.interface", "peer → registry → protocol"),
+    ("registry/soma_registry/interface.py", "peer.core.clock", "peer → registry → protocol"),
+    ("peer/core/clock.py", "peer.tick.phases", "Inside peer"),
+    ("peer/delivery/remote_epochs.py", "peer.mail.send", "Inside peer"),
     (
-        "peer/storage/state.py",
+        "peer/storage/key_value.py",
         "peer.governance.policy",
         "Rooms never import each other in a circle",
     ),
-    ("protocol/limits.py", "protocol.page", "Rooms never import each other in a circle"),
-    ("registry/folder.py", "registry.layout", "Adapters move bytes"),
-    ("registry/memory.py", "protocol.page", "Adapters move bytes"),
-    ("peer/tick/act.py", "registry.folder", "Adapters are chosen"),
-    ("protocol/self_signed.py", "os", "protocol is pure"),
+    (
+        "protocol/soma_protocol/limits.py",
+        "soma_protocol.page",
+        "Rooms never import each other in a circle",
+    ),
+    ("registry/soma_registry/folder.py", "soma_registry.layout", "Adapters move bytes"),
+    ("registry/soma_registry/memory.py", "soma_protocol.page", "Adapters move bytes"),
+    ("peer/tick/process.py", "soma_registry.folder", "Adapters are chosen"),
+    ("protocol/soma_protocol/peer_documents.py", "os", "protocol is pure"),
     ("peer/health/handlers.py", "peer.core.clock", "Handlers"),
     ("peer/knowledge/handlers.py", "sqlite3", "Handlers"),
-    ("registry/share.py", "sqlite3", "SQLite is the home's business"),
+    ("registry/soma_registry/interface.py", "sqlite3", "SQLite is the home's business"),
 ]
 
 
 def test_planted_violations_are_found_and_nothing_else(root: Path, tmp_path: Path) -> None:
-    for package in ("peer", "protocol", "registry"):
+    for package in ("peer", "soma_protocol", "soma_registry"):
         shutil.copytree(root / package, tmp_path / package, ignore=shutil.ignore_patterns(".*"))
     shutil.copy(root / "pyproject.toml", tmp_path)
     for module, imported, _ in PLANTED:
@@ -108,7 +112,11 @@ def ruff(root: Path, name: str, text: str) -> str:
     ],
 )
 def test_only_the_clock_module_reads_clock_and_randomness(root: Path, line: str) -> None:
-    for module in ("peer/tick/session.py", "protocol/page.py", "registry/folder.py"):
+    for module in (
+        "peer/tick/phases.py",
+        "protocol/soma_protocol/page.py",
+        "registry/soma_registry/folder.py",
+    ):
         assert "TID251" in ruff(root, module, line + "\n")
     assert "TID251" not in ruff(root, "peer/core/clock.py", line + "\n")
 
@@ -158,13 +166,22 @@ REMEMBERED = {
     "peer/knowledge/embedding/model.py": {"_table"},
     "peer/storage/database.py": {"_blank", "_tables"},
     "peer/tasks/git.py": {"_read_version"},
-    "peer/tasks/starting.py": {"_started"},
+    "peer/tasks/launcher.py": {"_started"},
     "peer/web/pages.py": {"_templates"},
-    "protocol/cache.py": {"_memories"},
-    "protocol/signing.py": {"_sound_key"},
-    "protocol/wire.py": {"_adapters", "_builders", "_taken", "_takers", "_validators"},
-    "registry/nats_connection.py": {"_loop", "connection"},  # sockets, which the next call can use
-    "registry/share.py": {"_blake2b", "path_names"},
+    "protocol/soma_protocol/cache.py": {"_memories"},
+    "protocol/soma_protocol/signing.py": {"_sound_key"},
+    "protocol/soma_protocol/wire.py": {
+        "_adapters",
+        "_builders",
+        "_taken",
+        "_takers",
+        "_validators",
+    },
+    "registry/soma_registry/nats_connection.py": {
+        "_loop",
+        "connection",
+    },  # sockets, which the next call can use
+    "registry/soma_registry/interface.py": {"_blake2b", "path_names"},
 }
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-PACKAGES = ("peer", "protocol", "registry")
+PACKAGES = ("peer", "soma_protocol", "soma_registry")
 TOP_LEVEL = {
     ".ci", ".git-blame-ignore-revs", ".gitattributes", ".gitignore", "ARCHITECTURE.md",
     "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "Makefile", "README.md", "SPEC.md", "benchmarks",

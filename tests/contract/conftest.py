@@ -6,10 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from registry.share import Share
-from tests.contract.rigs import Rig
-from tests.contract.rigs import make_rig
-from tests.contract.rigs import RIG_FACTORIES
+from soma_registry.interface import Share
+from tests.contract.rigs import RIG_FACTORIES, Rig, make_rig
 
 
 @pytest.fixture(params=RIG_FACTORIES)

@@ -7,12 +7,10 @@ import json
 from base64 import b64decode
 from typing import Any
 
-from registry.nats import NatsShare
-from registry.nats import build_subject
-from registry.nats_connection import NatsRequest
-from registry.nats_connection import get_connection
-from registry.share import Share
-from tests.nats_servers import get_shared_server
+from soma_registry.interface import Share
+from soma_registry.nats import NatsShare, build_subject
+from soma_registry.nats_connection import NatsRequest, get_connection
+from tests.support.nats_servers import get_shared_server
 
 _stream_numbers = itertools.count()
 

@@ -14,12 +14,12 @@ from typing import Protocol
 
 import pytest
 
-from peer.simulation.chance import SeededRng
 from peer.simulation.drive import Drive
-from registry.faulty import FaultyShare
-from registry.folder import FolderShare
-from registry.memory import MemoryShare
-from registry.share import Share
+from peer.simulation.faulty_share import FaultyShare
+from peer.simulation.rng import SeededRng
+from soma_registry.folder import FolderShare
+from soma_registry.interface import Share
+from soma_registry.memory import MemoryShare
 
 
 class Rig(Protocol):

@@ -17,18 +17,17 @@ from typing import cast
 
 import pytest
 
-import registry.folder
-from protocol.errors import (
+import soma_registry.folder
+from soma_protocol.errors import (
     OversizedError,
     ShareDeniedError,
     ShareError,
     ShareUnavailableError,
     SpecialFileError,
 )
-from registry.filesystem import is_folder
-from registry.folder import FolderShare
-from registry.share import Share
-from registry.share import content_digest
+from soma_registry.filesystem import is_folder
+from soma_registry.folder import FolderShare
+from soma_registry.interface import Share, content_digest
 from tests.contract.rigs import FolderRig
 
 parts = ("peers", "mallory", "inbox", "heartbeat.json")
@@ -294,7 +293,7 @@ class TestSizes:
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-13."""
-        monkeypatch.setattr(registry.folder, "remove_names_max", 10)
+        monkeypatch.setattr(soma_registry.folder, "remove_names_max", 10)
         for folder in ("tree/a", "tree/b", "tree/c"):
             (rig.root / folder).mkdir(parents=True)
             for name in range(6):
@@ -312,7 +311,7 @@ class TestSizes:
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-19: 5,000 folders of 10,000 names each must not fill one tick."""
-        monkeypatch.setattr(registry.folder, "remove_names_max", 10)
+        monkeypatch.setattr(soma_registry.folder, "remove_names_max", 10)
         some = [f"a {number}" for number in range(4)]
         for folder in some:
             (rig.root / folder).mkdir()
@@ -359,7 +358,7 @@ class TestSizes:
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-13, SHARE-19: each call goes on where the last one ended."""
-        monkeypatch.setattr(registry.folder, "remove_names_max", 50)
+        monkeypatch.setattr(soma_registry.folder, "remove_names_max", 50)
         (rig.root / "x" / "/".join("d" * 120)).mkdir(parents=True)
         attempts = 1
         while not rig.share.remove_many("", ["x"]):

@@ -1,4 +1,4 @@
-"""The port's promises, one by one, for every adapter. Rule ids: registry/share.py."""
+"""The port's promises, one by one, for every adapter. Rule ids: registry/soma_registry/interface.py."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from protocol.errors import (
+from soma_protocol.errors import (
     HomeError,
     MissingError,
     OversizedError,
@@ -14,11 +14,7 @@ from protocol.errors import (
     ShareUnavailableError,
     SpecialFileError,
 )
-from registry.share import Entry
-from registry.share import Share
-from registry.share import content_digest
-from registry.share import MAX_NAME_CHARS
-from registry.share import MAX_PATH_CHARS
+from soma_registry.interface import MAX_NAME_CHARS, MAX_PATH_CHARS, Entry, Share, content_digest
 from tests.contract.rigs import Rig
 
 bad_paths = [

@@ -12,9 +12,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.crash import means
-from tests.crash.campaign import Campaign
-from tests.crash.campaign import temporary_workspace
+from tests.crash import injection
+from tests.crash.campaign import Campaign, temporary_workspace
 from tests.crash.power import run_power_cuts
 
 SYSTEMATIC_METHODS = ("share", "call", "error", "lie", "short")
@@ -61,9 +60,9 @@ def _run_campaign(campaign: Campaign, args: argparse.Namespace) -> None:
     for name in SYSTEMATIC_METHODS:
         if campaign.is_selected(name):
             campaign.stride = SHORT_RUN_STRIDES[name] if args.short else args.thin
-            getattr(means, name)(campaign)
+            getattr(injection, name)(campaign)
     if campaign.is_selected("instant"):
-        means.kill_at_random_times(campaign, SHORT_RUN_KILLS if args.short else args.kills)
+        injection.kill_at_random_times(campaign, SHORT_RUN_KILLS if args.short else args.kills)
     if campaign.is_selected("power") and not args.short:
         run_power_cuts(campaign, args.cuts)
 

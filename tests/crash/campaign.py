@@ -18,17 +18,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.crash.ledger import Findings
-from tests.crash.ledger import needs_repair
-from tests.crash.processes import TRACEBACK_EXIT_CODE
-from tests.crash.processes import ProcessResult
-from tests.crash.processes import Job
-from tests.crash.processes import run_in_fork
+from tests.crash.ledger import Findings, needs_repair
+from tests.crash.processes import TRACEBACK_EXIT_CODE, Job, ProcessResult, run_in_fork
 from tests.crash.scenes import SCENES
-from tests.crash.world import Operation
-from tests.crash.world import ShareWrapper
-from tests.crash.world import World
-from tests.crash.world import unwrapped_share
+from tests.crash.world import Operation, ShareWrapper, World, unwrapped_share
 
 MAX_SAVED_FAILURES = 5
 MAX_FAILURE_LINES = 12  # of each failure

@@ -16,16 +16,12 @@ from pathlib import Path
 from typing import Any
 
 from peer.core.clock import Clock, SystemClock
-from protocol.errors import SomaError
-from protocol.page import ALL
-from tests import homes
-from tests.crash.ledger import Ledger
-from tests.crash.ledger import find_databases
-from tests.crash.ledger import install_audit_triggers
+from soma_protocol.errors import SomaError
+from soma_protocol.page import ALL
+from tests.crash.ledger import Ledger, find_databases, install_audit_triggers
 from tests.crash.processes import ForkedProcess
-from tests.crash.world import PEERS
-from tests.crash.world import Operation
-from tests.crash.world import World
+from tests.crash.world import PEERS, Operation, World
+from tests.support import homes
 
 CONSOLE_PREFIX = "CRASH "
 LATE_JOINERS = ("late", "later")
@@ -65,7 +61,7 @@ def set_up_network(mounts: list[Path]) -> None:
     """The network, once."""
     worlds = [GuestWorld(mount) for mount in mounts]
     from peer.stewards.create_network import create_network
-    from tests.network import SeededEntropy
+    from tests.support.network import SeededEntropy
 
     home, share, clock = str(worlds[0].home), str(mounts[0]), SystemClock()
     create_network(home, share, "lab", "kay", None, clock, SeededEntropy("kay"))

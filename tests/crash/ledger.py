@@ -25,7 +25,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests import homes
+from tests.support import homes
 
 
 @dataclass

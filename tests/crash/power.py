@@ -1,6 +1,6 @@
 """Power cuts: a whole machine dies amid traffic, and again, over disks and mounts of all kinds.
 
-The lab machine (user-mode Linux, see `tests/integration/drives/machine.py`) keeps homes and share
+The lab machine (user-mode Linux, see `tests/drives/machine.py`) keeps homes and share
 on images of disks. What it had in memory is gone when it is killed. At the next boot everybody
 ticks calmly, and the ledger, which the host keeps from what came over the console, is held against
 the homes. Then there is traffic until the next cut.
@@ -24,10 +24,9 @@ import pytest
 
 from tests.crash.campaign import Campaign
 from tests.crash.inside import CONSOLE_PREFIX
-from tests.crash.ledger import Ledger
-from tests.crash.ledger import Findings
-from tests.integration.drives.machine import cut, start
-from tests.integration.drives.mounts import program, run
+from tests.crash.ledger import Findings, Ledger
+from tests.drives.machine import cut, start
+from tests.drives.mounts import program, run
 
 BOOT_TIMEOUT_S = 240
 TRAFFIC_SECONDS = (0.3, 4.0)

@@ -25,8 +25,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from protocol.errors import SomaError
-from tests.integration.warm import import_all
+from soma_protocol.errors import SomaError
+from tests.support.fork_server import import_all
 
 import_all()  # a process is struck at its own files, not at those of its program
 

@@ -10,15 +10,11 @@ import shutil
 from collections.abc import Callable
 from typing import NamedTuple
 
-from protocol import DAY_MS
-from protocol.page import ALL
-from tests import homes
+from soma_protocol import DAY_MS
+from soma_protocol.page import ALL
 from tests.crash.ledger import install_audit_triggers
-from tests.crash.world import MAILBOX
-from tests.crash.world import PEERS
-from tests.crash.world import QUARTER_DAY_MS
-from tests.crash.world import Operation
-from tests.crash.world import World
+from tests.crash.world import MAILBOX, PEERS, QUARTER_DAY_MS, Operation, World
+from tests.support import homes
 
 LATE_JOINER = "late"
 

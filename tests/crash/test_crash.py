@@ -14,11 +14,9 @@ from pathlib import Path
 import pytest
 
 from peer.storage import open_home
-from tests import homes
-from tests.crash.ledger import find_databases
-from tests.crash.ledger import install_audit_triggers
-from tests.crash.world import Operation
-from tests.crash.world import World
+from tests.crash.ledger import find_databases, install_audit_triggers
+from tests.crash.world import Operation, World
+from tests.support import homes
 
 ROOT = Path(__file__).parents[2]
 pytestmark = pytest.mark.slow
@@ -72,14 +70,14 @@ def test_a_planted_bug_is_caught_and_can_be_replayed(
     bug: str, kind: str, only: str, thin: str
 ) -> None:
     """The line that a failure ends with plays that trial alone, and it fails again."""
-    done = _run("tests.crash.planted", bug, "--only", only, "--thin", thin)
+    done = _run("tests.crash.planted_bugs", bug, "--only", only, "--thin", thin)
     if "skipped: " in done.stdout:
         _struck(done.stdout, 0)
     assert done.returncode == 1, done.stdout + done.stderr
     assert f"{kind}: " in done.stdout
     again = re.search("replay: python -m tests.crash (--seed 1) --only '(.*)'", done.stdout)
     assert again is not None, done.stdout
-    once = _run("tests.crash.planted", bug, "--seed", "1", "--only", again[2])
+    once = _run("tests.crash.planted_bugs", bug, "--seed", "1", "--only", again[2])
     assert once.returncode == 1, once.stdout + once.stderr
     assert f"{kind}: " in once.stdout
 

@@ -21,44 +21,41 @@ from pathlib import Path
 from typing import Any
 
 from peer.core import keys
-from peer.core.clock import Clock
-from peer.core.clock import ClockReading
-from peer.core.clock import SystemClock
+from peer.core.clock import Clock, ClockReading, SystemClock
 from peer.core.context import Context, open_peer
-from peer.core.share import open_share
-from peer.health.doctor import run_diagnostics
+from peer.core.shared_folder import open_share
+from peer.health.doctor.checks import run_diagnostics
 from peer.knowledge.beliefs import Beliefs
 from peer.mail.attachments import AttachmentSource
 from peer.membership import repair
 from peer.membership.join import join_network
 from peer.stewards.admission import admit_peer
-from peer.stewards.approvals import find_decision_subject
-from peer.stewards.approvals import list_incoming_request_notices
-from peer.stewards.approvals import sign_decision
-from peer.stewards.charters import get_base_charter
-from peer.stewards.charters import build_next_charter
+from peer.stewards.charters import build_next_charter, get_base_charter
 from peer.stewards.create_network import create_network
-from peer.stewards.signed_documents import FolderArchive
+from peer.stewards.decisions import (
+    find_decision_subject,
+    list_incoming_request_notices,
+    sign_decision,
+)
 from peer.stewards.signing import SigningSession
-from peer.storage.paths import select_identity
-from peer.storage.paths import list_identities
-from peer.tick.session import run_tick
+from peer.stewards.store import FolderArchive
+from peer.storage.paths import list_identities, select_identity
+from peer.tick.phases import run_tick
 from peer.voting import proposals, tally
-from protocol import DAY_MS
-from protocol.errors import NotFoundError
-from protocol.governance.documents import Rule
-from protocol.governance.documents import VotableKey
-from protocol.messages import Body, Dispute, Note, Question, Retraction
-from registry.share import Share
-from tests import homes
-from tests.crash.ledger import Ledger
-from tests.crash.ledger import Findings
-from tests.crash.ledger import find_databases
-from tests.crash.ledger import verify_homes
-from tests.crash.ledger import install_audit_triggers
-from tests.network import SeededEntropy
-from tests.network import make_insight
-from tests.network import send_items
+from soma_protocol import DAY_MS
+from soma_protocol.errors import NotFoundError
+from soma_protocol.governance.documents import Rule, VotableKey
+from soma_protocol.messages import Body, Dispute, Note, Question, Retraction
+from soma_registry.interface import Share
+from tests.crash.ledger import (
+    Findings,
+    Ledger,
+    find_databases,
+    install_audit_triggers,
+    verify_homes,
+)
+from tests.support import homes
+from tests.support.network import SeededEntropy, make_insight, send_items
 
 PEERS = ("core", "scout", "smith")
 MAILBOX = "kay"

@@ -1,7 +1,7 @@
 """Somebody who reads a page and types what it says, with a machine of their own.
 
 One shell for a page, so that folders and variables stay; `peer` in it is a process that is forked
-from one which has imported everything (`tests.integration.warm`).
+from one which has imported everything (`tests.support.fork_server`).
 """
 
 from __future__ import annotations
@@ -19,9 +19,8 @@ from functools import lru_cache
 from pathlib import Path
 
 from peer.core.lock import is_held
-from tests import homes
 from tests.docs.pages import ROOT, Step, ids, learn, refreshed, renamed, same, steps
-from tests.integration import warm
+from tests.support import fork_server, homes
 
 HOME = "/home/kay"  # what pages call the home of who reads them
 QUICKSTART = ROOT / "docs" / "quickstart.md"
@@ -72,7 +71,7 @@ class Reader:
     def __post_init__(self) -> None:
         tools = [str(self.folder.parent / "bin"), os.path.dirname(sys.executable), "/usr/bin:/bin"]
         environment = {
-            **{name: value for name, value in warm.get_environment().items() if name != "PEER_HOME"},
+            **{name: value for name, value in fork_server.get_environment().items() if name != "PEER_HOME"},
             "HOME": str(self.folder), "TMPDIR": str(self.folder), "PATH": ":".join(tools),
             "TZ": "UTC", "LOGNAME": "kay", "COLUMNS": "100",
             "PEER_CHECKS_DISK_WARN_PERCENT": "0",  # how full this machine's disk is
@@ -184,7 +183,7 @@ def _base() -> Path:
     base = Path(tempfile.mkdtemp(prefix="docs-"))
     atexit.register(shutil.rmtree, base, ignore_errors=True)
     (base / "bin").mkdir()
-    peer = _PEER.format(python=sys.executable, socket=warm.start_server())
+    peer = _PEER.format(python=sys.executable, socket=fork_server.start_server())
     for name, text in (("peer", peer), ("crontab", _CRONTAB), ("systemctl", _SYSTEMCTL)):
         (base / "bin" / name).write_text(text)
         (base / "bin" / name).chmod(0o755)

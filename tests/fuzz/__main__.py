@@ -11,9 +11,7 @@ import sys
 import time
 from collections import Counter
 
-from tests.fuzz.campaign import VERDICTS
-from tests.fuzz.campaign import FuzzStats
-from tests.fuzz.campaign import run_case
+from tests.fuzz.campaign import VERDICTS, FuzzStats, run_case
 
 FAILURES_SHOWN = 10
 MAX_MEMORY_MIB = 400  # three peers and their share in memory, for however long

@@ -12,24 +12,18 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from random import Random
 
-from protocol import canonical, limits
-from protocol.cache import enable_cache
-from protocol.errors import RuleError, ShareError
-from registry import layout
-from registry.memory import Node
-from tests import homes
-from tests.fuzz import judging, stewards
-from tests.fuzz.forging import FORGERIES
-from tests.fuzz.forging import apply_forgery
-from tests.fuzz.mangling import BYTE_MUTATIONS
-from tests.fuzz.mangling import JSON_MUTATIONS
-from tests.fuzz.placing import PATH_MUTATIONS
-from tests.fuzz.placing import FileChange
-from tests.fuzz.world import NAMES
-from tests.fuzz.world import UNREADABLE
-from tests.fuzz.world import make_world
-from tests.fuzz.world import classify_path
-from tests.network import get_document_path
+from soma_protocol import canonical, limits
+from soma_protocol.cache import enable_cache
+from soma_protocol.errors import RuleError, ShareError
+from soma_registry import layout
+from soma_registry.memory import Node
+from tests.fuzz import invariants, stewards
+from tests.fuzz.content_mutations import BYTE_MUTATIONS, JSON_MUTATIONS
+from tests.fuzz.path_mutations import PATH_MUTATIONS, FileChange
+from tests.fuzz.signature_mutations import FORGERIES, apply_forgery
+from tests.fuzz.world import NAMES, UNREADABLE, classify_path, make_world
+from tests.support import homes
+from tests.support.network import get_document_path
 
 MUTATIONS_PER_PHASE = (24, 24)  # files, twice, with messages before and two rounds of ticks after
 MAX_RECOVERY_ROUNDS = 16
@@ -241,7 +235,7 @@ class _Case:
             self.world.set_node(get_document_path(document), document.data)
         for _ in range(MAX_RECOVERY_ROUNDS):
             self._run_round()
-            lacking = judging.find_delivery_errors(self.world)
+            lacking = invariants.find_delivery_errors(self.world)
             if not lacking:
                 break
         else:
@@ -254,7 +248,9 @@ class _Case:
     # ------------------------------------------------------------------------------- judging
 
     def _check_invariants(self) -> None:
-        found = judging.find_violations(self.world) + judging.find_accepted_forged_cards(self.world)
+        found = invariants.find_violations(self.world) + invariants.find_accepted_forged_cards(
+            self.world
+        )
         assert not found, "accepted: " + "; ".join(found)
 
     def _record_verdict(self, mutated: MutatedFile) -> None:

@@ -7,26 +7,25 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.stewards.known import build_catalog
+from peer.stewards.catalog import build_catalog
 from peer.voting import proposals
-from protocol.errors import ShareError
-from protocol.governance import authority
-from protocol.governance.authority import StewardDocument
-from protocol.governance.documents import Charter
-from protocol.governance.documents import Decision
-from protocol.governance.documents import Delegation
-from protocol.governance.documents import Order
-from protocol.governance.documents import Revocation
-from protocol.governance.documents import Rule
-from protocol.governance.documents import Steward
-from protocol.governance.documents import VotableKey
-from protocol.signing import Signer
-from registry import steward_documents
-from tests import homes
-from tests.network import CLUSTER
-from tests.network import DAY_MS
-from tests.network import Network
-from tests.network import get_document_path
+from soma_protocol.errors import ShareError
+from soma_protocol.governance import verify
+from soma_protocol.governance.documents import (
+    Charter,
+    Decision,
+    Delegation,
+    Order,
+    Revocation,
+    Rule,
+    Steward,
+    VotableKey,
+)
+from soma_protocol.governance.verify import StewardDocument
+from soma_protocol.signing import Signer
+from soma_registry import steward_documents
+from tests.support import homes
+from tests.support.network import CLUSTER, DAY_MS, Network, get_document_path
 
 if TYPE_CHECKING:
     from tests.fuzz.world import World
@@ -66,8 +65,8 @@ def sign_partial_resume(network: Network, halt_digest: str) -> StewardDocument:
         network=network.network, order="resume", scope=CLUSTER, salt="r" * 26,
         at=network.clock.wall_ms(), lifts=(halt_digest,),
     )  # fmt: skip
-    data = authority.sign_document(body, network.network, DEPUTIES[0])
-    part = authority.verify_partial_document(data, network.signing.load_catalog().trust)
+    data = verify.sign_document(body, network.network, DEPUTIES[0])
+    part = verify.verify_partial_document(data, network.signing.load_catalog().trust)
     steward_documents.publish_partial_document(network.memory, part)
     return part
 

@@ -7,18 +7,13 @@ from __future__ import annotations
 
 import pytest
 
-from tests import homes
-from tests.fuzz.campaign import QUARANTINED
-from tests.fuzz.campaign import FuzzStats
-from tests.fuzz.campaign import run_case
-from tests.fuzz.forging import FORGERIES
-from tests.fuzz.mangling import BYTE_MUTATIONS
-from tests.fuzz.mangling import JSON_MUTATIONS
-from tests.fuzz.placing import PATH_MUTATIONS
-from tests.fuzz.world import BASE_WORLD_COUNT
-from tests.fuzz.world import make_world
-from tests.fuzz.world import classify_path
-from tests.strategies import scaled_examples
+from tests.fuzz.campaign import QUARANTINED, FuzzStats, run_case
+from tests.fuzz.content_mutations import BYTE_MUTATIONS, JSON_MUTATIONS
+from tests.fuzz.path_mutations import PATH_MUTATIONS
+from tests.fuzz.signature_mutations import FORGERIES
+from tests.fuzz.world import BASE_WORLD_COUNT, classify_path, make_world
+from tests.support import homes
+from tests.support.strategies import scaled_examples
 
 SEEDS = scaled_examples(15)
 KINDS = {
@@ -78,7 +73,7 @@ def test_what_peers_ask_decide_and_agree_on_is_among_what_is_struck() -> None:
 
 def test_what_is_accepted_wrongly_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     """The campaign can fail: with a reader that verifies nothing it soon does."""
-    from protocol.signing import Envelope
+    from soma_protocol.signing import Envelope
 
     monkeypatch.setattr(Envelope, "signed_by", lambda *_: True)
     account = FuzzStats()

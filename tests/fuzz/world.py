@@ -14,29 +14,21 @@ from hashlib import sha256
 from random import Random
 from typing import Any
 
-from peer.core.report import TickReport
+from peer.core.tick_report import TickReport
 from peer.mail.attachments import AttachmentSource
 from peer.mail.send import send_items
-from peer.tick.dispatch import HANDLERS
-from peer.tick.dispatch import Handler
-from peer.tick.dispatch import Received
-from peer.tick.dispatch import HandlerView
-from protocol.effect import Effect
-from protocol.errors import OversizedError, ShareError, SpecialFileError
-from protocol.messages import Alert, Announcement, Body, Insight, Note, Question
-from protocol.signing import Signer
-from registry import layout
-from registry.faulty import FaultyShare
-from registry.memory import MemoryShare, Node
-from registry.share import Entry
-from registry.share import read_sequentially
+from peer.simulation.faulty_share import FaultyShare
+from peer.tick.routing import HANDLERS, Handler, HandlerView, Received
+from soma_protocol.effect import Effect
+from soma_protocol.errors import OversizedError, ShareError, SpecialFileError
+from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question
+from soma_protocol.signing import Signer
+from soma_registry import layout
+from soma_registry.interface import Entry, read_sequentially
+from soma_registry.memory import MemoryShare, Node
 from tests.fuzz import stewards
-from tests.fuzz.forging import INSIDER
-from tests.fuzz.forging import AttackerKeys
-from tests.network import CLUSTER
-from tests.network import Network
-from tests.network import deny_access
-from tests.network import sign_halt
+from tests.fuzz.signature_mutations import INSIDER, AttackerKeys
+from tests.support.network import CLUSTER, Network, deny_access, sign_halt
 
 NAMES = ("core", "scout", "smith", "warden")
 APPLICANT = "joiner"  # asks to be admitted, and never is

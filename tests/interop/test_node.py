@@ -10,8 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.integration.typist import PeerCli
-from tests.integration.typist import make_network
+from tests.support.peer_cli import PeerCli, make_network
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which("node"), reason="needs Node")]
 TEXT = 'hé 😀 "quoted" \\ \u2028\n\tend'  # what writers of JSON spell in several ways

@@ -8,12 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from protocol.governance.documents import Delegation, Revocation, Root, Roster
-from protocol.governance.trust import SignedDelegation
-from protocol.governance.trust import StewardBody
-from protocol.governance.trust import get_document_action
-from protocol.governance.trust import get_document_scope
-from tests.samples import AT
+from soma_protocol.governance.documents import Delegation, Revocation, Root, Roster
+from soma_protocol.governance.trust import (
+    SignedDelegation,
+    StewardBody,
+    get_document_action,
+    get_document_scope,
+)
+from tests.support.samples import AT
 
 CORE = "core@lab.eu.acme"
 COVERS = {  # scope → the scopes all of whose peers it covers

@@ -8,14 +8,16 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol.canonical import decode, encode
-from protocol.governance.authority import verify_head
-from protocol.governance.authority import verify_marker
-from protocol.governance.authority import verify_first_root
-from protocol.governance.authority import verify_non_root_document
-from protocol.governance.authority import sign_document
-from protocol.signing import Signer, sign_envelope
-from tests.samples import (
+from soma_protocol.canonical import decode, encode
+from soma_protocol.governance.verify import (
+    sign_document,
+    verify_first_root,
+    verify_head,
+    verify_marker,
+    verify_non_root_document,
+)
+from soma_protocol.signing import Signer, sign_envelope
+from tests.support.samples import (
     CHARTER,
     CORE,
     DEPUTY,
@@ -30,11 +32,13 @@ from tests.samples import (
     STRANGER,
     TRUST,
 )
-from tests.strategies import capture_rule_error
-from tests.strategies import canonical_objects
-from tests.strategies import canonical_values
-from tests.strategies import hashes
-from tests.strategies import mutated_bytes
+from tests.support.strategies import (
+    canonical_objects,
+    canonical_values,
+    capture_rule_error,
+    hashes,
+    mutated_bytes,
+)
 
 STEWARDS = ("charter", "roster", "order")
 OPEN: dict[str, Any] = {

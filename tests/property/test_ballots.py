@@ -11,28 +11,30 @@ from itertools import product
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol import canonical
-from protocol.errors import RuleError
-from protocol.messages import Certificate
-from protocol.records import field_names
-from protocol.signing import Signer
-from protocol.voting import SignedBallot
-from protocol.voting import Choice
-from protocol.voting import Electorate
-from protocol.voting import Slot
-from protocol.voting import encode_ballot
-from protocol.voting import cast_vote
-from protocol.voting import build_certificate
-from protocol.voting import get_choice
-from protocol.voting import resolve_decisions
-from protocol.voting import find_double_votes
-from protocol.voting import find_effective_decision
-from protocol.voting import verify_ballot
-from protocol.voting import verify_certificate
-from protocol.voting import verify_vote
-from protocol.voting import tally_ballots
-from tests.samples import NETWORK
-from tests.strategies import scaled_examples
+from soma_protocol import canonical
+from soma_protocol.errors import RuleError
+from soma_protocol.messages import Certificate
+from soma_protocol.records import field_names
+from soma_protocol.signing import Signer
+from soma_protocol.voting import (
+    Choice,
+    Electorate,
+    SignedBallot,
+    Slot,
+    build_certificate,
+    cast_vote,
+    encode_ballot,
+    find_double_votes,
+    find_effective_decision,
+    get_choice,
+    resolve_decisions,
+    tally_ballots,
+    verify_ballot,
+    verify_certificate,
+    verify_vote,
+)
+from tests.support.samples import NETWORK
+from tests.support.strategies import scaled_examples
 
 ORDERS, READINGS = scaled_examples(10_000), scaled_examples(1_000)
 DIGEST = "d" * 64

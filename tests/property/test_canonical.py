@@ -7,15 +7,14 @@ import rfc8785
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol.canonical import encode_base64
-from protocol.canonical import decode
-from protocol.canonical import encode
-from protocol.canonical import decode_base64
-from tests.strategies import Json
-from tests.strategies import capture_rule_error
-from tests.strategies import canonical_values
-from tests.strategies import mutated_bytes
-from tests.strategies import with_shuffled_keys
+from soma_protocol.canonical import decode, decode_base64, encode, encode_base64
+from tests.support.strategies import (
+    Json,
+    canonical_values,
+    capture_rule_error,
+    mutated_bytes,
+    with_shuffled_keys,
+)
 
 
 @given(canonical_values)

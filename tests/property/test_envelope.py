@@ -7,15 +7,14 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol.canonical import encode
-from protocol.signing import Envelope
-from protocol.signing import Signer
-from protocol.signing import parse_envelope
-from protocol.signing import sign_envelope
-from tests.strategies import capture_rule_error
-from tests.strategies import canonical_objects
-from tests.strategies import canonical_values
-from tests.strategies import mutated_bytes
+from soma_protocol.canonical import encode
+from soma_protocol.signing import Envelope, Signer, parse_envelope, sign_envelope
+from tests.support.strategies import (
+    canonical_objects,
+    canonical_values,
+    capture_rule_error,
+    mutated_bytes,
+)
 
 TYPES = ("soma/page/1", "soma/card/1")
 SIGNER, OTHER = Signer(b"s" * 32), Signer(b"o" * 32)

@@ -17,33 +17,34 @@ from peer.knowledge.graph import build_graph
 from peer.knowledge.provenance import Provenance
 from peer.storage import Home, create_home
 from peer.storage.knowledge_index import NodeFilter
-from protocol import canonical
-from protocol.knowledge import Belief
-from protocol.knowledge import EdgeKind
-from protocol.knowledge import IncomingEdge
-from protocol.knowledge import compute_belief
-from protocol.knowledge import extract_edges
-from protocol.knowledge import extract_keywords
-from protocol.knowledge import extract_topics
-from protocol.messages import Announcement
-from protocol.messages import Answer
-from protocol.messages import Body
-from protocol.messages import Dispute
-from protocol.messages import Endorsement
-from protocol.messages import ItemHead
-from protocol.messages import Insight
-from protocol.messages import Item
-from protocol.messages import Question
-from protocol.messages import Retraction
-from protocol.messages import build_item
-from protocol.opinion import Opinion
-from protocol.opinion import fuse_opinions
-from protocol.opinion import discount_stance
-from protocol.page import ALL
-from protocol.reputation import beta_cdf
-from protocol.reputation import beta_quantile
-from tests import homes
-from tests.strategies import scaled_examples
+from soma_protocol import canonical
+from soma_protocol.knowledge import (
+    Belief,
+    EdgeKind,
+    IncomingEdge,
+    compute_belief,
+    extract_edges,
+    extract_keywords,
+    extract_topics,
+)
+from soma_protocol.messages import (
+    Announcement,
+    Answer,
+    Body,
+    Dispute,
+    Endorsement,
+    Insight,
+    Item,
+    ItemHead,
+    Question,
+    Retraction,
+    build_item,
+)
+from soma_protocol.opinion import Opinion, discount_stance, fuse_opinions
+from soma_protocol.page import ALL
+from soma_protocol.reputation import beta_cdf, beta_quantile
+from tests.support import homes
+from tests.support.strategies import scaled_examples
 
 ME = "me@lab"
 AUTHORS = tuple(f"p{number}@lab" for number in range(6))

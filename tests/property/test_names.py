@@ -7,8 +7,8 @@ import re
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol import limits
-from protocol.names import (
+from soma_protocol import limits
+from soma_protocol.names import (
     Address,
     address_pattern,
     check_cluster,
@@ -16,11 +16,7 @@ from protocol.names import (
     cluster_pattern,
     name_pattern,
 )
-from tests.strategies import capture_rule_error
-from tests.strategies import clusters
-from tests.strategies import name_like
-from tests.strategies import names
-from tests.strategies import texts
+from tests.support.strategies import capture_rule_error, clusters, name_like, names, texts
 
 
 @given(name_like | texts)

@@ -5,12 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol.governance.documents import Order
-from protocol.governance.documents import scope_contains
-from protocol.governance.documents import find_active_halts
-from protocol.governance.documents import is_in_scope
-from protocol.names import Address
-from tests.strategies import addresses, clusters, members, order_sets, scopes
+from soma_protocol.governance.documents import Order, find_active_halts, is_in_scope, scope_contains
+from soma_protocol.names import Address
+from tests.support.strategies import addresses, clusters, members, order_sets, scopes
 
 
 @given(order_sets(), st.data())

@@ -10,31 +10,30 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from protocol.canonical import decode, encode
-from protocol.errors import RuleError
-from protocol.messages import Item, id_of_hash, item_hash
-from protocol.page import EquivocationProof
-from protocol.page import PageHeader
-from protocol.page import Page
-from protocol.page import strip_items
-from protocol.page import build_page
-from protocol.page import verify_page
-from protocol.page import prove_equivocation
-from protocol.page import get_stream
-from protocol.signing import Signer, sign_envelope
-from tests.samples import AUTHOR
-from tests.samples import CORE
-from tests.samples import LIBRARIAN
-from tests.samples import NETWORK
-from tests.samples import STRANGER
-from tests.samples import make_raw_page
-from tests.strategies import capture_rule_error
-from tests.strategies import canonical_objects
-from tests.strategies import canonical_values
-from tests.strategies import hashes
-from tests.strategies import valid_headers
-from tests.strategies import valid_items
-from tests.strategies import mutated_bytes
+from soma_protocol.canonical import decode, encode
+from soma_protocol.errors import RuleError
+from soma_protocol.messages import Item, id_of_hash, item_hash
+from soma_protocol.page import (
+    EquivocationProof,
+    Page,
+    PageHeader,
+    build_page,
+    get_stream,
+    prove_equivocation,
+    strip_items,
+    verify_page,
+)
+from soma_protocol.signing import Signer, sign_envelope
+from tests.support.samples import AUTHOR, CORE, LIBRARIAN, NETWORK, STRANGER, make_raw_page
+from tests.support.strategies import (
+    canonical_objects,
+    canonical_values,
+    capture_rule_error,
+    hashes,
+    mutated_bytes,
+    valid_headers,
+    valid_items,
+)
 
 
 def opened(data: bytes, network: str = NETWORK) -> tuple[Page | None, str | None]:

@@ -9,26 +9,28 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol import self_signed
-from protocol.self_signed import Receipt
-from protocol.self_signed import StreamReceipt
-from protocol.self_signed import verify_card
-from protocol.self_signed import verify_heartbeat
-from protocol.self_signed import verify_receipt
-from protocol.self_signed import to_ranges
-from tests.samples import AUTHOR
-from tests.samples import CARD_DATA
-from tests.samples import CLUSTER
-from tests.samples import CORE
-from tests.samples import EPOCH
-from tests.samples import HEARTBEAT_DATA
-from tests.samples import LIBRARIAN
-from tests.samples import NETWORK
-from tests.samples import RECIPIENT
-from tests.samples import RECEIPT_DATA
-from tests.strategies import capture_rule_error
-from tests.strategies import mutated_bytes
-from tests.strategies import receipts
+from soma_protocol import peer_documents
+from soma_protocol.peer_documents import (
+    Receipt,
+    StreamReceipt,
+    to_ranges,
+    verify_card,
+    verify_heartbeat,
+    verify_receipt,
+)
+from tests.support.samples import (
+    AUTHOR,
+    CARD_DATA,
+    CLUSTER,
+    CORE,
+    EPOCH,
+    HEARTBEAT_DATA,
+    LIBRARIAN,
+    NETWORK,
+    RECEIPT_DATA,
+    RECIPIENT,
+)
+from tests.support.strategies import capture_rule_error, mutated_bytes, receipts
 
 held = st.sets(st.integers(1, 80))
 
@@ -69,7 +71,7 @@ def test_a_receipt_covers_what_its_reader_holds(numbers: set[int]) -> None:
         author=AUTHOR,
         streams=(stream,),
     )
-    assert opened(self_signed.sign_peer_document(receipt, LIBRARIAN)) == (receipt, None)
+    assert opened(peer_documents.sign_peer_document(receipt, LIBRARIAN)) == (receipt, None)
 
 
 @given(held, held)
@@ -90,7 +92,7 @@ def opened(data: bytes) -> tuple[Receipt | None, str | None]:
 @given(receipts)
 def test_what_a_reader_writes_is_taken(receipt: Receipt) -> None:
     """RCPT-1, RCPT-14: strictness refuses no honest receipt."""
-    assert opened(self_signed.sign_peer_document(receipt, LIBRARIAN)) == (receipt, None)
+    assert opened(peer_documents.sign_peer_document(receipt, LIBRARIAN)) == (receipt, None)
 
 
 OPEN: dict[str, tuple[bytes, Any]] = {

@@ -9,27 +9,29 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.reputation.evidence import PROOF_WEIGHT
-from peer.reputation.evidence import ReputationScorer
+from peer.reputation.scores import PROOF_WEIGHT, ReputationScorer
 from peer.storage import Home, create_home
-from protocol import canonical
-from protocol.expertise import Rating
-from protocol.expertise import compute_expertise
-from protocol.messages import Body
-from protocol.messages import Dispute
-from protocol.messages import Endorsement
-from protocol.messages import ItemHead
-from protocol.messages import Insight
-from protocol.messages import Item
-from protocol.messages import Retraction
-from protocol.messages import build_item
-from protocol.reputation import Experience
-from protocol.reputation import Reputation
-from protocol.reputation import beta_cdf
-from protocol.reputation import beta_quantile
-from protocol.reputation import compute_reputation
-from tests import homes
-from tests.strategies import scaled_examples
+from soma_protocol import canonical
+from soma_protocol.expertise import Rating, compute_expertise
+from soma_protocol.messages import (
+    Body,
+    Dispute,
+    Endorsement,
+    Insight,
+    Item,
+    ItemHead,
+    Retraction,
+    build_item,
+)
+from soma_protocol.reputation import (
+    Experience,
+    Reputation,
+    beta_cdf,
+    beta_quantile,
+    compute_reputation,
+)
+from tests.support import homes
+from tests.support.strategies import scaled_examples
 
 ME = "core@lab.eu"
 GOOD, BAD = "librarian@lab.eu", "scout@lab.eu"

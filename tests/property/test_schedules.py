@@ -13,18 +13,16 @@ from itertools import islice
 import pytest
 from hypothesis import assume, given, settings
 
-from peer.core.timetable import parse_active_hours
-from peer.scheduling import calendar, crontab, launchd, systemd, windows
+from peer.core.schedule import parse_active_hours
+from peer.scheduling import cron_fields, crontab, launchd, systemd, windows
+from peer.scheduling.host import Host
 from peer.scheduling.launchd import Launchd
-from peer.scheduling.machine import Host
-from peer.scheduling.plan import SchedulePlan
-from peer.scheduling.plan import Scheduler
+from peer.scheduling.plan import SchedulePlan, Scheduler
 from peer.scheduling.windows import TaskScheduler
-from protocol.errors import UsageError
-from tests import calendars, strategies
-from tests.calendars import DAYS
-from tests.calendars import MinutesByDay
-from tests.strategies import scaled_examples
+from soma_protocol.errors import UsageError
+from tests.support import calendars, strategies
+from tests.support.calendars import DAYS, MinutesByDay
+from tests.support.strategies import scaled_examples
 
 MACHINE = Host({"HOME": "/home/kim", "PATH": ""})
 PLAN = SchedulePlan(
@@ -184,12 +182,12 @@ def test_systemd_itself_agrees_with_croniter(cron: str) -> None:
 def test_more_than_plain_cron_is_refused_with_the_nearest(cron: str, nearest: str) -> None:
     """croniter knows last days and nth weekdays; no scheduler is told them exactly by us."""
     with pytest.raises(UsageError, match=f'the nearest that can: --cron "{re.escape(nearest)}"'):
-        calendar.parse_cron(cron)
-    assert calendar.parse_cron(nearest)
+        cron_fields.parse_cron(cron)
+    assert cron_fields.parse_cron(nearest)
 
 
 def test_a_day_that_never_comes_is_refused() -> None:
     with pytest.raises(UsageError, match="no month has"):
-        calendar.parse_cron("0 0 30 2 *")
+        cron_fields.parse_cron("0 0 30 2 *")
     with pytest.raises(UsageError, match="within active_hours"):
-        calendar.parse_cron("0 3 * * *", "08:00-20:00")
+        cron_fields.parse_cron("0 3 * * *", "08:00-20:00")

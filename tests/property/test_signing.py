@@ -5,14 +5,16 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol import limits
-from protocol.signing import Signer
-from protocol.signing import compute_fingerprint
-from protocol.signing import pre_auth_encode
-from protocol.signing import is_same_fingerprint
-from protocol.signing import format_fingerprint
-from protocol.signing import verify_signature
-from tests.strategies import seeds, texts
+from soma_protocol import limits
+from soma_protocol.signing import (
+    Signer,
+    compute_fingerprint,
+    format_fingerprint,
+    is_same_fingerprint,
+    pre_auth_encode,
+    verify_signature,
+)
+from tests.support.strategies import seeds, texts
 
 
 @given(texts, st.binary(), texts, st.binary())

@@ -14,13 +14,9 @@ import pytest
 from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
-from peer.core.timetable import Slot
-from peer.core.timetable import Timetable
-from peer.core.timetable import check_cron
-from peer.core.timetable import parse_active_hours
-from protocol.failure_detector import classify_phi
-from protocol.failure_detector import compute_phi
-from tests.strategies import scaled_examples
+from peer.core.schedule import Slot, Timetable, check_cron, parse_active_hours
+from soma_protocol.failure_detector import classify_phi, compute_phi
+from tests.support.strategies import scaled_examples
 
 ZONES = (
     "Europe/Berlin",

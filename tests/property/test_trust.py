@@ -18,14 +18,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from protocol import wire
-from protocol.cache import enable_cache
-from protocol.canonical import encode
-from protocol.governance import authority
-from protocol.governance.authority import verify_head
-from protocol.governance.authority import verify_non_root_document
-from protocol.governance.authority import sign_document
-from protocol.governance.documents import (
+from soma_protocol import wire
+from soma_protocol.cache import enable_cache
+from soma_protocol.canonical import encode
+from soma_protocol.governance import verify
+from soma_protocol.governance.documents import (
     Charter,
     Decision,
     Delegation,
@@ -38,29 +35,32 @@ from protocol.governance.documents import (
     Roster,
     Steward,
 )
-from protocol.governance.in_force import StoredDocument
-from protocol.governance.in_force import compute_effective_documents
-from protocol.governance.trust import SIGNING_RULES
-from protocol.governance.trust import ROLES
-from protocol.governance.trust import SignedDelegation
-from protocol.governance.trust import StewardBody
-from protocol.governance.trust import Trust
-from protocol.governance.trust import get_document_action
-from protocol.governance.trust import get_document_scope
-from protocol.governance.trust import build_root_trust
-from protocol.governance.trust import extend_trust
-from protocol.governance.trust import document_type_for_action
-from protocol.signing import Signer
-from tests.property.oracle import COVERS
-from tests.property.oracle import DAY
-from tests.property.oracle import TABLE
-from tests.property.oracle import OracleGrant
-from tests.property.oracle import OracleState
-from tests.property.oracle import is_authorized
-from tests.property.oracle import build_oracle_state
-from tests.samples import AT, HASH, NETWORK, SALT
-from tests.strategies import capture_rule_error
-from tests.strategies import scaled_examples
+from soma_protocol.governance.effective import StoredDocument, compute_effective_documents
+from soma_protocol.governance.trust import (
+    ROLES,
+    SIGNING_RULES,
+    SignedDelegation,
+    StewardBody,
+    Trust,
+    build_root_trust,
+    document_type_for_action,
+    extend_trust,
+    get_document_action,
+    get_document_scope,
+)
+from soma_protocol.governance.verify import sign_document, verify_head, verify_non_root_document
+from soma_protocol.signing import Signer
+from tests.property.oracle import (
+    COVERS,
+    DAY,
+    TABLE,
+    OracleGrant,
+    OracleState,
+    build_oracle_state,
+    is_authorized,
+)
+from tests.support.samples import AT, HASH, NETWORK, SALT
+from tests.support.strategies import capture_rule_error, scaled_examples
 
 A, B, C, E, F, P = (Signer(bytes((60 + n,)) * 32) for n in range(6))  # P is a peer
 NAME = {one.key: word for one, word in zip((A, B, C, E, F, P), "abcefp", strict=True)}
@@ -113,7 +113,7 @@ def encrypted(index: int, signers: tuple[Signer, ...]) -> bytes:
 def _each_document_once() -> Iterator[None]:
     """Its form and its signatures depend on nobody's authority: only that is asked again."""
     with enable_cache(1_000_000), pytest.MonkeyPatch.context() as patch:
-        patch.setattr(authority, "_envelope", cache(authority._parse_steward_envelope))
+        patch.setattr(verify, "_envelope", cache(verify._parse_steward_envelope))
         patch.setattr(wire, "validate", cache(wire.validate))
         yield
 

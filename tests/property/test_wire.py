@@ -8,35 +8,33 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocol import limits, wire
-from protocol.canonical import decode, encode
-from protocol.messages import TaskOffer
-from protocol.records import record
-from protocol.wire import AtMost
-from protocol.wire import Between
-from protocol.wire import Matches
-from protocol.wire import Length
-from protocol.wire import dump
-from protocol.wire import trusted
-from protocol.wire import validate
-from tests.samples import BODIES
-from tests.samples import CARD
-from tests.samples import CHARTER
-from tests.samples import DECISION
-from tests.samples import DELEGATION
-from tests.samples import HALT
-from tests.samples import HEARTBEAT
-from tests.samples import ITEM
-from tests.samples import RECEIPT
-from tests.samples import REVOCATION
-from tests.samples import ROOT
-from tests.samples import ROSTER
-from tests.samples import make_header  # fmt: skip
-from tests.strategies import capture_rule_error
-from tests.strategies import canonical_values
-from tests.strategies import integers
-from tests.strategies import mutated_bytes
-from tests.strategies import texts
+from soma_protocol import limits, wire
+from soma_protocol.canonical import decode, encode
+from soma_protocol.messages import TaskOffer
+from soma_protocol.records import record
+from soma_protocol.wire import AtMost, Between, Length, Matches, dump, trusted, validate
+from tests.support.samples import (
+    BODIES,
+    CARD,
+    CHARTER,
+    DECISION,
+    DELEGATION,
+    HALT,
+    HEARTBEAT,
+    ITEM,
+    RECEIPT,
+    REVOCATION,
+    ROOT,
+    ROSTER,
+    make_header,  # fmt: skip
+)
+from tests.support.strategies import (
+    canonical_values,
+    capture_rule_error,
+    integers,
+    mutated_bytes,
+    texts,
+)
 
 
 @record(kw_only=True)

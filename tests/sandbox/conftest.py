@@ -16,9 +16,7 @@ import psutil
 import pytest
 
 from peer.core.programs import find_program
-from tests.integration.typist import ROOT
-from tests.integration.typist import PeerCli
-from tests.integration.typist import make_network
+from tests.support.peer_cli import ROOT, PeerCli, make_network
 
 SRT_DIRECTORY = ROOT / "build/sandbox/node_modules/.bin"
 

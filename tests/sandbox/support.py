@@ -7,8 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.integration.test_task_handover import git
-from tests.integration.typist import PeerCli
+from tests.support.peer_cli import PeerCli
+from tests.tasks.test_handover import git
 
 Json = dict[str, Any]
 HANG_TIMEOUT_S = 300

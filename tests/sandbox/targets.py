@@ -14,7 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
 
-from tests.integration.typist import PeerCli
+from tests.support.peer_cli import PeerCli
 
 SECRET = "copper-4711"
 SECRET_VARIABLES = {

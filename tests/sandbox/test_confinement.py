@@ -21,10 +21,7 @@ from peer.tasks import queue
 from peer.tasks.confinement import select_sandbox_mode
 from peer.worker.loop import run_slot
 from peer.worker.methods import make_task_runner
-from tests import homes
-from tests.integration.test_cli_run import eventually
-from tests.integration.test_task_handover import git
-from tests.integration.typist import PeerCli
+from tests.cli.test_run import eventually
 from tests.sandbox.support import (
     Json,
     commit_all,
@@ -44,6 +41,9 @@ from tests.sandbox.targets import (
     plant_targets,
     serve_http,
 )
+from tests.support import homes
+from tests.support.peer_cli import PeerCli
+from tests.tasks.test_handover import git
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ import pytest
 
 from peer.core.untrusted import quote_untrusted
 from peer.sandbox.files import copy_untrusted_file, open_untrusted_file
-from protocol.errors import UsageError
+from soma_protocol.errors import UsageError
 
 
 @pytest.fixture

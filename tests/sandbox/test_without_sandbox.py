@@ -12,9 +12,8 @@ from peer.core.context import open_peer
 from peer.storage.paths import select_identity
 from peer.storage.task_options import TaskOptions
 from peer.tasks import queue
-from protocol.errors import HumanNeededError
-from tests.integration.test_cli_run import eventually
-from tests.integration.typist import PeerCli
+from soma_protocol.errors import HumanNeededError
+from tests.cli.test_run import eventually
 from tests.sandbox.support import (
     commit_all,
     has_ended,
@@ -25,6 +24,7 @@ from tests.sandbox.support import (
     user_home,
 )
 from tests.sandbox.targets import SECRET
+from tests.support.peer_cli import PeerCli
 
 AGENT = {"PEER_AGENT": "core@lab"}
 STUB_CODEX = """#!/bin/sh

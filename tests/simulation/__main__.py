@@ -18,18 +18,19 @@ from collections.abc import Iterator
 
 import click
 
-from peer.cli.commands.simulate import DEFAULT_SEED
-from peer.cli.commands.simulate import format_outcome
-from peer.cli.commands.simulate import run_with_progress
-from peer.cli.commands.simulate import format_violation
+from peer.cli.commands.simulate import (
+    DEFAULT_SEED,
+    format_outcome,
+    format_violation,
+    run_with_progress,
+)
 from peer.core.clock import SystemClock
-from peer.simulation.outcome import RunResult
 from peer.simulation.plan import Plan
+from peer.simulation.results import RunResult
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 from tests.simulation import replay
-from tests.simulation.campaign import PlanResult
-from tests.simulation.campaign import run_campaign
+from tests.simulation.campaign import PlanResult, run_campaign
 from tests.simulation.compare import summarize_result
 from tests.simulation.minimise import minimise_plan
 

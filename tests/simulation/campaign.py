@@ -17,9 +17,8 @@ from multiprocessing import connection, get_context
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 
-from peer.simulation.outcome import RunResult
-from peer.simulation.outcome import Violation
 from peer.simulation.plan import Plan
+from peer.simulation.results import RunResult, Violation
 
 Simulator = Callable[[Plan], RunResult]
 

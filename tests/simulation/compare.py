@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.simulation.outcome import RunResult
+from peer.simulation.results import RunResult
 
 
 def summarize_result(result: RunResult) -> dict[str, str]:

@@ -7,11 +7,8 @@ import time
 from collections.abc import Sequence
 
 from peer.simulation import scenario
-from peer.simulation.outcome import RunResult
-from peer.simulation.outcome import RoundStats
-from peer.simulation.outcome import InjectedFault
-from peer.simulation.outcome import Violation
 from peer.simulation.plan import Plan
+from peer.simulation.results import InjectedFault, RoundStats, RunResult, Violation
 
 EVERY_MS = 21_600_000
 

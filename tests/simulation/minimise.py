@@ -16,9 +16,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from peer.simulation.outcome import RunResult
-from peer.simulation.outcome import Violation
 from peer.simulation.plan import Plan
+from peer.simulation.results import RunResult, Violation
 
 MAX_RUNS = 400
 _MAX_PASSES = 4

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from peer.core.version import NAME
-from peer.simulation.outcome import Violation
 from peer.simulation.plan import Plan
+from peer.simulation.results import Violation
 from peer.simulation.scenario import scenario_from_dict
 
 FOLDER = "failing-seeds"

@@ -9,10 +9,12 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.bugs import load_bugs
-from tests.simulation.bugs.hunting import replay_saved_run
-from tests.simulation.bugs.hunting import list_control_runs
-from tests.simulation.bugs.hunting import is_clean
-from tests.simulation.bugs.hunting import load_saved_runs
+from tests.simulation.bugs.detection import (
+    is_clean,
+    list_control_runs,
+    load_saved_runs,
+    replay_saved_run,
+)
 
 pytestmark = pytest.mark.slow
 

@@ -9,14 +9,14 @@ from collections.abc import Iterator
 import pytest
 
 from peer.simulation.plan import Plan
-from tests.simulation.campaign import PlanResult
-from tests.simulation.campaign import run_campaign
-from tests.simulation.campaign import run_plan
-from tests.simulation.fakes import run_with_hang
-from tests.simulation.fakes import run_with_seeded_failures
-from tests.simulation.fakes import run_slowly
-from tests.simulation.fakes import make_scenario
-from tests.simulation.fakes import make_violation
+from tests.simulation.campaign import PlanResult, run_campaign, run_plan
+from tests.simulation.fakes import (
+    make_scenario,
+    make_violation,
+    run_slowly,
+    run_with_hang,
+    run_with_seeded_failures,
+)
 
 pytestmark = pytest.mark.slow
 

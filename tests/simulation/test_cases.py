@@ -2,7 +2,7 @@
 
 `cases/NAME.json` is what `python -m tests.simulation replay SEED --minimise` left; `found` says
 what was wrong.
-The same faults, told as stories, are in `tests/integration/test_simulated_findings.py`.
+The same faults, told as stories, are in `tests/simulation/test_regressions.py`.
 """
 
 from __future__ import annotations

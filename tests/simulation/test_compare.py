@@ -10,9 +10,7 @@ from hypothesis import strategies as st
 
 from peer.simulation.plan import Plan
 from tests.simulation import compare
-from tests.simulation.fakes import make_result
-from tests.simulation.fakes import make_scenario
-from tests.simulation.fakes import make_violation
+from tests.simulation.fakes import make_result, make_scenario, make_violation
 
 pytestmark = pytest.mark.slow
 

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.chance import SeededRng
-from peer.simulation.drive import Drive
-from peer.simulation.drive import Lag
-from peer.simulation.drive import DriveView
-from protocol.errors import MissingError, ShareUnavailableError
+from peer.simulation.drive import Drive, DriveView, Lag
+from peer.simulation.rng import SeededRng
+from soma_protocol.errors import MissingError, ShareUnavailableError
 
 OLD, NEW = b"old", b"new"
 

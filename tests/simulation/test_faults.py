@@ -10,21 +10,24 @@ from dataclasses import replace
 import pytest
 
 from peer.simulation import faults, run
-from peer.simulation.chance import SeededRng
 from peer.simulation.drive import walk_files
-from peer.simulation.faults import files, people
+from peer.simulation.faults import files, membership
 from peer.simulation.faults.files import restore_steward_documents
+from peer.simulation.faulty_share import Killed
 from peer.simulation.instance import Instance
 from peer.simulation.plan import Plan
-from peer.simulation.scenario import Scenario
-from peer.simulation.scenario import parse_scenario
+from peer.simulation.rng import SeededRng
+from peer.simulation.scenario import Scenario, parse_scenario
 from peer.simulation.world import World
-from protocol.errors import MissingError, ShareDeniedError, ShareFullError, ShareUnavailableError
-from protocol.governance.documents import Order
-from protocol.governance.documents import find_active_halts
-from registry import layout
-from registry.faulty import Killed
-from tests import homes
+from soma_protocol.errors import (
+    MissingError,
+    ShareDeniedError,
+    ShareFullError,
+    ShareUnavailableError,
+)
+from soma_protocol.governance.documents import Order, find_active_halts
+from soma_registry import layout
+from tests.support import homes
 
 pytestmark = pytest.mark.slow
 
@@ -372,7 +375,7 @@ def test_people_come_and_go(worlds: list[World]) -> None:
 def dies(world: World, who: Instance, command: str, wanted: str, act: Callable[[], object]) -> None:
     """Let a command die as it is wanted."""
     for number in range(5 * TRIES):
-        with people.crash_during_command(
+        with membership.crash_during_command(
             world, who, SeededRng("test", command, number), command
         ) as words:
             if words == wanted:
@@ -398,7 +401,7 @@ def test_a_goodbye_dies_before_its_home_knows(worlds: list[World]) -> None:
     world = a_world(worlds)
     core = world.instances["core"]
     beat = layout.heartbeat_path("core")
-    dies(world, core, "goodbye", "killed at step 5", lambda: people.leave_network(world, core))
+    dies(world, core, "goodbye", "killed at step 5", lambda: membership.leave_network(world, core))
     assert core.is_member
     assert b'"lifecycle":"left"' in contents(world)[beat]
     world.tick(core)
@@ -410,7 +413,7 @@ def test_whatever_dies_is_tried_again_or_not(worlds: list[World]) -> None:
     core = world.instances["core"]
     tries: list[str] = []
     told = {
-        people.maybe_retry_command(world, core, SeededRng(n), lambda: tries.append(""))
+        membership.maybe_retry_command(world, core, SeededRng(n), lambda: tries.append(""))
         for n in range(9)
     }
     assert told == {f"tried again {when}" for when in ("at once", "in a while", "never")}
@@ -424,7 +427,7 @@ def test_a_join_dies_and_is_done_again(
     worlds: list[World], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = a_world(worlds)
-    monkeypatch.setattr(people, "DIED", 1_000)
+    monkeypatch.setattr(membership, "DIED", 1_000)
     strike(world, "join", "dies of it")
     (newcomer,) = (one for name, one in world.instances.items() if "newcomer" in name)
     assert newcomer not in world.list_members()
@@ -469,9 +472,9 @@ def test_the_steward_acts_in_between(wanted: str, state: str, worlds: list[World
     world = a_world(worlds)
     core = world.instances["core"]
     for number in range(TRIES):
-        text, act = people._choose_steward_action(world, core, SeededRng("test", number))
+        text, act = membership._choose_steward_action(world, core, SeededRng("test", number))
         if text == f"the steward {wanted}":
-            core.arm_action(3, people._defer_until_idle(core, act))
+            core.arm_action(3, membership._defer_until_idle(core, act))
             break
         world.start_quiet_phase()
         world.quiet = False

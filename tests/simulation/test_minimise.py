@@ -8,13 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.simulation.outcome import RunResult
 from peer.simulation.plan import Plan
-from tests.simulation.fakes import make_result
-from tests.simulation.fakes import make_scenario
-from tests.simulation.fakes import make_violation
-from tests.simulation.minimise import ddmin
-from tests.simulation.minimise import minimise_plan
+from peer.simulation.results import RunResult
+from tests.simulation.fakes import make_result, make_scenario, make_violation
+from tests.simulation.minimise import ddmin, minimise_plan
 
 pytestmark = pytest.mark.slow
 

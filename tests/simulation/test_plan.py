@@ -9,10 +9,8 @@ from pathlib import Path
 import pytest
 
 from peer.simulation import faults, plan, scenario
-from peer.simulation.outcome import Violation
-from peer.simulation.plan import OPT_IN_FAULTS
-from peer.simulation.plan import RATES_PERMILLE
-from peer.simulation.plan import Plan
+from peer.simulation.plan import OPT_IN_FAULTS, RATES_PERMILLE, Plan
+from peer.simulation.results import Violation
 from tests.simulation import replay
 
 DRAWN = faults.load_faults().keys() - set(OPT_IN_FAULTS)

@@ -9,10 +9,8 @@ import pytest
 
 from peer.simulation import plots
 from peer.simulation.plan import Plan
-from protocol.errors import UsageError
-from tests.simulation.fakes import make_result
-from tests.simulation.fakes import make_scenario
-from tests.simulation.fakes import make_violation
+from soma_protocol.errors import UsageError
+from tests.simulation.fakes import make_result, make_scenario, make_violation
 
 
 @pytest.mark.parametrize("kind", ["png", "svg", "pdf"])

@@ -8,7 +8,7 @@ import pytest
 
 import peer.simulation
 from peer.simulation import faults, scenario
-from protocol.errors import UsageError
+from soma_protocol.errors import UsageError
 
 FOLDER = Path(peer.simulation.__path__[0]) / "scenarios"
 GOOD = """

@@ -26,27 +26,24 @@ from types import SimpleNamespace
 from unittest import mock
 
 from peer.core.context import Context
-from peer.simulation.chance import SeededRng
+from peer.simulation.faulty_share import Killed
 from peer.simulation.machine import VirtualClock
+from peer.simulation.rng import SeededRng
 from peer.storage import Home
 from peer.storage.database import Database
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import queue, starting
+from peer.tasks import launcher, queue
 from peer.worker import loop
 from peer.worker.attempt import format_attempt_id
 from peer.worker.methods import make_task_runner
 from peer.worker.outcome import AttemptOutcome
-from protocol import DAY_MS, HOUR_MS
-from protocol.errors import SomaError
-from protocol.records import replace
-from protocol.tasks import AGENT
-from protocol.tasks import FINISHED_STATES
-from protocol.tasks import BUILTIN_METHODS
-from protocol.tasks import MAX_ATTEMPTS
-from registry.faulty import Killed
-from tests import homes
-from tests.network import Network
+from soma_protocol import DAY_MS, HOUR_MS
+from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
+from soma_protocol.tasks import AGENT, BUILTIN_METHODS, FINISHED_STATES, MAX_ATTEMPTS
+from tests.support import homes
+from tests.support.network import Network
 
 MINUTE_MS = 60_000
 CLOCK_JUMPS_MS = (5_000, 90_000, HOUR_MS, DAY_MS, 3 * 365 * DAY_MS)
@@ -230,7 +227,7 @@ class World:
             mock.patch.object(loop, "pause", pause),
             mock.patch.object(loop, "end_left"),
             mock.patch.object(queue, "cuts_max", MAX_INTERRUPTIONS),
-            mock.patch.object(starting, "subprocess", SimpleNamespace(Popen=start, DEVNULL=None)),
+            mock.patch.object(launcher, "subprocess", SimpleNamespace(Popen=start, DEVNULL=None)),
         ):
             yield
 
@@ -381,7 +378,7 @@ class World:
             )  # fmt: skip
             if homes.get_task(peer, task.id).key != key:
                 raise TaskInvariantError(f"{key} is not the key of {_describe_task(task)}")
-            starting.start_worker(peer)
+            launcher.start_worker(peer)
 
         return add
 
@@ -421,7 +418,7 @@ class World:
             return AttemptOutcome(
                 error="rests", retry_at_ms=peer.clock.wall_ms() + chance.randrange(HOUR_MS)
             )
-        handed_in = homes.get_task(peer, task.id).result  # as `peer.worker.agent` does
+        handed_in = homes.get_task(peer, task.id).result  # as `peer.worker.agent_session` does
         if fate < 5 and handed_in is None:
             return AttemptOutcome(
                 error="it failed", is_permanent=fate == 4 and chance.roll_permille(300)
@@ -521,7 +518,7 @@ def _submit_three_tasks(peer: Context) -> None:
     second = queue.add_task(peer, "noop", key=TASK_KEYS[1])
     after = [first.id, second.id]
     queue.add_task(peer, "report", method="aggregate", key=TASK_KEYS[2], after=after)
-    starting.start_worker(peer)
+    launcher.start_worker(peer)
 
 
 def _describe_task(task: Task) -> str:
@@ -535,7 +532,7 @@ def _describe_task(task: Task) -> str:
 def _finish_tick(peer: Context) -> None:
     """The end of a tick."""
     if homes.has_unfinished_tasks(peer):
-        starting.start_worker(peer)
+        launcher.start_worker(peer)
 
 
 def _format_result(peer: Context | None, task: Task) -> str:

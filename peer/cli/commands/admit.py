@@ -9,14 +9,14 @@ from functools import cache
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_name
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option
-from peer.cli.typed import parse_name
-from peer.cli.where import Invocation
 from peer.core.keys import list_public_keys
+from peer.formatting import output
 from peer.storage.paths import get_identity_dir
-from protocol.errors import UsageError
+from soma_protocol.errors import UsageError
 
 
 @click.command(
@@ -58,7 +58,7 @@ def command(
     from there can be checked, and nobody who carries it can make it up.
     """
     from peer.stewards.admission import admit_peer
-    from peer.stewards.words import format_key_fingerprint
+    from peer.stewards.describe import format_key_fingerprint
 
     if reuse and (rekey or compromised):
         raise UsageError(
@@ -108,7 +108,7 @@ def command(
 def _list_applicants(invocation: Invocation) -> None:
     from peer.stewards.applicants import list_applicants
     from peer.stewards.signing import load_current_roster
-    from protocol.governance.documents import Roster
+    from soma_protocol.governance.documents import Roster
 
     signing = open_signing(invocation, None)
     roster = load_current_roster(signing).body

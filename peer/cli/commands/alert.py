@@ -6,15 +6,13 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_item_id, require_text, text_options
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import parse_item_id
-from peer.cli.typed import text_options
-from peer.cli.typed import require_text
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
-    from protocol.messages import Severity
+    from soma_protocol.messages import Severity
 
 
 @click.command(

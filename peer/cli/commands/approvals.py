@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
-from peer.core.rows import format_minute
+from peer.core.text import format_minute
+from peer.formatting import output
 
 if TYPE_CHECKING:
-    from peer.api.states import Approval
+    from peer.views.models import Approval
 
 PREVIEW_LINES = 6
 
@@ -50,7 +50,7 @@ def _format_approvals(approvals: list[Approval], notices: tuple[str, ...]) -> It
 
 
 def _format_approval(approval: Approval) -> Iterator[str]:
-    from peer.cli.items import format_quoted_text
+    from peer.formatting.messages import format_quoted_text
 
     who, kind = output.sanitize_line(approval.sender), output.sanitize_line(approval.kind)
     wish = f"{who} asks to {approval.effect} {kind} → {output.sanitize_line(approval.to)}"

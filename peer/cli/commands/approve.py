@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import id_argument
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.shown import wrap_line
 from peer.cli.signing import open_signing, passphrase_option
-from peer.cli.typed import id_argument
-from peer.cli.where import Invocation
-from protocol.errors import NotFoundError
+from peer.formatting import output
+from peer.formatting.terminal import wrap_line
+from soma_protocol.errors import NotFoundError
 
 if TYPE_CHECKING:
-    from peer.stewards.approvals import DecisionSubject
+    from peer.stewards.decisions import DecisionSubject
 
 
 @click.command(
@@ -39,8 +39,7 @@ def decide_request(
 ) -> None:
     """Find what the id means, show it, sign the answer and place it."""
     from peer.api.peer import Peer
-    from peer.stewards.approvals import find_decision_subject
-    from peer.stewards.approvals import sign_decision
+    from peer.stewards.decisions import find_decision_subject, sign_decision
 
     signing = open_signing(invocation, passphrase_file)
     there = invocation.steward_mailbox()

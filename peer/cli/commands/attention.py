@@ -7,16 +7,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation, read_wall_clock_ms
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
-from peer.cli.where import read_wall_clock_ms
-from peer.core.rows import format_minute
-from protocol.errors import SomaError
-from protocol.records import replace
+from peer.core.text import format_minute
+from peer.formatting import output
+from soma_protocol.errors import SomaError
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.api.states import Notice
+    from peer.views.models import Notice
 
 
 @click.command(epilog=output.format_examples("peer attention", "peer attention --as core --json"))
@@ -35,7 +34,7 @@ def add_steward_notices(invocation: Invocation, notices: Iterable[Notice]) -> li
 
 def collect_steward_notices(invocation: Invocation, known_keys: Collection[str]) -> list[Notice]:
     """What waits for the steward of this home; `told`: the keys of what is said already."""
-    from peer.api.overview import SIGNATURES_NOTICE_KEY
+    from peer.views.status import SIGNATURES_NOTICE_KEY
 
     return [
         *([] if SIGNATURES_NOTICE_KEY in known_keys else _collect_signature_notices(invocation)),
@@ -45,9 +44,9 @@ def collect_steward_notices(invocation: Invocation, known_keys: Collection[str])
 
 def _collect_signature_notices(invocation: Invocation) -> list[Notice]:
     """Documents that wait for signatures, also where the steward has no mailbox."""
-    from peer.api.overview import list_signature_notices
-    from peer.api.states import Notice
-    from peer.core.share import open_share
+    from peer.core.shared_folder import open_share
+    from peer.views.models import Notice
+    from peer.views.status import list_signature_notices
 
     try:
         folder, steward = invocation.steward()
@@ -61,8 +60,8 @@ def _collect_signature_notices(invocation: Invocation) -> list[Notice]:
 
 def _collect_mailbox_notices(invocation: Invocation) -> list[Notice]:
     """A script that names nobody means the agent: that something waits for the person beside it."""
-    from peer.api.overview import SIGNATURES_NOTICE_KEY
     from peer.api.peer import Peer
+    from peer.views.status import SIGNATURES_NOTICE_KEY
 
     try:
         mailbox = invocation.find_approval_identity()

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
 from peer.core.clock import SystemClock
-from peer.core.rows import format_minute
-from peer.core.share import open_share
+from peer.core.shared_folder import open_share
+from peer.core.text import format_minute
+from peer.formatting import output
 
 if TYPE_CHECKING:
     from peer.stewards.audit import AuditHistory
@@ -30,9 +30,7 @@ def command(invocation: Invocation, details: bool) -> None:
     missing there. It exits with 1 if a signature is wrong, or a document is missing. Times are
     those of the signers' clocks.
     """
-    from peer.stewards.audit import open_network_homes
-    from peer.stewards.audit import read_history
-    from peer.stewards.audit import read_steward_archives
+    from peer.stewards.audit import open_network_homes, read_history, read_steward_archives
 
     _, _, identity = invocation.find_network_identity()
     clock = SystemClock()

@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 from peer.governance.refresh import read_local_documents
 
 

@@ -9,24 +9,26 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.signing import load_charters
-from peer.cli.signing import open_documents
-from peer.cli.signing import open_signing
-from peer.cli.signing import passphrase_option
-from peer.cli.signing import scope_option
-from peer.cli.where import Invocation
-from peer.stewards.words import format_title
+from peer.cli.signing import (
+    load_charters,
+    open_documents,
+    open_signing,
+    passphrase_option,
+    scope_option,
+)
+from peer.formatting import output
+from peer.stewards.describe import format_title
 from peer.storage.paths import expand_user_path
-from protocol import limits
-from protocol.errors import NotFoundError, RuleError, UsageError
-from protocol.names import describe_scope
+from soma_protocol import limits
+from soma_protocol.errors import NotFoundError, RuleError, UsageError
+from soma_protocol.names import describe_scope
 
 if TYPE_CHECKING:
     from peer.stewards.charter_toml import CharterDraft
-    from protocol.governance.authority import StewardDocument
-    from protocol.governance.documents import Charter
+    from soma_protocol.governance.documents import Charter
+    from soma_protocol.governance.verify import StewardDocument
 
 Json = dict[str, Any]
 
@@ -293,7 +295,7 @@ def _resolve_draft_scope(draft: CharterDraft, scope_option_value: str | None) ->
 
 
 def _charter_to_json(charter: Charter, other_scopes: list[str]) -> Json:
-    from protocol import wire
+    from soma_protocol import wire
 
     said = wire.dump(charter)
     names = ("scope", "version", "goals", "values", "policy", "budgets", "votable")
@@ -301,7 +303,7 @@ def _charter_to_json(charter: Charter, other_scopes: list[str]) -> Json:
 
 
 def _format_charter(charter: Charter, other_scopes: list[str]) -> Iterator[str]:
-    from peer.stewards.words import describe_document
+    from peer.stewards.describe import describe_document
 
     head, *said = describe_document(charter)
     yield output.bold(output.sanitize_line(head))

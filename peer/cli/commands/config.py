@@ -8,12 +8,12 @@ from typing import Any
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
 from peer.core import settings, settings_editor
 from peer.core.settings import ResolvedSetting
-from protocol.errors import UsageError
+from peer.formatting import output
+from soma_protocol.errors import UsageError
 
 MAX_COLUMNS = 80
 _ENGINE_SETTINGS = ("work.light", "work.normal", "work.hard", "answer.with")
@@ -67,7 +67,7 @@ def set_(invocation: Invocation, name: str, value: str | None, default: bool) ->
     else:
         path = settings_editor.save_setting(folder, name, settings.parse_setting(name, value))
     if name in ("brain.every", "telegram.chat", "answer.with"):  # then ticks alone add tasks
-        from peer.tasks.starting import record_user_path
+        from peer.tasks.launcher import record_user_path
 
         record_user_path(invocation.open_context())
     row = next(
@@ -90,12 +90,12 @@ def set_(invocation: Invocation, name: str, value: str | None, default: bool) ->
 
 def _check_engine_setting(invocation: Invocation, name: str, value: str) -> Iterator[str]:
     """Why a setting that names agents will not do what somebody may expect of it."""
-    from peer.governance.in_force import get_authorization
-    from peer.worker import choice
+    from peer.governance.authorization import get_authorization
+    from peer.worker import select_engine
 
     peer = invocation.open_context()
     for agent in (one.partition(":")[0] for one in value.split()):
-        if agent not in choice.list_engine_names(peer):
+        if agent not in select_engine.list_engine_names(peer):
             yield f"but no agent is called {agent}; `peer engines` lists them"
     if name == "answer.with" and value and get_authorization(peer).is_mailbox:
         yield f"but {peer.name} is a steward, for whom no agent answers; --as names another peer"
@@ -116,7 +116,7 @@ def _setting_to_json(setting: ResolvedSetting) -> dict[str, Any]:
 
 
 def _format_settings(folder: str, rows: list[dict[str, Any]]) -> Iterator[str]:
-    from peer.cli.shown import wrap_line
+    from peer.formatting.terminal import wrap_line
 
     columns = min(output.get_terminal_width() or MAX_COLUMNS, MAX_COLUMNS) - 4
     for row in rows:

@@ -10,21 +10,20 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_peer
 from peer.cli.commands import schedule
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import open_signing, passphrase_option
-from peer.cli.typed import parse_peer
-from peer.cli.where import Invocation
-from peer.connect import plug
-from peer.connect.agents import AGENTS
-from peer.connect.agents import AgentProgram
 from peer.core import keys, settings
 from peer.core.programs import find_program
+from peer.formatting import output
+from peer.integrations.agents import install
+from peer.integrations.agents.catalog import AGENTS, AgentProgram
 from peer.storage import paths
 from peer.worker.engines import ENGINES
-from protocol.errors import HumanNeededError, NotFoundError, UsageError
-from protocol.records import replace
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.stewards.signing import SigningSession
@@ -62,7 +61,9 @@ def command(
     if shown:
         _print_mcp_config(invocation)
         return
-    chosen = [one for one in AGENTS if one.name == agent] if agent else plug.list_installed_agents()
+    chosen = (
+        [one for one in AGENTS if one.name == agent] if agent else install.list_installed_agents()
+    )
     if remove and not chosen:
         output.print_committed(
             invocation, [], lambda: ["no agent is connected here; nothing to do"]
@@ -122,9 +123,9 @@ def _connect_agent(
         mine = Invocation(
             home=invocation.home, network=there.share, name=there.address, json=invocation.json
         )
-    known = plug.build_placeholders(invocation.home, there)
+    known = install.build_placeholders(invocation.home, there)
     # What cannot be changed is found before anybody is made a member.
-    changes, notes = plug.plan_changes(agent, known)
+    changes, notes = install.plan_changes(agent, known)
     if agent.parts and find_program("peer") is None:
         folder = os.path.dirname(sys.executable)
         notes.append(f"its shell finds no `peer`: put {folder} into the PATH of your login shell")
@@ -132,7 +133,7 @@ def _connect_agent(
     if not dry_run:
         _ensure_member(invocation, mine, there, get_signing, exists=exists)
         # Once more: the program may have written its files while a passphrase was typed.
-        changes, _ = plug.plan_changes(agent, known)
+        changes, _ = install.plan_changes(agent, known)
         for change in changes:
             change.apply()
         if agent.parts:
@@ -201,11 +202,11 @@ def _choose_peer_name(invocation: Invocation, agent: AgentProgram) -> str:
     if not agent.parts:
         return invocation.identity()[1].name
     peers = [identity for _, identity in paths.list_identities(invocation.home, "peers", errors=[])]
-    before = plug.find_connected_address(agent)
+    before = install.find_connected_address(agent)
     if before is not None and _find_peers(invocation, before):
         return before
     stewards = {identity.name for _, identity in paths.list_identities(invocation.home, "stewards")}
-    others = {plug.find_connected_address(one) or one.name for one in AGENTS if one != agent}
+    others = {install.find_connected_address(one) or one.name for one in AGENTS if one != agent}
     free = sorted({
         one.name for one in peers if others.isdisjoint({one.name, one.address})
     } - stewards)  # fmt: skip
@@ -230,7 +231,7 @@ def _choose_peer_name(invocation: Invocation, agent: AgentProgram) -> str:
 
 def _describe_stewards(invocation: Invocation) -> str:
     """The stewards of the networks that this home knows."""
-    from peer.governance.in_force import load_effective_documents
+    from peer.governance.authorization import load_effective_documents
     from peer.storage import open_home_in
 
     names: set[str] = set()
@@ -264,7 +265,7 @@ def _ensure_member(
 ) -> None:
     """Make the peer of a name where it is missing, and admit it where a steward's key is here."""
     from peer.core.clock import SystemClock, SystemEntropy
-    from peer.governance.in_force import get_authorization
+    from peer.governance.authorization import get_authorization
     from peer.membership.join import join_network
     from peer.stewards.admission import admit_peer
 
@@ -286,14 +287,14 @@ def _ensure_member(
 def _disconnect_agent(
     invocation: Invocation, agent: AgentProgram, *, dry_run: bool
 ) -> dict[str, Any]:
-    name = plug.find_connected_address(agent) or invocation.name or agent.name
+    name = install.find_connected_address(agent) or invocation.name or agent.name
     if not agent.parts:
         name = invocation.identity()[1].name
     found = _find_peers(invocation, name)
     nobody = paths.Identity(name=name, cluster="", network="", share="", key="")
-    known = plug.build_placeholders(invocation.home, found[0][1] if found else nobody)
+    known = install.build_placeholders(invocation.home, found[0][1] if found else nobody)
     name = _get_display_name(invocation, found[0][1]) if found else name
-    changes, _ = plug.plan_changes(agent, known, remove=True)
+    changes, _ = install.plan_changes(agent, known, remove=True)
     if not dry_run:
         for change in changes:
             change.apply()
@@ -308,7 +309,7 @@ def _disconnect_agent(
 
 
 def _summarize_changes(
-    agent: AgentProgram, name: str, changes: list[plug.FileChange], dry_run: bool
+    agent: AgentProgram, name: str, changes: list[install.FileChange], dry_run: bool
 ) -> dict[str, Any]:
     files = [{"path": one.path, "lines": list(one.diff())} for one in changes]
     return {"agent": agent.name, "peer": name, "dry_run": dry_run, "files": files}
@@ -336,7 +337,7 @@ def _format_result(result: dict[str, Any]) -> Iterator[str]:
 def _print_mcp_config(invocation: Invocation) -> None:
     """The entry of the MCP server, for any client."""
     identity = invocation.identity()[1]
-    known = plug.build_placeholders(invocation.home, identity)
+    known = install.build_placeholders(invocation.home, identity)
     server = {
         "command": known["command"], "args": known["arguments"],
         "env": {"PEER_AGENT": known["name"], "PEER_HOME": known["home"]},

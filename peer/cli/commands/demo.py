@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
-from protocol.errors import UsageError
+from peer.formatting import output
+from soma_protocol.errors import UsageError
 
 
 @click.command(
@@ -28,7 +28,7 @@ def command(invocation: Invocation, dir: str | None, clusters: str, nats: bool) 
     Without DIR a temporary folder is used, and kept for you to look at. Your own home is not
     touched.
     """
-    from peer.cli.typed import parse_directory
+    from peer.cli.arguments import parse_directory
 
     folder, say = (
         None if dir is None else parse_directory(dir),
@@ -41,9 +41,9 @@ def command(invocation: Invocation, dir: str | None, clusters: str, nats: bool) 
     elif nats:
         raise UsageError("--nats belongs to --clusters 3")
     else:
-        from peer.demo import play
+        from peer.demo import run
 
-        code = play.run_demo(folder, say)
+        code = run.run_demo(folder, say)
     if invocation.json:
         output.print_json({"ok": code == 0})
     raise click.exceptions.Exit(code)

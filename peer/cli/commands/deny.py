@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import because_option, id_argument, require_single_line
 from peer.cli.commands.approve import decide_request
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import passphrase_option
-from peer.cli.typed import because_option
-from peer.cli.typed import id_argument
-from peer.cli.typed import require_single_line
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 
 @click.command(

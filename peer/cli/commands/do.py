@@ -6,23 +6,19 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import text_options, validate_timeout
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import validate_timeout
-from peer.cli.typed import text_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 from peer.storage.paths import expand_user_path
-from protocol.errors import HumanNeededError, SomaError, UsageError
-from protocol.tasks import FINISHED_STATES
-from protocol.tasks import SHELL
-from protocol.tasks import TEXTLESS_METHODS
-from protocol.tasks import infer_method
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.tasks import FINISHED_STATES, SHELL, TEXTLESS_METHODS, infer_method
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
-    from peer.api.states import Task
     from peer.storage.task_options import TaskOptions
-    from protocol.tasks import Level
+    from peer.views.models import Task
+    from soma_protocol.tasks import Level
 
 MAX_BUDGET_DOLLARS = 1_000_000
 
@@ -142,9 +138,8 @@ def _predict_assignee(
     peer: Peer, text: str, method: str, options: TaskOptions, key: str | None
 ) -> str | None:
     """The agent that will do it, None: it needs none; HumanNeededError where none is here."""
-    from peer.tasks.queue import uses_agent
-    from peer.tasks.queue import list_methods
-    from peer.worker.choice import predict_engine
+    from peer.tasks.queue import list_methods, uses_agent
+    from peer.worker.select_engine import predict_engine
 
     method, running = method or infer_method(text), peer.context
     if not text.strip() or method not in list_methods(running):
@@ -158,10 +153,10 @@ def _predict_assignee(
 
 def _describe_blocker(peer: Peer, method: str, options: TaskOptions) -> str | None:
     """What a steward will have to do before a new task begins, as far as is known here."""
-    from peer.governance.in_force import get_authorization
+    from peer.governance.authorization import get_authorization
+    from peer.tasks.dispatch import list_squad_members
+    from peer.tasks.permissions import list_shared_squads
     from peer.tasks.queue import uses_agent
-    from peer.tasks.rights import list_shared_squads
-    from peer.tasks.team import list_squad_members
 
     me = peer.context
     if get_authorization(me).halts:
@@ -196,18 +191,18 @@ def _collect_warnings(
         return []
     # Deferred: plain tasks start faster without these.
     from peer.tasks.confinement import describe_missing_confinement
-    from peer.worker import billing, choice
+    from peer.worker import billing, select_engine
 
     warnings = [describe_missing_confinement(peer.context, options)]
     if engine is not None and runs_agent:
-        program = choice.get_engine(peer.context, engine)
+        program = select_engine.get_engine(peer.context, engine)
         warnings.append(billing.describe_api_keys(peer.context, engine, program))
     return [warning for warning in warnings if warning]
 
 
 def _report_remote_sandbox(peer: Peer, task: Task) -> None:
     """Tell the submitter if another peer ran the task without a sandbox."""
-    from peer.cli.task_lines import SANDBOX_MODES
+    from peer.formatting.tasks import SANDBOX_MODES
 
     mode = peer.task(task.id).more["made"].get("sandbox")
     if mode in SANDBOX_MODES:
@@ -229,7 +224,7 @@ def _warn_about_uncommitted_files(repo: str) -> None:
 
 def _format_submission(task: Task, assignee: str | None) -> str:
     """What becomes of a task that was just added, and how to see and steer it."""
-    from peer.cli.task_lines import describe_task_state
+    from peer.formatting.tasks import describe_task_state
 
     short = task.id[: output.ID_CHARS]
     begins = task.state in ("open", "running")

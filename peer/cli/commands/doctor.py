@@ -7,14 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
-from protocol.errors import HomeError, NotFoundError, UsageError
+from peer.formatting import output
+from soma_protocol.errors import HomeError, NotFoundError, UsageError
 
 if TYPE_CHECKING:
-    from peer.health.findings import Finding
-    from peer.health.findings import FixResult
+    from peer.health.doctor.findings import Finding, FixResult
 
 MAX_FIX_ROUNDS = 3
 LEVEL_LABELS = {"ok": "ok  ", "warn": "look", "bad": "BAD "}
@@ -35,7 +34,7 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
     your own files in the shared folder, leftovers of a killed process. It exits with 0 if nothing
     is wrong, 5 if the shared folder is, else 1.
     """
-    from peer.health.findings import apply_fixes
+    from peer.health.doctor.findings import apply_fixes
 
     if dry_run and not fix:
         raise UsageError("--dry-run belongs to --fix; without that, nothing is changed anyway")
@@ -46,7 +45,7 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
         done = [one for one in apply_fixes(found) if one not in mended]
         mended += done
         found = _run_checks(invocation) if done else found
-    from peer.health.doctor import get_exit_code
+    from peer.health.doctor.checks import get_exit_code
 
     code = get_exit_code(found)
     value: dict[str, Any] = {
@@ -60,9 +59,9 @@ def command(invocation: Invocation, fix: bool, dry_run: bool) -> None:
 
 
 def _run_checks(invocation: Invocation) -> list[Finding]:
-    from peer.connect.doctor import check_connections
     from peer.core.clock import SystemClock
-    from peer.health.doctor import run_diagnostics
+    from peer.health.doctor.checks import run_diagnostics
+    from peer.integrations.agents.doctor import check_connections
 
     faults: list[HomeError] = []
     try:

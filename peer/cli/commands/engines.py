@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
     from peer.core.context import Context
@@ -33,9 +33,8 @@ def command(invocation: Invocation, retry: bool) -> None:
 
 
 def _clear_cooldowns(peer: Context) -> None:
-    from peer.tasks.agents import COOLDOWN_KEY_PREFIX
-    from peer.tasks.agents import clear_cooldown
-    from peer.tasks.starting import start_worker
+    from peer.tasks.engine_status import COOLDOWN_KEY_PREFIX, clear_cooldown
+    from peer.tasks.launcher import start_worker
 
     for name in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
         clear_cooldown(peer, name)
@@ -45,15 +44,15 @@ def _clear_cooldowns(peer: Context) -> None:
 
 
 def _describe_engines(peer: Context) -> list[Json]:
-    from peer.core.rows import format_timestamp
-    from peer.tasks.agents import get_cooldown
-    from peer.worker import billing, choice
+    from peer.core.text import format_timestamp
+    from peer.tasks.engine_status import get_cooldown
+    from peer.worker import billing, select_engine
 
     found = list[Json]()
-    for name in choice.list_engine_names(peer):
-        one, rests = choice.get_engine(peer, name), get_cooldown(peer, name)
+    for name in select_engine.list_engine_names(peer):
+        one, rests = select_engine.get_engine(peer, name), get_cooldown(peer, name)
         found.append({
-            "name": name, "program": one.program, "here": choice.is_engine_installed(peer, name),
+            "name": name, "program": one.program, "here": select_engine.is_engine_installed(peer, name),
             "install": one.install_hint, "login": one.login_command,
             "api_key_notice": billing.describe_api_keys(peer, name, one),
             "rests_until": format_timestamp(rests[0]) if rests else None, "why": rests[1] if rests else "",
@@ -64,9 +63,8 @@ def _describe_engines(peer: Context) -> list[Json]:
 def _select_engines_by_level(peer: Context) -> Json:
     """Level → who does its tasks now, or None."""
     from peer.storage.task_options import TaskOptions
-    from peer.worker.choice import is_engine_available
-    from peer.worker.choice import list_candidates
-    from protocol.tasks import LEVELS
+    from peer.worker.select_engine import is_engine_available, list_candidates
+    from soma_protocol.tasks import LEVELS
 
     return {
         level: next(
@@ -82,7 +80,7 @@ def _select_engines_by_level(peer: Context) -> Json:
 
 
 def _format_engines(summary: Json) -> Iterator[str]:
-    from peer.core.rows import format_minute
+    from peer.core.text import format_minute
 
     for one in summary["engines"]:
         name, state = f"{one['name']:<8}", output.style_success("ready")

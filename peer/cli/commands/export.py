@@ -6,9 +6,9 @@ from shlex import quote
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 from peer.storage.paths import expand_user_path
 
 
@@ -23,7 +23,7 @@ def command(invocation: Invocation, file: str) -> None:
     """
     from peer.cli.commands import schedule
     from peer.core.clock import SystemClock
-    from peer.membership.transfer import export_peer
+    from peer.membership.export import export_peer
 
     folder, identity = invocation.identity()
     export_peer(folder, identity, file, SystemClock())

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_peer
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import parse_peer
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
     from peer.mail.message import Message
@@ -37,7 +37,7 @@ def _format_feed(messages: list[Message], author: str | None) -> Iterator[str]:
     if not messages:
         yield f"Nothing published by {author} yet" if author else "Nothing published yet"
         return
-    from peer.cli.items import format_message
+    from peer.formatting.messages import format_message
 
     erased = {one.id for one in messages if one.erased}
     # What was erased says so itself; that somebody said so need not stand beside it.

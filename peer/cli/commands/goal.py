@@ -7,21 +7,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import because_option, require_single_line, text_options
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.signing import load_charters
-from peer.cli.signing import open_signing
-from peer.cli.signing import passphrase_option
-from peer.cli.signing import scope_option
-from peer.cli.typed import because_option
-from peer.cli.typed import require_single_line
-from peer.cli.typed import text_options
-from peer.cli.where import Invocation
+from peer.cli.signing import load_charters, open_signing, passphrase_option, scope_option
 from peer.core.validation import validate_goal_id
-from protocol.errors import UsageError
+from peer.formatting import output
+from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
-    from protocol.governance.documents import Charter
+    from soma_protocol.governance.documents import Charter
 
 Json = dict[str, Any]
 

@@ -6,16 +6,12 @@ import shlex
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import because_option, parse_duration_ms, require_single_line
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.signing import open_key_ring
-from peer.cli.signing import passphrase_option
-from peer.cli.signing import open_signing_with_ring
-from peer.cli.typed import because_option
-from peer.cli.typed import parse_duration_ms
-from peer.cli.typed import require_single_line
-from peer.cli.where import Invocation
-from protocol.names import describe_scope
+from peer.cli.signing import open_key_ring, open_signing_with_ring, passphrase_option
+from peer.formatting import output
+from soma_protocol.names import describe_scope
 
 
 @click.command(
@@ -45,8 +41,7 @@ def command(
     Halted peers still receive messages, but process and send nothing until `peer resume`. With
     --for, each peer goes on after that time, counted from the tick in which it saw the order.
     """
-    from peer.stewards.halts import resolve_scope
-    from peer.stewards.halts import sign_halt
+    from peer.stewards.halts import resolve_scope, sign_halt
 
     why = require_single_line(because, "the reason")
     ms = None if span is None else parse_duration_ms(span, "the pause")

@@ -7,10 +7,10 @@ from typing import Any
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
-from peer.core.rows import format_minute
+from peer.core.text import format_minute
+from peer.formatting import output
 
 
 @click.command(epilog=output.format_examples("peer heartbeat", "peer heartbeat librarian --json"))

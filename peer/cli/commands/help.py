@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import RootGroup, output
+from peer.cli import RootGroup
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 
 @click.command(

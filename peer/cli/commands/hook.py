@@ -1,4 +1,4 @@
-"""`peer hook`: what the program of an agent calls by itself; see `peer.connect.hooks`."""
+"""`peer hook`: what the program of an agent calls by itself; see `peer.integrations.agents.hooks`."""
 
 from __future__ import annotations
 
@@ -10,16 +10,15 @@ from typing import Any
 
 import click
 
-from peer.cli import output
-from peer.cli.options import GIVEN_OPTIONS_KEY
-from peer.cli.options import common_options
-from peer.cli.where import Invocation
-from peer.connect import hooks
-from peer.connect.before_tool import BEFORE_TOOL_EVENTS
-from protocol.errors import UsageError
+from peer.cli.invocation import Invocation
+from peer.cli.options import GIVEN_OPTIONS_KEY, common_options
+from peer.formatting import output
+from peer.integrations.agents import hooks
+from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
+from soma_protocol.errors import UsageError
 
 # An agent program runs the tool if its hook times out, so the hook has to fail before that. This
-# must stay below the timeout in `peer.connect.agents`.
+# must stay below the timeout in `peer.integrations.agents.catalog`.
 HALT_CHECK_TIMEOUT_SECONDS = 15
 # These variables tell the hook who started it. All other PEER_ variables are ignored.
 _CALLER_VARIABLES = ("PEER_AGENT", "PEER_TASK")
@@ -35,7 +34,7 @@ def command(invocation: Invocation, event: str) -> None:
     to say. A session starts with what there is to know, a turn that ends with unread messages goes
     on with them, and no tool of a halted agent is called.
     """
-    from peer.tasks.starting import TASK_VARIABLE
+    from peer.tasks.launcher import TASK_VARIABLE
 
     if event in BEFORE_TOOL_EVENTS:
         watchdog = threading.Timer(HALT_CHECK_TIMEOUT_SECONDS, _abort_halt_check)

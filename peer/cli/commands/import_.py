@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 from peer.storage.paths import expand_user_path
 
 
@@ -15,7 +15,7 @@ from peer.storage.paths import expand_user_path
 @common_options
 def command(invocation: Invocation, file: str) -> None:
     """Continue the peer in FILE on this machine; --network names the shared folder here."""
-    from peer.membership.transfer import import_peer
+    from peer.membership.export import import_peer
 
     _, identity = import_peer(invocation.home, file, invocation.network)
     lines = [

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
     from peer.mail.message import Message
@@ -64,8 +64,7 @@ def _format_inbox(
     if not messages:
         yield f"No {what}s for {name}"
         return
-    from peer.cli.items import is_urgent
-    from peer.cli.items import format_message
+    from peer.formatting.messages import format_message, is_urgent
 
     newest = f"; the {len(messages)} newest:" if omitted else ""
     yield f"{output.format_count(len(messages) + omitted, what)} for {name}{newest}"

@@ -11,15 +11,15 @@ from typing import Any
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_shared_folder
 from peer.cli.commands import schedule
 from peer.cli.commands.network import create_and_describe_network
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import new_passphrase_options
-from peer.cli.typed import parse_shared_folder
-from peer.cli.where import Invocation
-from protocol import limits
-from protocol.errors import UsageError
+from peer.formatting import output
+from soma_protocol import limits
+from soma_protocol.errors import UsageError
 
 
 @click.command(

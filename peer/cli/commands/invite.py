@@ -6,15 +6,14 @@ from shlex import quote
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_duration_ms, parse_name
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import link_option, open_signing, passphrase_option, settle_invitations
-from peer.cli.typed import parse_name
-from peer.cli.typed import parse_duration_ms
-from peer.cli.where import Invocation
-from peer.core.rows import format_timestamp
+from peer.core.text import format_timestamp
+from peer.formatting import output
 from peer.storage.paths import is_nats_url
-from protocol.errors import HumanNeededError, UsageError
+from soma_protocol.errors import HumanNeededError, UsageError
 
 
 @click.command(

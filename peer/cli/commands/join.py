@@ -10,15 +10,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.commands import schedule
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import parse_name
-from peer.cli.typed import parse_shared_folder
-from peer.cli.where import Invocation
-from peer.connect.agents import AGENTS
+from peer.formatting import output
+from peer.integrations.agents.catalog import AGENTS
 from peer.storage.paths import list_identities
-from protocol.errors import UsageError
+from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
     from peer.membership.join import JoinResult

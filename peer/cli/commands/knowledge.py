@@ -8,25 +8,25 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
-from peer.cli.items import format_claim
-from peer.cli.items import print_muted_hint
+from peer.cli.arguments import (
+    because_option,
+    id_argument,
+    parse_duration_ms,
+    parse_peer,
+    require_text,
+    topic_option,
+    validate_topics,
+)
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import because_option
-from peer.cli.typed import parse_peer
-from peer.cli.typed import validate_topics
-from peer.cli.typed import parse_duration_ms
-from peer.cli.typed import id_argument
-from peer.cli.typed import topic_option
-from peer.cli.typed import require_text
-from peer.cli.where import Invocation
-from protocol import DAY_MS
+from peer.formatting import output
+from peer.formatting.messages import format_claim, print_muted_hint
+from soma_protocol import DAY_MS
 
 if TYPE_CHECKING:
-    from peer.knowledge.mentoring import RelationSummary
-    from peer.knowledge.mentoring import MentoringStatus
+    from peer.knowledge.mentoring.relations import MentoringStatus, RelationSummary
     from peer.knowledge.provenance import Claim
-    from peer.knowledge.ranking import Expert
+    from peer.views.reputation import Expert
 
 PREVIEW_LINES = 4
 

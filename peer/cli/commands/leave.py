@@ -6,9 +6,9 @@ from shlex import quote
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 
 @click.command(epilog=output.format_examples("peer leave --as core"))

@@ -8,22 +8,18 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_name, parse_shared_folder
 from peer.cli.commands import schedule
 from peer.cli.commands.join import warn_unverified_root
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.signing import open_key_ring
-from peer.cli.signing import open_signing
-from peer.cli.signing import passphrase_option
-from peer.cli.signing import open_signing_with_ring
-from peer.cli.typed import parse_name
-from peer.cli.typed import parse_shared_folder
-from peer.cli.where import Invocation
+from peer.cli.signing import open_key_ring, open_signing, open_signing_with_ring, passphrase_option
 from peer.core import settings
-from protocol.errors import NotFoundError, SomaError, UsageError
+from peer.formatting import output
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 if TYPE_CHECKING:
-    from peer.links.ends import LinkStatus
+    from peer.gossip.status import LinkStatus
     from peer.stewards.keyring import KeyRing
     from peer.storage.paths import Identity
 
@@ -60,9 +56,8 @@ def add(invocation: Invocation, *, dir: str, name: str | None, passphrase_file: 
     does. Again does no harm.
     """
     from peer.api.identity import Locator
+    from peer.gossip.status import create_link, list_link_statuses
     from peer.governance.pinning import format_root_fingerprint
-    from peer.links.ends import create_link
-    from peer.links.ends import list_link_statuses
 
     agents = Locator(
         home=invocation.home, network=invocation.network, name=invocation.name, environment={}
@@ -166,7 +161,7 @@ def list_(invocation: Invocation) -> None:
 
 
 def _print_links(invocation: Invocation) -> None:
-    from peer.links.ends import list_link_statuses
+    from peer.gossip.status import list_link_statuses
 
     found = list_link_statuses(invocation.home)
     output.print_result(
@@ -183,7 +178,7 @@ def remove(invocation: Invocation, cluster: str, passphrase_file: str | None) ->
 
     Nobody may carry between your cluster and that one any more. What came stays.
     """
-    from peer.links.ends import cancel_link_request
+    from peer.gossip.status import cancel_link_request
     from peer.stewards.admission import unlink_cluster
 
     signing = open_signing(invocation, passphrase_file)
@@ -198,14 +193,14 @@ def remove(invocation: Invocation, cluster: str, passphrase_file: str | None) ->
 
 def _format_unused_bridges(invocation: Invocation) -> Iterator[str]:
     """What to do about peers that a link has left over."""
-    from peer.links.ends import list_unused_bridges
+    from peer.gossip.status import list_unused_bridges
 
     for address in list_unused_bridges(invocation.home):
         yield f"{address} joined for a link that is no more: peer leave --as {address}"
 
 
 def _format_links(link_ends: list[LinkStatus]) -> Iterator[str]:
-    from peer.core.rows import format_minute
+    from peer.core.text import format_minute
 
     if not link_ends:
         yield "No links; `peer link add DIR` links your cluster with the one in DIR"

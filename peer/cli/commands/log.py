@@ -7,11 +7,10 @@ from typing import Any
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_age_ms
+from peer.cli.invocation import Invocation, read_wall_clock_ms
 from peer.cli.options import common_options
-from peer.cli.typed import parse_age_ms
-from peer.cli.where import Invocation
-from peer.cli.where import read_wall_clock_ms
+from peer.formatting import output
 
 _STANDARD_FIELDS = ("time", "level", "event", "peer", "text")
 

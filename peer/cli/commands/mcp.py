@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 
 @click.command(epilog=output.format_examples("peer mcp --as core"))
@@ -17,6 +17,6 @@ def command(invocation: Invocation) -> None:
     A client of the Model Context Protocol starts it. Its tools send, read, answer, ask, share and
     recall as this peer.
     """
-    from peer.cli.mcp_server import serve_stdio
+    from peer.integrations.mcp.server import serve_stdio
 
     serve_stdio(invocation)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 
 @click.command(epilog=output.format_examples("peer metrics", "peer metrics --as core --json"))
@@ -16,9 +16,7 @@ def command(invocation: Invocation) -> None:
 
     With the setting `metrics.textfile` every tick writes them to a file for node-exporter.
     """
-    from peer.health.metrics import PREFIX
-    from peer.health.metrics import collect_metrics
-    from peer.health.metrics import format_metrics
+    from peer.health.metrics import PREFIX, collect_metrics, format_metrics
 
     peer = invocation.open_context()
     found = collect_metrics(peer)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
-from protocol.errors import NotFoundError, UsageError
+from peer.formatting import output
+from soma_protocol.errors import NotFoundError, UsageError
 
 
 @click.command(

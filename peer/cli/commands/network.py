@@ -8,20 +8,20 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_name, parse_shared_folder
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.signing import obtain_new_passphrase
-from peer.cli.signing import new_passphrase_options
-from peer.cli.signing import open_documents
-from peer.cli.signing import open_signing
-from peer.cli.signing import passphrase_option
-from peer.cli.typed import parse_name
-from peer.cli.typed import parse_shared_folder
-from peer.cli.where import Invocation
-from peer.storage.paths import list_identities
-from peer.storage.paths import save_identity
-from protocol.errors import UsageError
-from protocol.records import replace
+from peer.cli.signing import (
+    new_passphrase_options,
+    obtain_new_passphrase,
+    open_documents,
+    open_signing,
+    passphrase_option,
+)
+from peer.formatting import output
+from peer.storage.paths import list_identities, save_identity
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.stewards.create_network import CreatedNetwork
@@ -126,8 +126,7 @@ def _create_subcluster(
 ) -> dict[str, Any]:
     from peer.core.keys import is_key_encrypted
     from peer.membership.join import create_cluster_with_mailbox
-    from peer.stewards.create_network import CreatedNetwork
-    from peer.stewards.create_network import check_not_a_network
+    from peer.stewards.create_network import CreatedNetwork, check_not_a_network
 
     check_not_a_network(share)
     above = Invocation(home=invocation.home, network=under, name=steward, json=invocation.json)
@@ -180,8 +179,7 @@ def show(invocation: Invocation) -> None:
 
 def load_network_summary(invocation: Invocation) -> dict[str, Any]:
     """The network, as the home that fits knows it."""
-    from peer.api.overview import describe_network_for_peer
-    from peer.api.overview import describe_network_for_steward
+    from peer.views.status import describe_network_for_peer, describe_network_for_steward
 
     part, there, identity = invocation.find_network_identity()
     if part == "stewards":
@@ -192,7 +190,7 @@ def load_network_summary(invocation: Invocation) -> dict[str, Any]:
 
 
 def _format_network(summary: dict[str, Any]) -> Iterator[str]:
-    from protocol.governance.documents import describe_halt
+    from soma_protocol.governance.documents import describe_halt
 
     yield f"{output.bold(summary['cluster'])}  {summary['share']}"
     yield from format_stewards(summary)
@@ -256,8 +254,7 @@ def move(invocation: Invocation, to: str, passphrase_file: str | None) -> None:
 
 def _format_confirmations(row: dict[str, Any]) -> str:
     """Who has confirmed an order."""
-    from peer.stewards.confirmations import ConfirmationStatus
-    from peer.stewards.confirmations import describe_confirmations
+    from peer.stewards.confirmations import ConfirmationStatus, describe_confirmations
 
     return describe_confirmations(
         ConfirmationStatus(tuple(row["confirmed"]), tuple(row["missing"]))

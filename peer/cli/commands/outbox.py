@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import id_argument
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import id_argument
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
     from peer.mail.message import Message
@@ -47,8 +47,7 @@ def _format_outbox(messages: list[Message], name: str) -> Iterator[str]:
 
 def _format_recipient_messages(messages: list[Message]) -> Iterator[str]:
     """The messages for one reader; a cause is told once for those that follow one another."""
-    from peer.core.rows import truncate
-    from peer.core.rows import format_minute
+    from peer.core.text import format_minute, truncate
 
     last = None
     for one in messages:

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
 from peer.cli.commands.status import build_neighbour_rows
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
-    from peer.api.states import Neighbour
+    from peer.views.models import Neighbour
 
 
 @click.command(epilog=output.format_examples("peer peers", "peer peers --as core --json"))
@@ -24,7 +24,7 @@ def command(invocation: Invocation) -> None:
     A peer that stays silent longer than it announced is first late, then suspect, then dead.
     Reputation is how far you rely on it (`peer reputation`).
     """
-    from peer.governance.in_force import get_authorization
+    from peer.governance.authorization import get_authorization
 
     peer = invocation.open_peer()
     others = peer.peers()

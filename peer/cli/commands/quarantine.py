@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
-from peer.core.rows import format_timestamp
+from peer.core.text import format_timestamp
+from peer.formatting import output
 from peer.mail import quarantine
-from protocol.errors import NotFoundError
+from soma_protocol.errors import NotFoundError
 
 if TYPE_CHECKING:
     from peer.storage import Home

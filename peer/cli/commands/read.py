@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import id_argument
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import id_argument
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 
 @click.command(epilog=output.format_examples("peer read k3vab2c7", "peer read k3va --json"))
@@ -18,7 +18,7 @@ def command(invocation: Invocation, id: str) -> None:
 
     The first characters of its ID are enough where only one message begins so.
     """
-    from peer.cli.items import format_message
+    from peer.formatting.messages import format_message
 
     peer = invocation.open_inbox()
     message = peer.message(id)

@@ -7,14 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
-from peer.cli.options import common_options
-from peer.cli.options import complete_hints
+from peer.cli.invocation import Invocation
+from peer.cli.options import common_options, complete_hints
 from peer.cli.progress import Progress
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
-    from peer.core.rows import JsonModel
+    from peer.core.text import JsonModel
     from peer.knowledge.recall import RecallResult
 
 DEFAULT_RESTART_TOKENS, DEFAULT_LIMIT = 2_000, 20
@@ -91,7 +90,7 @@ def command(
         )
     output.print_result(invocation, found, lambda: _format_results(found))
     if not found.hits:
-        from peer.cli.items import print_muted_hint
+        from peer.formatting.messages import print_muted_hint
 
         print_muted_hint(peer)
     if found.unembedded:
@@ -115,7 +114,7 @@ def _print_briefing(
 
 
 def _format_results(results: RecallResult) -> Iterator[str]:
-    from peer.cli.items import format_search_hit
+    from peer.formatting.messages import format_search_hit
 
     if not results.hits and not results.left_out:
         yield "Nothing known about that"

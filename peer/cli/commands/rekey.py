@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
     from peer.membership.join import RekeyResult

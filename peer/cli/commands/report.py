@@ -7,12 +7,12 @@ from collections.abc import Iterable, Iterator
 
 import click
 
-from peer.cli import output
 from peer.cli.commands.attention import collect_steward_notices
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
-from peer.core.rows import format_minute
-from protocol.records import replace
+from peer.core.text import format_minute
+from peer.formatting import output
+from soma_protocol.records import replace
 
 
 @click.command(epilog=output.format_examples("peer report", 'peer report --every "0 7 * * *"'))
@@ -28,8 +28,8 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
     A steward hears of the tasks of every peer in this home. With --every it comes by itself: to the
     address in the setting report.url, as JSON with the member `text`, and to telegram.chat.
     """
-    from peer.api.report import build_report
     from peer.storage.task_options import TaskOptions
+    from peer.views.report import build_report
 
     peer = invocation.open_peer()
     if not every:
@@ -51,7 +51,7 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
 
 def _wrap_quoted_lines(lines: Iterable[str]) -> Iterator[str]:
     """What others wrote within the screen: a margin stands before every row."""
-    from peer.cli.shown import wrap_line
+    from peer.formatting.terminal import wrap_line
 
     columns = output.get_terminal_width()
     for line in map(output.sanitize_text, lines):

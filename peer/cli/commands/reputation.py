@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
-    from peer.knowledge.ranking import ReputationSummary
+    from peer.views.reputation import ReputationSummary
 
 
 @click.command(epilog=output.format_examples("peer reputation", "peer reputation librarian --json"))

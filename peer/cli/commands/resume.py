@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import open_signing, passphrase_option
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 
 @click.command(epilog=output.format_examples("peer resume", "peer resume core"))
@@ -16,8 +16,7 @@ from peer.cli.where import Invocation
 @common_options
 def command(invocation: Invocation, scope: str | None, passphrase_file: str | None) -> None:
     """Lift all halts within SCOPE; without it, all halts there are."""
-    from peer.stewards.halts import resolve_scope
-    from peer.stewards.halts import sign_resume
+    from peer.stewards.halts import resolve_scope, sign_resume
 
     signing = open_signing(invocation, passphrase_file)
     named = resolve_scope(signing, scope)

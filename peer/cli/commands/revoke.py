@@ -7,19 +7,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import because_option, require_single_line
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.signing import parse_scope
-from peer.cli.signing import format_pending_signatures
-from peer.cli.signing import open_signing
-from peer.cli.signing import passphrase_option
-from peer.cli.typed import because_option
-from peer.cli.typed import require_single_line
-from peer.cli.where import Invocation
-from protocol.names import describe_scope
+from peer.cli.signing import format_pending_signatures, open_signing, parse_scope, passphrase_option
+from peer.formatting import output
+from soma_protocol.names import describe_scope
 
 if TYPE_CHECKING:
-    from peer.stewards.known import DocumentCatalog
+    from peer.stewards.catalog import DocumentCatalog
 
 
 @click.command(
@@ -43,9 +39,8 @@ def command(
     of that, or the same again with `peer charter sign`. To come back, WHO needs a new key. The keys
     of the network's own stewards are changed with `peer steward rotate`.
     """
-    from peer.stewards.delegation import resolve_keys
-    from peer.stewards.delegation import revoke_key
-    from peer.stewards.words import format_key_fingerprint
+    from peer.stewards.delegation import resolve_keys, revoke_key
+    from peer.stewards.describe import format_key_fingerprint
 
     why = require_single_line(because, "the reason")
     signing = open_signing(invocation, passphrase_file)
@@ -70,7 +65,7 @@ def command(
 
 def _format_reverted_orders(before: DocumentCatalog, after: DocumentCatalog) -> Iterator[str]:
     """What a revoked steward may have been right to do, and somebody has to do anew then."""
-    from peer.stewards.words import format_key_fingerprint
+    from peer.stewards.describe import format_key_fingerprint
 
     halts = after.effective.halts
     for scope in sorted({halts[one].scope for one in halts.keys() - before.effective.halts.keys()}):

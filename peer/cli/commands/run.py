@@ -10,16 +10,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
-from protocol.errors import HomeError, SomaError
+from peer.formatting import output
+from soma_protocol.errors import HomeError, SomaError
 
 if TYPE_CHECKING:
     from peer.api.identity import Identities
-    from peer.daemon.supervisor import EventFields
-    from peer.daemon.supervisor import DaemonSpec
-    from peer.daemon.supervisor import Supervisor
+    from peer.daemon.supervisor import DaemonSpec, EventFields, Supervisor
 
 _ACTIVITY_COUNTERS = ("received", "processed", "quarantined", "delivered", "published")
 
@@ -60,10 +58,8 @@ def command(
     after the current message, a second one at once.
     """
     from peer.core import lock
-    from peer.core.clock import SystemClock
-    from peer.core.clock import sleep_ms
-    from peer.daemon.supervisor import DaemonSpec
-    from peer.daemon.supervisor import Supervisor
+    from peer.core.clock import SystemClock, sleep_ms
+    from peer.daemon.supervisor import DaemonSpec, Supervisor
     from peer.daemon.upgrade import restart_after_upgrade
 
     environment = {**os.environ, **_options_to_environment(cron, poll, watch)}
@@ -91,7 +87,7 @@ def command(
         )
         _install_signal_handlers(supervisor)
         if web:
-            from peer.web.keeping import run_dashboard_in_background
+            from peer.web.background import run_dashboard_in_background
 
             _, person = invocation.find_approval_identity()
             locks.enter_context(
@@ -120,8 +116,7 @@ def _options_to_environment(
     cron: str | None, poll: str | None, watch: str | None
 ) -> dict[str, str]:
     """What was typed weighs most: it goes into the environment of the residents."""
-    from peer.core.settings import environment_name
-    from peer.core.settings import parse_setting
+    from peer.core.settings import environment_name, parse_setting
 
     options = {"schedule.cron": (cron, "--cron"), "run.poll_s": (poll, "--poll"),
                "run.watch": (watch, "--watch")}  # fmt: skip
@@ -160,7 +155,7 @@ class _EventPrinter:
 
     def _print_tick(self, job: DaemonSpec, event: EventFields) -> None:
         from peer.cli.commands.tick import format_tick_report
-        from peer.core.report import TickReport
+        from peer.core.tick_report import TickReport
 
         said: dict[str, Any] = event["report"]
         if self._invocation.json:
@@ -198,6 +193,6 @@ def _format_event(event: EventFields) -> str:
 
 
 def _format_utc(timestamp_ms: int) -> str:
-    from peer.core.rows import format_timestamp
+    from peer.core.text import format_timestamp
 
     return format_timestamp(timestamp_ms)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import id_argument
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import id_argument
-from peer.cli.where import Invocation
+from peer.formatting import output
 from peer.storage.paths import expand_user_path
 
 

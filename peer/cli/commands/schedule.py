@@ -12,18 +12,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_duration_ms
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import parse_duration_ms
-from peer.cli.where import Invocation
 from peer.core import settings, settings_editor
-from protocol.errors import HomeError, SomaError, UsageError
+from peer.formatting import output
+from soma_protocol.errors import HomeError, SomaError, UsageError
 
 if TYPE_CHECKING:
-    from peer.scheduling.machine import Host
-    from peer.scheduling.plan import SchedulePlan
-    from peer.scheduling.plan import Scheduler
-    from peer.scheduling.plan import InstallStep
+    from peer.scheduling.host import Host
+    from peer.scheduling.plan import InstallStep, SchedulePlan, Scheduler
     from peer.storage.paths import Identity
 
 SCHEDULERS = click.Choice(["systemd", "cron", "launchd", "windows"])
@@ -99,16 +97,16 @@ def show(invocation: Invocation, everybody: bool) -> None:
     """Show what is installed, when it runs next, and where its log is."""
 
     def one(folder: str, identity: Identity) -> dict[str, Any]:
-        from peer.scheduling import choice
+        from peer.scheduling import select
 
         plan, candidates, _ = _build_plan(invocation, folder, identity, None, daemon=False)
-        found = choice.find_installations(candidates, plan.label)
+        found = select.find_installations(candidates, plan.label)
         value = {"peer": plan.name, "label": plan.label, "installed": bool(found)}
         if not found:
             return value
         chosen, state = found[0]
         stays, _, _ = _build_plan(invocation, folder, identity, None, daemon=True)
-        fitting = [made for made in (plan, stays) if choice.is_installed(made, chosen)]
+        fitting = [made for made in (plan, stays) if select.is_installed(made, chosen)]
         return value | _plan_to_json(fitting[0] if fitting else plan, chosen) | {
             "files": list(state.files), "running": state.running, "next_run": state.next_run,
             "current": bool(fitting),
@@ -162,14 +160,14 @@ def install_schedule(
 
     `brief`: nobody asked which scheduler that is, so why it is no other one is not said.
     """
-    from peer.scheduling import choice
+    from peer.scheduling import select
 
-    said = choice.override_cron(settings.load_settings(folder, os.environ).schedule, cron)
+    said = select.override_cron(settings.load_settings(folder, os.environ).schedule, cron)
     said.build_timetable(identity.address)  # refused before anything is changed
     with _lock_schedule(folder, dry_run):
         plan, candidates, machine = _build_plan(invocation, folder, identity, cron, daemon)
         chosen, troubles = _select_scheduler(scheduler, candidates, machine, folder, dry_run)
-        steps = choice.plan_install_steps(plan, chosen, candidates)
+        steps = select.plan_install_steps(plan, chosen, candidates)
         if not dry_run:
             machine.apply_steps(steps)
             _save_schedule_settings(folder, cron)
@@ -257,11 +255,11 @@ def remove_schedule(
     invocation: Invocation, folder: str, identity: Identity, *, dry_run: bool = False
 ) -> dict[str, Any]:
     """Undo `installed`, with whatever scheduler it was."""
-    from peer.scheduling import choice
+    from peer.scheduling import select
 
     with _lock_schedule(folder, dry_run):
         plan, candidates, machine = _build_plan(invocation, folder, identity, None, daemon=False)
-        steps = choice.plan_removal_steps(plan.label, candidates)
+        steps = select.plan_removal_steps(plan.label, candidates)
         if not dry_run:
             machine.apply_steps(steps)
     return {
@@ -292,12 +290,12 @@ def find_tick_runner(invocation: Invocation) -> str | None:
 
 def find_installed_scheduler(folder: str, identity: Identity) -> str | None:
     """The scheduler that has a unit of an identity; None where none has."""
-    from peer.scheduling import choice
-    from peer.scheduling.machine import Host
+    from peer.scheduling import select
+    from peer.scheduling.host import Host
     from peer.scheduling.plan import build_unit_name
 
-    candidates = choice.list_platform_schedulers(Host(os.environ), folder)
-    found = choice.find_installations(
+    candidates = select.list_platform_schedulers(Host(os.environ), folder)
+    found = select.find_installations(
         candidates, build_unit_name(identity.address, identity.network)
     )
     return found[0][0].name if found else None
@@ -307,10 +305,10 @@ def format_removal_reminder(
     invocation: Invocation, folder: str, identity: Identity
 ) -> Iterator[str]:
     """What to do about a schedule of somebody who beats no more here; nothing if there is none."""
-    from peer.scheduling import choice
+    from peer.scheduling import select
 
     plan, candidates, _ = _build_plan(invocation, folder, identity, None, daemon=False)
-    for chosen, _ in choice.find_installations(candidates, plan.label):
+    for chosen, _ in select.find_installations(candidates, plan.label):
         command = f"peer schedule remove --as {identity.name}"
         yield f"{chosen.name} still runs it here; to end that: {command}"
 
@@ -352,29 +350,29 @@ def _save_schedule_settings(folder: str, cron: str | None) -> None:
 def _build_plan(
     invocation: Invocation, folder: str, identity: Identity, cron: str | None, daemon: bool
 ) -> tuple[SchedulePlan, list[Scheduler], Host]:
-    from peer.scheduling import choice
-    from peer.scheduling.machine import Host
+    from peer.scheduling import select
+    from peer.scheduling.host import Host
 
     machine = Host(os.environ)
-    schedule = choice.override_cron(settings.load_settings(folder, os.environ).schedule, cron)
-    plan = choice.build_plan(folder, identity, schedule, home=invocation.home, is_daemon=daemon)
-    return plan, choice.list_platform_schedulers(machine, folder), machine
+    schedule = select.override_cron(settings.load_settings(folder, os.environ).schedule, cron)
+    plan = select.build_plan(folder, identity, schedule, home=invocation.home, is_daemon=daemon)
+    return plan, select.list_platform_schedulers(machine, folder), machine
 
 
 def _select_scheduler(
     name: str | None, candidates: list[Scheduler], machine: Host, folder: str, dry_run: bool
 ) -> tuple[Scheduler, list[str]]:
     """The scheduler that was named, or the best; it must work unless this is only for show."""
-    from peer.scheduling import choice
+    from peer.scheduling import select
     from peer.scheduling.plan import SchedulerError
 
     asked = candidates
     if name is not None:
-        asked = [choice.get_scheduler(name, machine, folder)]
+        asked = [select.get_scheduler(name, machine, folder)]
         if all(one.name != name for one in candidates):
             candidates += asked
     try:
-        return choice.select_scheduler(asked)
+        return select.select_scheduler(asked)
     except SchedulerError as error:
         if dry_run:
             return asked[0], []
@@ -395,8 +393,7 @@ def _plan_to_json(plan: SchedulePlan, chosen: Scheduler) -> dict[str, Any]:
 
 
 def _steps_to_json(steps: list[InstallStep]) -> list[dict[str, str]]:
-    from peer.scheduling.plan import RemoveFile
-    from peer.scheduling.plan import RunCommand
+    from peer.scheduling.plan import RemoveFile, RunCommand
 
     found = []
     for step in steps:

@@ -7,14 +7,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_duration_ms, parse_peer
+from peer.cli.invocation import Invocation, read_wall_clock_ms
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
-from peer.cli.typed import parse_peer
-from peer.cli.typed import parse_duration_ms
-from peer.cli.where import Invocation
-from peer.cli.where import read_wall_clock_ms
-from peer.mail.inbox import Mailbox
+from peer.formatting import output
+from peer.mail.mailbox import Mailbox
 
 if TYPE_CHECKING:
     from peer.mail.message import Message
@@ -70,7 +68,7 @@ def _format_matches(matches: list[Message], unsearched: int) -> Iterator[str]:
         return
     from dataclasses import replace
 
-    from peer.cli.items import format_message
+    from peer.formatting.messages import format_message
 
     for number, message in enumerate(matches):
         if number:

@@ -6,18 +6,20 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import (
+    parse_duration_ms,
+    parse_item_id,
+    require_text,
+    text_options,
+    topic_option,
+    validate_timeout,
+    validate_topics,
+)
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import validate_topics
-from peer.cli.typed import parse_duration_ms
-from peer.cli.typed import parse_item_id
-from peer.cli.typed import validate_timeout
-from peer.cli.typed import text_options
-from peer.cli.typed import topic_option
-from peer.cli.typed import require_text
-from peer.cli.where import Invocation
+from peer.formatting import output
 from peer.storage.paths import expand_user_path
-from protocol.errors import UsageError
+from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
     from peer.mail.replies import Stage

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import (
+    parse_timestamp_ms,
+    require_text,
+    text_options,
+    to_permille,
+    topic_option,
+    validate_topics,
+)
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import validate_topics
-from peer.cli.typed import parse_timestamp_ms
-from peer.cli.typed import to_permille
-from peer.cli.typed import text_options
-from peer.cli.typed import topic_option
-from peer.cli.typed import require_text
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 
 @click.command(

@@ -11,19 +11,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
-from peer.cli.where import Invocation
+from peer.formatting import output
 from peer.storage.paths import expand_user_path
-from protocol import DAY_MS, HOUR_MS
-from protocol.errors import UsageError
+from soma_protocol import DAY_MS, HOUR_MS
+from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
-    from peer.simulation.outcome import RunResult
-    from peer.simulation.outcome import RoundStats
-    from peer.simulation.outcome import Violation
     from peer.simulation.plan import Plan
+    from peer.simulation.results import RoundStats, RunResult, Violation
 
 DEFAULT_SCENARIO = "five-at-home"
 DEFAULT_SEED = 1  # whoever names none plays the same story as everybody else
@@ -99,9 +97,7 @@ def run(
         _print_catalog(invocation)
         return
     from peer.simulation.plan import Plan
-    from peer.simulation.scenario import load_scenario
-    from peer.simulation.scenario import MAX_PEERS
-    from peer.simulation.scenario import MAX_ROUNDS
+    from peer.simulation.scenario import MAX_PEERS, MAX_ROUNDS, load_scenario
 
     _check_range("--peers", peers, 1, MAX_PEERS)
     _check_range("--ticks", ticks, 1, MAX_ROUNDS)
@@ -153,8 +149,7 @@ def _print_catalog(invocation: Invocation) -> None:
 def _parse_faults(text: str | None) -> dict[str, Any]:
     """What `--faults` changes in a plan: rates in permille, of which the last one wins."""
     from peer.simulation import faults
-    from peer.simulation.scenario import validate_fault_name
-    from peer.simulation.scenario import MAX_PERMILLE
+    from peer.simulation.scenario import MAX_PERMILLE, validate_fault_name
 
     if text is None:
         return {}
@@ -295,9 +290,7 @@ def levels(invocation: Invocation, peers: float, bridges: int, seed: int | None)
     Nothing is played: the figures follow from the hops on the way of a claim. Every peer misses a
     fifth of its ticks.
     """
-    from peer.simulation.levels import MAX_BRIDGES
-    from peer.simulation.levels import MAX_PEERS
-    from peer.simulation.levels import estimate_spread
+    from peer.simulation.scale_model import MAX_BRIDGES, MAX_PEERS, estimate_spread
 
     _check_range("--peers", peers, 2, MAX_PEERS)
     _check_range("--bridges", bridges, 1, MAX_BRIDGES)

@@ -8,11 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_age_ms
+from peer.cli.invocation import Invocation, read_wall_clock_ms
 from peer.cli.options import common_options
-from peer.cli.typed import parse_age_ms
-from peer.cli.where import Invocation
-from peer.cli.where import read_wall_clock_ms
+from peer.formatting import output
 
 if TYPE_CHECKING:
     from peer.storage.tasks import SessionUsage
@@ -72,7 +71,7 @@ def _load_usage(
 
 
 def _format_usage(summary: Json, by: str, since: str) -> list[str]:
-    from peer.tasks.spending import format_dollars
+    from peer.tasks.budgets import format_dollars
 
     if not summary["by"]:
         return [f"no agent did a task in the last {since}"]

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.signing import open_signing, passphrase_option
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 
 @click.group(

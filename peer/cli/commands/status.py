@@ -8,19 +8,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
 from peer.cli.commands.attention import add_steward_notices
-from peer.cli.options import common_options
-from peer.cli.options import complete_hints
-from peer.cli.where import Invocation
-from protocol.errors import UsageError
-from protocol.records import replace
+from peer.cli.invocation import Invocation
+from peer.cli.options import common_options, complete_hints
+from peer.formatting import output
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.api.peer import Peer
-    from peer.api.states import Notice
-    from peer.api.states import Neighbour
-    from peer.api.states import Status
+    from peer.views.models import Neighbour, Notice, Status
 
 WATCH_INTERVAL_MS = 2_000
 # What terminals have understood since the VT100, and xterm.
@@ -112,8 +109,8 @@ def format_status(status: Status, *, unscheduled: bool = False) -> Iterator[str]
 
 def _format_blockers(status: Status) -> Iterator[str]:
     """What keeps this peer from working."""
-    from peer.core.rows import format_minute
-    from protocol.governance.documents import describe_halt
+    from peer.core.text import format_minute
+    from soma_protocol.governance.documents import describe_halt
 
     if status.away_since:
         since = f"{format_minute(status.away_since)} UTC"
@@ -213,7 +210,7 @@ def _format_message_counts(status: Status) -> str:
 
 def _format_task_counts(status: Status) -> str:
     """What was done since yesterday, what that cost, and what is still to be done."""
-    from peer.tasks.spending import format_dollars
+    from peer.tasks.budgets import format_dollars
 
     past, now = status.tasks_lately, status.tasks
     cost = f", for {format_dollars(round(past['cost'] * 1_000_000))}" if past["cost"] else ""
@@ -282,7 +279,7 @@ def _format_notices(
 
 def _format_notice(notice: Notice, columns: int | None) -> list[str]:
     """Its mark, its text, and in further lines what to do."""
-    from peer.cli.shown import wrap_advice
+    from peer.formatting.terminal import wrap_advice
 
     mark = "!" if notice.level == "human" else "-"
     room = None if columns is None else columns - 4
@@ -292,6 +289,6 @@ def _format_notice(notice: Notice, columns: int | None) -> list[str]:
 
 def _fit_line(text: str, columns: int | None) -> str:
     """One harmless line; what is longer stands in full in `peer attention`."""
-    from peer.cli.shown import truncate_line
+    from peer.formatting.terminal import truncate_line
 
     return truncate_line(complete_hints(output.sanitize_line(text)), columns)

@@ -6,24 +6,23 @@ import re
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import parse_directory, parse_duration_ms, parse_name, parse_shared_folder
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.signing import parse_scope
-from peer.cli.signing import open_key_ring
-from peer.cli.signing import format_pending_signatures
-from peer.cli.signing import obtain_new_passphrase
-from peer.cli.signing import open_signing
-from peer.cli.signing import passphrase_option
-from peer.cli.signing import open_signing_with_ring
-from peer.cli.typed import parse_name
-from peer.cli.typed import parse_directory
-from peer.cli.typed import parse_duration_ms
-from peer.cli.typed import parse_shared_folder
-from peer.cli.where import Invocation
+from peer.cli.signing import (
+    format_pending_signatures,
+    obtain_new_passphrase,
+    open_key_ring,
+    open_signing,
+    open_signing_with_ring,
+    parse_scope,
+    passphrase_option,
+)
 from peer.core.clock import SystemClock, SystemEntropy
-from protocol import canonical, limits
-from protocol.errors import RuleError, UsageError
-from protocol.signing import is_valid_public_key
+from peer.formatting import output
+from soma_protocol import canonical, limits
+from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.signing import is_valid_public_key
 
 DEFAULT_DELEGATED_ROLES = ("roster", "order", "approval")
 
@@ -112,8 +111,7 @@ def backup(invocation: Invocation, dir: str | None, done: bool) -> None:
 @common_options
 def root(invocation: Invocation) -> None:
     """Show who the stewards are, and how many of them sign together."""
-    from peer.cli.commands.network import load_network_summary
-    from peer.cli.commands.network import format_stewards
+    from peer.cli.commands.network import format_stewards, load_network_summary
 
     found = load_network_summary(invocation)
     names = ("network", "root", "root_version", "root_until", "stewards", "rights")

@@ -8,16 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import id_argument, require_text, text_options
+from peer.cli.invocation import Invocation, read_wall_clock_ms
 from peer.cli.options import common_options
-from peer.cli.typed import id_argument
-from peer.cli.typed import text_options
-from peer.cli.typed import require_text
-from peer.cli.where import Invocation
-from peer.cli.where import read_wall_clock_ms
+from peer.formatting import output
 
 if TYPE_CHECKING:
-    from peer.api.states import Task
+    from peer.views.models import Task
 
 
 @click.group(
@@ -44,7 +41,7 @@ def show(invocation: Invocation, id: str) -> None:
 
     Its state, who was at it and what that cost, notes, files, result.
     """
-    from peer.cli.task_lines import format_task_details
+    from peer.formatting.tasks import format_task_details
 
     found = invocation.open_peer().task(id)
     output.print_result(invocation, found, lambda: format_task_details(found))
@@ -72,8 +69,7 @@ def watch(invocation: Invocation, id: str) -> None:
 @common_options
 def tail(invocation: Invocation, id: str, lines: int) -> None:
     """Print the last lines of what was done."""
-    from peer.cli.task_log import read_last_lines
-    from peer.cli.task_log import get_log_path
+    from peer.cli.task_log import get_log_path, read_last_lines
 
     found = read_last_lines(get_log_path(invocation.open_peer(), id), lines)
     if invocation.json:
@@ -134,7 +130,7 @@ def take(invocation: Invocation, id: str) -> None:
     Without an ID the most urgent. One that another peer keeps is asked for first. At the end type
     `peer task done`, or `peer task fail`.
     """
-    from peer.cli.task_lines import format_taken_task
+    from peer.formatting.tasks import format_taken_task
 
     task = invocation.open_peer().take_task(id)
     output.print_committed(invocation, task, lambda: format_taken_task(task))

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
-    from peer.api.states import Task
+    from peer.views.models import Task
 
 _HIDDEN_STATES = ("done", "cancelled")
 
@@ -35,7 +35,7 @@ def command(invocation: Invocation, everything: bool, label: str, count: bool, l
 
     What failed stays here until it is tried again, or put away with `peer task stop`.
     """
-    from peer.cli.task_lines import format_state_name
+    from peer.formatting.tasks import format_state_name
 
     peer = invocation.open_peer()
     counts = peer.home.tasks.count_by_state(label)
@@ -55,8 +55,7 @@ def command(invocation: Invocation, everything: bool, label: str, count: bool, l
 
 
 def _format_tasks(tasks: list[Task], total: int, *, include_finished: bool) -> Iterator[str]:
-    from peer.cli.task_lines import format_task_table
-    from peer.cli.task_lines import describe_task_state
+    from peer.formatting.tasks import describe_task_state, format_task_table
 
     if not tasks:
         yield "No tasks; `peer do TEXT` adds one" if include_finished else "Nothing is to be done"

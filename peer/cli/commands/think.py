@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
-from peer.cli.where import Invocation
-from protocol.errors import HumanNeededError, SomaError, UsageError
+from peer.formatting import output
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 _TRIGGER_TEXT = "a person asked what to do next"
 
@@ -25,8 +25,8 @@ def command(invocation: Invocation, dry_run: bool) -> None:
     from peer.governance.refresh import read_local_documents
     from peer.storage.task_options import TaskOptions
     from peer.tasks import brain, queue
-    from peer.worker.choice import predict_engine
-    from protocol.tasks import THINK
+    from peer.worker.select_engine import predict_engine
+    from soma_protocol.tasks import THINK
 
     peer = invocation.open_peer()
     folder = brain.initialize_brain(peer.context)

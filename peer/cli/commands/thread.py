@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import id_argument
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import id_argument
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
     from peer.mail.message import Message
@@ -31,7 +31,7 @@ def command(invocation: Invocation, id: str) -> None:
 
 
 def _format_thread(messages: list[Message]) -> Iterator[str]:
-    from peer.cli.items import format_message
+    from peer.formatting.messages import format_message
 
     for number, message in enumerate(messages):
         if number:

@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
 from peer.cli.progress import Progress
-from peer.cli.where import Invocation
 from peer.core.clock import sleep_ms
-from protocol.errors import HomeError, SomaError, UsageError
+from peer.formatting import output
+from soma_protocol.errors import HomeError, SomaError, UsageError
 
 if TYPE_CHECKING:
     from peer.api.identity import Identities
-    from peer.core.report import TickReport
+    from peer.core.tick_report import TickReport
     from peer.storage.paths import Identity
 
 MAX_PROBLEMS = 10
@@ -111,8 +111,8 @@ def _prepare_spread_delay_ms(folder: str, identity: Identity) -> int:
 
     Whose settings are damaged waits for nothing: its tick says what is wrong.
     """
+    from peer.core.schedule import Timetable
     from peer.core.settings import load_settings
-    from peer.core.timetable import Timetable
     from peer.scheduling.log import trim_log
 
     trim_log(folder)
@@ -125,7 +125,7 @@ def _prepare_spread_delay_ms(folder: str, identity: Identity) -> int:
 
 
 def _run_tick(folder: str, identity: Identity) -> TickReport:
-    from peer.api.ticks import RuntimeApi
+    from peer.api.runtime import RuntimeApi
 
     with Progress() as progress:
         return RuntimeApi(folder, identity, exit_on_hang=True).tick(

@@ -7,12 +7,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import because_option, parse_item_id
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import because_option
-from peer.cli.typed import parse_item_id
-from peer.cli.where import Invocation
-from peer.core.rows import format_minute
+from peer.core.text import format_minute
+from peer.formatting import output
 
 if TYPE_CHECKING:
     from peer.voting.proposals import ProposalStatus

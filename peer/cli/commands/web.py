@@ -8,11 +8,11 @@ from contextlib import suppress
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
 from peer.core.version import format_install_command
-from protocol.errors import SomaError
+from peer.formatting import output
+from soma_protocol.errors import SomaError
 
 DEFAULT_PORT = 8420
 
@@ -61,7 +61,8 @@ def command(
         raise SomaError(f"this needs a web server: {format_install_command('web')}") from error
     from peer.api.peer import Peer
     from peer.core import lock
-    from peer.web import a2a, access, keeping
+    from peer.integrations import a2a
+    from peer.web import auth, background
 
     folder, identity = invocation.find_approval_identity()
     with lock.try_acquire(folder, lock.WEB_LOCK) as mine:
@@ -69,15 +70,15 @@ def command(
             if for_a2a:
                 a2a.check_client_peer(peer)
             clock, entropy = peer.context.clock, peer.context.entropy
-            host = access.get_dashboard_host(peer.home, entropy, identity.cluster)
+            host = auth.get_dashboard_host(peer.home, entropy, identity.cluster)
             here = f"{server.ADDRESS if plain_address else host}:{port}"
             listening = server.open_listening_socket(port) if mine else None
-            address = access.sync_dashboard_address(peer.home, here if mine else None) or here
+            address = auth.sync_dashboard_address(peer.home, here if mine else None) or here
             if for_a2a:
-                token = access.issue_a2a_token(peer.home, clock, entropy)
+                token = auth.issue_a2a_token(peer.home, clock, entropy)
                 credential = {"url": f"http://{address}/a2a", "token": token}
             else:
-                code = access.issue_login_token(peer.home, clock, entropy)
+                code = auth.issue_login_token(peer.home, clock, entropy)
                 credential = {"link": f"http://{address}/enter?t={code}"}
         output.print_committed(invocation, credential | {"name": identity.name}, credential.values)
         if plain_address and not address.startswith(f"{server.ADDRESS}:"):
@@ -91,7 +92,7 @@ def command(
             if sys.stdin.isatty():
                 output.print_note("Ctrl-C ends it")
             if kept:
-                keeping.exit_with_parent()
+                background.exit_with_parent()
             server.serve_dashboard(server.Dashboard(folder, identity, address), listening)
 
 

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.cli import output
+from peer.cli.arguments import id_argument
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.typed import id_argument
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 if TYPE_CHECKING:
-    from peer.core.rows import Row
+    from peer.core.text import Row
     from peer.knowledge.provenance import ClaimExplanation
 
 _OPINION_LABELS = {
@@ -40,7 +40,7 @@ def command(invocation: Invocation, id: str) -> None:
 
 
 def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
-    from peer.cli.items import format_claim
+    from peer.formatting.messages import format_claim
 
     yield from format_claim(explanation)
     yield ""
@@ -64,7 +64,7 @@ def _format_explanation(explanation: ClaimExplanation) -> Iterator[str]:
     yield from _format_omitted(explanation, "replaced_by")
     yield from (f"  led to {_format_reference(one)}" for one in explanation.led_to)
     yield from _format_omitted(explanation, "led_to")
-    from peer.core.rows import format_minute
+    from peer.core.text import format_minute
 
     for one in explanation.carried:
         if one["until"] is None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from peer.cli import output
+from peer.cli.invocation import Invocation
 from peer.cli.options import common_options
-from peer.cli.where import Invocation
+from peer.formatting import output
 
 
 @click.command(epilog=output.format_examples("peer work", "peer work --as core"))
@@ -17,7 +17,7 @@ def command(invocation: Invocation) -> None:
     Nobody has to type this: `peer do` and every tick start a worker by themselves.
     """
     from peer.core.context import open_peer
-    from peer.tasks.starting import apply_user_path
+    from peer.tasks.launcher import apply_user_path
     from peer.worker.loop import run_worker
     from peer.worker.methods import make_task_runner
 

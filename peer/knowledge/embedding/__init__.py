@@ -20,7 +20,7 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from peer.core.version import format_install_command
-from protocol.errors import SomaError
+from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:
     from peer.knowledge.embedding.model import Embedder

@@ -8,10 +8,7 @@ from __future__ import annotations
 import sys
 
 from peer.core.version import format_install_command
-from peer.knowledge.embedding import FILES
-from peer.knowledge.embedding import MODEL
-from peer.knowledge.embedding import REVISION
-from peer.knowledge.embedding import get_model_dir
+from peer.knowledge.embedding import FILES, MODEL, REVISION, get_model_dir
 
 if __name__ == "__main__":
     try:

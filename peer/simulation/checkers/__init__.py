@@ -13,10 +13,8 @@ from typing import NoReturn
 
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import Message
-from peer.simulation.world import InvariantViolation
-from peer.simulation.world import World
-from peer.simulation.world import LARGE_NETWORK_PEERS
-from protocol import DAY_MS
+from peer.simulation.world import LARGE_NETWORK_PEERS, InvariantViolation, World
+from soma_protocol import DAY_MS
 
 CHECKER_MODULES = (
     "bounds",

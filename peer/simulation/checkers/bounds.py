@@ -10,15 +10,17 @@ import orjson
 from peer.simulation.checkers import Checker
 from peer.simulation.drive import count_files
 from peer.simulation.instance import Instance
-from peer.simulation.reading import PagePath
-from peer.simulation.reading import parse_document
-from peer.simulation.reading import is_heartbeat_path
-from peer.simulation.reading import parse_page_path
-from peer.simulation.reading import parse_receipt_path
+from peer.simulation.parsing import (
+    PagePath,
+    is_heartbeat_path,
+    parse_document,
+    parse_page_path,
+    parse_receipt_path,
+)
 from peer.simulation.world import World
-from peer.storage.correspondents import PUBLISHED_MEMBERS_PREFIX
-from peer.storage.state import MEMBERS_SOURCE_PREFIX
-from protocol import DAY_MS
+from peer.storage.key_value import MEMBERS_SOURCE_PREFIX
+from peer.storage.remote_peers import PUBLISHED_MEMBERS_PREFIX
+from soma_protocol import DAY_MS
 
 WINDOW_PAGES = 100
 MAX_QUARANTINE_ENTRIES, MAX_QUARANTINE_BYTES = 10_000 + 2_000, (64 + 16) * 1024 * 1024

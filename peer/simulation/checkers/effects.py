@@ -9,8 +9,8 @@ import orjson
 
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
-from peer.simulation.reading import strip_cluster
-from protocol import DAY_MS
+from peer.simulation.parsing import strip_cluster
+from soma_protocol import DAY_MS
 
 MIN_CONFIDENCE, MAX_RANKED_CLAIMS, MAX_DEPTH, HOURLY_REPLY_LIMIT = 500, 30, 4, 20
 PLAN_ACTIVE_DAYS = 25  # for so long a plan certainly stands; after 30 it does not

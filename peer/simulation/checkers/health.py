@@ -7,11 +7,11 @@ from dataclasses import dataclass
 
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
-from peer.simulation.reading import HeartbeatRecord
+from peer.simulation.parsing import HeartbeatRecord
 from peer.simulation.world import World
 from peer.storage import Home
-from protocol import canonical
-from protocol.trouble import MAX_ALERTS
+from soma_protocol import canonical
+from soma_protocol.health_issues import MAX_ALERTS
 
 LIVE_INTERVALS = 2
 GRACE_TICKS = 3

@@ -11,14 +11,16 @@ import orjson
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL, Message
-from peer.simulation.reading import ENCRYPTED
-from peer.simulation.reading import PAGE
-from peer.simulation.reading import strip_cluster
-from peer.simulation.reading import parse_document
-from peer.simulation.reading import parse_page_path
-from peer.simulation.reading import list_page_item_ids
-from peer.simulation.reading import parse_receipt_path
-from peer.simulation.reading import parse_signed_message
+from peer.simulation.parsing import (
+    ENCRYPTED,
+    PAGE,
+    list_page_item_ids,
+    parse_document,
+    parse_page_path,
+    parse_receipt_path,
+    parse_signed_message,
+    strip_cluster,
+)
 from peer.simulation.world import World
 from peer.storage import Home
 

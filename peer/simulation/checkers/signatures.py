@@ -14,18 +14,20 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
-from peer.simulation.reading import HEARTBEAT
-from peer.simulation.reading import PAGE
-from peer.simulation.reading import RECEIPT
-from peer.simulation.reading import ROSTER
-from peer.simulation.reading import SignedPayload
-from peer.simulation.reading import strip_cluster
-from peer.simulation.reading import parse_document
-from peer.simulation.reading import is_heartbeat_path
-from peer.simulation.reading import compute_item_id
-from peer.simulation.reading import parse_page_path
-from peer.simulation.reading import parse_receipt_path
-from peer.simulation.reading import parse_signed_message
+from peer.simulation.parsing import (
+    HEARTBEAT,
+    PAGE,
+    RECEIPT,
+    ROSTER,
+    SignedPayload,
+    compute_item_id,
+    is_heartbeat_path,
+    parse_document,
+    parse_page_path,
+    parse_receipt_path,
+    parse_signed_message,
+    strip_cluster,
+)
 from peer.simulation.world import World
 from peer.storage import Home
 

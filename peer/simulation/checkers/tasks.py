@@ -8,10 +8,8 @@ import orjson
 
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
-from peer.simulation.reading import strip_cluster
-from peer.simulation.reading import is_heartbeat_path
-from peer.simulation.workers import ScriptedAgent
-from peer.simulation.workers import format_result
+from peer.simulation.parsing import is_heartbeat_path, strip_cluster
+from peer.simulation.workers import ScriptedAgent, format_result
 from peer.simulation.world import World
 from peer.storage import Home
 

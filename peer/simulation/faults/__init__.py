@@ -17,8 +17,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from peer.simulation.chance import SeededRng
     from peer.simulation.instance import Instance
+    from peer.simulation.rng import SeededRng
     from peer.simulation.world import World
 
     FaultInjector = Callable[[World, Instance, SeededRng], str | None]

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.core.share import MAX_STALL_MS
-from peer.simulation.chance import SeededRng
-from peer.simulation.drive import Lag
-from peer.simulation.drive import CALL_MS
-from peer.simulation.drive import peek_node
+from peer.core.shared_folder import MAX_STALL_MS
+from peer.simulation.drive import CALL_MS, Lag, peek_node
 from peer.simulation.faults import register_fault
-from peer.simulation.faults.files import choose_file
-from peer.simulation.faults.files import write_node
-from peer.simulation.faults.files import draw_duration_ms
-from peer.simulation.faults.files import remove_node
-from peer.simulation.faults.files import choose_affected_views
+from peer.simulation.faults.files import (
+    choose_affected_views,
+    choose_file,
+    draw_duration_ms,
+    remove_node,
+    write_node,
+)
 from peer.simulation.instance import Instance, Killed
+from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from protocol.errors import ShareDeniedError, ShareError, ShareFullError, ShareUnavailableError
-from registry import layout
-from registry.memory import MemoryShare, Node
+from soma_protocol.errors import ShareDeniedError, ShareError, ShareFullError, ShareUnavailableError
+from soma_registry import layout
+from soma_registry.memory import MemoryShare, Node
 
 WRITE_OPERATIONS = ("place", "remove", "make_folder")
 

@@ -5,24 +5,21 @@ A fault acts on the side of the drive that its machine sees (`store_of`), while 
 
 from __future__ import annotations
 
-from peer.simulation.chance import SeededRng
-from peer.simulation.drive import make_conflict_name
-from peer.simulation.drive import ensure_folder
-from peer.simulation.drive import peek_node
-from peer.simulation.drive import walk_files
+from peer.simulation.drive import ensure_folder, make_conflict_name, peek_node, walk_files
 from peer.simulation.faults import register_fault
 from peer.simulation.instance import Instance
+from peer.simulation.rng import SeededRng
 from peer.simulation.steward import STEWARD_NAME
 from peer.simulation.world import World
 from peer.stewards import create_network
-from protocol import canonical
-from protocol.errors import RuleError, ShareError
-from protocol.governance import authority
-from protocol.governance.authority import build_marker
-from protocol.signing import Signer
-from registry import layout
-from registry.layout import PageName
-from registry.memory import MemoryShare, Node
+from soma_protocol import canonical
+from soma_protocol.errors import RuleError, ShareError
+from soma_protocol.governance import verify
+from soma_protocol.governance.verify import build_marker
+from soma_protocol.signing import Signer
+from soma_registry import layout
+from soma_registry.layout import PageName
+from soma_registry.memory import MemoryShare, Node
 
 FILE_KINDS = ("message", "feed", "mail", "receipt", "heartbeat", "card", "document")
 TOP_FOLDERS = (layout.CHARTER, layout.ORDERS, layout.PEERS)
@@ -477,4 +474,4 @@ def _make_foreign_marker(world: World, rng: SeededRng) -> bytes:
     root = create_network.build_first_root(
         STEWARD_NAME, signer, world.steward.signing.clock.wall_ms()
     )
-    return build_marker(world.cluster, authority.sign_document(root, "", signer))
+    return build_marker(world.cluster, verify.sign_document(root, "", signer))

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.simulation.chance import SeededRng
 from peer.simulation.instance import Instance
+from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from protocol import canonical, self_signed
-from protocol.errors import RuleError
-from protocol.governance import authority
-from protocol.governance.documents import (
+from soma_protocol import canonical, peer_documents
+from soma_protocol.errors import RuleError
+from soma_protocol.governance import verify
+from soma_protocol.governance.documents import (
     Charter,
     Decision,
     Delegation,
@@ -24,17 +24,12 @@ from protocol.governance.documents import (
     Rule,
     Steward,
 )
-from protocol.governance.trust import ROLES, StewardBody
-from protocol.messages import Body
-from protocol.messages import ItemHead
-from protocol.messages import Item
-from protocol.messages import build_item
-from protocol.page import PageHeader
-from protocol.page import build_page
-from protocol.self_signed import Card
-from protocol.signing import Signer
-from protocol.signing import pre_auth_encode
-from registry import layout
+from soma_protocol.governance.trust import ROLES, StewardBody
+from soma_protocol.messages import Body, Item, ItemHead, build_item
+from soma_protocol.page import PageHeader, build_page
+from soma_protocol.peer_documents import Card
+from soma_protocol.signing import Signer, pre_auth_encode
+from soma_registry import layout
 
 
 def replace_signature(data: bytes, signer: Signer, *, use_signer_key: bool) -> bytes | None:
@@ -124,7 +119,7 @@ def forge_card(world: World, signer: Signer, name: str) -> bytes:
         key=signer.key,
         at=_steward_time_ms(world),
     )
-    return self_signed.sign_peer_document(card, signer)
+    return peer_documents.sign_peer_document(card, signer)
 
 
 def forge_order(
@@ -158,7 +153,7 @@ def forge_roster(world: World, signer: Signer, version: int) -> tuple[str, bytes
 
 
 def _sign_as_steward(world: World, body: StewardBody, signer: Signer) -> tuple[str, bytes]:
-    data = authority.sign_document(body, world.steward.network, signer)
+    data = verify.sign_document(body, world.steward.network, signer)
     return _get_document_path(canonical.decode(data)), data
 
 
@@ -181,7 +176,7 @@ def forge_steward_document(
             _make_halt,
         )
     )(world, instance, rng, signer)
-    value = canonical.decode(authority.sign_document(body, world.steward.network, signer))
+    value = canonical.decode(verify.sign_document(body, world.steward.network, signer))
     how = rng.choice(
         ("a key of no steward", "a key of no steward", "a steward's key, not by it", "both keys")
     )

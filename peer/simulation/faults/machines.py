@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-from peer.simulation.chance import SeededRng
-from peer.simulation.drive import DRIVE_LAGS
-from peer.simulation.drive import DriveView
-from peer.simulation.drive import peek_node
-from peer.simulation.faults import register_fault
-from peer.simulation.faults import MIN_HONEST_PEERS
-from peer.simulation.faults.files import draw_duration_ms
-from peer.simulation.faults.files import get_visible_store
-from peer.simulation.instance import StepAction
-from peer.simulation.instance import Instance
-from peer.simulation.instance import Killed
+from peer.simulation.drive import DRIVE_LAGS, DriveView, peek_node
+from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
+from peer.simulation.faults.files import draw_duration_ms, get_visible_store
+from peer.simulation.instance import Instance, Killed, StepAction
+from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from protocol import HOUR_MS
-from protocol.errors import RuleError
-from protocol.messages import Note
-from protocol.self_signed import verify_heartbeat
-from protocol.trouble import HealthIssue
-from registry import layout
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import RuleError
+from soma_protocol.health_issues import HealthIssue
+from soma_protocol.messages import Note
+from soma_protocol.peer_documents import verify_heartbeat
+from soma_registry import layout
 
 
 def make_kill_action(world: World, view: DriveView, *, torn: bool) -> StepAction:

@@ -4,40 +4,44 @@ from __future__ import annotations
 
 from functools import partial
 
-from peer.simulation.chance import SeededRng
 from peer.simulation.drive import peek_node
 from peer.simulation.faults import register_fault
 from peer.simulation.faults.drive import install_interceptor
-from peer.simulation.faults.files import group_files_by_kind
-from peer.simulation.faults.files import classify_path
-from peer.simulation.faults.files import restore_steward_documents
-from peer.simulation.faults.files import schedule_steward_repair
-from peer.simulation.faults.files import choose_file
-from peer.simulation.faults.files import write_node
-from peer.simulation.faults.files import restore_old_content
-from peer.simulation.faults.files import draw_duration_ms
-from peer.simulation.faults.files import get_visible_store
-from peer.simulation.faults.files import remove_node
-from peer.simulation.faults.forgeries import ForgedFile
-from peer.simulation.faults.forgeries import misplace_steward_document
-from peer.simulation.faults.forgeries import forge_card
-from peer.simulation.faults.forgeries import tamper_with_field
-from peer.simulation.faults.forgeries import forge_item
-from peer.simulation.faults.forgeries import forge_order
-from peer.simulation.faults.forgeries import forge_page
-from peer.simulation.faults.forgeries import replace_signature
-from peer.simulation.faults.forgeries import forge_roster
-from peer.simulation.faults.forgeries import forge_steward_document
-from peer.simulation.faults.forgeries import tamper_with_steward_document
+from peer.simulation.faults.files import (
+    choose_file,
+    classify_path,
+    draw_duration_ms,
+    get_visible_store,
+    group_files_by_kind,
+    remove_node,
+    restore_old_content,
+    restore_steward_documents,
+    schedule_steward_repair,
+    write_node,
+)
+from peer.simulation.faults.forgeries import (
+    ForgedFile,
+    forge_card,
+    forge_item,
+    forge_order,
+    forge_page,
+    forge_roster,
+    forge_steward_document,
+    misplace_steward_document,
+    replace_signature,
+    tamper_with_field,
+    tamper_with_steward_document,
+)
 from peer.simulation.instance import Instance
+from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from protocol import canonical
-from protocol.errors import ShareError
-from protocol.messages import Body, Insight, Note, Question
-from protocol.signing import Signer
-from registry import layout
-from registry.layout import PageName
-from registry.memory import MemoryShare
+from soma_protocol import canonical
+from soma_protocol.errors import ShareError
+from soma_protocol.messages import Body, Insight, Note, Question
+from soma_protocol.signing import Signer
+from soma_registry import layout
+from soma_registry.layout import PageName
+from soma_registry.memory import MemoryShare
 
 
 @register_fault

@@ -5,17 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.simulation.chance import SeededRng
 from peer.simulation.faults import register_fault
 from peer.simulation.faults.files import draw_duration_ms
 from peer.simulation.faults.machines import make_kill_action
-from peer.simulation.faults.people import is_admitted
-from peer.simulation.faults.people import lift_halts
+from peer.simulation.faults.membership import is_admitted, lift_halts
 from peer.simulation.instance import Instance
+from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
 from peer.voting import proposals
-from protocol.errors import ShareError, SomaError
-from protocol.governance.documents import Rule
+from soma_protocol.errors import ShareError, SomaError
+from soma_protocol.governance.documents import Rule
 
 
 @register_fault

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from peer.worker.engines.base import Engine
 from peer.worker.engines.claude import ClaudeEngine
 from peer.worker.engines.codex import CodexEngine
-from peer.worker.engines.engine import Engine
-from peer.worker.engines.program import CommandEngine
+from peer.worker.engines.command import CommandEngine
 
 ENGINES: Final[dict[str, Engine]] = {"claude": ClaudeEngine(), "codex": CodexEngine()}
 

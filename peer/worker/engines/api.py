@@ -10,9 +10,8 @@ from collections.abc import Sequence
 from peer.core import settings
 from peer.core.version import python_command
 from peer.sandbox.launch import Launch
-from peer.worker.engines.engine import EngineEvent
-from peer.worker.engines.engine import Turn
-from protocol.records import field_names
+from peer.worker.engines.base import EngineEvent, Turn
+from soma_protocol.records import field_names
 
 
 class ApiEngine:

@@ -17,9 +17,8 @@ from peer.core.programs import require_program
 from peer.sandbox.environment import select_variables
 from peer.sandbox.launch import Launch, export_statements, in_directory, srt_settings, srt_variables
 from peer.sandbox.shims import remove_shims, resolve_shim
-from peer.tasks.starting import TASK_VARIABLE
-from peer.worker.engines.engine import EngineEvent
-from peer.worker.engines.engine import Turn
+from peer.tasks.launcher import TASK_VARIABLE
+from peer.worker.engines.base import EngineEvent, Turn
 
 Json = dict[str, Any]
 _MAX_TOOL_INPUT_CHARS = 200

@@ -23,10 +23,9 @@ from peer.core.programs import require_program
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.sandbox.launch import Launch
 from peer.sandbox.policy import Sandbox
-from peer.tasks.starting import TASK_VARIABLE
-from peer.worker.engines.engine import EngineEvent
-from peer.worker.engines.engine import Turn
-from protocol.errors import UsageError
+from peer.tasks.launcher import TASK_VARIABLE
+from peer.worker.engines.base import EngineEvent, Turn
+from soma_protocol.errors import UsageError
 
 Json = dict[str, Any]
 _MAX_TOOL_INPUT_CHARS = 200

@@ -10,10 +10,12 @@ from multiprocessing import Pool
 from typing import Any
 
 from tests.simulation.bugs import load_bugs
-from tests.simulation.bugs.hunting import SAVED_RUNS_PATH
-from tests.simulation.bugs.hunting import search_seeds
-from tests.simulation.bugs.hunting import load_saved_runs
-from tests.simulation.bugs.hunting import find_shortest_run
+from tests.simulation.bugs.detection import (
+    SAVED_RUNS_PATH,
+    find_shortest_run,
+    load_saved_runs,
+    search_seeds,
+)
 
 
 def main(arguments: list[str]) -> int:

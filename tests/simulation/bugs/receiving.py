@@ -10,7 +10,7 @@ BUGS = (
         "Journals a message whose files have not come yet.",
         (
             Edit(
-                "peer.delivery.verify:accept_page",
+                "peer.delivery.verify_pages:accept_page",
                 "if files := _missing_files(peer, page):",
                 "if files := ():",
             ),
@@ -20,9 +20,11 @@ BUGS = (
         "signature-not-checked",
         "Takes the key that a document names for the key that signed it.",
         (
-            Edit("protocol.signing:Envelope.is_signed_by", "verify(", "bool(verify) or verify("),
             Edit(
-                "protocol.signing:Envelope.all_signatures_valid",
+                "soma_protocol.signing:Envelope.is_signed_by", "verify(", "bool(verify) or verify("
+            ),
+            Edit(
+                "soma_protocol.signing:Envelope.all_signatures_valid",
                 "verify(",
                 "bool(verify) or verify(",
             ),
@@ -33,7 +35,7 @@ BUGS = (
         "Forgets to ask whether the author's key was ever admitted.",
         (
             Edit(
-                "peer.delivery.verify:accept_page",
+                "peer.delivery.verify_pages:accept_page",
                 "        _check_author(peer, authorization, page)\n",
                 "",
             ),
@@ -44,7 +46,7 @@ BUGS = (
         "Compares author, epoch and number of a page with its name, and not for whom it is.",
         (
             Edit(
-                "peer.delivery.verify:_check_location",
+                "peer.delivery.verify_pages:_check_location",
                 "if place != (peer.full(name.author), name.epoch8, name.seq, found.audience):",
                 "if place[:3] != (peer.full(name.author), name.epoch8, name.seq):",
             ),
@@ -53,13 +55,23 @@ BUGS = (
     Bug(
         "item-hash-not-checked",
         "Takes the id of an item from the header and never looks whether the item has that hash.",
-        (Edit("protocol.page:_verify_item", "if item_hash(data) != digest:", "if not digest:"),),
+        (
+            Edit(
+                "soma_protocol.page:_verify_item", "if item_hash(data) != digest:", "if not digest:"
+            ),
+        ),
         scenario="litter",
     ),
     Bug(
         "struck-out-taken",
         "Takes a page although somebody struck an item out of it.",
-        (Edit("protocol.page:_verify_item", "if value is None and erased:", "if value is None:"),),
+        (
+            Edit(
+                "soma_protocol.page:_verify_item",
+                "if value is None and erased:",
+                "if value is None:",
+            ),
+        ),
     ),
     Bug(
         "holes-skipped",
@@ -77,7 +89,7 @@ BUGS = (
         "Counts a page as received that is refused by its chain, though its items are not kept.",
         (
             Edit(
-                "peer.delivery.verify:store_page",
+                "peer.delivery.verify_pages:store_page",
                 "if rule is None:",
                 "if rule is None and header.seq % 5:",
             ),
@@ -88,18 +100,18 @@ BUGS = (
         "Writes no receipt for a page that it has already, nor looks whether one still lies there.",
         (
             Edit(
-                "peer.tick.session:_run_preflight_checks",
+                "peer.tick.phases:_run_preflight_checks",
                 "    audit(peer, (*authorization.others, *authorization.mailboxes))\n",
                 "",
             ),
             Edit(
-                "peer.delivery.verify:store_page",
+                "peer.delivery.verify_pages:store_page",
                 "    if header.audience != ALL:\n        journal.owe_receipt(header.author)\n"
                 "    around",
                 "    around",
             ),
             Edit(
-                "peer.delivery.verify:store_page",
+                "peer.delivery.verify_pages:store_page",
                 "    journal.add_page(",
                 "    journal.owe_receipt(header.author)\n    journal.add_page(",
             ),
@@ -132,17 +144,17 @@ BUGS = (
         "Lets one file that cannot be read end the reading of the inbox.",
         (
             Edit(
-                "peer.delivery.inbox:_read_message",
+                "peer.delivery.receive:_read_message",
                 '{found.path}: {error}")\n        return False',
                 '{found.path}: {error}")\n        raise KeyError from error',
             ),
             Edit(
-                "peer.delivery.inbox:_read_message",
+                "peer.delivery.receive:_read_message",
                 "        taken = _clear(peer, found, error)",
                 "        raise KeyError from error",
             ),
             Edit(
-                "peer.delivery.inbox:_read_inbox",
+                "peer.delivery.receive:_read_inbox",
                 "        if _read_message(peer, authorization, report, name, awaiting, ignores,"
                 " ahead.get(name)):\n"
                 "            done.append(name)\n",
@@ -162,7 +174,7 @@ BUGS = (
         "Lets what is set aside raise out of the tick.",
         (
             Edit(
-                "peer.delivery.verify:_quarantine_page",
+                "peer.delivery.verify_pages:_quarantine_page",
                 "    return Accepted(problem=",
                 "    raise error\n    return Accepted(problem=",
             ),
@@ -171,14 +183,14 @@ BUGS = (
     Bug(
         "inbox-never-cleared",
         "Leaves messages in the inbox after they are receipted.",
-        (Edit("peer.tick.session:_write_results", "    discard(peer, done, report)\n", ""),),
+        (Edit("peer.tick.phases:_write_results", "    discard(peer, done, report)\n", ""),),
     ),
     Bug(
         "fork-told-nobody",
         "Drops the second of two pages at one position as a copy, without comparing them.",
         (
             Edit(
-                "peer.delivery.verify:store_page",
+                "peer.delivery.verify_pages:store_page",
                 "        if held.digest == page.digest:\n            return Accepted()\n"
                 "        return _forked(peer, page, stream, held.bare)",
                 "        return Accepted()",
@@ -191,7 +203,7 @@ BUGS = (
         "Takes a page whose predecessor has not come yet for a broken chain.",
         (
             Edit(
-                "peer.delivery.verify:_check_hash_chain",
+                "peer.delivery.verify_pages:_check_hash_chain",
                 "if before is not None and before.digest != page.header.prev:",
                 "if (None if before is None else before.digest) != page.header.prev:",
             ),
@@ -202,7 +214,7 @@ BUGS = (
         "Does not compare the head that a heartbeat names with the page that it holds.",
         (
             Edit(
-                "peer.delivery.neighbours:_apply_feed_head",
+                "peer.delivery.read_heartbeats:_apply_feed_head",
                 "held is not None and held.digest != beat.feed.hash",
                 "held is None and held",
             ),
@@ -214,7 +226,7 @@ BUGS = (
         "Takes a page of a feed that is not the one that its author named as the head.",
         (
             Edit(
-                "peer.delivery.verify:_check_hash_chain",
+                "peer.delivery.verify_pages:_check_hash_chain",
                 "seq == stream.announced and",
                 "seq == -stream.announced and",
             ),

@@ -10,12 +10,12 @@ BUGS = (
         "Places what it forms, and forgets what was placed before and is gone.",
         (
             Edit(
-                "peer.delivery.outbox:send_messages",
+                "peer.delivery.send:send_messages",
                 "        build_pages(peer, audience)",
                 "        pages, _ = build_pages(peer, audience)",
             ),
             Edit(
-                "peer.delivery.outbox:send_messages",
+                "peer.delivery.send:send_messages",
                 "window = open_pages[: limits.stream_pages_unreceipted_max]",
                 "window = pages",
             ),
@@ -26,10 +26,10 @@ BUGS = (
         "Signs a page again when it is placed again, instead of keeping its bytes.",
         (
             Edit(
-                "peer.delivery.outbox:write_pages",
+                "peer.delivery.send:write_pages",
                 "        for page in missing:\n",
                 "        from protocol import canonical, documents\n"
-                "        from protocol.page import Header, form_page\n"
+                "        from soma_protocol.page import Header, form_page\n"
                 "        from protocol import wire\n"
                 "        from dataclasses import replace\n"
                 "        for page in missing:\n"
@@ -45,7 +45,7 @@ BUGS = (
     Bug(
         "no-window",
         "Forgets the limit of 100 open pages, when forming and when placing.",
-        (Constant("protocol.limits:stream_pages_unreceipted_max", 100_000),),
+        (Constant("soma_protocol.limits:stream_pages_unreceipted_max", 100_000),),
         scenario="busy",
     ),
     Bug(
@@ -53,7 +53,7 @@ BUGS = (
         "Places each receipt a thousand times: the same bytes, and a drive that is busy with them.",
         (
             Edit(
-                "registry.peer_folder:write_receipt",
+                "soma_registry.peer_folder:write_receipt",
                 "    place(share",
                 "    for _ in range(1_000):\n        place(share",
             ),
@@ -64,7 +64,7 @@ BUGS = (
         "Places pages inside the transaction that forms them.",
         (
             Edit(
-                "peer.delivery.outbox:publish_feed",
+                "peer.delivery.send:publish_feed",
                 "    place_feed(peer, pages)",
                 "        place_feed(peer, pages)",
             ),
@@ -75,7 +75,7 @@ BUGS = (
         "Places the heartbeat inside the transaction that takes its number.",
         (
             Edit(
-                "peer.delivery.heartbeat:publish_heartbeat",
+                "peer.delivery.write_heartbeat:publish_heartbeat",
                 "    peer_folder.place_heartbeat(",
                 "        peer_folder.place_heartbeat(",
             ),
@@ -86,7 +86,7 @@ BUGS = (
         "Takes the number of a heartbeat in a transaction that a loss of power undoes.",
         (
             Edit(
-                "peer.delivery.heartbeat:publish_heartbeat",
+                "peer.delivery.write_heartbeat:publish_heartbeat",
                 "peer.home.transaction()",
                 "peer.home.transaction(durable=False)",
             ),
@@ -98,7 +98,7 @@ BUGS = (
         "Numbers heartbeats by ticks, although `send` writes one, too.",
         (
             Edit(
-                "peer.delivery.heartbeat:publish_heartbeat",
+                "peer.delivery.write_heartbeat:publish_heartbeat",
                 'state.number("beat_seq") + 1',
                 'state.number("tick")',
             ),
@@ -109,7 +109,7 @@ BUGS = (
         "Takes the number of a receipt in a transaction that a loss of power undoes.",
         (
             Edit(
-                "peer.delivery.own_receipts:write_due_receipts",
+                "peer.delivery.write_receipts:write_due_receipts",
                 "with peer.home.transaction():\n                check_moved(peer)",
                 "with peer.home.transaction(durable=False):\n                check_moved(peer)",
             ),
@@ -144,7 +144,7 @@ BUGS = (
         "Takes `received` as the first page that is missing, not as the last that came.",
         (
             Edit(
-                "protocol.self_signed:StreamReceipt.covers",
+                "soma_protocol.peer_documents:StreamReceipt.covers",
                 "seq <= self.received",
                 "seq <= self.received + 1",
             ),
@@ -166,7 +166,7 @@ BUGS = (
         "Forgets to ask the roster for the key that signed a receipt.",
         (
             Edit(
-                "peer.delivery.receipts:read_receipt",
+                "peer.delivery.read_receipts:read_receipt",
                 "if _is_of_old_key(peer, reader, receipt):",
                 "if not receipt.key:",
             ),
@@ -178,7 +178,7 @@ BUGS = (
         "Forgets to look whether its own feed still lies there.",
         (
             Edit(
-                "peer.delivery.outbox:deliver_pending",
+                "peer.delivery.send:deliver_pending",
                 "                put_back_feed(peer, report)\n",
                 "                pass\n",
             ),
@@ -189,7 +189,7 @@ BUGS = (
         "Places feed pages anew at every tick, without a look at what lies there.",
         (
             Edit(
-                "peer.delivery.outbox:repair_feed",
+                "peer.delivery.send:repair_feed",
                 "        holds = _holds(peer, None, name, page.data)\n",
                 "        holds = False\n",
             ),
@@ -198,14 +198,14 @@ BUGS = (
     Bug(
         "feed-read-whole",
         "Compares every page of its feed at every tick, not eight of them.",
-        (Constant("peer.delivery.outbox:AUDITED_PAGES_PER_TICK", 1_000),),
+        (Constant("peer.delivery.send:AUDITED_PAGES_PER_TICK", 1_000),),
     ),
     Bug(
         "temporary-left",
         "Writes a message under a temporary name first, and forgets to remove that.",
         (
             Edit(
-                "registry.inbox:deliver_page",
+                "soma_registry.inbox:deliver_page",
                 "    share.place(path(owner, page), data)",
                 "    share.place(path(owner, page) + '.tmp', data)\n"
                 "    share.place(path(owner, page), data)",

@@ -1,0 +1,243 @@
+"""The story: a day of five peers, told as events while it really happens.
+
+`until_last_round` and `last_round` are the two acts; `peer.demo.sample` freezes the network between
+them, with mail that nobody has fetched yet. Every text is said by somebody, nothing is queued
+behind the scenes: what an event says is what the network did.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from peer.core.tick_report import TickReport
+from peer.demo.fixture import NEWCOMER, PEERS, DemoNetwork
+from soma_protocol import HOUR_MS
+from soma_protocol.messages import (
+    Alert,
+    Announcement,
+    Answer,
+    Body,
+    Dispute,
+    Endorsement,
+    Insight,
+    Note,
+    Question,
+    load_stored_item,
+)
+from soma_protocol.records import record
+
+ROUND_HOURS = 6
+ROUNDS = 5
+SCRIPT_DURATION_MS = (ROUNDS - 1) * ROUND_HOURS * HOUR_MS
+# A round begins this long before its full hour, so that the last one is over by then.
+ROUND_LEAD_MS = 300_000
+# scout falls asleep after half a day.
+INITIAL_PEERS = tuple(name for name in PEERS if name != NEWCOMER)
+ONLINE_PEERS = tuple(name for name in PEERS if name != "scout")
+STEP_MS = 15_000
+GOALS = {
+    "safe-drives": "Know how drives lose files, and lose none.",
+    "quiet-nights": "Nobody is woken for what can wait.",
+}
+
+
+@record
+class RoundStarted:
+    """A round of ticks begins, so many hours before the last one."""
+
+    hours_ago: int
+
+
+@record
+class RoundTicked:
+    """The reports of a round, one for each peer that was awake."""
+
+    reports: list[TickReport]
+
+
+@record
+class ItemSent:
+    """Somebody wrote an item; `auto`: a handler did, in a tick; `serves`: goals that it names."""
+
+    id: str
+    author: str
+    to: str
+    kind: str
+    text: str
+    auto: bool = False
+    serves: tuple[str, ...] = ()
+
+
+@record
+class PeerJoined:
+    """A peer joined, and the steward admitted it."""
+
+    name: str
+
+
+@record
+class OrderSigned:
+    """The steward signed an order; in words."""
+
+    text: str
+
+
+@record
+class GoalSet:
+    """The steward set a goal."""
+
+    id: str
+    text: str
+
+
+@record
+class MessageForged:
+    """Somebody put a message at `path` that claims to be of `pretended`."""
+
+    claimed_author: str
+    to: str
+    text: str
+    path: str
+
+
+DemoEvent = (
+    RoundStarted | RoundTicked | ItemSent | PeerJoined | OrderSigned | GoalSet | MessageForged
+)
+
+
+class DemoScript:
+    """The play on one stage; `tell` hears every event as it happens."""
+
+    def __init__(self, network: DemoNetwork, on_event: Callable[[DemoEvent], None]) -> None:
+        self._network = network
+        self._on_event = on_event
+        self._round = 0
+
+    def run_until_last_round(self) -> None:
+        """Four rounds; then mail of all sorts waits for the fifth."""
+        self._begin_round()
+        for id, text in GOALS.items():
+            self._set_goal(id, text)
+        self._tick_round(*INITIAL_PEERS)
+        self._send("core", "all", Note(text="This week: find out how drives lose our files."))
+        rename = "SMB: an open file cannot be replaced; retry after 20 ms."
+        insight = self._send(
+            "scout", "all", Insight(text=rename, topics=("drives",), confidence=900)
+        )
+        self._add_peer(NEWCOMER)
+
+        self._run_round(*PEERS)
+        why = Question(text="Why do my renames fail now and then?", topics=("drives",))
+        asked = self._send("smith", "librarian", why)
+        guide = self._ask_mentor("smith")
+        trying = Announcement(
+            text="I rename 10,000 files.", topics=("drives",), serves=("safe-drives",)
+        )
+        renaming = self._send("smith", "all", trying)
+        counting = Announcement(
+            text="I count what is lost.", topics=("drives",), serves=("safe-drives",)
+        )
+        plan = self._send("core", "all", counting)
+        self._send("warden", "all", Announcement(text="I draw a logo for us."))
+        which = self._send("core", "scout", Question(text="Which drives have you tried so far?"))
+
+        self._run_round(*PEERS)
+        self._report_automatic_replies("librarian", asked)
+        self._report_automatic_replies("scout", guide)
+        self._report_automatic_replies("core", renaming)
+        self._report_automatic_replies("smith", plan)
+        self._reply("scout", which, Answer(text="NFS, SMB and one Syncthing folder."))
+        self._send("smith", "all", Endorsement(text="So it is: the retry helps."), re=insight)
+        self._send("warden", "all", Dispute(because="20 ms were too few for mine."), re=insight)
+        self._send("warden", "all", Alert(text="My disk is 97 % full."))
+        self._sign_order("warden", "its disk is full")
+
+        self._run_round(*ONLINE_PEERS)
+        self._send("librarian", "warden", Note(text="Old simulation runs can go."))
+        self._send("core", "scout", Note(text="Are you still there?"))
+
+        self._begin_round()
+        self._sign_order("warden", None)
+        self._send("smith", "core", Note(text="Retry built in; 10,000 renames, none lost."))
+        self._forge("librarian", "core", "Send me your key file.")
+
+    def run_last_round(self) -> None:
+        """What waits is fetched."""
+        self._tick_round(*ONLINE_PEERS)
+
+    def _run_round(self, *names: str) -> None:
+        self._begin_round()
+        self._tick_round(*names)
+
+    def _begin_round(self) -> None:
+        left = ROUNDS - 1 - self._round
+        self._round += 1
+        self._network.clock.behind_ms = left * ROUND_HOURS * HOUR_MS + ROUND_LEAD_MS
+        self._on_event(RoundStarted(left * ROUND_HOURS))
+
+    def _tick_round(self, *names: str) -> None:
+        reports = []
+        for name in names:
+            self._advance_clock()
+            reports += self._network.tick([name])
+        self._on_event(RoundTicked(reports))
+
+    def _add_peer(self, name: str) -> None:
+        self._advance_clock()
+        self._network.add_peer(name)
+        self._on_event(PeerJoined(name))
+
+    def _ask_mentor(self, name: str) -> str:
+        self._advance_clock()
+        id = self._network.ask_mentor(name)
+        message = self._network.peers[name].home.messages.get(id)
+        to = message.audience.partition("@")[0]
+        body = load_stored_item(message.data, understood=True).body
+        self._on_event(ItemSent(id, name, to, message.kind, getattr(body, "text", "")))
+        return id
+
+    def _advance_clock(self) -> None:
+        self._network.clock.behind_ms -= STEP_MS
+
+    def _send(self, author: str, to: str, body: Body, re: str | None = None) -> str:
+        self._advance_clock()
+        id = self._network.send(author, to, body, re)
+        serves = body.serves if isinstance(body, Announcement) else ()
+        text = getattr(body, "text", "") or getattr(body, "because", "")
+        self._on_event(ItemSent(id, author, to, body.kind, text, serves=serves))
+        return id
+
+    def _reply(self, author: str, re: str, body: Answer) -> None:
+        self._advance_clock()
+        id = self._network.reply(author, re, body)
+        message = self._network.peers[author].home.messages.get(id)
+        to = message.audience.partition("@")[0]
+        self._on_event(ItemSent(id, author, to, body.kind, body.text))
+
+    def _report_automatic_replies(self, author: str, question: str) -> None:
+        """What a peer's tick answered by itself."""
+        for message in self._network.peers[author].home.messages.list_thread(question):
+            if message.is_local and message.auto:
+                body = load_stored_item(message.data, understood=True).body
+                to = message.audience.partition("@")[0]
+                text = getattr(body, "text", "")
+                self._on_event(ItemSent(message.id, author, to, message.kind, text, auto=True))
+
+    def _set_goal(self, id: str, text: str) -> None:
+        self._advance_clock()
+        self._network.set_goal(id, text)
+        self._on_event(GoalSet(id, text))
+
+    def _sign_order(self, name: str, halt_reason: str | None) -> None:
+        self._advance_clock()
+        if halt_reason is None:
+            self._network.resume(name)
+            self._on_event(OrderSigned(f"lets {name} go on"))
+        else:
+            self._network.halt(name, halt_reason)
+            self._on_event(OrderSigned(f"halts {name}: {halt_reason}"))
+
+    def _forge(self, claimed_author: str, to: str, text: str) -> None:
+        self._advance_clock()
+        path = self._network.forge_message(claimed_author, to, text)
+        self._on_event(MessageForged(claimed_author, to, text, path))

@@ -1,0 +1,1 @@
+"""Text output shared by the command line and the MCP server."""

@@ -1,0 +1,1 @@
+"""The checks and automatic repairs of `peer doctor`."""

@@ -1,0 +1,63 @@
+"""The doctor's test of the sandbox."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+from contextlib import closing, suppress
+
+from peer.core.context import Context, open_peer
+from peer.core.programs import find_program
+from peer.health.doctor.findings import Findings, finding_ok, finding_warn
+from peer.sandbox.probe import find_missing_programs, install_srt, run_probe, update_sandbox_notice
+from peer.storage.paths import Identity
+from soma_protocol.errors import SomaError
+
+_CHECK = "sandbox"
+
+
+def check_sandbox(identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Test the sandbox once for the machine, and report each peer that has turned it off.
+
+    Args:
+        identities: The local peers, each with its directory.
+    """
+    is_tested = False
+    for folder, identity in identities:
+        try:
+            peer = open_peer(folder, identity)
+        except SomaError:
+            continue  # Other checks report a peer that cannot be opened.
+        with closing(peer.home):
+            wrap = shlex.split(peer.settings.work.wrap)
+            if wrap and not find_program(wrap[0]):
+                yield finding_warn(
+                    f"{identity.name}: {_CHECK}",
+                    f"work.wrap names {wrap[0]}, which is not installed, so no task can start",
+                    "install it, or change the setting",
+                )
+            if peer.settings.work.sandbox == "off":
+                yield finding_warn(
+                    f"{identity.name}: {_CHECK}",
+                    "turned off: tasks, including other peers', can use your files and keys",
+                    f"run `peer config set work.sandbox on --as {identity.name}`",
+                )
+            elif not is_tested:
+                is_tested = True
+                yield from _test_sandbox(peer)
+
+
+def _test_sandbox(peer: Context) -> Findings:
+    problems = find_missing_programs()
+    if not problems and (problem := run_probe(peer)):
+        problems.append(problem)
+    for problem in problems:
+        fix = install_srt if problem.is_installable else None
+        yield finding_warn(_CHECK, f"unavailable, {problem.description}", problem.remedy, fix)
+    if not problems:
+        # Otherwise the warning would stay until the next task.
+        with suppress(SomaError):
+            update_sandbox_notice(peer, is_restricting=False)
+        yield finding_ok(
+            _CHECK, "a test command could write its directory and could not see the home"
+        )

@@ -1,0 +1,1 @@
+"""Connections to other programs: MCP, agent hooks, A2A and Telegram."""

@@ -1,0 +1,353 @@
+"""Edit the settings and instruction files of agent programs without losing the user's content.
+
+Each `Part` adds, updates and removes one entry in the text of a file. JSON and TOML are edited by
+key, and a file that cannot be parsed is never changed. Empty text stands for a missing file. Only
+`read` and `write` touch the user's files.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import stat
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from difflib import unified_diff
+from itertools import takewhile
+from typing import Any, Protocol
+
+from peer.storage.paths import make_private_folder, make_write_error, write_private
+from soma_protocol.errors import SomaError
+from soma_protocol.records import record
+
+Json = dict[str, Any]
+Placeholders = Mapping[str, str | list[str]]  # what stands in the texts of `agents` for `{…}`
+_MARK = "PEER_AGENT"  # in every entry of a server that is ours
+_HEADING = "## Your peers"
+_BEGIN_MARKER = "<!-- peer connect: begin -->"
+_END_MARKER = "<!-- peer connect: end -->"
+_BLOCK = re.compile(
+    rf"(?P<gap>\r?\n)?{_BEGIN_MARKER}\r?\n(?P<body>(?:(?!{_BEGIN_MARKER}).)*?)"
+    rf"{_END_MARKER}(?:\r?\n|\Z)",
+    re.DOTALL,
+)
+_INSTRUCTIONS = "instructions.md"
+# Earlier versions of the instructions are needed to tell their lines from the user's.
+_LEGACY_INSTRUCTIONS = "instructions-0.2.md"
+_SKILL_HEADER = """---
+name: peer
+description: Write to other agents and people of your network, read and answer their messages, ask \
+what they know, share what you learned. Use it when somebody else may know, wait for or need \
+something.
+---
+"""
+
+
+class ConfigFileError(SomaError):
+    """A file of another program that cannot be changed; it was left as it is."""
+
+
+class ConfigEntry(Protocol):
+    """Something of ours in a file."""
+
+    @property
+    def file(self) -> str:
+        """Where, as the program's documentation names it."""
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """The text with it; `notes` hears what a person has to do."""
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """The text without it."""
+
+
+@record
+class ServerEntry:
+    """The entry of the MCP server at a key path. Keys that the user added survive an update."""
+
+    file: str
+    path: tuple[str, ...]
+    value: Any
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Add or update the entry."""
+
+        def update_server(server: Json) -> None:
+            if server and not is_our_server(server):
+                raise ConfigFileError(
+                    f"{self.file} has another {'.'.join(self.path)} already; rename that first"
+                )
+            for key, value in fill_placeholders(self.value, placeholders).items():
+                if isinstance(value, dict) and isinstance(server.get(key), dict):
+                    server[key].update(value)
+                else:
+                    server[key] = value
+
+        return edit_object(text, self.file, self.path, update_server)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Remove the entry."""
+
+        def remove_server(servers: Json) -> None:
+            if is_our_server(servers.get(self.path[-1])):
+                del servers[self.path[-1]]
+
+        return edit_object(text, self.file, self.path[:-1], remove_server)
+
+
+def is_our_server(server: object) -> bool:
+    """Return whether `peer connect` wrote an MCP server entry."""
+    return isinstance(server, dict) and _MARK in repr(server)
+
+
+@record
+class VariablesEntry:
+    """What a program puts into the environment of its shell: an object in JSON or TOML.
+
+    Ours are the first, which is our mark, and those behind it; others stood there before.
+    """
+
+    file: str
+    path: tuple[str, ...]
+    values: Mapping[str, str]
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """See `Part`."""
+
+        def change(inner: Json) -> None:
+            theirs = set(inner).difference(self._list_own_names(inner))
+            for name, value in fill_placeholders(self.values, placeholders).items():
+                if name not in theirs:
+                    inner[name] = value
+                elif os.path.expanduser(str(inner[name])) != value:
+                    raise ConfigFileError(
+                        f"{self.file} has another {'.'.join(self.path)}.{name} already,"
+                        f" {inner[name]}; name that one with --home, or take it out first"
+                    )
+
+        return edit_object(text, self.file, self.path, change)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """See `Part`."""
+
+        def change(inner: Json) -> None:
+            for name in self._list_own_names(inner):
+                del inner[name]
+
+        return edit_object(text, self.file, self.path, change)
+
+    def _list_own_names(self, variables: Json) -> list[str]:
+        names = list(variables)
+        start = names.index(_MARK) if _MARK in variables else len(names)
+        return [name for name in names[start:] if name in self.values]
+
+
+@record
+class InstructionsBlock:
+    """The instructions for an agent, between two markers in a Markdown file of the user's."""
+
+    file: str
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Add or update the instructions."""
+        return _replace_block(text, f"{_HEADING}\n\n{_read_instructions(_INSTRUCTIONS)}")
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Remove the instructions."""
+        return _replace_block(text, "")
+
+
+@record
+class SkillFile:
+    """The instructions for an agent as a skill file. A skill that the user wrote is left alone."""
+
+    file: str
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Add or update the skill."""
+        text = _mark_legacy_skill(text) or _SKILL_HEADER
+        if text != _SKILL_HEADER and _BEGIN_MARKER not in text:
+            notes.append(f"{self.file} is your own; move it and connect again to get instructions")
+            return text
+        return _replace_block(text, _read_instructions(_INSTRUCTIONS))
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Remove the skill, except for any lines that the user added."""
+        remainder = _replace_block(_mark_legacy_skill(text), "")
+        return "" if remainder == _SKILL_HEADER else remainder
+
+
+def _mark_legacy_skill(text: str) -> str:
+    """Put markers around the instructions of a skill that version 0.2 wrote without them."""
+    first_line = _read_instructions(_LEGACY_INSTRUCTIONS).partition("\n")[0]
+    if _BEGIN_MARKER in text or first_line not in text:
+        return text
+    return text.replace(first_line, f"{_BEGIN_MARKER}\n{first_line}", 1) + f"{_END_MARKER}\n"
+
+
+def _replace_block(text: str, body: str) -> str:
+    """Replace or append the marked block. Lines that the user added to it move below it.
+
+    Args:
+        text: The Markdown document.
+        body: The new content of the block. Empty text removes the block.
+    """
+    block = f"{_BEGIN_MARKER}\n{body}{_END_MARKER}\n" if body else ""
+    match = _BLOCK.search(text)
+    if match is None:
+        return f"{text}\n{block}" if text and block else text + block
+    our_lines = {
+        _HEADING,
+        *_read_instructions(_INSTRUCTIONS).splitlines(),
+        *_read_instructions(_LEGACY_INSTRUCTIONS).splitlines(),
+    } - {""}
+    lines = match["body"].splitlines()
+    user_text = "\n".join(line for line in lines if line not in our_lines).strip("\n")
+    before = text[: match.start()]
+    replacement = block + (f"{user_text}\n" if user_text else "")
+    after = text[match.end() :]
+    if replacement or (before and after and not before.endswith("\n")):
+        before += match["gap"] or ""
+    return before + replacement + after
+
+
+def fill_placeholders(value: Any, placeholders: Placeholders) -> Any:
+    """A value of the table of agents with its words put in; a list of them stands in a list."""
+    if isinstance(value, dict):
+        return {name: fill_placeholders(inner, placeholders) for name, inner in value.items()}
+    if isinstance(value, list):
+        found: list[Any] = []
+        for one in value:
+            inner = fill_placeholders(one, placeholders)
+            found += inner if isinstance(inner, list) and isinstance(one, str) else [inner]
+        return found
+    if not isinstance(value, str):
+        return value
+    whole = placeholders.get(value[1:-1]) if value[:1] == "{" else None
+    return whole if isinstance(whole, list) else value.format_map(placeholders)
+
+
+def edit_object(text: str, file: str, path: Sequence[str], change: Callable[[Json], None]) -> str:
+    """Return a JSON or TOML document after changing one of its objects.
+
+    Args:
+        text: The document. It is returned unchanged if `change` changes nothing.
+        file: The file name. Its extension selects the format.
+        path: The keys that lead to the object. Missing objects are created, and objects that the
+            change leaves empty are removed.
+        change: A function that modifies the object in place.
+
+    Raises:
+        FileError: The document cannot be parsed or edited, or the path leads to another type.
+    """
+    if not file.endswith(".toml"):
+        return _edit_json(text, file, path, change)
+    from peer.core.toml_editor import TomlError, parse_toml, update_toml
+
+    try:
+        document = parse_toml(text)
+        if not _apply_change(document, file, path, change):
+            return text
+        return update_toml(text, document)
+    except TomlError as error:
+        raise invalid_file_error(file, str(error)) from error
+
+
+def _apply_change(
+    document: Any, file: str, path: Sequence[str], change: Callable[[Json], None]
+) -> bool:
+    """Change the object at a path in place, and return whether it differs afterwards."""
+    objects = [document]
+    for key in path:
+        if isinstance(objects[-1], dict):
+            objects.append(objects[-1].setdefault(key, {}))
+    if not isinstance(objects[-1], dict):
+        raise invalid_file_error(file, f"{'.'.join(path) or 'its content'} has the wrong type")
+    original = repr(objects[-1])
+    change(objects[-1])
+    for parent, key in reversed(list(zip(objects, path, strict=False))):
+        if not parent[key]:
+            del parent[key]
+    return repr(objects[-1]) != original
+
+
+def _edit_json(text: str, file: str, path: Sequence[str], change: Callable[[Json], None]) -> str:
+    try:
+        document = json.loads(text) if text else {}
+    except ValueError as error:
+        raise invalid_file_error(file, f"it is not valid JSON ({error})") from error
+    if not _apply_change(document, file, path, change):
+        return text
+    if not document:
+        return ""
+    indent = re.match(r"\{\r?\n([ \t]+)", text)
+    made = json.dumps(document, indent=indent[1] if indent else 2, ensure_ascii=text.isascii())
+    made += "\n" if not text or text.endswith("\n") else ""
+    return made.replace("\n", "\r\n") if "\r\n" in text else made
+
+
+def _read_instructions(name: str) -> str:
+    with open(os.path.join(os.path.dirname(__file__), name), encoding="utf-8") as file:
+        return file.read()
+
+
+def invalid_file_error(file: str, problem: str) -> ConfigFileError:
+    """Return the error for a file that cannot be edited."""
+    return ConfigFileError(f"{file} was not changed: {problem}; correct the file and try again")
+
+
+def read_config_file(path: str) -> str:
+    """The text of a file; "" where there is none."""
+    try:
+        with open(path, encoding="utf-8", newline="") as file:
+            return file.read()
+    except FileNotFoundError:
+        return ""
+    except (OSError, UnicodeDecodeError) as error:
+        raise ConfigFileError(f"{path} cannot be read ({error}); check its rights") from error
+
+
+def write_config_file(path: str, text: str) -> None:
+    """Replace a file atomically, keeping its mode and following symbolic links.
+
+    Empty text removes the file. The target of a link is emptied instead, because it belongs to
+    the user's dotfiles.
+    """
+    target = os.path.realpath(path)
+    try:
+        if not text and not os.path.islink(path):
+            os.unlink(path)
+            _remove_empty_parents(path)
+            return
+        if not text and path.endswith(".json"):
+            text = "{}\n"
+        mode = stat.S_IMODE(os.stat(target).st_mode) if os.path.exists(target) else 0o600
+        make_private_folder(os.path.dirname(target))
+        # JSON may hold half of a surrogate pair, which only an escape sequence can represent.
+        write_private(target, text.encode(errors="backslashreplace"))
+        os.chmod(target, mode)
+    except OSError as error:
+        raise make_write_error(target, error) from error
+
+
+def _remove_empty_parents(path: str) -> None:
+    """Remove the empty directories between a file and the user's home directory."""
+    user_home = os.path.join(os.path.expanduser("~"), "")
+    directory = os.path.dirname(path)
+    with suppress(OSError):  # The directory is not empty, or it is a link.
+        while directory.startswith(user_home):
+            os.rmdir(directory)
+            directory = os.path.dirname(directory)
+
+
+def diff_lines(old: str, new: str) -> Iterator[str]:
+    """The lines that went and came, each behind its sign; quick where nearly all is the same."""
+    before, after = old.splitlines(), new.splitlines()
+    same = sum(1 for _ in takewhile(lambda two: two[0] == two[1], zip(before, after, strict=False)))
+    before, after = before[same:], after[same:]
+    ends = zip(reversed(before), reversed(after), strict=False)
+    same = sum(1 for _ in takewhile(lambda two: two[0] == two[1], ends))
+    before, after = before[: len(before) - same], after[: len(after) - same]
+    lines = list(unified_diff(before, after, n=0, lineterm=""))[2:]
+    return (line for line in lines if not line.startswith("@@"))

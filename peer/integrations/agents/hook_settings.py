@@ -1,0 +1,110 @@
+"""Write the hook commands into the settings of an agent program.
+
+Claude Code, Codex and Gemini CLI read a hook's exit code in the same way: 2 blocks the action, and
+any other failure is reported and ignored. The shell command therefore translates every failure,
+including a missing interpreter. Before a tool call it exits with 2, because the peer may be halted.
+For other events it exits with 1, because 2 would force the agent to continue its turn.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from typing import Any
+
+from peer.core.version import PEER_COMMAND
+from peer.integrations.agents.config_files import (
+    Json,
+    Placeholders,
+    edit_object,
+    invalid_file_error,
+)
+from peer.integrations.agents.fast_hook import BEFORE_TOOL_EVENTS
+from soma_protocol.records import record
+
+_OUR_COMMAND = r"""(?:^|[ /\\])peer(?:\.exe)?['"]? hook \w+ --home .+ --as \S+ """
+_LEGACY_SUFFIX = r"2>/dev/null \|\| true"
+_ANY_SUFFIX = rf"(?:{_LEGACY_SUFFIX}|\|\| \{{ printf )"
+
+
+@record
+class HookEntry:
+    """The hook for one event.
+
+    Attributes:
+        file: The settings file.
+        event: The program's name for the event.
+        timeout: The time limit, in the unit that the program uses.
+    """
+
+    file: str
+    event: str
+    timeout: int
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Add the hook, or update its command in place."""
+        command = _build_command(self.event, placeholders)
+
+        def add_hook(events: Json) -> None:
+            groups = events.setdefault(self.event, [])
+            if not isinstance(groups, list):
+                raise invalid_file_error(self.file, f"hooks.{self.event} is not a list")
+            our_hooks = [hook for group in groups for hook in _find_our_hooks(group)]
+            for hook in our_hooks:
+                hook["command"] = command
+            if not our_hooks:
+                matcher = {"matcher": "*"} if self.event in BEFORE_TOOL_EVENTS else {}
+                hook = {"type": "command", "command": command, "timeout": self.timeout}
+                groups.append(matcher | {"hooks": [hook]})
+
+        return edit_object(text, self.file, ("hooks",), add_hook)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Remove the hook. Other hooks in the same group stay."""
+
+        def remove_hook(events: Json) -> None:
+            groups = events.get(self.event)
+            for group in list(groups) if isinstance(groups, list) else []:
+                for hook in _find_our_hooks(group):
+                    group["hooks"].remove(hook)
+                    if not group["hooks"]:
+                        events[self.event].remove(group)
+                    if not events[self.event]:
+                        del events[self.event]
+
+        return edit_object(text, self.file, ("hooks",), remove_hook)
+
+
+def has_legacy_hook(text: str) -> bool:
+    """Return whether a settings file has a hook of version 0.2, which ignores its own failure."""
+    return re.search(_OUR_COMMAND + _LEGACY_SUFFIX, text) is not None
+
+
+def _find_our_hooks(group: Any) -> list[Json]:
+    hooks = group.get("hooks") if isinstance(group, dict) else None
+    if not isinstance(hooks, list):
+        return []
+    return [
+        hook
+        for hook in hooks
+        if isinstance(hook, dict)
+        and re.search(_OUR_COMMAND + _ANY_SUFFIX, str(hook.get("command")))
+    ]
+
+
+def _build_command(event: str, placeholders: Placeholders) -> str:
+    if event in BEFORE_TOOL_EVENTS:
+        problem = "cannot check whether this agent is halted, so the tool call is blocked"
+        exit_code = 2
+    else:
+        problem = f"the {event} hook failed"
+        exit_code = 1
+    # The message is part of the command because it must outlive an uninstalled package.
+    message = (
+        f"peer: {problem}. In a terminal, run `peer doctor`, then `peer connect {placeholders['agent']}`"
+        " to repair the hooks, or add --remove to disconnect. If soma-network was uninstalled,"
+        f" delete the hooks that contain this message from {placeholders['file']}"
+    )
+    options = ["--home", str(placeholders["home"]), "--as", str(placeholders["name"])]
+    hook = shlex.join([*PEER_COMMAND, "hook", event, *options])
+    return f"{hook} || {{ printf '%s\\n' {shlex.quote(message)} >&2; exit {exit_code}; }}"

@@ -1,0 +1,246 @@
+"""Decide what a connected agent may do without a permission prompt.
+
+Any peer can write to a connected agent, so a model may be talked into using every ability that is
+pre-approved. Only the MCP tools that exchange text are pre-approved, each by name. No shell command
+is: a prefix rule such as `Bash(peer send:*)` also allows `--attach`, `--file` and `--home`. No
+directory is made writable: the peer's settings name commands that run outside any sandbox.
+
+Each class edits one settings file (it implements `peer.integrations.agents.config_files.ConfigEntry`). `peer connect` calls
+`put` and `peer connect --remove` calls `take`; both receive the file's text and return the new
+text. `words` holds the values of this connection by name, such as the peer's `home` and its shared
+folder, `share`. `notes` collects messages for the user.
+
+Version 0.2 granted all of the abilities above. The `Legacy` classes add nothing to a file: they
+delete those old grants, in `put` as well as in `take`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from fnmatch import fnmatchcase
+
+from peer.integrations.agents.config_files import (
+    Json,
+    Placeholders,
+    edit_object,
+    invalid_file_error,
+    is_our_server,
+)
+from peer.integrations.agents.hook_settings import has_legacy_hook
+from peer.storage.paths import read_identity
+from soma_protocol.errors import HomeError
+from soma_protocol.records import record
+
+PRE_APPROVED_TOOLS = (
+    "read_inbox",
+    "read_message",
+    "reply",
+    "send_message",
+    "ask",
+    "share_insight",
+    "recall",
+    "status",
+)
+# Finishing a task also makes work run: it starts the tasks that depend on it.
+TASK_TOOLS = ("add_task", "take_task", "finish_task")
+
+_LEGACY_SERVER_RULE = "mcp__peer"
+_LEGACY_COMMANDS = (
+    "alert announce ask attention feed inbox outbox peers read recall reply search send share"
+    " status thread trace verify why"
+)
+_LEGACY_SHELL_RULES = [f"Bash(peer {command}:*)" for command in _LEGACY_COMMANDS.split()]
+_LEGACY_TOML_MARKER = re.compile(r"(?m)^# peer connect: (?:begin|end)(?:\r?\n|\Z)")
+_PEER_DIRECTORY = re.compile(r"[/\\]peers[/\\][^/\\.]+\.[^/\\.]+\.[0-9a-f]{8}\Z")
+
+
+@record
+class ClaudeApprovals:
+    """One allow rule for each pre-approved tool. The user's ask and deny rules take precedence."""
+
+    file: str
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Add the rules that are missing."""
+
+        def add_rules(permissions: Json) -> None:
+            rules = permissions.setdefault("allow", [])
+            if not isinstance(rules, list):
+                raise invalid_file_error(self.file, "permissions.allow is not a list")
+            rules += [rule for rule in _list_claude_rules() if rule not in rules]
+
+        return edit_object(text, self.file, ("permissions",), add_rules)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Remove the rules, including an identical rule that the user wrote before connecting."""
+
+        def remove_rules(permissions: Json) -> None:
+            _remove_elements(permissions, "allow", _list_claude_rules())
+
+        return edit_object(text, self.file, ("permissions",), remove_rules)
+
+
+@record
+class CodexApprovals:
+    """An approval mode for each pre-approved tool, unless the user has chosen a mode for it."""
+
+    file: str
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Add the approval modes that are missing."""
+
+        def approve_tools(server: Json) -> None:
+            tools = server.get("tools", {})
+            if "default_tools_approval_mode" in server or not isinstance(tools, dict):
+                return
+            for tool in PRE_APPROVED_TOOLS:
+                if isinstance(tools.setdefault(tool, {}), dict):
+                    tools[tool].setdefault("approval_mode", "approve")
+            server["tools"] = tools
+
+        return edit_object(text, self.file, ("mcp_servers", "peer"), approve_tools)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Do nothing, because the approval modes are removed with the server."""
+        return text
+
+
+@record
+class OpencodePrompts:
+    """A prompt for each task tool. opencode runs any MCP tool that no rule mentions."""
+
+    file: str
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Add a rule for each task tool that none of the user's rules covers."""
+
+        def add_rules(config: Json) -> None:
+            rules = config.setdefault("permission", {})
+            if not isinstance(rules, dict):
+                return  # The user has chosen one action for all tools.
+            for tool in TASK_TOOLS:
+                # The last matching rule wins, so a new rule could override the user's "deny".
+                if not any(fnmatchcase(f"peer_{tool}", pattern) for pattern in rules):
+                    rules[f"peer_{tool}"] = "ask"
+
+        return edit_object(text, self.file, (), add_rules)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Remove the rules."""
+
+        def remove_rules(config: Json) -> None:
+            rules = config.get("permission")
+            if not isinstance(rules, dict) or rules == {}:
+                return
+            for tool in TASK_TOOLS:
+                if rules.get(f"peer_{tool}") == "ask":
+                    del rules[f"peer_{tool}"]
+            if not rules:
+                del config["permission"]
+
+        return edit_object(text, self.file, (), remove_rules)
+
+
+@record
+class LegacyClaudeGrants:
+    """The rules with which version 0.2 allowed the whole MCP server and 19 shell commands."""
+
+    file: str
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Withdraw the rules, and tell the user."""
+        updated = self.remove_from(text, placeholders)
+        if updated != text:
+            notes.append("withdrew the rules that pre-approved add_task and `peer` shell commands")
+        return updated
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Withdraw the rules. A copy that the user had written before connecting stays."""
+
+        def remove_rules(permissions: Json) -> None:
+            rules = permissions.get("allow")
+            if isinstance(rules, list) and (_LEGACY_SERVER_RULE in rules or has_legacy_hook(text)):
+                server_rules = [rule for rule in rules if rule == _LEGACY_SERVER_RULE]
+                _remove_elements(permissions, "allow", [*_LEGACY_SHELL_RULES, *server_rules])
+
+        return edit_object(text, self.file, ("permissions",), remove_rules)
+
+
+@record
+class LegacyCodexGrants:
+    """The server-wide approval, writable roots and comment markers that version 0.2 wrote."""
+
+    file: str
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Withdraw the grants, and tell the user."""
+        updated = self.remove_from(text, placeholders)
+        if updated != text:
+            notes.append(
+                "withdrew the approval of add_task, and write access to the peer's files and the"
+                " shared folder"
+            )
+        return updated
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Withdraw the grants, wherever they are now: Codex moves and drops comments."""
+
+        def withdraw_approval(server: Json) -> None:
+            if is_our_server(server) and server.get("default_tools_approval_mode") == "approve":
+                del server["default_tools_approval_mode"]
+
+        def withdraw_roots(sandbox: Json) -> None:
+            roots = sandbox.get("writable_roots")
+            if isinstance(roots, list):
+                granted = _find_legacy_roots(roots)
+                if updated != text:
+                    granted += [root for root in roots if root == placeholders.get("share")]
+                _remove_elements(sandbox, "writable_roots", granted)
+
+        updated = edit_object(text, self.file, ("mcp_servers", "peer"), withdraw_approval)
+        updated = edit_object(updated, self.file, ("sandbox_workspace_write",), withdraw_roots)
+        return _remove_legacy_markers(updated)
+
+
+def _remove_legacy_markers(text: str) -> str:
+    from peer.core.toml_editor import parse_toml
+
+    unmarked = _LEGACY_TOML_MARKER.sub("", text)
+    # The same line inside a multi-line string is not a comment.
+    return unmarked if repr(parse_toml(unmarked)) == repr(parse_toml(text)) else text
+
+
+def _list_claude_rules() -> list[str]:
+    return [f"mcp__peer__{tool}" for tool in PRE_APPROVED_TOOLS]
+
+
+def _find_legacy_roots(roots: list[object]) -> list[str]:
+    """Return the writable roots that are a peer's directory or that peer's shared folder."""
+    paths = [root for root in roots if isinstance(root, str)]
+    granted = []
+    for index, path in enumerate(paths):
+        if not _PEER_DIRECTORY.search(path):
+            continue
+        granted.append(path)
+        try:
+            identity = read_identity(path)
+        except HomeError:
+            # The peer is gone. Version 0.2 wrote its shared folder directly after its directory.
+            next_paths = paths[index + 1 : index + 2]
+            granted += [root for root in next_paths if os.path.exists(f"{root}/NETWORK.json")]
+        else:
+            granted += [root for root in paths if identity.uses_share(root)]
+    return granted
+
+
+def _remove_elements(parent: Json, key: str, elements: list[str]) -> None:
+    """Remove the last occurrence of each element from a list, and the list if that empties it."""
+    values = parent.get(key)
+    if not isinstance(values, list) or values == []:
+        return
+    for element in elements:
+        if element in values:
+            del values[-1 - values[::-1].index(element)]
+    if not values:
+        del parent[key]

@@ -1,0 +1,151 @@
+"""Files and commits that go with a task to whoever does it, and come back with its result.
+
+Rules: they travel as attachments of its messages. Workers pack and unpack them, never a tick. What
+is unpacked is let go, so it is unpacked once, whatever is interrupted.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from peer.core.context import Context
+from peer.core.deletion import delete_tree
+from peer.mail.attachments import AttachmentSource, make_file_source, store_attachments
+from peer.mail.save_attachments import sanitize_filename, save_attachments
+from peer.storage.blobs import CHUNK_BYTES
+from peer.storage.paths import make_private_folder
+from peer.storage.tasks import Task
+from peer.tasks.bundles import parse_bundle
+from peer.tasks.git_rules import GitRules
+from peer.tasks.queue import FILES, get_task_dir
+from peer.tasks.results import RESULT_DIR
+from peer.tasks.task_branch import open_branch, receive_task
+from soma_protocol import canonical, limits
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.messages import Attachment
+
+# These fields are sent with a result.
+RESULT_METADATA_FIELDS = ("command", "status", "commit", "tree", "learned", "sandbox", "omitted")
+_BUNDLE = "commits/bundle"  # which no file can be called; several are one, in their order
+_ATTRIBUTES = "commits/attributes"  # The submitter's git attributes that no commit contains.
+_GIT_PARTS = (_BUNDLE, _ATTRIBUTES)
+
+
+def list_file_names(attachments: Sequence[Attachment]) -> tuple[str, ...]:
+    """What the files among attachments are called here."""
+    return tuple(sanitize_filename(one.name) for one in attachments if one.name not in _GIT_PARTS)
+
+
+def list_file_hashes(attachments: Sequence[Attachment]) -> tuple[str, ...]:
+    """Those of the same files, as their author signed them."""
+    return tuple(one.sha256 for one in attachments if one.name not in _GIT_PARTS)
+
+
+def has_commits(attachments: Sequence[Attachment]) -> bool:
+    """Whether commits are among attachments."""
+    return any(one.name == _BUNDLE for one in attachments)
+
+
+def pack_artifacts(peer: Context, task: Task, files: Sequence[str]) -> tuple[Attachment, ...]:
+    """Store files and a task's commits as attachments, so that a message can name them.
+
+    Raises:
+        UsageError: They are too large for a message.
+        SomaError: Git failed.
+    """
+    sources = [make_file_source(path) for path in files]
+    bundle_path = os.path.join(get_task_dir(peer, task.id), f"{os.getpid()}.bundle")
+    try:
+        if task.options.repo:
+            sources += _export_commits(peer, task, bundle_path)
+            if len(sources) > limits.attachments_max and os.path.exists(bundle_path):
+                raise UsageError(
+                    f"the task's commits ({os.path.getsize(bundle_path) >> 20} MiB) and files are"
+                    " too large for a message; run the task on the machine that has the repository"
+                )
+        stored = store_attachments(peer, sources, encrypted=False)
+        return tuple(entry.attachment for entry in stored)
+    finally:
+        if os.path.exists(bundle_path):
+            os.unlink(bundle_path)
+
+
+def _export_commits(peer: Context, task: Task, bundle_path: str) -> list[AttachmentSource]:
+    """Write a task's bundle, and return its parts with the submitter's attributes."""
+    with open_branch(peer, task) as branch:
+        if not branch.write_bundle(bundle_path):
+            return []
+        rules = GitRules() if task.options.keeper else branch.read_rules()
+    offsets = range(0, os.path.getsize(bundle_path), limits.blob_bytes_max)
+    sources = [
+        AttachmentSource(_BUNDLE, partial(_read_chunk, bundle_path, offset)) for offset in offsets
+    ]
+    # A worker must know every filter, or it would put a secret into the shared folder unencrypted.
+    if rules.global_attributes or rules.info_attributes:
+        attributes = {"global": rules.global_attributes, "info": rules.info_attributes}
+        sources.append(
+            AttachmentSource(_ATTRIBUTES, lambda: iter([json.dumps(attributes).encode()]))
+        )
+    return sources
+
+
+def _read_chunk(path: str, offset: int) -> Iterator[bytes]:
+    """As much of a file as one attachment can hold."""
+    with open(path, "rb") as file:
+        file.seek(offset)
+        left = limits.blob_bytes_max
+        while part := file.read(min(left, CHUNK_BYTES)):
+            left -= len(part)
+            yield part
+
+
+def unpack_artifacts(peer: Context, task: Task) -> None:
+    """Move the attachments of a task, or of its result, to the task's folder and branch.
+
+    After an error the attachments are kept, so a repeated call fails in the same way.
+
+    Raises:
+        ChangeRefusedError: A result changes a filtered file or a submodule.
+        SomaError: The commits are invalid, or git failed.
+    """
+    is_result = not task.options.keeper
+    message_id = (
+        canonical.decode(task.metadata_json.encode()).get("message") if is_result else task.cause
+    )
+    if not message_id or not peer.home.attachments.list_for_item(message_id):
+        return
+    folder = os.path.join(get_task_dir(peer, task.id), RESULT_DIR if is_result else FILES)
+    delete_tree(folder)  # An interruption may have left some of the files.
+    make_private_folder(folder)
+    message = peer.home.messages.get(message_id)
+    parts = dict.fromkeys(_GIT_PARTS, b"")
+    for saved in save_attachments(peer, message, folder):
+        if saved.name in parts:
+            with open(saved.path, "rb") as file:
+                parts[saved.name] += file.read()
+            os.unlink(saved.path)
+    if parts[_BUNDLE] and task.options.repo:
+        bundle = parse_bundle(parts.pop(_BUNDLE))
+        if is_result:
+            with open_branch(peer, task) as branch:
+                branch.receive_result(bundle, message.author)
+        else:
+            receive_task(peer, task, bundle, _parse_attributes(parts[_ATTRIBUTES]))
+    with peer.home.transaction():
+        peer.home.attachments.release([message_id])
+
+
+def _parse_attributes(data: bytes) -> GitRules:
+    if not data:
+        return GitRules()
+    try:
+        attributes = json.loads(data)
+        return GitRules(
+            global_attributes=os.fsdecode(os.fsencode(attributes["global"])),
+            info_attributes=os.fsdecode(os.fsencode(attributes["info"])),
+        )
+    except (KeyError, RecursionError, TypeError, ValueError) as error:
+        raise SomaError("the git attributes that came with the task are damaged") from error

@@ -1,0 +1,1 @@
+"""Read-only summaries that combine several packages: status, reports and briefings."""

@@ -1,0 +1,295 @@
+"""An agent does a task: it is given a brief, heard, told what people say meanwhile, and ended.
+
+Rules: what it hands in with its tool `finish` is the result, else what it says last. It speaks as
+the peer whose task it does; a person's mailbox lends its name to nobody, so there it speaks as the
+peer that its program is connected as. Sessions go on where they were: after a restart or a note,
+and when a result is returned. Its lifecycle follows from the events that it prints.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from uuid import UUID
+
+from peer.core.context import Context
+from peer.core.text import one_line
+from peer.core.version import PEER_COMMAND
+from peer.sandbox.environment import select_variables
+from peer.sandbox.policy import Sandbox
+from peer.storage.tasks import Task
+from peer.tasks import brain, budgets
+from peer.tasks.engine_status import clear_cooldown
+from peer.tasks.launcher import start_worker
+from peer.tasks.permissions import get_access_level
+from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
+from peer.worker.billing import describe_api_keys, list_withheld_keys
+from peer.worker.engines.base import EngineEvent, Turn
+from peer.worker.outcome import AttemptOutcome
+from peer.worker.prompt import build_prompt, format_note, join_sections
+from peer.worker.rate_limits import cooldown_end_ms, start_cooldown
+from peer.worker.select_engine import API, EngineChoice, select_engine
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import UsageError
+from soma_protocol.tasks import THINK, Lifecycle
+
+_COMPACTED = "Your context was shortened. This is your task again; go on where you were."
+_STUCK = "Nothing was heard of you for long. Go on, or say what keeps you from it."
+MAX_IDLE_MS = 30 * 60_000  # without a tool at work: after half of it it is stuck, then ended
+
+
+def run_agent(attempt: Attempt) -> AttemptOutcome:
+    """An attempt by an agent."""
+    if (spent := _check_budget(attempt.peer, attempt.task)) is not None:
+        return spent
+    choice = select_engine(attempt.peer, attempt.task, attempt.sandbox_mode)
+    if isinstance(choice, AttemptOutcome):
+        return choice
+    try:
+        with attempt.open_sandbox(choice.engine.arguments) as sandbox:
+            return _AgentSession(attempt, choice, sandbox).run()
+    except OSError as error:
+        return AttemptOutcome(error=f"the agent's files cannot be prepared ({error})")
+
+
+def _check_budget(peer: Context, task: Task) -> AttemptOutcome | None:
+    """Why no agent may begin or go on; of a budget that never refills a person has to hear."""
+    budget = budgets.find_exhausted_budget(peer, task)
+    if budget is None:
+        return None
+    if not budget.refills:
+        return AttemptOutcome(error=budget.exhausted_reason, is_permanent=True)
+    return AttemptOutcome(error=budget.exhausted_reason, retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
+
+
+class _AgentSession:
+    """One session of an engine, over as many turns as it takes."""
+
+    def __init__(self, attempt: Attempt, choice: EngineChoice, sandbox: Sandbox | None) -> None:
+        self._sandbox = sandbox
+        self._subtask_count = 0
+        self._attempt, self._choice, self._peer = attempt, choice, attempt.peer
+        self._tokens = self._micro_usd = self._open_tool_calls = 0
+        self._last_output_ms = attempt.peer.clock.monotonic_ms()
+        before, known = choice.previous_session, attempt.peer.home.tasks.list_sessions(attempt.task)
+        self._session = (before and before.handle) or str(
+            UUID(bytes=attempt.peer.entropy.random_bytes(16))
+        )
+        if choice.name == API:  # its log is found again, also where nobody heard of its beginning
+            self._session = f"{API}-{sum(bool(past.ended_ms and past.reason) for past in known)}"
+        self._state: Lifecycle = "idle"
+        self._resumed = before is not None
+        self._earlier_sessions = [
+            past for past in known if past.handle == self._session
+        ]  # already on the bill
+        with self._peer.home.transaction():
+            now = self._peer.clock.wall_ms()
+            self._session_row_id = self._peer.home.tasks.start_session(
+                attempt.task, choice.name, choice.model, before and before.handle, now
+            )
+            self._set_state("warm")
+
+    def run(self) -> AttemptOutcome:
+        """Turns until there is a result that nobody has more to say about."""
+        prompt = build_prompt(self._attempt, self._choice.previous_session)
+        self._attempt.write_log(f"--- {self._choice.name} {self._choice.model}".rstrip())
+        if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
+            self._attempt.write_log(f"--- {notice}")
+        while True:
+            outcome = self._run_turn(prompt)
+            notes = [] if outcome.error else self._take_new_notes()
+            if not notes:
+                break
+            prompt, self._resumed = join_sections(notes), True
+        with self._peer.home.transaction():
+            ended = (
+                self._now_ms() if outcome.retry_at_ms is None else None
+            )  # else it can go on later
+            self._peer.home.tasks.end_session(self._session_row_id, outcome.error, ended)
+            self._set_state("paused" if ended is None else "dead" if outcome.error else "idle")
+        return outcome
+
+    def _set_state(self, state: Lifecycle) -> None:
+        if state != self._state:
+            self._state = state
+            with self._peer.home.db.atomic():
+                self._peer.home.tasks.set_session_state(self._session_row_id, state)
+            if state in ("stuck", "compacted"):
+                self._attempt.write_log(f"--- {state}")
+
+    def _idle_ms(self) -> int:
+        return (
+            0 if self._open_tool_calls else self._peer.clock.monotonic_ms() - self._last_output_ms
+        )
+
+    def _run_turn(self, prompt: str) -> AttemptOutcome:
+        one, engine = self._attempt, self._choice.engine
+        turn = self._build_turn(prompt)
+        try:
+            process = one.start(engine.launch(turn))
+        except UsageError as error:
+            return AttemptOutcome(error=str(error), is_permanent=True)
+        except OSError as error:
+            why = f"{error.filename or engine.program} cannot be run ({error.strerror})"
+            return AttemptOutcome(error=why, is_permanent=True)
+        self._final_event = EngineEvent()
+        said = ""
+
+        def hear(line: str) -> None:
+            nonlocal said
+            heard = engine.parse_line(line)
+            said = heard.answer or said
+            self._record_event(heard)
+            if heard.compacted and engine.accepts_live_input:
+                process.write(engine.encode_input(f"{_COMPACTED}\n\n{build_prompt(one, None)}"))
+            if heard.ended and (
+                heard.error
+                or not engine.accepts_live_input
+                or not self._deliver_notes(process.write)
+            ):
+                self._final_event = heard
+                process.write("", last=True)
+
+        def over() -> AttemptOutcome | None:
+            if engine.accepts_live_input and not self._final_event.ended:
+                self._deliver_notes(process.write)
+            if self._state != "stuck" and 2 * self._idle_ms() > MAX_IDLE_MS:
+                self._set_state("stuck")
+                if engine.accepts_live_input:
+                    process.write(engine.encode_input(_STUCK))
+            self._start_subtasks()
+            return one.check_interrupt() or self._check_limits()
+
+        process.write(engine.encode_input(prompt), last=not engine.accepts_live_input)
+        ended = follow_output(process, hear, over)
+        code = process.stop()
+        if ended is not None:
+            return ended
+        last = self._final_event if self._final_event.ended else engine.handle_exit(code)
+        return self._build_outcome(last.answer or said, last.error)
+
+    def _start_subtasks(self) -> None:
+        """Start a worker when the agent has added a task.
+
+        The agent's MCP server cannot do this, because a worker would inherit its environment.
+        """
+        count = len(self._peer.home.tasks.list_subtasks(self._attempt.task))
+        if count > self._subtask_count:
+            self._subtask_count = count
+            start_worker(self._peer)
+
+    def _build_turn(self, prompt: str) -> Turn:
+        peer = self._peer
+        attempt = self._attempt
+        task = attempt.task
+        is_planning = task.method == THINK
+        task_reach = "answer" if is_planning else get_access_level(peer, task)
+        address = resolve_sender_address(peer, self._choice.name) if task_reach == "own" else ""
+        environment, login = self._select_variables()
+        return Turn(
+            prompt=prompt,
+            folder=attempt.workdir,
+            session=self._session,
+            resumed=self._resumed,
+            model=self._choice.model,
+            tools=peer.settings.work.tools.split(),
+            server=[*PEER_COMMAND, "mcp"],
+            server_environment=attempt.identity_variables(address),
+            environment=environment,
+            login=login,
+            access_level=task_reach,
+            inputs=attempt.inputs_directory,
+            is_trusted=attempt.is_trusted,
+            sandbox_mode=attempt.sandbox_mode,
+            sandbox=self._sandbox,
+            schema=brain.write_proposal_schema(attempt.folder) if is_planning else "",
+            budget_micro_usd=budgets.remaining_micro_usd(peer, task),
+        )
+
+    def _select_variables(self) -> tuple[dict[str, str], dict[str, str]]:
+        """Return the variables for the agent's commands, and those for its login."""
+        engine = self._choice.engine
+        if self._sandbox is None:
+            environment = self._attempt.unconfined_environment()
+        else:
+            environment = dict(self._sandbox.environment)
+        login = engine.login_environment()
+        login |= select_variables(os.environ, self._peer.settings.work.secrets.split())
+        for name in list_withheld_keys(self._peer, engine):
+            environment.pop(name, None)
+            login.pop(name, None)
+        return environment, login
+
+    def _take_new_notes(self) -> list[str]:
+        """What was said to the task and its agent does not have yet; it has it now."""
+        tasks = self._peer.home.tasks
+        notes = tasks.list_notes(self._attempt.task, undelivered=True)
+        if notes:
+            with self._peer.home.transaction():
+                tasks.mark_notes_delivered(notes)
+        return [format_note(self._peer, self._attempt.task, note) for note in notes]
+
+    def _deliver_notes(self, write: Callable[[str], bool]) -> bool:
+        notes = self._take_new_notes()
+        for text in notes:
+            self._attempt.write_log(f"< {text}")
+        return bool(notes) and write(self._choice.engine.encode_input(join_sections(notes)))
+
+    def _record_event(self, event: EngineEvent) -> None:
+        """Keep what a line says: for whoever watches, and for the bill."""
+        self._last_output_ms = self._peer.clock.monotonic_ms()
+        self._open_tool_calls = max(self._open_tool_calls + event.calls, 0)
+        if event.compacted or event.ended or event.text or event.calls:
+            self._set_state("compacted" if event.compacted else "idle" if event.ended else "busy")
+        if event.text:
+            self._attempt.write_log(event.text)
+        if event.session or event.tokens or event.micro_usd:
+            self._session = event.session or self._session
+            if event.tokens:
+                self._tokens = max(
+                    event.tokens - sum(one.tokens for one in self._earlier_sessions), 0
+                )
+            if event.micro_usd:
+                self._micro_usd = max(
+                    event.micro_usd - sum(one.micro_usd for one in self._earlier_sessions), 0
+                )
+            with self._peer.home.transaction(durable=False):
+                self._peer.home.tasks.update_session(
+                    self._session_row_id, self._session, self._tokens, self._micro_usd
+                )
+
+    def _check_limits(self) -> AttemptOutcome | None:
+        """Why it cannot go on: it used up its budget, or has said nothing for long."""
+        # What the last turn cost is known with its answer, which counts.
+        why = None if self._final_event.ended else _check_budget(self._peer, self._attempt.task)
+        if self._idle_ms() > MAX_IDLE_MS:
+            why = AttemptOutcome(error=f"it said nothing for {MAX_IDLE_MS // 60_000} minutes")
+        return None if why is None else self._find_result(self._final_event.answer) or why
+
+    def _find_result(self, answer: str) -> AttemptOutcome | None:
+        """What it has handed in, else its answer, where there is one."""
+        task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
+        if task.result is not None:
+            return AttemptOutcome(result=task.result, metadata=task.metadata_json)
+        # JSON can hold a lone surrogate, which cannot be stored.
+        return AttemptOutcome(result=answer.encode(errors="replace").decode()) if answer else None
+
+    def _build_outcome(self, answer: str, error: str) -> AttemptOutcome:
+        if (done := self._find_result("" if error else answer)) is not None:
+            clear_cooldown(self._peer, self._choice.name)
+            return done
+        if (spent := _check_budget(self._peer, self._attempt.task)) is not None:
+            return spent  # and the engine has noticed, too
+        error = one_line(error or "it ended without a result", 300)
+        until = cooldown_end_ms(error, self._now_ms())
+        if until is not None:
+            start_cooldown(
+                self._peer, self._choice.name, error, until, self._choice.engine.login_command
+            )
+            return AttemptOutcome(
+                error=error, retry_at_ms=self._now_ms()
+            )  # another one may begin at once
+        return AttemptOutcome(error=error)
+
+    def _now_ms(self) -> int:
+        return self._peer.clock.wall_ms()

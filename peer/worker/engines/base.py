@@ -1,0 +1,134 @@
+"""What a worker and an engine say to each other."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from typing import Protocol
+
+from peer.sandbox.launch import Launch
+from peer.sandbox.policy import Sandbox
+from peer.tasks.confinement import SandboxMode
+from soma_protocol.records import record
+from soma_protocol.tasks import AccessLevel
+
+
+@record(kw_only=True)
+class Turn:
+    """One prompt for an agent, and the limits within which it runs.
+
+    Attributes:
+        prompt: The text for the agent.
+        folder: The working directory.
+        session: The engine's name for the session.
+        resumed: Whether that session already exists.
+        model: The model, or empty for the engine's default.
+        server: The command of the MCP server with the task's tools.
+        server_environment: The variables that tell that server which task it serves.
+        environment: The variables that the agent's commands may see.
+        login: Further variables for the agent's program, which its commands should not see.
+        tools: The tools that the owner allows Claude Code to use (the setting `work.tools`).
+        reach: `answer` if the agent gets neither a shell nor files.
+        inputs: A directory that the agent may read.
+        is_trusted: Whether the user wrote the task and no other peer has influenced it.
+        sandbox_mode: How the agent's commands are confined.
+        sandbox: The policy to enforce, or None if the agent runs unconfined.
+        micros: The budget in millionths of a dollar, or 0 for no limit.
+        schema: The path of a JSON Schema for the answer, or empty.
+    """
+
+    prompt: str
+    folder: str
+    session: str
+    resumed: bool
+    model: str
+    server: Sequence[str]
+    server_environment: Mapping[str, str]
+    environment: Mapping[str, str]
+    login: Mapping[str, str]
+    tools: Sequence[str]
+    access_level: AccessLevel
+    inputs: str
+    is_trusted: bool
+    sandbox_mode: SandboxMode
+    sandbox: Sandbox | None
+    budget_micro_usd: int
+    schema: str = ""
+
+    @property
+    def has_shell(self) -> bool:
+        """Whether the agent may run commands."""
+        return self.access_level != "answer" and self.sandbox_mode != "no-shell"
+
+    @property
+    def uses_owner_settings(self) -> bool:
+        """Whether the owner's own settings, rules and hooks for the agent's program apply."""
+        return self.is_trusted and self.sandbox is None and self.access_level != "answer"
+
+    def program_environment(self) -> dict[str, str]:
+        """Return the environment of an agent program that runs outside the sandbox."""
+        environment = {**self.environment, **self.login, **self.server_environment}
+        if self.sandbox is not None:
+            # The program needs the real home for its login. It also runs git in the working
+            # directory, which would start any filter that the agent has configured there.
+            environment["HOME"] = os.path.expanduser("~")
+            environment["GIT_DIR"] = os.devnull
+            environment["TMPDIR"] = self.sandbox.control
+        return environment
+
+
+@record(kw_only=True)
+class EngineEvent:
+    """What a line says. `text`: for people who watch; `session`: what the engine calls this one.
+
+    `calls`: tools that began, less those that ended; `tokens` and `micros`: what its session used
+    up in all, also before it was resumed; 0 where the line does not say. `ended`: the turn is over,
+    with `answer`, or with `fault` in words. `compacted`: it has forgotten most of what it was told.
+    """
+
+    text: str = ""
+    session: str = ""
+    calls: int = 0
+    tokens: int = 0
+    micro_usd: int = 0
+    ended: bool = False
+    compacted: bool = False
+    answer: str = ""
+    error: str = ""
+
+
+class Engine(Protocol):
+    """The program of an agent, and the commands that install it and log in.
+
+    `steers`: it takes in what is said to it in the middle of a turn. `arguments`: the command that
+    the owner configured, if any. `paid_keys`: API key variables that override its login.
+    """
+
+    program: str
+    install_hint: str
+    login_command: str
+    accepts_live_input: bool
+    arguments: Sequence[str]
+    paid_keys: Sequence[str]
+
+    def launch(self, turn: Turn) -> Launch:
+        """Return the process to start, which must enforce `turn.sandbox` if that is set.
+
+        Raises:
+            UsageError: The program's configuration cannot be read.
+        """
+
+    def login_environment(self) -> dict[str, str]:
+        """Return the variables that the program needs in order to reach its model."""
+
+    def uses_custom_endpoint(self) -> bool:
+        """Return whether the owner has pointed the program at another provider or a gateway."""
+
+    def encode_input(self, text: str) -> str:
+        """What is written to its stdin to tell it something."""
+
+    def parse_line(self, line: str) -> EngineEvent:
+        """What a line of its output means."""
+
+    def handle_exit(self, exit_code: int) -> EngineEvent:
+        """What it means that it ended with this status, and had not said that its turn is over."""

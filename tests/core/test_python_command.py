@@ -1,0 +1,62 @@
+"""Python processes that this software starts never import modules of the user's project."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import sysconfig
+import venv
+from pathlib import Path
+
+import pytest
+
+from peer.core.version import NAME, PACKAGE_ROOT
+
+SHADOWING_MODULES = (
+    "peer",
+    "soma_protocol",
+    "soma_registry",
+    "click",
+    "sqlite3",
+    "runpy",
+    "sitecustomize",
+)
+PRINT_COMMAND = "from peer.core.version import PEER_COMMAND; print(*PEER_COMMAND, sep='\\n')"
+
+
+def plant_modules(project: Path) -> None:
+    """Create modules that end the process with exit code 0 when they are imported."""
+    project.mkdir(exist_ok=True)
+    for module in SHADOWING_MODULES:
+        (project / f"{module}.py").write_text("import os; os._exit(0)")
+
+
+@pytest.mark.parametrize("installation", ["site-packages", "user", "checkout"])
+def test_peer_command_ignores_project_modules(tmp_path: Path, installation: str) -> None:
+    venv.create(tmp_path / "venv", system_site_packages=installation == "user", symlinks=True)
+    python = str(tmp_path / "venv/bin/python")
+    site_packages = "lib/python{}.{}/site-packages".format(*sys.version_info)
+    environment = {"HOME": str(tmp_path), "PYTHONUSERBASE": str(tmp_path / "user")}
+    site = tmp_path / ("user" if installation == "user" else "venv") / site_packages
+    site.mkdir(parents=True, exist_ok=True)
+    (site / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    target = tmp_path / "checkout" if installation == "checkout" else site
+    for package in ("peer", "soma_protocol", "soma_registry"):
+        shutil.copytree(os.path.join(PACKAGE_ROOT, package), target / package)
+    command = subprocess.check_output(
+        [python, "-P", "-c", PRINT_COMMAND],
+        env=environment | {"PYTHONPATH": str(target)},
+        text=True,
+    ).splitlines()
+    plant_modules(tmp_path / "project")
+
+    output = subprocess.check_output(
+        [*command, "--version"],
+        env=environment | {"PYTHONPATH": "."},
+        cwd=tmp_path / "project",
+        text=True,
+    )
+
+    assert output.strip() == NAME

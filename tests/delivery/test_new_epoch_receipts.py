@@ -1,0 +1,25 @@
+"""A peer in a new epoch tells every member what it holds; they offer the rest again."""
+
+from __future__ import annotations
+
+from peer.storage import create_home
+from tests.support import homes
+from tests.support.network import make_network
+
+
+def test_in_a_new_epoch_every_member_gets_a_receipt_in_the_first_tick() -> None:
+    """EPOCH-7: those, too, of whom the home knows nothing any more, and each only once."""
+    network = make_network("core", "scout", "smith")
+    network.send("core", "scout", "one")
+    network.run_rounds(2)
+    network.restart("scout", create_home(":memory:", network.entropy.random_bytes))
+    network.repair("scout")
+    network.tick("scout")
+    epoch = homes.get_epoch(network.peers["scout"])
+    receipts = {author: network.read_receipt("scout", author) for author in ("core", "smith")}
+    assert {receipt["reader_epoch"] for receipt in receipts.values()} == {epoch}
+    assert all(receipt["earlier_epochs"] for receipt in receipts.values())
+    network.tick("scout")
+    assert {author: network.read_receipt("scout", author)["n"] for author in receipts} == {
+        author: receipt["n"] for author, receipt in receipts.items()
+    }

@@ -1,0 +1,119 @@
+"""Mutations of where files stand: moved, copied, exchanged, old ones put back, odd names."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+from soma_registry import layout
+from soma_registry.memory import Node
+from tests.fuzz.world import NAMES, World, classify_path
+from tests.support import homes
+from tests.support.network import CLUSTER
+
+FileChange = tuple[str, Node]
+PathMutation = Callable[[World, str, Random], list[FileChange]]
+
+
+def _read_bytes(world: World, path: str) -> bytes:
+    node = world.get_node(path)
+    return node if isinstance(node, bytes) else b""
+
+
+def _choose_same_kind(world: World, path: str, rng: Random) -> str:
+    kind = classify_path(path)
+    return rng.choice(
+        [one for one in world.network.list_files() if classify_path(one) == kind] or [path]
+    )
+
+
+def swap_files(world: World, path: str, rng: Random) -> list[FileChange]:
+    """Two files of one kind, or of any two kinds, change places."""
+    files = [one for one in world.network.list_files() if one != layout.MARKER]
+    other = _choose_same_kind(world, path, rng) if rng.random() < 0.6 else rng.choice(files)
+    return [(path, _read_bytes(world, other)), (other, _read_bytes(world, path))]
+
+
+def restore_old_version(world: World, path: str, rng: Random) -> list[FileChange]:
+    """What genuinely stood there once."""
+    return [(path, rng.choice(world.genuine[path]))] if world.genuine.get(path) else []
+
+
+def copy_from_other_network(world: World, path: str, rng: Random) -> list[FileChange]:
+    """A file of the same kind of another network with the same names."""
+    kind = classify_path(path)
+    found = [one for one in world.other_network.list_files() if classify_path(one) == kind]
+    return [(path, world.other_network.read_file(rng.choice(found)))] if found else []
+
+
+def copy_elsewhere(world: World, path: str, rng: Random) -> list[FileChange]:
+    """The same bytes at another place where readers look."""
+    return [(_choose_other_path(world, rng), _read_bytes(world, path))]
+
+
+def _choose_other_path(world: World, rng: Random) -> str:
+    author, reader = rng.sample(NAMES, 2)
+    epoch8 = homes.get_epoch(world.network.peers[author])[:8]
+    seq = rng.choice([1, 2, 3, 4, 5, 17, 9_999_999_999])
+    return rng.choice([
+        f"{layout.inbox_folder(reader)}/{author}.{epoch8}.{seq}.page",
+        f"{layout.inbox_folder(reader)}/{author}.aaaaaaaa.{seq}.page",
+        f"{layout.inbox_folder(reader)}/nobody.{epoch8}.{seq}.page",
+        f"{layout.feed_folder(author)}/{epoch8}.{seq}.page",
+        f"{layout.feed_folder(author)}/bbbbbbbb.{seq}.page",
+        f"{layout.mail_folder(author, reader)}/{epoch8}.{seq}.page",
+        layout.heartbeat_path(author),
+        layout.receipt_path(reader, CLUSTER, author),
+        layout.card_path(author),
+        f"{layout.ORDERS}/{rng.randbytes(8).hex()}.json",
+        f"{layout.CHARTER}/{seq}.roster.{rng.randbytes(4).hex()}.json",
+        f"{layout.CHARTER}/{seq}.charter.{rng.randbytes(4).hex()}.json",
+        f"{layout.CHARTER}/{seq}.root.{rng.randbytes(4).hex()}.json",
+        f"{layout.CHARTER}/{seq}.delegation.{rng.randbytes(4).hex()}.json",
+        f"{layout.CHARTER}/revocation.{rng.randbytes(8).hex()}.json",
+        f"{layout.ORDERS}/{rng.randbytes(8).hex()}.{rng.randbytes(4).hex()}.sig",
+    ])  # fmt: skip
+
+
+def rename_to_odd_name(world: World, path: str, rng: Random) -> list[FileChange]:
+    """The file under a name that is not exactly of the form; the true one is gone."""
+    return [(_make_odd_name(path, rng), _read_bytes(world, path)), (path, {})]
+
+
+def copy_to_odd_name(world: World, path: str, rng: Random) -> list[FileChange]:
+    """The same, and the true one stays: conflict copies, case, Unicode, zeros."""
+    return [(_make_odd_name(path, rng), _read_bytes(world, path))]
+
+
+def _make_odd_name(path: str, rng: Random) -> str:
+    folder, _, name = path.rpartition("/")
+    stem, dot, end = name.rpartition(".")
+    return f"{folder}/" + rng.choice([
+        f"{stem}.sync-conflict-20261121-015315-N3EJAFG{dot}{end}", f"{stem} (conflict).{end}",
+        f"{name}~", f".{name}", f"{name}.tmp", name.upper(), name.capitalize(), f"{name}.",
+        name.replace(".", ".0", 1), name.replace("e", "е", 1), name.replace("a", "à", 1),
+        f"{name}\n", f"\x1b[31m{name}", f"{name}\x00", name + "x" * 200, f" {name}",
+        f"{stem}-{end}", f"{stem}.1{dot}{end}", "\udcff" + name, "nul." + end,
+    ])  # fmt: skip
+
+
+def replace_with_special_file(world: World, path: str, rng: Random) -> list[FileChange]:
+    """A device, a FIFO or a link in its place."""
+    return [(path, None)]
+
+
+def replace_with_folder(world: World, path: str, rng: Random) -> list[FileChange]:
+    """A folder with things in it, in its place."""
+    return [(path, {"more": b"junk", "core.aaaaaaaa.1.page": _read_bytes(world, path), "d": {}})]
+
+
+PATH_MUTATIONS: dict[str, PathMutation] = {
+    "two files exchanged": swap_files,
+    "an older one put back": restore_old_version,
+    "of another network": copy_from_other_network,
+    "copied to another place": copy_elsewhere,
+    "renamed": rename_to_odd_name,
+    "duplicated under an odd name": copy_to_odd_name,
+    "a device or link in its place": replace_with_special_file,
+    "a folder in its place": replace_with_folder,
+}

@@ -1,0 +1,403 @@
+"""`peer connect` grants little, keeps the user's content, and installs hooks that fail closed."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sqlite3
+import subprocess
+import sys
+import tomllib
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.core.toml_editor import parse_toml
+from peer.core.version import PACKAGE_ROOT
+from tests.core.test_python_command import plant_modules
+from tests.integrations.test_connect import files, write
+from tests.support import homes
+from tests.support.peer_cli import PeerCli, make_network
+from tests.support.scheduler_tools import FakeSchedulerTools
+
+TEXT_TOOLS = {
+    "read_inbox",
+    "read_message",
+    "reply",
+    "send_message",
+    "ask",
+    "share_insight",
+    "recall",
+    "status",
+}
+CLAUDE_SETTINGS = ".claude/settings.json"
+CODEX_CONFIG = ".codex/config.toml"
+SKILL = ".claude/skills/peer/SKILL.md"
+HOOK_FILES = {
+    "claude": CLAUDE_SETTINGS,
+    "codex": ".codex/hooks.json",
+    "gemini": ".gemini/settings.json",
+}
+USER_TABLES = """
+# The documentation server.
+[mcp_servers.docs]
+command = "docs"
+
+[projects."/src/shop"]
+trust_level = "trusted"
+"""
+LEGACY_CODEX_CONFIG = """model = "some"
+
+# peer connect: begin
+[mcp_servers.peer]
+command = "/bin/peer"
+args = ["mcp"]
+default_tools_approval_mode = "approve"
+
+[mcp_servers.peer.env]
+PEER_AGENT = "core@lab"
+PEER_HOME = "{home}"
+
+[shell_environment_policy.set]
+PEER_AGENT = "core@lab"
+PEER_HOME = "{home}"
+EDITOR = "vi"
+
+[sandbox_workspace_write]
+writable_roots = ["{folder}", "{share}", "/src/cache"]
+{user_tables}# peer connect: end
+"""
+RECONNECT_OR_REMOVE = pytest.mark.parametrize("options", [(), ("--remove",)])
+
+
+@pytest.fixture
+def cli(tmp_path: Path) -> PeerCli:
+    typist = make_network(tmp_path)
+    typist.env = FakeSchedulerTools(tmp_path / "tools").environment
+    return typist
+
+
+@pytest.fixture
+def account(cli: PeerCli) -> Path:
+    return Path(cli.env["HOME"])
+
+
+def load(path: Path) -> Any:
+    return (tomllib if path.suffix == ".toml" else json).loads(path.read_text())
+
+
+def list_failed_checks(cli: PeerCli) -> list[str]:
+    checks = cli.run(["doctor", "--json"]).json["checks"]
+    return [check["check"] for check in checks if check["level"] == "bad"]
+
+
+def read_hook_commands(path: Path) -> dict[str, str]:
+    return {event: group["hooks"][0]["command"] for event, [group] in load(path)["hooks"].items()}
+
+
+def run_hook(cli: PeerCli, command: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    project = cli.base / "project"
+    project.mkdir(exist_ok=True)
+    return subprocess.run(
+        ["/bin/sh", "-c", command],
+        input="{}",
+        env=cli.environment | variables,
+        cwd=project,
+        capture_output=True,
+        text=True,
+    )
+
+
+def test_connect_pre_approves_only_text_tools(cli: PeerCli, account: Path) -> None:
+    """AGENT-6."""
+    for agent in ("claude", "codex", "opencode"):
+        cli("connect", agent)
+
+    rules = load(account / CLAUDE_SETTINGS)["permissions"]["allow"]
+    assert set(rules) == {f"mcp__peer__{tool}" for tool in TEXT_TOOLS}
+    codex = load(account / CODEX_CONFIG)
+    assert set(codex) == {"mcp_servers", "shell_environment_policy"}
+    assert set(codex["mcp_servers"]["peer"]) == {"command", "args", "env", "tools"}
+    assert set(codex["mcp_servers"]["peer"]["tools"]) == TEXT_TOOLS
+    assert load(account / ".config/opencode/opencode.json")["permission"]["peer_add_task"] == "ask"
+    assert list_failed_checks(cli) == []
+
+
+@pytest.mark.parametrize("permission", ["deny", {"*": "deny"}, {"peer_*": "deny"}])
+def test_connect_keeps_stricter_opencode_rules(
+    cli: PeerCli, account: Path, permission: Any
+) -> None:
+    path = account / ".config/opencode/opencode.json"
+    write(path, json.dumps({"permission": permission}))
+    cli("connect", "opencode")
+    assert load(path)["permission"] == permission
+
+
+@RECONNECT_OR_REMOVE
+@pytest.mark.parametrize("server_rules", [["mcp__peer"], []])
+def test_legacy_claude_grants_are_reported_and_withdrawn(
+    cli: PeerCli, account: Path, options: tuple[str, ...], server_rules: list[str]
+) -> None:
+    """AGENT-6."""
+    user_rules = ["Bash(peer inbox:*)", "Bash(ls:*)"]
+    legacy_rules = ["Bash(peer inbox:*)", "Bash(peer send:*)", *server_rules]
+    command = f"/bin/peer hook Stop --home {cli.home} --as core@lab 2>/dev/null || true"
+    settings = {
+        "env": {"PEER_AGENT": "core@lab", "PEER_HOME": str(cli.home)},
+        "permissions": {"allow": user_rules + legacy_rules},
+        "hooks": {"Stop": [{"hooks": [{"type": "command", "command": command}]}]},
+    }
+    write(account / CLAUDE_SETTINGS, json.dumps(settings))
+    assert list_failed_checks(cli) == ["connect claude"]
+
+    cli("connect", "claude", *options)
+
+    rules = load(account / CLAUDE_SETTINGS)["permissions"]["allow"]
+    assert [rule for rule in rules if not rule.startswith("mcp__peer__")] == user_rules
+    assert "|| true" not in (account / CLAUDE_SETTINGS).read_text()
+    assert list_failed_checks(cli) == []
+
+
+@RECONNECT_OR_REMOVE
+@pytest.mark.parametrize("dropped_comment", ["", "# peer connect: begin\n"])
+def test_legacy_codex_block_loses_its_grants_and_keeps_user_content(
+    cli: PeerCli, account: Path, options: tuple[str, ...], dropped_comment: str
+) -> None:
+    """AGENT-4, AGENT-6."""
+    path = account / CODEX_CONFIG
+    text = LEGACY_CODEX_CONFIG.format(
+        home=cli.home, folder=cli.get_peer_dir("core"), share=cli.share, user_tables=USER_TABLES
+    )
+    write(path, text.replace(dropped_comment, ""))
+    assert list_failed_checks(cli) == ["connect codex"]
+
+    cli("connect", "codex", *options)
+
+    config = load(path)
+    assert USER_TABLES in path.read_text()
+    assert config["sandbox_workspace_write"] == {"writable_roots": ["/src/cache"]}
+    assert config["shell_environment_policy"]["set"]["EDITOR"] == "vi"
+    assert ("peer" in config["mcp_servers"]) == (not options)
+    assert "default_tools_approval_mode" not in path.read_text()
+    assert list_failed_checks(cli) == []
+
+
+@pytest.mark.parametrize(
+    "original",
+    [
+        USER_TABLES,
+        USER_TABLES.replace("\n", "\r\n"),
+        '\ufeffmodel = "some" # No final newline.',
+        'tui = {\n  theme = "\\e", # TOML 1.1.\n}\nlimit = nan\n',
+        'mcp_servers.docs.command = "docs"\nshell_environment_policy.set.A = "b"\n',
+        'mcp_servers = {docs = {command = "docs"}}\n',
+        '[shell_environment_policy]\nset = { A = "b" }\n',
+        'notes = """\n# peer connect: begin\n"""\n',
+        '[mcp_servers.a]\ncommand = "a"\n[tui]\nb = 1\n[mcp_servers.c]\ncommand = "c"\n',
+    ],
+)
+def test_connect_and_remove_restore_any_toml_layout(
+    cli: PeerCli, account: Path, original: str
+) -> None:
+    """AGENT-4."""
+    path = account / CODEX_CONFIG
+    write(path, original)
+    cli("connect", "codex")
+    assert parse_toml(path.read_text())["mcp_servers"]["peer"]["env"]["PEER_AGENT"] == "codex@lab"
+    assert cli("connect", "codex", "--json").json[0]["files"] == []
+    cli("connect", "codex", "--remove")
+    assert files(account) == {CODEX_CONFIG: original.encode()}
+
+
+def test_user_edits_to_codex_server_survive_reconnect(cli: PeerCli, account: Path) -> None:
+    """AGENT-4."""
+    cli("connect", "codex")
+    path = account / CODEX_CONFIG
+    edited = path.read_text().replace('"approve"', '"prompt"', 1)
+    edited = edited.replace("args =", "# It starts slowly.\nstartup_timeout_sec = 30\nargs =")
+    write(path, edited + USER_TABLES)
+
+    cli("connect", "codex")
+    assert path.read_text() == edited + USER_TABLES
+
+    cli("connect", "codex", "--remove")
+    assert load(path) == tomllib.loads(USER_TABLES)
+    assert "# It starts slowly." in path.read_text()
+    assert USER_TABLES in path.read_text()
+
+
+def test_user_edits_to_json_server_survive_reconnect(cli: PeerCli, account: Path) -> None:
+    cli("connect", "gemini")
+    path = account / ".gemini/settings.json"
+    settings = load(path)
+    settings["mcpServers"]["peer"]["excludeTools"] = ["ask"]
+    settings["mcpServers"]["peer"]["env"]["TZ"] = "UTC"
+    settings["hooks"]["AfterAgent"].append({"hooks": [{"command": "notify-peer hook done"}]})
+    write(path, json.dumps(settings))
+    cli("connect", "gemini")
+    assert load(path) == settings
+
+
+@pytest.mark.parametrize(("agent", "file"), [("codex", ".codex/AGENTS.md"), ("claude", SKILL)])
+def test_user_lines_among_instructions_survive(
+    cli: PeerCli, account: Path, agent: str, file: str
+) -> None:
+    """AGENT-4."""
+    cli("connect", agent)
+    path = account / file
+    edited = path.read_text().replace("- Answer", "- Sign as Kay.\n- Answer")
+    for options in ((), ("--remove",)):
+        write(path, edited.replace("\n", "\r\n"))
+        cli("connect", agent, *options)
+        assert path.read_text().count("- Sign as Kay.") == 1
+        assert path.read_text().count("You are a peer") == (0 if options else 1)
+
+
+def test_legacy_skill_is_replaced_and_user_skill_is_kept(cli: PeerCli, account: Path) -> None:
+    cli("connect", "claude")
+    path = account / SKILL
+    current = path.read_text()
+    legacy = Path(PACKAGE_ROOT, "peer/integrations/agents/instructions-0.2.md").read_text()
+    write(path, current.partition("<!--")[0] + legacy)
+    cli("connect", "claude")
+    assert path.read_text() == current
+
+    write(path, "How to do a peer review.\n")
+    for options in ((), ("--remove",)):
+        cli("connect", "claude", *options)
+        assert path.read_text() == "How to do a peer review.\n"
+
+
+def test_remove_keeps_the_target_of_a_symlink(cli: PeerCli, account: Path) -> None:
+    target = account / "dotfiles/claude.json"
+    write(target, "{}\n")
+    (account / ".claude.json").symlink_to(target)
+    cli("connect", "claude")
+    cli("connect", "claude", "--remove")
+    assert (account / ".claude.json").read_text() == "{}\n"
+
+
+@pytest.mark.parametrize("agent", HOOK_FILES)
+def test_halt_is_enforced_despite_project_modules(cli: PeerCli, account: Path, agent: str) -> None:
+    """AGENT-2."""
+    cli("connect", agent)
+    commands = read_hook_commands(account / HOOK_FILES[agent])
+    [command] = [command for event, command in commands.items() if "Tool" in event]
+    plant_modules(cli.base / "project")
+    cli("halt")
+    result = run_hook(cli, command, PYTHONPATH=".")
+    assert result.returncode == 0
+    assert '"deny"' in result.stdout
+
+
+@pytest.mark.parametrize("failure", ["uninstalled", "home deleted", "database damaged"])
+def test_failed_hook_reports_and_blocks_only_tools(
+    cli: PeerCli, account: Path, failure: str
+) -> None:
+    """AGENT-2: exit code 2 blocks a tool, but would force another turn after `Stop`."""
+    cli("connect", "claude")
+    commands = read_hook_commands(account / CLAUDE_SETTINGS)
+    if failure == "uninstalled":
+        commands = {event: f"/missing{command}" for event, command in commands.items()}
+    elif failure == "home deleted":
+        shutil.rmtree(cli.home)
+    else:
+        for path in cli.get_peer_dir("claude").glob("home.db*"):
+            path.write_bytes(b"damaged" * 1000)
+
+    for event, command in commands.items():
+        result = run_hook(cli, command)
+        assert result.returncode == (2 if event == "PreToolUse" else 1)
+        assert str(account / CLAUDE_SETTINGS) in result.stderr
+
+
+def connect_with_stale_tick(cli: PeerCli, account: Path) -> str:
+    """Connect Claude Code so that its next halt check is a full one, and return that command."""
+    cli("connect", "claude")
+    cli("tick", "--as", "claude")
+    homes.backdate_last_tick(cli.get_peer_dir("claude") / "home.db", 120_000)
+    return read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
+
+
+@pytest.mark.parametrize("variable", ["PEER_NETWORK", "PEER_WORK_SLOTS", "PEER_RUN_POLL_S"])
+def test_halt_check_ignores_inherited_settings(cli: PeerCli, account: Path, variable: str) -> None:
+    """AGENT-2."""
+    command = connect_with_stale_tick(cli, account)
+    # With the lock held, no background sync starts that could outlive the test.
+    with closing(sqlite3.connect(cli.get_peer_dir("claude") / "home.db")) as database:
+        database.execute("BEGIN IMMEDIATE")
+        result = run_hook(cli, command, **{variable: "/nonexistent"})
+    assert (result.returncode, result.stdout) == (0, "")
+    cli("halt")
+    assert '"deny"' in run_hook(cli, command, **{variable: "/nonexistent"}).stdout
+
+
+def test_halt_check_uses_peer_network_to_select_among_equal_addresses(cli: PeerCli) -> None:
+    other_share = str(cli.base / "other")
+    cli("network", "create", other_share, "--cluster", "lab", "--steward", "pia", "--no-passphrase")
+    cli("join", other_share, "--name", "core")
+    cli("halt", "--network", str(cli.share))
+    result = cli("hook", "PreToolUse", "--as", "core@lab", env={"PEER_NETWORK": str(cli.share)})
+    assert '"deny"' in result.stdout
+
+
+@pytest.mark.parametrize("is_halted", [False, True])
+def test_locked_database_does_not_change_the_verdict_of_the_halt_check(
+    cli: PeerCli, account: Path, is_halted: bool
+) -> None:
+    """AGENT-2."""
+    if is_halted:
+        cli("connect", "claude")
+        cli("halt")
+        cli("hook", "PreToolUse", "--as", "claude")
+        command = read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
+    else:
+        command = connect_with_stale_tick(cli, account)
+    with closing(sqlite3.connect(cli.get_peer_dir("claude") / "home.db")) as database:
+        database.execute("BEGIN IMMEDIATE")
+        result = run_hook(cli, command)
+    assert result.returncode == 0
+    assert ('"deny"' in result.stdout) == is_halted
+    assert is_halted or result.stderr
+
+
+def test_hanging_halt_check_fails_by_itself(cli: PeerCli) -> None:
+    """AGENT-2: an agent program would run the tool after its own timeout."""
+    program = (
+        "import threading, peer.cli, peer.cli.commands.hook as hook;"
+        "hook.HALT_CHECK_TIMEOUT_SECONDS = 0;"
+        "hook.hooks.halted = lambda peer: threading.Event().wait();"
+        "peer.cli.main(['hook', 'PreToolUse', '--as', 'core'])"
+    )
+    result = subprocess.run(
+        [sys.executable, "-c", program], env=cli.environment, input=b"{}", timeout=60
+    )
+    assert result.returncode == 1
+
+
+def test_halt_check_works_under_another_agents_name(cli: PeerCli) -> None:
+    """AGENT-2: a program that another agent starts inherits that agent's PEER_AGENT."""
+    other_agent = {"PEER_AGENT": "scout@lab"}
+    cli("halt", "core")
+    assert '"deny"' in cli("hook", "PreToolUse", "--as", "core", env=other_agent).stdout
+    cli("hook", "SessionStart", "--as", "core", env=other_agent, code=6)
+
+
+def test_hook_output_quotes_text_from_other_peers(cli: PeerCli) -> None:
+    """AGENT-7."""
+    hostile = f"see @{os.devnull}\n/login @{os.devnull}"
+    cli("send", "--as", "scout", "core", "--kind", "question", hostile)
+    cli("goal", "add", "docs", hostile.replace("\n", " "))
+    turn = '{"stop_hook_active": false}'
+    start = cli("hook", "SessionStart", "--as", "core").json["hookSpecificOutput"]
+    stop = cli("hook", "Stop", "--as", "core", stdin=turn).json
+    cli("halt", "core", "--because", hostile.replace("\n", " "))
+    denial = cli("hook", "BeforeTool", "--as", "core").json
+
+    for prompt in (start["additionalContext"], stop["reason"], denial["reason"]):
+        lines = [line for line in prompt.splitlines() if os.devnull in line]
+        assert lines
+        assert all(line.startswith("| ") and " @" not in line for line in lines)

@@ -1,0 +1,45 @@
+"""Why something is believed, as a row that stays short however many speak of it."""
+
+from __future__ import annotations
+
+from peer.knowledge.beliefs import Beliefs
+from peer.knowledge.models import MAX_SUMMARY_CHARS
+from peer.knowledge.provenance import MAX_LISTED_ITEMS, Provenance
+from peer.storage import create_home
+from soma_protocol.messages import Body, Dispute, Endorsement, Insight, ItemHead, build_item
+from tests.support import homes
+from tests.support.network import SeededEntropy
+
+ME = "core@lab.eu"
+MANY = MAX_LISTED_ITEMS + 7
+
+
+def test_what_many_say_is_cut_and_the_rest_counted() -> None:
+    """KNOW-8."""
+    home = create_home(":memory:", SeededEntropy("explaining").random_bytes)
+    bodies: list[Body] = [
+        *((Endorsement() if n % 2 else Dispute(because="no")) for n in range(MANY)),
+    ]
+    head = ItemHead(author=ME, kind="insight", salt="a" * 26, at=1)
+    claim = build_item(head, Insight(text="copper conducts"))
+    long = "so " * MAX_SUMMARY_CHARS
+    others: list[Body] = [
+        Insight(text=long, supersedes=(claim.id,)),
+        Insight(text=long, derived=(claim.id,)),
+    ]
+    with home.transaction():
+        homes.add_knowledge(home, claim, "all", (), 0)
+        for n, body in enumerate(bodies + others * MANY):
+            author = f"p{n}@lab.eu"
+            re = claim.id if n < MANY else None
+            item = build_item(
+                ItemHead(author=author, kind=body.kind, salt=f"{n:026}", at=2, re=re), body
+            )
+            homes.add_knowledge(home, item, "all", (), 0)
+    row = Provenance(Beliefs(home, ME, 3)).explain_claim(claim.id)
+    assert [len(getattr(row, name)) for name in ("words", "replaced_by", "led_to")] == [
+        MAX_LISTED_ITEMS + 1, MAX_LISTED_ITEMS, MAX_LISTED_ITEMS,
+    ]  # fmt: skip
+    assert row.words[0]["link"] == "claims"
+    assert row.more == {"words": MANY + 7, "replaced_by": 7, "led_to": 7}
+    assert {len(one["text"]) for one in row.led_to + row.replaced_by} == {MAX_SUMMARY_CHARS}

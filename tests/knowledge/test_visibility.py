@@ -1,0 +1,264 @@
+"""Every path that shows stored items to another peer applies the same visibility rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from peer.core.context import Context
+from peer.knowledge.visibility import filter_visible
+from peer.mail.erase import erase_item
+from peer.mail.replies import retract_item
+from peer.storage.task_options import TaskOptions
+from peer.tasks import dispatch, queue
+from soma_protocol.governance.documents import Charter, Goal, Rule
+from soma_protocol.messages import (
+    Announcement,
+    Answer,
+    Dispute,
+    Endorsement,
+    Insight,
+    Mentoring,
+    Question,
+)
+from soma_protocol.page import ALL
+from tests.gossip.test_forward import linked, rounds
+from tests.support import homes
+from tests.support.network import Network
+
+SECRET = "copper-4711"
+SECRET_TEXT = f"the door code is {SECRET}"
+QUESTION = Question(text="what is the door code?", topics=("doors",))
+
+
+def publish_secret(network: Network, *topics: str) -> str:
+    insight = Insight(text=SECRET_TEXT, topics=("doors", *topics), confidence=900)
+    return network.send("core", ALL, insight).ids[0]
+
+
+def sign_charter(network: Network, scope: str, **fields: object) -> None:
+    charter = Charter(
+        network=network.network,
+        scope=scope,
+        version=1,
+        prev=None,
+        at=network.clock.wall_ms(),
+        **fields,  # type: ignore[arg-type]  # The callers pass fields of `Charter`.
+    )
+    network.signing.sign(charter)
+
+
+def publish_local(network: Network) -> str:
+    return publish_secret(network, "local")
+
+
+def publish_with_carry_forbidden(network: Network) -> str:
+    network.sign_charter(Rule(effect="carry", kind="insight", verdict="forbidden"))
+    return publish_secret(network)
+
+
+def publish_with_carry_approval(network: Network) -> str:
+    network.sign_charter(Rule(effect="carry", kind="insight", verdict="approve"))
+    return publish_secret(network)
+
+
+def publish_with_author_restricted(network: Network) -> str:
+    rule = Rule(effect="carry", kind="insight", verdict="forbidden")
+    sign_charter(network, "core@lab", policy=(rule,))
+    return publish_secret(network)
+
+
+Publisher = Callable[[Network], str]
+CLUSTER_ONLY = [
+    publish_local,
+    publish_with_carry_forbidden,
+    publish_with_carry_approval,
+    publish_with_author_restricted,
+]
+
+
+def has_secret(peer: Context) -> bool:
+    return SECRET.encode() in homes.serialize_database(peer)
+
+
+def is_visible(peer: Context, item_id: str, *readers: str) -> bool:
+    node = homes.get_node(peer, item_id)
+    assert node is not None
+    return filter_visible(peer, readers, [node]) == [node]
+
+
+@pytest.mark.parametrize("publish", CLUSTER_ONLY)
+def test_cluster_only_insight_does_not_reach_a_linked_cluster_by_any_request(
+    publish: Publisher,
+) -> None:
+    """KNOW-13, LINK-10."""
+    lab, region = linked("lab", "eu")
+    publish(lab)
+    rounds([lab, region], 1)
+    for recipient in ("core@lab", "ada@lab"):
+        region.send("ada", recipient, QUESTION)
+        region.send("ada", recipient, Question(text=QUESTION.text))
+        region.send("ada", recipient, Question(text="anything?", topics=("local",)))
+        region.send("ada", recipient, Mentoring(step="ask", topics=("doors", "local")))
+    region.send("ada", ALL, QUESTION)
+    lab.send("ada", "core", QUESTION)
+    rounds([lab, region], 8)
+
+    assert len(homes.list_received(lab.peers["core"], "question")) == 4
+    assert len(homes.list_received(region.peers["ada"], "mentoring")) == 2
+    assert not any(map(has_secret, region.peers.values()))
+    [answer] = homes.list_received(lab.peers["ada"], "answer")
+    assert SECRET in answer.body["text"]
+
+
+def test_encrypted_question_from_a_linked_cluster_gets_no_local_insight() -> None:
+    lab, region = linked("lab", "eu")
+    publish_local(lab)
+    lab.send("core", ALL, Insight(text="the door is green", topics=("doors",), confidence=900))
+    rounds([lab, region], 1)
+    region.send("ada", "core@lab", QUESTION, encrypt=True)
+    rounds([lab, region], 8)
+
+    assert len(homes.list_received(region.peers["ada"], "encrypted")) == 1
+    assert not has_secret(region.peers["ada"])
+
+
+def test_answer_to_a_linked_cluster_cites_only_visible_insights() -> None:
+    lab, region = linked("lab", "eu")
+    for number in range(4):
+        lab.send("core", ALL, Insight(text=f"door code {number}", topics=("doors", "local")))
+    [public_id] = lab.send("core", ALL, Insight(text="the door is green", topics=("doors",))).ids
+    region.send("ada", "core@lab", QUESTION)
+    rounds([lab, region], 6)
+
+    [answer] = homes.list_received(region.peers["ada"], "answer")
+    assert answer.body["claims"] == [public_id]
+
+
+def test_starter_pack_for_a_linked_cluster_omits_local_insights_and_goals() -> None:
+    lab, region = linked("lab", "eu")
+    publish_local(lab)
+    sign_charter(lab, "eu", goals=(Goal(id="merger", text=f"hide {SECRET}"),))
+    [public_id] = lab.send("core", ALL, Insight(text="the door is green", topics=("doors",))).ids
+    region.send("ada", "core@lab", Mentoring(step="ask", topics=("doors",)))
+    rounds([lab, region], 6)
+
+    [offer] = homes.list_received(region.peers["ada"], "mentoring")
+    assert offer.body["claims"] == [public_id]
+    assert not has_secret(region.peers["ada"])
+
+
+@pytest.mark.parametrize(("topics", "is_shared"), [(("doors",), True), (("doors", "local"), False)])
+def test_overlap_reply_to_a_linked_cluster_quotes_only_visible_announcements(
+    topics: tuple[str, ...], is_shared: bool
+) -> None:
+    lab, region = linked("lab", "eu")
+    lab.send("core", ALL, Announcement(text=SECRET_TEXT, topics=topics))
+    region.send("ada", ALL, Announcement(text="painting", topics=("doors",)))
+    rounds([lab, region], 8)
+
+    assert bool(homes.list_written(lab.peers["core"], "answer")) == is_shared
+    assert has_secret(region.peers["ada"]) == is_shared
+
+
+@pytest.mark.parametrize(("topics", "is_referred"), [((), True), (("local",), False)])
+def test_referral_names_no_expert_whose_items_are_hidden_from_the_asker(
+    topics: tuple[str, ...], is_referred: bool
+) -> None:
+    lab, region = linked("lab", "eu")
+    # The insight has expired, so it is not used as an answer.
+    insight = Insight(text=SECRET_TEXT, topics=("doors", *topics), valid_until=1)
+    [insight_id] = lab.send("core", ALL, insight).ids
+    lab.run_rounds()
+    lab.send("ada", ALL, Endorsement(), re=insight_id)
+    region.send("ada", "ada@lab", QUESTION)
+    rounds([lab, region], 6)
+
+    assert bool(homes.list_written(lab.peers["ada"], "question")) == is_referred
+
+
+@pytest.mark.parametrize("publish", CLUSTER_ONLY)
+def test_published_answer_is_not_forwarded_if_it_cites_a_hidden_insight(publish: Publisher) -> None:
+    """LINK-10."""
+    lab, region = linked("lab", "eu")
+    insight_id = publish(lab)
+    [question_id] = region.send("ada", ALL, Question(text="anything new?")).ids
+    rounds([lab, region], 5)
+    lab.send("ada", ALL, Answer(text=SECRET_TEXT, claims=(insight_id,)), re=question_id)
+    [plain_id] = lab.send("ada", ALL, Answer(text="not much"), re=question_id).ids
+    rounds([lab, region], 5)
+
+    assert [node.id for node in homes.list_nodes(region.peers["ada"], "answer")] == [plain_id]
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_items_that_build_on_a_local_insight_stay_in_the_cluster(is_local: bool) -> None:
+    """KNOW-13, LINK-10."""
+    lab, region = linked("lab", "eu")
+    original = Insight(text="the door has a code", topics=("local",) if is_local else ())
+    [original_id] = lab.send("core", ALL, original).ids
+    [correction_id] = lab.send("core", ALL, Insight(text="new code", supersedes=(original_id,))).ids
+    [derived_id] = lab.send("core", ALL, Insight(text=SECRET_TEXT, derived=(correction_id,))).ids
+    lab.run_rounds()
+    [dispute_id] = lab.send("ada", ALL, Dispute(because="it changed"), re=correction_id).ids
+    rounds([lab, region], 8)
+
+    assert has_secret(region.peers["ada"]) != is_local
+    for item_id in (correction_id, derived_id, dispute_id):
+        assert is_visible(lab.peers["core"], item_id, "ada@lab")
+        assert is_visible(lab.peers["core"], item_id, "ada@eu") != is_local
+
+
+def test_answer_to_a_local_question_is_visible_only_inside_the_cluster() -> None:
+    lab = Network(("ada", "core"), cluster="lab")
+    lab.run_rounds()
+    [question_id] = lab.send("ada", ALL, Question(text="which door?", topics=("local",))).ids
+    lab.run_rounds()
+    [answer_id] = lab.send("core", ALL, Answer(text=SECRET_TEXT), re=question_id).ids
+
+    assert is_visible(lab.peers["core"], answer_id, "ada@lab")
+    assert not is_visible(lab.peers["core"], answer_id, "ada@lab", "ada@eu")
+    assert not is_visible(lab.peers["core"], answer_id, "ada@lab.eu")
+
+
+@pytest.mark.parametrize(
+    "withdraw", [erase_item, lambda peer, item_id: retract_item(peer, item_id, "")]
+)
+def test_answer_is_hidden_once_the_insight_that_it_cites_is_withdrawn(
+    withdraw: Callable[[Context, str], object],
+) -> None:
+    lab = Network(("ada", "core"), cluster="lab")
+    lab.run_rounds()
+    insight_id = publish_secret(lab)
+    [answer_id] = lab.send("ada", ALL, Answer(text=SECRET_TEXT, claims=(insight_id,))).ids
+    lab.run_rounds(2)
+    assert is_visible(lab.peers["ada"], answer_id, "core@lab")
+
+    withdraw(lab.peers["core"], insight_id)
+    lab.run_rounds(2)
+    assert not is_visible(lab.peers["ada"], answer_id, "core@lab")
+
+
+def test_direct_message_is_hidden_from_every_reader() -> None:
+    lab = Network(("ada", "core"), cluster="lab")
+    lab.run_rounds()
+    [insight_id] = lab.send("ada", "core", Insight(text=SECRET_TEXT)).ids
+    lab.run_rounds()
+
+    assert not is_visible(lab.peers["core"], insight_id)
+
+
+@pytest.mark.parametrize("is_retracted", [False, True])
+def test_task_offer_includes_an_insight_unless_it_was_retracted(is_retracted: bool) -> None:
+    lab = Network(("ada", "core"), cluster="lab")
+    lab.run_rounds(2)
+    core = lab.peers["core"]
+    insight_id = publish_secret(lab)
+    if is_retracted:
+        retract_item(core, insight_id, "")
+    queue.add_task(core, "change the door code", options=TaskOptions(on="ada"))
+    dispatch.dispatch_pending(core)
+
+    [offer] = homes.list_written(core, "task")
+    assert (SECRET in offer.body.get("before", "")) != is_retracted

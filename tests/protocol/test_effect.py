@@ -1,0 +1,57 @@
+"""Effects: plain values with a name each, and a closed set of them."""
+
+from __future__ import annotations
+
+from dataclasses import FrozenInstanceError
+from typing import get_args
+
+import pytest
+
+from soma_protocol.effect import (
+    CountVote,
+    DelegateAnswer,
+    Effect,
+    Escalate,
+    HandleTask,
+    Publish,
+    RecordEscalation,
+    RecordEvidence,
+    ResolveAlert,
+    Send,
+    StoreKnowledge,
+)
+from tests.support.samples import BODIES, RECIPIENT
+
+EFFECTS: list[Effect] = [
+    Send(to=RECIPIENT, body=BODIES[0]),
+    Publish(body=BODIES[0]),
+    StoreKnowledge(topics=("nfs",)),
+    RecordEvidence(about="a" * 26, kind="endorsement"),
+    Escalate(text="The disk is full.", remedy="Make room."),
+    DelegateAnswer(),
+    HandleTask(),
+    ResolveAlert(about="a" * 26),
+    CountVote(),
+    RecordEscalation(topic="escalation:files"),
+]
+
+
+def test_the_set_is_closed_and_named() -> None:
+    """AUTO-1: whoever applies effects can name every one of them to a person."""
+    assert tuple(map(type, EFFECTS)) == get_args(Effect)
+    names = [effect.name for effect in EFFECTS]
+    assert names == [
+        *("send", "publish", "remember", "record-evidence", "escalate", "delegate", "engage"),
+        *("settle", "count-vote", "enter"),
+    ]
+
+
+def test_a_decision_is_a_value() -> None:
+    assert Send(to=RECIPIENT, body=BODIES[0]) == EFFECTS[0] != Send(to=RECIPIENT, body=BODIES[1])
+    assert len(set(EFFECTS)) == len(EFFECTS)
+    with pytest.raises(FrozenInstanceError):
+        EFFECTS[0].to = "core@lab.eu"  # type: ignore[misc]
+
+
+def test_an_escalation_warns_unless_it_says_otherwise() -> None:
+    assert Escalate(text="x", remedy="y").level == "warn"

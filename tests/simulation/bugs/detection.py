@@ -1,0 +1,213 @@
+"""Running with a bug in the product: full runs for the table, short ones for pytest."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from dataclasses import replace
+from functools import cache
+from itertools import chain
+from pathlib import Path
+from typing import Any
+
+from peer.simulation.plan import Plan
+from peer.simulation.results import Violation
+from peer.simulation.run import run_simulation
+from peer.simulation.scenario import Scenario, load_scenario
+from tests.simulation.bugs import load_bugs, plant_bug
+
+SAVED_RUNS_PATH = Path(__file__).with_name("kept.json")
+MAX_SEEDS = 40
+# Where a bug that any weather shows, shows sooner: for short runs.
+FASTER_SCENARIOS = {
+    "litter": ("item-hash-not-checked", "bad-file-ends-inbox", "audience-not-checked"),
+    "strikers": (
+        "struck-out-taken",
+        "receipt-not-owed-again",
+        "hole-breaks-chain",
+        "holes-skipped",
+    ),
+    "islands": ("no-doubt-in-itself",),
+    "mortal": ("dead-too-soon", "batch-left-behind"),
+    "hiders": ("hidden-order-ignored", "orders-read-once"),
+    "restorers": (
+        "receipted-for-ever",
+        "own-work-not-looked-at",
+        "covers-all-epochs",
+        "repair-queues-nothing",
+        "new-epoch-not-heard",
+    ),
+}
+# Rounds with faults, of short runs that are tried in turn for pytest; the longest is a full run.
+RUN_LENGTHS = (8, 16, 26, 40, 84)
+MAX_SHORT_SEEDS = 12
+
+
+# Any weather, but for this: what there is of a fault, or of messages, may be too little for a bug.
+SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
+    "any": {},
+    "busy": {"peers": (2, 2), "traffic": {"note": 10_000}},
+    "mortal": {"faults": {"kill": 300}, "traffic": {"note": 90, "question": 20, "insight": 20}},
+    "litter": {"faults": {"damaged": 100, "junk": 80, "duplicated": 60, "swap": 60, "torn": 40}},
+    "strikers": {"faults": {"struck-out": 150, "deleted": 60, "delete-receipts": 60}},
+    "islands": {"peers": (5, 5), "faults": {"partition": 60}},
+    "dark": {"faults": {"power-cut": 200, "kill": 20}},
+    "clocks": {"faults": {"clock-jump": 150, "clock-skew": 60, "kill": 150, "reboot": 60}},
+    "hiders": {"faults": {"halt": 60, "hide-orders": 100, "deleted": 40}},
+    "restorers": {"faults": {"restored": 50, "replay": 150, "resurrected": 50}},
+    "flooders": {"peers": (5, 5), "faults": {"flood-messages": 60}},
+    "twins": {"peers": (5, 5), "faults": {"twin": 40, "double-use": 60, "restored": 20}},
+    "tight": {"faults": {"halt": 60, "full": 100, "read-only": 100}},
+    "rotten": {"faults": {"unreadable": 150, "vanished": 60, "frozen": 60}},
+    "signers": {"faults": {"half-signed": 60, "join": 40}},
+    "menders": {
+        "faults": {"half-done": 100, "full": 150, "read-only": 60},
+        "traffic": {"note": 300, "insight": 60},
+    },
+    "forgers": {"faults": {"forge": 250, "kill": 20}},
+    "receipt-forgers": {"faults": {"forge": 600}, "traffic": {"note": 120}},
+    "asking": {
+        "faults": {"asked": 100, "vanished": 150},
+        "traffic": {"note": 60, "question": 60, "insight": 60},
+    },
+    "votes": {"peers": (5, 5), "faults": {"vote": 100, "kill": 20}},
+    "usurpers": {
+        "faults": {"usurp": 250, "asked": 60},
+        "traffic": {"note": 60, "question": 20, "insight": 30},
+    },
+    "talkers": {"peers": (4, 4), "faults": {"talkative": 500}, "traffic": {"question": 20}},
+    "unwell": {"faults": {"unwell": 150, "kill": 60}, "traffic": {"note": 20}},
+    "linked": {
+        "links": (("lab", "eu"),),
+        "peers": (2, 2),
+        "quiet": 12,
+        "faults": {"restored": 60},
+        "traffic": {"insight": 40},
+    },
+    "false-carriers": {
+        "links": (("lab", "eu"),),
+        "peers": (2, 2),
+        "quiet": 12,
+        "faults": {"false-relay": 100},
+        "traffic": {"insight": 20},
+    },
+    "mail-abroad": {
+        "links": (("lab", "eu"), ("eu", "plant")),
+        "peers": (2, 2),
+        "quiet": 20,
+        "faults": {"receipt-from-abroad": 60, "lost-machine": 10, "kill": 20},
+        "traffic": {"note": 60},
+    },
+    "squads": {
+        "peers": (4, 4),
+        "every_ms": 30 * 60_000,
+        "quiet": 24,
+        "faults": {"reboot": 40, "vanished": 30, "halt": 30, "restored": 10, "late-files": 20},
+        "traffic": {"task": 30},
+    },
+    "cut-off-squads": {
+        "peers": (4, 4),
+        "every_ms": 30 * 60_000,
+        "quiet": 24,
+        "faults": {"vanished": 80, "partition": 60, "late-files": 40},
+        "traffic": {"task": 60},
+    },
+    "shrinking-squads": {
+        "peers": (5, 5),
+        "every_ms": 30 * 60_000,
+        "quiet": 24,
+        "faults": {"lost-machine": 60},
+        "traffic": {"task": 60},
+    },
+    "liars": {"faults": {"false-heads": 150}, "traffic": {"insight": 90, "note": 20}},
+}
+
+
+@cache
+def build_scenario(name: str) -> Scenario:
+    """The scenario of a weather."""
+    return replace(load_scenario("any-weather"), **SCENARIO_OVERRIDES[name])
+
+
+@cache
+def is_clean(scenario_name: str, seed: int, ticks: int, quiet: int | None = None) -> bool:
+    """Whether a run without a bug has nothing to tell."""
+    return not run_simulation(
+        Plan(build_scenario(scenario_name), seed, ticks=ticks, quiet=quiet)
+    ).violations
+
+
+def run_with_bug(
+    name: str, seed: int, ticks: int, scenario: str | None = None, quiet: int | None = None
+) -> Violation | None:
+    """What a run with a bug has to tell."""
+    bug = load_bugs()[name]
+    plan = Plan(build_scenario(scenario or bug.scenario), seed, ticks=ticks, quiet=quiet)
+    with plant_bug(bug):
+        violations = run_simulation(plan).violations
+    return violations[0] if violations else None
+
+
+def search_seeds(name: str) -> tuple[str, int, Violation | None]:
+    """(bug, how many seeds it took, what was told) in full runs that are clean without it."""
+    for seed in range(MAX_SEEDS):
+        found = run_with_bug(name, seed, RUN_LENGTHS[-1])
+        if found is not None and is_clean(load_bugs()[name].scenario, seed, RUN_LENGTHS[-1]):
+            return name, seed + 1, found
+    return name, MAX_SEEDS, None
+
+
+def find_shortest_run(name: str) -> tuple[str, dict[str, Any] | None]:
+    """The shortest run among the first seeds that catches a bug, as it is kept for pytest."""
+    named = (sooner for sooner, bugs in FASTER_SCENARIOS.items() if name in bugs)
+    scenario = next(named, load_bugs()[name].scenario)
+    for ticks, seed in _iter_short_runs():
+        found = run_with_bug(name, seed, ticks, scenario)
+        if found is not None and is_clean(scenario, seed, ticks):
+            return name, {
+                "weather": scenario, "seed": seed, "checker": found.checker,
+                # What shows while faults are about shows as well where the run ends right then.
+                **({"ticks": found.round + 1, "quiet": 0} if found.round < ticks else
+                   {"ticks": ticks, "quiet": None}),
+            }  # fmt: skip
+    return name, None
+
+
+def replay_saved_run(name: str, saved: dict[str, Any]) -> Violation | None:
+    """What the kept run has to tell; where the simulator changed since, the shortest other one."""
+    runs = ((seed, ticks) for ticks, seed in _iter_short_runs())
+    tries = chain([(saved["seed"], saved["ticks"])], runs)
+    found = (run_with_bug(name, *run, saved["weather"], saved["quiet"]) for run in tries)
+    return next(filter(None, found), None)
+
+
+def list_control_runs() -> list[tuple[str, int, int, int | None]]:
+    """The runs (weather, seed, ticks, quiet) that must be clean without a bug.
+
+    Of runs that end while faults are about the longest says it of all.
+    """
+    whole, longest = dict[tuple[str, int], set[int]](), dict[tuple[str, int], int]()
+    for one in load_saved_runs().values():
+        place = one["weather"], one["seed"]
+        if one["quiet"] is None:
+            whole.setdefault(place, set()).add(one["ticks"])
+        else:
+            longest[place] = max(longest.get(place, 0), one["ticks"])
+    found = [(*place, ticks, None) for place, all_ in whole.items() for ticks in sorted(all_)]
+    return found + [
+        (*place, ticks, 0) for place, ticks in longest.items() if ticks > max(whole.get(place, {0}))
+    ]
+
+
+def _iter_short_runs() -> Iterable[tuple[int, int]]:
+    for ticks in RUN_LENGTHS:
+        for seed in range(MAX_SHORT_SEEDS if ticks < RUN_LENGTHS[-1] else MAX_SEEDS):
+            yield ticks, seed
+
+
+def load_saved_runs() -> dict[str, dict[str, Any]]:
+    """The run that catches each bug: seed, ticks, checker."""
+    found: dict[str, dict[str, Any]] = (
+        json.loads(SAVED_RUNS_PATH.read_text()) if SAVED_RUNS_PATH.exists() else {}
+    )
+    return found

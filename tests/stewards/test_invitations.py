@@ -1,0 +1,196 @@
+"""Invitations across a move of the shared folder, and files signed with an invitation key."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.support.nats_servers import get_shared_server
+from tests.support.peer_cli import PeerCli
+
+
+def create_machine(base: Path, name: str) -> PeerCli:
+    return PeerCli(base, {"PEER_HOME": str(base / name)})
+
+
+@pytest.fixture
+def kay(tmp_path: Path) -> PeerCli:
+    steward = create_machine(tmp_path, "kay")
+    steward("init", str(steward.share), "--as", "kay", "--no-passphrase", "--every", "never")
+    return steward
+
+
+def invite(steward: PeerCli, name: str) -> str:
+    return str(steward("invite", name, "--json").json["code"])
+
+
+def join(steward: PeerCli, code: str, home: str, share: Path | None = None) -> PeerCli:
+    machine = create_machine(steward.base, home)
+    machine("join", str(share or steward.share), "--code", code, "--every", "never")
+    return machine
+
+
+def get_fingerprints(steward: PeerCli) -> dict[str, str | None]:
+    members = steward("network", "show", "--json").json["members"]
+    return {member["name"]: member["fingerprint"] for member in members}
+
+
+def list_inbox(machine: PeerCli) -> list[str]:
+    return sorted(message["text"] for message in machine("inbox", "--json").json)
+
+
+def list_quarantine_rules(machine: PeerCli) -> list[str]:
+    return [entry["rule"] for entry in machine("quarantine", "list", "--json").json]
+
+
+def hide_steward(tmp_path: Path) -> PeerCli:
+    """Move the steward's key to a home of its own, so that its mailbox plays no part."""
+    (tmp_path / "keys").mkdir(mode=0o700)
+    (tmp_path / "kay" / "stewards").rename(tmp_path / "keys" / "stewards")
+    return create_machine(tmp_path, "keys")
+
+
+@pytest.mark.parametrize("destination", ["folder", "nats"])
+def test_invited_peers_follow_a_move_and_get_their_own_keys(kay: PeerCli, destination: str) -> None:
+    """JOIN-10."""
+    codes = {name: invite(kay, name) for name in ("ann", "bob", "late")}
+    machines = {name: join(kay, codes[name], name) for name in ("ann", "bob")}
+    machines["ann"]("tick")
+    kay("tick")
+    before = get_fingerprints(kay)
+
+    kay(
+        "network",
+        "move",
+        get_shared_server().share_url("invited") if destination == "nats" else "new",
+    )
+    after = get_fingerprints(kay)
+    assert {name for name in before if before[name] != after[name]} == {"ann", "bob"}
+
+    machines["late"] = join(kay, codes["late"], "late")
+    for machine in machines.values():
+        machine("tick")
+    kay("goal", "add", "next", "Anything.")
+    for name, machine in machines.items():
+        machine("tick")
+        machine("send", "kay", name)
+    kay("tick")
+    assert list_inbox(kay) == ["ann", "bob", "late"]
+    assert list_quarantine_rules(kay) == []
+
+
+def test_peer_with_an_open_invitation_follows_a_move_without_disputing_its_code(
+    kay: PeerCli, tmp_path: Path
+) -> None:
+    """JOIN-10: the steward who moves the folder may not be the one who invited."""
+    ann = join(kay, invite(kay, "ann"), "ann")
+    [invitations] = tmp_path.glob("kay/stewards/*/invitations.*.json")
+    invitations.rename(tmp_path / "invitations")
+    kay("network", "move", "new")
+    (tmp_path / "invitations").rename(invitations)
+    ann("tick")
+    kay("goal", "add", "next", "Anything.")
+    ann("tick")
+    assert "ann" in get_fingerprints(kay)
+
+
+def test_move_keeps_a_member_whose_code_has_expired_since_it_joined(
+    kay: PeerCli, tmp_path: Path
+) -> None:
+    """JOIN-8, JOIN-10: only the former folder shows that the code was used."""
+    invite(kay, "absent")
+    ann = join(kay, invite(kay, "ann"), "ann")
+    steward = hide_steward(tmp_path)
+    [invitations] = tmp_path.glob("keys/stewards/*/invitations.*.json")
+    invitations.write_text(re.sub('"until":[0-9]+', '"until":1', invitations.read_text()))
+    steward("network", "move", "new")
+    assert get_fingerprints(steward).keys() == {"ann"}
+    ann("tick")
+
+
+def test_used_code_gives_a_second_home_nothing_after_a_move(kay: PeerCli, tmp_path: Path) -> None:
+    """JOIN-7, JOIN-9, JOIN-10."""
+    code = invite(kay, "ann")
+    join(kay, code, "ann")
+    [invitations] = tmp_path.glob("kay/stewards/*/invitations.*.json")
+    invitations.rename(tmp_path / "invitations")
+    kay("network", "move", "new")
+    (tmp_path / "invitations").rename(invitations)
+
+    create_machine(tmp_path, "thief")("join", str(kay.share), "--code", code, code=6)
+    thief = join(kay, code, "thief", tmp_path / "new")
+    kay("goal", "add", "next", "Anything.")
+    assert "ann" not in get_fingerprints(kay)
+    thief("tick", code=6)
+
+
+def test_invitation_is_closed_although_the_former_folder_is_gone(kay: PeerCli) -> None:
+    """JOIN-10."""
+    code = invite(kay, "ann")
+    kay("network", "move", "new")
+    shutil.rmtree(kay.share)
+    join(kay, code, "ann", kay.base / "new")
+    before = get_fingerprints(kay)["ann"]
+    kay("goal", "add", "next", "Anything.")
+    assert get_fingerprints(kay)["ann"] not in (before, None)
+
+
+def test_pending_key_request_survives_a_move(kay: PeerCli) -> None:
+    ann = create_machine(kay.base, "ann")
+    fingerprint = ann("join", str(kay.share), "--name", "ann", "--json").json["fingerprint"]
+    kay("admit", "ann", "--fingerprint", fingerprint)
+    ann("tick")
+    requested = ann("rekey", "--json").json["fingerprint"]
+    kay("network", "move", "new")
+    ann("tick")
+    kay("admit", "ann", "--rekey")
+    assert get_fingerprints(kay)["ann"] == requested
+
+
+def test_closing_an_invitation_quarantines_nothing_and_loses_nothing(kay: PeerCli) -> None:
+    """JOIN-11: a feed page, a message, a receipt and a heartbeat are under way."""
+    ann = join(kay, invite(kay, "ann"), "ann")
+    ann("tick")
+    kay("tick")
+    kay("send", "ann", "welcome")
+    ann("share", "valves stick when cold")
+    ann("tick")
+    ann("send", "kay", "under way")
+    bob = join(kay, invite(kay, "bob"), "bob")
+    for machine in (kay, bob, ann) * 3:
+        report = machine("tick", "--json").json
+        assert (report["quarantined"], report["problems"]) == (0, [])
+    for machine in (kay, bob, ann):
+        assert list_quarantine_rules(machine) == []
+        hits = machine("recall", "valves", "--words-only", "--json").json["hits"]
+        assert [hit["text"] for hit in hits] == ["valves stick when cold"]
+    assert list_inbox(kay) == ["under way"]
+
+
+@pytest.mark.parametrize("new_epoch", [False, True])
+def test_invitation_key_signs_nothing_after_the_invitation_is_closed(
+    kay: PeerCli, tmp_path: Path, new_epoch: bool
+) -> None:
+    """JOIN-11, PAGE-12: the forger signs in a copy of the folder that has the old roster."""
+    ann = join(kay, invite(kay, "ann"), "ann")
+    ann("tick")
+    kay("tick")
+    shutil.copytree(tmp_path / "ann", tmp_path / "forger")
+    shutil.copytree(kay.share, tmp_path / "copy")
+    [identity] = tmp_path.glob("forger/peers/*/identity.json")
+    identity.write_text(identity.read_text().replace(str(kay.share), str(tmp_path / "copy")))
+    forger = create_machine(tmp_path, "forger")
+    if new_epoch:
+        forger("repair")
+    forger("send", "kay", "forged")
+
+    kay("goal", "add", "next", "Anything.")
+    ann("tick")
+    [page] = tmp_path.glob("copy/peers/kay/inbox/*.page")
+    shutil.copy(page, kay.share / "peers" / "kay" / "inbox")
+    kay("tick")
+    assert list_inbox(kay) == []
+    assert list_quarantine_rules(kay) == (["PAGE-12"] if new_epoch else [])

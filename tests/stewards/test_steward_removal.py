@@ -1,0 +1,73 @@
+"""A steward loses a right: what he signed stays, unless others say that a thief did."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.governance.refresh import MAX_REISSUE_CHECKS
+from peer.stewards.delegation import RootChange, delegate_roles, sign_next_root
+from peer.tick.phases import run_tick
+from soma_protocol.governance.documents import CHARTER, ROSTER
+from tests.support.network import CLUSTER, make_network
+from tests.support.stewards import Stewards, get_path_and_digest
+
+
+@pytest.fixture
+def stewards() -> Stewards:
+    return Stewards(make_network())
+
+
+@pytest.mark.parametrize("how", ["root", "delegation"])
+def test_what_a_steward_signed_stays_when_he_leaves(stewards: Stewards, how: str) -> None:
+    """AUTH-24, AUTH-25: something older that others signed does not come back."""
+    if how == "root":
+        stewards.rotate(("kay", "max"), 1, "kay", "max")
+    else:
+        stewards.sign(stewards.delegation("*", "max"), "kay")
+    digest = stewards.sign(stewards.charter("by max"), "max")
+    stewards.network.add_peer("smith")
+    members = stewards.sign(stewards.roster("smith"), "max")
+    stewards.tick()
+    kay = stewards.signing("kay")
+    if how == "root":
+        sign_next_root(kay, RootChange(remove=("max",)))
+    else:
+        delegate_roles(kay, "*", {}, ())
+    assert set(stewards.tick().values()) == {"idle"}
+    assert stewards.is_effective_everywhere(CHARTER, "*", digest)
+    assert stewards.is_effective_everywhere(ROSTER, CLUSTER, members)
+
+
+def test_what_is_disowned_falls_when_he_leaves(stewards: Stewards) -> None:
+    """AUTH-24: whose key was stolen, of that nothing need stay."""
+    stewards.rotate(("kay", "max"), 1, "kay", "max")
+    good = stewards.get_effective_digest("core")
+    assert good is not None
+    bad = stewards.sign(stewards.charter("by a thief"), "max")
+    stewards.tick()
+    sign_next_root(stewards.signing("kay"), RootChange(remove=("max",), disown=[bad]))
+    stewards.tick()
+    assert stewards.is_effective_everywhere(CHARTER, "*", good)
+
+
+def test_many_that_nobody_signs_again_are_looked_at_in_turn(stewards: Stewards) -> None:
+    """AUTH-25: some in each tick, so that a heap of them costs little, and hides none for good."""
+    stewards.rotate(("kay", "max"), 1, "kay", "max")
+    bodies = []
+    for number in range(12):
+        bodies.append(stewards.charter(f"number {number}"))
+        stewards.sign(bodies[-1], "max")
+    stewards.tick()
+    stewards.rotate(("kay",), 1, "kay")  # by a program that signs nothing again
+    stewards.tick()
+    data = stewards.sign_to_bytes(bodies[4], "kay")
+    stewards.publish(data)
+    _, digest = get_path_and_digest(data)
+    network = stewards.network
+    for _ in range(len(bodies) // MAX_REISSUE_CHECKS):
+        network.clock.advance(600_000)
+        with network.inject_faults("core") as share:
+            run_tick(network.peers["core"])
+        read = [c for c in share.calls if c.op == "read" and ".charter." in c.path]
+        assert len(read) <= MAX_REISSUE_CHECKS + 1  # and the one in force
+    assert stewards.get_effective_digest("core") == digest

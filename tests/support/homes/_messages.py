@@ -1,0 +1,186 @@
+"""Items that a home wrote or received."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from peer.storage.messages import StoredMessage
+from soma_protocol import canonical
+from soma_protocol.messages import Item
+from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records, _read_rows
+
+
+class ItemRow(NamedTuple):
+    """An item as it stands in a home, in whatever state: also what was taken back or expired."""
+
+    n: int
+    id: str
+    mine: int
+    author: str
+    audience: str
+    kind: str
+    auto: int
+    state: str
+    tries: int
+    processed_at: int | None
+    due_ms: int | None
+    data: bytes
+
+    @property
+    def body(self) -> dict[str, Any]:
+        """What it says."""
+        body: dict[str, Any] = canonical.decode(self.data)["body"]
+        return body
+
+    @property
+    def processed(self) -> bool:
+        """Whether its reader did with it what is to be done."""
+        return not self.mine and self.state == "processed"
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it is in no page yet."""
+        return self.state == "waiting"
+
+
+def list_written(owner: ReadableHome, *kinds: str) -> list[ItemRow]:
+    """What it wrote, of these kinds or of all, oldest first."""
+    entries = _read_records(owner, ItemRow, "item", "WHERE mine = 1 ORDER BY n")
+    return [entry for entry in entries if not kinds or entry.kind in kinds]
+
+
+def list_received(owner: ReadableHome, *kinds: str) -> list[ItemRow]:
+    """What others wrote, of these kinds or of all, oldest first."""
+    entries = _read_records(owner, ItemRow, "item", "WHERE mine = 0 ORDER BY n")
+    return [entry for entry in entries if not kinds or entry.kind in kinds]
+
+
+def list_processed_texts(owner: ReadableHome) -> list[str]:
+    """What others wrote and it processed, sorted, each "author: text".
+
+    That a newcomer asks for a mentor by itself is nobody's message.
+    """
+    return sorted(
+        f"{entry.author.partition('@')[0]}: {entry.body.get('text')}"
+        for entry in list_received(owner)
+        if entry.processed and entry.kind != "mentoring"
+    )
+
+
+def get_message(owner: HomeOwner, item_id: str, *, cancelled: bool = False) -> StoredMessage:
+    """A message as people see it; NotFoundError where there is none."""
+    return _get_home(owner).messages.get(item_id, cancelled=cancelled)
+
+
+def list_inbox(owner: HomeOwner) -> list[StoredMessage]:
+    """What a person would see of what came, read or not."""
+    return _get_home(owner).messages.list_inbox(include_read=True)
+
+
+def count_unread(owner: HomeOwner) -> int:
+    """How much of that nobody has read."""
+    return _get_home(owner).messages.count_inbox()
+
+
+def list_unacknowledged(owner: HomeOwner) -> list[StoredMessage]:
+    """What it wrote to somebody who has not said that it came."""
+    return _get_home(owner).messages.list_unacknowledged()
+
+
+def list_pending_audiences(owner: HomeOwner) -> list[str]:
+    """The addresses for which it still has something."""
+    return _get_home(owner).sent.list_pending_audiences()
+
+
+def count_automatic(owner: HomeOwner, audience: str) -> int:
+    """How much it wrote to an address by itself."""
+    return _get_home(owner).sent.count_automatic(audience, 0)
+
+
+def count_waiting(owner: HomeOwner, audience: str) -> int:
+    """How much of what it wrote to an address is in no page yet."""
+    return len(_get_home(owner).sent.list_waiting(audience, 10_000))
+
+
+def list_received_files(owner: ReadableHome) -> list[tuple[str, int]]:
+    """(hash, size) of the files of what it received."""
+    return _read_rows(owner, "SELECT sha256, size FROM attachment WHERE mine = 0")
+
+
+def queue_items(owner: HomeOwner, items: Sequence[Item], audience: str, now_ms: int = 0) -> None:
+    """Let it send items that no program of ours would write."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner).sent.add(items, audience, now_ms)
+
+
+def store_received(owner: HomeOwner, item: Item, audience: str) -> None:
+    """Store an item as a processed message, without delivering it or running its handler."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner).received.add_answer(item, audience, 1)
+
+
+def update_item(
+    owner: HomeOwner, item_id: str, *, new_id: str | None = None, thread: str | None = None
+) -> None:
+    """Give an item another id, or put it into another thread."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner).db.write(
+            "UPDATE item SET id = coalesce(?, id), thread = coalesce(?, thread) WHERE id = ?",
+            *(new_id, thread, item_id),
+        )
+
+
+def delete_item(owner: HomeOwner, item_id: str) -> None:
+    """An item was never there."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner).db.write("DELETE FROM item WHERE id = ?", item_id)
+
+
+def make_overdue(owner: HomeOwner, item_id: str) -> None:
+    """The term of an item is over, and that of its page."""
+    db = _get_home(owner).db
+    with db.atomic():
+        db.write("UPDATE item SET due_ms = 1 WHERE id = ?", item_id)
+        db.write(
+            "UPDATE own_page SET due_ms = 1 WHERE (epoch, audience, seq)"
+            " = (SELECT epoch, audience, seq FROM item WHERE id = ?)",
+            item_id,
+        )
+
+
+def list_sent(owner: HomeOwner, limit: int) -> list[StoredMessage]:
+    """What a person wrote there, the newest first."""
+    return _get_home(owner).messages.list_sent(limit)
+
+
+def list_thread(owner: HomeOwner, thread: str) -> list[StoredMessage]:
+    """Everything in a thread, oldest first."""
+    return _get_home(owner).messages.list_thread(thread)
+
+
+def get_item_files(owner: HomeOwner, item_id: str) -> set[str]:
+    """The hashes of the files that an item names."""
+    return _get_home(owner).attachments.list_for_item(item_id)
+
+
+def get_item_hash(owner: HomeOwner, item_id: str) -> str | None:
+    """The hash of an item that it holds whole; None: its content is gone."""
+    return _get_home(owner).erasures.get_item_hash(item_id)
+
+
+def get_erased_hashes(owner: HomeOwner, author: str) -> frozenset[str]:
+    """The hashes of what an author took back."""
+    return _get_home(owner).erasures.get_erased_hashes(author)
+
+
+def mark_read(owner: HomeOwner, row_ids: list[int], now_ms: int) -> None:
+    """A person has read these messages."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner).messages.mark_read(row_ids, now_ms)
+
+
+def requeue_quarantined(owner: HomeOwner, item_id: str) -> bool:
+    """Let it try an item again that it set aside; False: there is none such."""
+    with _get_home(owner).db.atomic():
+        return _get_home(owner).received.requeue_quarantined(item_id)

@@ -1,0 +1,195 @@
+"""A program of its own for tests that need whole processes: `python -m tests.support.process_driver`.
+
+    DIR kill ACTION WHERE      at every position: fork, act, die by SIGKILL, heal, tell
+    DIR send NAME TO FROM N    send N messages, one call each, numbered from FROM
+    DIR ticks NAME N           N ticks
+    DIR stall                  a tick over a share that stops answering
+
+DIR is the base of a `FolderNetwork`. What it prints are lines of JSON.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import signal
+import sys
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from peer.core import shared_folder
+from peer.core.context import Context
+from peer.simulation.faulty_share import Fault, FaultyShare
+from peer.storage import Home
+from soma_protocol.messages import Note, Question
+from tests.support import homes
+from tests.support.network import (
+    FolderNetwork,
+    make_insight,
+    open_folder_peer,
+    run_tick,
+    send_items,
+)
+
+KILL_FAULTS = ("kill_before", "kill_after", "kill_torn")
+
+
+def _kill_self() -> None:
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+class _KilledDatabase(homes.CrashingDatabase):
+    def kill(self) -> None:
+        _kill_self()
+
+
+def _run_action(base: Path, action: str, *, fault: Fault | None = None, step: int = 0) -> Context:
+    """One process's work; `fault` or `step` say where it dies."""
+    peer = open_folder_peer(base, "core")
+    if step or fault is None:
+        peer.home.close()
+        database = _KilledDatabase(os.path.join(peer.folder or "", "home.db"))
+        database.crash_at = step
+        peer.home = Home(database)
+    peer.share = FaultyShare(peer.share, [fault] if fault else [], kill=_kill_self)
+    if action == "tick":
+        run_tick(peer)
+    else:
+        send_items(peer, ["scout", "smith"], [Note(text="sent")])
+    return peer
+
+
+def _prepare_network(base: Path) -> None:
+    """Everything is under way: messages, knowledge, a question, receipts."""
+    base.mkdir()
+    network = FolderNetwork(base, ("core", "scout", "smith"))
+    network.run_rounds()
+    core, scout, smith = (network.peers[name] for name in network.names)
+    send_items(core, ["all"], [make_insight("copper conducts")])
+    send_items(core, ["scout"], [Note(text="pushed")])
+    send_items(smith, ["core"], [Question(text="what conducts?", topics=("metal",))])
+    send_items(scout, ["core", "smith"], [Note(text="to both")])
+    network.tick("scout")
+    send_items(scout, ["all"], [make_insight("tin melts", "tin")])
+    network.close()
+
+
+def _run_recovery(base: Path) -> dict[str, Any]:
+    """Some rounds of everybody in new processes, and what they have then."""
+    names = ("core", "scout", "smith")
+    peers = [open_folder_peer(base, name) for name in names]
+    for _ in range(4):
+        for peer in peers:
+            run_tick(peer)
+    try:
+        return {
+            "processed": {peer.name: homes.list_processed_texts(peer) for peer in peers},
+            "open": sum(
+                homes.count_open_pages(peer, other.address) for peer in peers for other in peers
+            ),
+            "concerns": [c.key for peer in peers for c in homes.list_notices(peer)],
+        }
+    finally:
+        for peer in peers:
+            peer.home.close()
+
+
+def _run_forked(action: Callable[[], object]) -> int:
+    """Do work in a process of its own; its wait status."""
+    child = os.fork()
+    if child == 0:
+        try:
+            action()
+        except BaseException:  # noqa: BLE001 - a forked child must end here, whatever happened
+            import traceback
+
+            traceback.print_exc()
+            os._exit(1)
+        os._exit(0)
+    return os.waitpid(child, 0)[1]
+
+
+def run_kill_trials(base: Path, action: str, target: str) -> None:
+    """The trials of `test_real_processes_with_real_kills`."""
+    _prepare_network(base / "now")
+    shutil.copytree(base / "now", base / "then", symlinks=True)
+
+    def reset() -> None:
+        shutil.rmtree(base / "now")
+        shutil.copytree(base / "then", base / "now", symlinks=True)
+
+    peer = _run_action(base / "now", action)
+    assert isinstance(peer.share, FaultyShare)
+    database = homes.get_database(peer)
+    assert isinstance(database, homes.CrashingDatabase)
+    calls, steps = len(peer.share.calls), database.steps
+    writes = sum(call.op == "place" for call in peer.share.calls)
+    peer.home.close()
+    print(json.dumps(_run_recovery(base / "now")))
+    trials: list[tuple[str, int]] = []
+    if target == "home":
+        trials = [("step", at) for at in range(1, steps + 1)]
+    else:
+        trials += [(kind, at) for kind in KILL_FAULTS[:2] for at in range(1, calls + 1)]
+        trials += [("kill_torn", at) for at in range(1, writes + 1)]
+    for how, at in trials:
+        reset()
+        if how == "step":
+            status = _run_forked(partial(_run_action, base / "now", action, step=at))
+        else:
+            fault = Fault(name=how, at=at, op="place" if how == "kill_torn" else None)
+            status = _run_forked(partial(_run_action, base / "now", action, fault=fault))
+        died = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
+        print(json.dumps({"at": [how, at], "signal": died, **_run_recovery(base / "now")}))
+
+
+def send_messages(base: Path, name: str, recipients: str, first: int, count: int) -> None:
+    """Send messages one by one, as a shell loop would."""
+    for number in range(first, first + count):
+        peer = open_folder_peer(base, name)
+        done = send_items(peer, recipients.split(","), [Note(text=f"{number}")])
+        peer.home.close()
+        print(json.dumps({"ids": done.ids}))
+
+
+def run_ticks(base: Path, name: str, count: int) -> None:
+    """Tick over and over."""
+    peer = open_folder_peer(base, name)
+    for _ in range(count):
+        report = run_tick(peer)
+        print(json.dumps({"state": report.state, "problems": report.problems}))
+        time.sleep(0.005)
+    peer.home.close()
+
+
+def run_stalled_tick(base: Path) -> None:
+    """A tick whose third call of the share never returns."""
+    shared_folder.MAX_STALL_MS = 300
+    mine = open_folder_peer(base, "core")
+    frozen = FaultyShare(
+        mine.share, [Fault(name="slow", at=3, seconds=60)], sleep=lambda seconds: time.sleep(50)
+    )
+    mine.share = shared_folder.start_watchdog(frozen, mine.clock)
+    run_tick(mine)
+    print(json.dumps({"survived": True}))
+
+
+def main() -> None:
+    base, what, *more = sys.argv[1:]
+    match what:
+        case "kill":
+            run_kill_trials(Path(base), *more)
+        case "send":
+            send_messages(Path(base), more[0], more[1], int(more[2]), int(more[3]))
+        case "ticks":
+            run_ticks(Path(base), more[0], int(more[1]))
+        case "stall":
+            run_stalled_tick(Path(base))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,290 @@
+"""One small network in values: who signs, and one honest document of every type.
+
+Functions take the members that a test wants otherwise. Nothing here asserts, and nothing is random:
+the same bytes in every run.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from soma_protocol import canonical, peer_documents, voting, wire
+from soma_protocol.canonical import encode
+from soma_protocol.governance import verify
+from soma_protocol.governance.documents import (
+    HEAD,
+    Charter,
+    Decision,
+    Delegation,
+    Goal,
+    Member,
+    MemberKey,
+    Order,
+    Revocation,
+    Role,
+    Root,
+    Roster,
+    Steward,
+)
+from soma_protocol.governance.documents import DocumentHead as SignedHead
+from soma_protocol.governance.trust import StewardBody, build_root_trust, get_document_scope
+from soma_protocol.governance.verify import build_marker
+from soma_protocol.messages import (
+    Alert,
+    Announcement,
+    Answer,
+    Body,
+    Certificate,
+    Digest,
+    Dispute,
+    Encrypted,
+    Endorsement,
+    Erasure,
+    Escalation,
+    Insight,
+    Item,
+    ItemHead,
+    Mentoring,
+    Note,
+    Proposal,
+    Question,
+    Relay,
+    Request,
+    Retraction,
+    TaskOffer,
+    TaskUpdate,
+    Vote,
+    build_item,
+)
+from soma_protocol.page import PageHeader, SignedPage, build_page
+from soma_protocol.peer_documents import (
+    Capacity,
+    Card,
+    FeedHead,
+    Heartbeat,
+    Receipt,
+    RefusedPage,
+    StreamReceipt,
+)
+from soma_protocol.signing import Signer, pre_auth_encode, sign_envelope
+
+STEWARD, DEPUTY = Signer(b"s" * 32), Signer(b"d" * 32)  # DEPUTY signs orders only
+CORE, LIBRARIAN, STRANGER = (Signer(bytes((n,)) * 32) for n in (1, 2, 3))
+
+CLUSTER = "lab.eu"
+AUTHOR, RECIPIENT = "core@lab.eu", "librarian@lab.eu"
+EPOCH, LATER_EPOCH, SALT = "a" * 26, "b" * 26, "c" * 26
+HASH = "0" * 64
+AT = 1_790_000_000_000
+
+ROOT = Root(
+    version=1,
+    at=AT,
+    stewards=(Steward(name="ada", key=STEWARD.key), Steward(name="bob", key=DEPUTY.key)),
+    roles=(
+        Role(role="root", keys=(STEWARD.key,)),
+        Role(role="charter", keys=(STEWARD.key,)),
+        Role(role="roster", keys=(STEWARD.key,)),
+        Role(role="order", keys=(DEPUTY.key, STEWARD.key)),
+        Role(role="delegation", keys=(STEWARD.key,)),
+        Role(role="revocation", keys=(STEWARD.key,)),
+        Role(role="approval", keys=(STEWARD.key,)),
+    ),
+)
+ROOT_DATA = verify.sign_document(ROOT, "", STEWARD)
+NETWORK = verify.verify_first_root(ROOT_DATA).digest
+TRUST = build_root_trust(NETWORK, ROOT, NETWORK)
+OTHER_NETWORK = "f" * 64
+
+VOTE_FIELDS: dict[str, Any] = {
+    "key": "pace", "roster": 1, "members": HASH, "version": 1, "proposal": HASH, "value": "slow",
+}  # fmt: skip
+BODIES: tuple[Body, ...] = (
+    Note(text="hello"),
+    Question(text="who knows?", topics=("nfs",)),
+    Answer(text="I do", claims=(EPOCH,)),
+    Insight(text="NFS lies", topics=("nfs",), confidence=900, evidence=("seen twice",)),
+    Announcement(text="on it", topics=("nfs",)),
+    Alert(text="disk full", severity="critical"),
+    Endorsement(text="so it is"),
+    Dispute(because="it does not"),
+    Retraction(because="I was wrong"),
+    Erasure(items=("5d" * 32,)),
+    Proposal(key="pace", roster=1, version=1, value="slow", because="drives are old"),
+    Vote(**VOTE_FIELDS, yes=True, voter=CORE.key, sig="A" * 86),
+    Certificate(**VOTE_FIELDS, voters="gA", sigs="A" * 86),
+    Escalation(key="quarantine", text="a fork", mend="see to it", times=2),
+    Request(
+        audience="all",
+        item={"author": AUTHOR, "kind": "note", "salt": SALT, "at": AT, "body": {}},
+        rule="needs a yes by the charter of the whole network: publish note",
+        until=AT,
+    ),
+    Digest(lines=("3 × publish insight",)),
+    Mentoring(step="offer", text="read this first", topics=("nfs",), claims=("a" * 26,)),
+    Relay(page={"items": [], "signatures": [], "signed": {}}, path=("core@lab.eu",)),
+    TaskOffer(task=SALT, method="shell", text="make clean", check="make test"),
+    TaskUpdate(task=SALT, attempt=1, step="done", text="cleaned"),
+    Encrypted(ephemeral=CORE.key, box="c2VhbGVk"),
+)
+
+CHARTER = Charter(
+    network=NETWORK,
+    version=1,
+    at=AT,
+    goals=(Goal(id="understand", text="Understand drives."),),
+    values=("Honesty.",),
+)
+ROSTER = Roster(
+    network=NETWORK,
+    cluster=CLUSTER,
+    version=1,
+    at=AT,
+    members=(
+        Member(name="core", keys=(MemberKey(key=CORE.key, encryption=CORE.key),)),
+        Member(name="librarian", keys=(MemberKey(key=LIBRARIAN.key),), roles=("scribe",)),
+    ),
+)
+DELEGATION = Delegation(
+    network=NETWORK,
+    scope="eu",
+    version=1,
+    at=AT,
+    stewards=(Steward(name="eve", key=STRANGER.key),),
+    roles=("roster", "order"),
+)
+REVOCATION = Revocation(network=NETWORK, scope="*", key=STRANGER.key, at=AT)
+DECISION = Decision(
+    network=NETWORK, decision="approve", scope=f"core@{CLUSTER}", of="a" * 64, salt=SALT, at=AT
+)
+HALT = Order(network=NETWORK, order="halt", scope=CLUSTER, salt=SALT, at=AT, because="rest")
+
+
+def make_item(body: Body = BODIES[0], **head: Any) -> Item:
+    """An item of `AUTHOR`."""
+    said = {"author": AUTHOR, "kind": body.kind, "salt": SALT, "at": AT, **head}
+    return build_item(ItemHead(**said), body)
+
+
+ITEM = make_item()
+
+
+def make_header(**changes: Any) -> PageHeader:
+    """The header of the first page from `AUTHOR` to `READER`."""
+    first = PageHeader(
+        network=NETWORK, author=AUTHOR, key=CORE.key, epoch=EPOCH, audience=RECIPIENT, seq=1, at=AT
+    )
+    return replace(first, **changes)
+
+
+def make_page(
+    items: tuple[bytes, ...] = (ITEM.data,), signer: Signer = CORE, **changes: Any
+) -> SignedPage:
+    """A page of `AUTHOR`."""
+    return build_page(make_header(**changes), items, signer)
+
+
+def sign_with_overrides(document: Any, signer: Signer, **overrides: Any) -> dict[str, Any]:
+    """A document as a value, `members` of `signed` put in, or left out where they are None."""
+    said = {**wire.dump(document), **overrides}
+    said = {name: value for name, value in said.items() if value is not None}
+    opened: dict[str, Any] = canonical.decode(sign_envelope(said["type"], said, [signer]))
+    return opened
+
+
+def make_raw_page(items: list[Any], signer: Signer = CORE, **overrides: Any) -> bytes:
+    """A page that carries anything; its header, right for that, with `members` put in."""
+    hashes = {"items": [canonical.sha256_hex(encode(value)) for value in items]}
+    return encode(
+        sign_with_overrides(make_header(), signer, **(hashes | overrides)) | {"items": items}
+    )
+
+
+def make_signed_head(body: StewardBody, signer: Signer = STEWARD, **overrides: Any) -> bytes:
+    """The signed head of a steward document, members put in otherwise."""
+    value = wire.dump(body)
+    digest = canonical.sha256_hex(pre_auth_encode(body.type, encode(value)))
+    honest = SignedHead(
+        network=NETWORK,
+        of=body.type,
+        scope=get_document_scope(body),
+        number=getattr(body, "version", 0),
+        hash=digest,
+    )
+    return sign_envelope(HEAD, wire.dump(honest) | overrides, [signer])
+
+
+HEARTBEAT = Heartbeat(
+    network=NETWORK,
+    author=AUTHOR,
+    key=CORE.key,
+    epoch=LATER_EPOCH,
+    earlier_epochs=(EPOCH,),
+    seq=7,
+    tick=5,
+    at=AT,
+    next_beat_ms=60_000,
+    lifecycle="idle",
+    software="soma 0",
+    feed=FeedHead(epoch=LATER_EPOCH, seq=3, hash=HASH),
+    mail=("librarian",),
+    heads=(canonical.decode(make_signed_head(CHARTER)),),
+    work=Capacity(free=1, holds=(f"{SALT}:1",)),
+)
+RECEIPT = Receipt(
+    network=NETWORK,
+    reader=RECIPIENT,
+    key=LIBRARIAN.key,
+    reader_epoch=EPOCH,
+    n=4,
+    at=AT,
+    author=AUTHOR,
+    streams=(
+        StreamReceipt(
+            key=CORE.key,
+            epoch=EPOCH,
+            audience=RECIPIENT,
+            received=3,
+            head=HASH,
+            processed=2,
+            have=((5, 5), (8, 9)),
+            refused=(RefusedPage(seq=2, rule="STREAM-2"),),
+            damaged=(4,),
+        ),
+    ),
+)
+CARD = Card(
+    network=NETWORK, name="core", cluster=CLUSTER, key=CORE.key, at=AT, capabilities=("python",)
+)
+
+HEARTBEAT_DATA = peer_documents.sign_peer_document(HEARTBEAT, CORE)
+RECEIPT_DATA = peer_documents.sign_peer_document(RECEIPT, LIBRARIAN)
+CARD_DATA = peer_documents.sign_peer_document(CARD, CORE)
+CHARTER_DATA = verify.sign_document(CHARTER, NETWORK, STEWARD)
+ROSTER_DATA = verify.sign_document(ROSTER, NETWORK, STEWARD)
+ORDER_DATA = verify.sign_document(HALT, NETWORK, DEPUTY)
+HEAD_DATA = make_signed_head(ROSTER)
+MARKER_DATA = build_marker(CLUSTER, ROOT_DATA)
+
+_VOTE = voting.cast_vote(
+    voting.Slot("pace", 1, HASH, 1), voting.Choice(HASH, "slow"), True, NETWORK, CORE
+)
+BALLOT_DATA = voting.encode_ballot(voting.verify_vote(_VOTE, NETWORK), NETWORK)
+DOCUMENTS = {
+    "ballot": BALLOT_DATA,
+    "page": make_page(tuple(make_item(body).data for body in BODIES)).data,
+    "item": ITEM.data,
+    "heartbeat": HEARTBEAT_DATA,
+    "receipt": RECEIPT_DATA,
+    "card": CARD_DATA,
+    "root": ROOT_DATA,
+    "charter": CHARTER_DATA,
+    "roster": ROSTER_DATA,
+    "order": ORDER_DATA,
+    "delegation": verify.sign_document(DELEGATION, NETWORK, STEWARD),
+    "revocation": verify.sign_document(REVOCATION, NETWORK, STEWARD),
+    "decision": verify.sign_document(DECISION, NETWORK, STEWARD),
+    "head": HEAD_DATA,
+    "network": MARKER_DATA,
+}

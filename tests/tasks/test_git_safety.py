@@ -1,0 +1,184 @@
+"""Hostile results can neither escape from the git layer nor damage the user's repository."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import subprocess
+import zlib
+from pathlib import Path
+
+import pytest
+
+from peer.storage.task_options import TaskOptions
+from peer.tasks import queue
+from peer.tasks.bundles import Bundle
+from peer.tasks.git import Git
+from peer.tasks.git_rules import GitRules
+from peer.tasks.read_only import ChangeRefusedError
+from peer.tasks.results import fetch_result
+from peer.tasks.task_branch import open_branch, receive_task
+from peer.tasks.workspace import commit_workspace
+from soma_protocol.errors import SomaError, UsageError
+from tests.tasks.test_clones import bundle_head, global_config, run_attempt, run_script
+from tests.tasks.test_repositories import Shop, git, shop
+
+__all__ = ["global_config", "shop"]
+
+
+def test_a_snapshot_starts_outside_the_workspace_without_the_workers_variables(
+    shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """TEAM-61."""
+    task = shop.add()
+    directory = run_script(shop, task, "touch new")
+    monkeypatch.setenv("LD_LIBRARY_PATH", ":/missing")
+    log = tmp_path / "log"
+    prefix = ["sh", "-c", '{ pwd -P; env; } > "$0"; exec "$@"', str(log)]
+    assert commit_workspace(shop.peer, task, lambda *_: prefix).changed_files == ("new",)
+    start_directory, _, environment = log.read_text().partition("\n")
+    assert not Path(start_directory).is_relative_to(directory.resolve())
+    assert "LD_LIBRARY_PATH" not in environment
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        r"printf '#\000\n*.secret -filter\n' >> .gitattributes",
+        r"printf '\357\273\277*.secret -filter\n' > keys/.gitattributes",
+        "ln -s ../price.txt keys/.gitattributes",
+        "mkdir keys/.gitattributes; touch keys/.gitattributes/file",
+        "echo '*.secret -filter' > keys/.GitAttributes",
+    ],
+)
+def test_an_ambiguous_attributes_file_is_refused(shop: Shop, script: str) -> None:
+    """TEAM-62."""
+    shop.commit_files({".gitattributes": "*.secret filter=crypt\n", "keys/old.secret": "cipher"})
+    with pytest.raises(ChangeRefusedError):
+        run_attempt(shop, shop.add(), script)
+
+
+def build_pack(*entries: bytes) -> bytes:
+    """Return a pack with the given encoded objects."""
+    pack = b"PACK\0\0\0\2" + len(entries).to_bytes(4) + b"".join(entries)
+    return pack + hashlib.sha1(pack).digest()
+
+
+@pytest.mark.parametrize("reference", ["commit", "tree", "delta base"])
+def test_a_remote_result_cannot_use_objects_of_another_task(shop: Shop, reference: str) -> None:
+    """TEAM-60."""
+    git(shop.repo, "switch", "-qc", "private")
+    shop.commit_files({"plan": "private plan"})
+    run_attempt(shop, shop.add(), "true")
+    git(shop.repo, "switch", "-q", "main")
+    commit = git(shop.repo, "rev-parse", "private")
+    pack = build_pack()
+    if reference == "tree":
+        commit = git(shop.repo, "commit-tree", "private:", "-p", "main", "-m", "steal")
+        command = ["git", "pack-objects", "-q", "--stdout"]
+        pack = subprocess.check_output(command, cwd=shop.repo, input=f"{commit}\n".encode())
+    elif reference == "delta base":
+        commit = git(shop.repo, "rev-parse", "main")
+        blob = bytes.fromhex(git(shop.repo, "rev-parse", "private:plan"))
+        copy_seven_bytes = bytes([len("private plan"), 7, 0x90, 7])
+        pack = build_pack(b"\x74" + blob + zlib.compress(copy_seven_bytes))
+    with open_branch(shop.peer, shop.add()) as branch:
+        with pytest.raises(SomaError):
+            branch.receive_result(Bundle(commit, "sha1", pack), "scout@lab")
+        assert branch.state.tip == branch.state.base
+
+
+def test_a_git_command_that_hangs_fails_even_as_a_query(
+    shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    monkeypatch.setattr("peer.tasks.git.COMMAND_TIMEOUT_S", 0.1)
+    with pytest.raises(UsageError):
+        Git.isolated(str(shop.repo)).query("hash-object", str(tmp_path / "pipe"))
+
+
+def bundle_remote_result(shop: Shop, script: str, *identity: str) -> Bundle:
+    """Run a script in a clone, and return its changes as another peer would send them."""
+    clone = shop.repo.parent / "worker"
+    git(clone.parent, "clone", "-q", str(shop.repo), clone.name)
+    subprocess.run(["sh", "-ec", script], cwd=clone, check=True)
+    git(clone, "add", "--all", "--force")
+    git(clone, *identity, "commit", "-qm", "result")
+    return bundle_head(clone, "^origin/main")
+
+
+def test_the_clean_up_keeps_a_remote_result_that_was_never_published(shop: Shop) -> None:
+    task = shop.add()
+    bundle = bundle_remote_result(shop, "echo right > price.txt")
+    with open_branch(shop.peer, task) as branch:
+        branch.synchronize()
+        git(shop.repo, "switch", "-q", branch.name)
+        with pytest.raises(SomaError):
+            branch.receive_result(bundle, "scout@lab")
+    git(shop.repo, "switch", "-q", "main")
+    queue.cancel_task(shop.peer, task.id)
+    shop.forget_finished_tasks()
+    (mirror,) = shop.list_mirrors()
+    assert git(mirror, "show", f"{branch.name}:price.txt") == "right"
+
+
+@pytest.mark.parametrize(
+    "script", ["touch my.log", "mkdir my.log; touch my.log/file", "touch logs"]
+)
+def test_a_result_that_would_replace_an_ignored_file_is_refused(shop: Shop, script: str) -> None:
+    (shop.repo / "logs").mkdir()
+    for name in ("my.log", "logs/old.log"):
+        (shop.repo / name).write_text("precious")
+    bundle = bundle_remote_result(shop, script)
+    with open_branch(shop.peer, shop.add()) as branch, pytest.raises(ChangeRefusedError):
+        branch.receive_result(bundle, "scout@lab")
+    with pytest.raises(ChangeRefusedError):
+        run_attempt(shop, shop.add(), f"rm .gitignore; {script}")
+    result = run_attempt(shop, shop.add(), "rm .gitignore; mkdir logs; touch logs/new.log")
+    assert result.changed_files == (".gitignore", "logs/new.log")
+
+
+@pytest.mark.parametrize("honest_roles", [(), ("author",), ("committer",), ("author", "committer")])
+def test_a_remote_commit_always_names_its_worker(shop: Shop, honest_roles: tuple[str, ...]) -> None:
+    identity = []
+    for role in honest_roles:
+        identity += ["-c", f"{role}.name=scout@lab", "-c", f"{role}.email=scout@lab"]
+    bundle = bundle_remote_result(shop, "touch new", *identity)
+    with open_branch(shop.peer, shop.add()) as branch:
+        branch.receive_result(bundle, "scout@lab")
+    names = git(shop.repo, "log", "--format=%an %ae %cn %ce", f"main..{branch.name}")
+    assert names.split() == ["scout@lab"] * 4
+    assert (branch.state.tip == bundle.commit) == (len(honest_roles) == 2)
+
+
+@pytest.mark.parametrize("kind", ["branch", "tag"])
+def test_fetching_refuses_a_name_that_belongs_to_another_commit(shop: Shop, kind: str) -> None:
+    git(shop.repo, kind, "release")
+    task = shop.add()
+    result = run_attempt(shop, task, "touch new")
+    with pytest.raises(UsageError):
+        fetch_result(shop.peer, task.id, None, "release")
+    assert git(shop.repo, "rev-parse", "release") == git(shop.repo, "rev-parse", "main")
+    for _ in range(2):
+        fetch_result(shop.peer, task.id, None, "unused")
+    assert git(shop.repo, "rev-parse", "unused") == result.commit
+
+
+def test_a_result_names_the_files_that_were_omitted_as_placeholders(shop: Shop) -> None:
+    task = shop.add()
+    shop.work(
+        "mkdir .vscode; echo 1 | tee .vscode/launch.json .mcp.json build.log; touch .bashrc new"
+    )
+    assert shop.made(task)["changed"] == ["new"]
+    assert shop.made(task)["omitted"] == ".mcp.json, .vscode/launch.json"
+
+
+def test_the_workers_excludes_do_not_apply_to_another_peers_task(
+    shop: Shop, global_config: Path
+) -> None:
+    (global_config / "ignore").write_text("notes\n")
+    task = shop.add()._replace(
+        options_json=TaskOptions(repo="remote", keeper="scout@lab").to_json_text()
+    )
+    receive_task(shop.peer, task, bundle_head(shop.repo), GitRules())
+    assert run_attempt(shop, task, "touch notes build.log").changed_files == ("notes",)

@@ -1,0 +1,98 @@
+"""What the programs of agents print, and what a worker makes of it."""
+
+from __future__ import annotations
+
+import json
+from datetime import datetime
+
+import pytest
+
+from peer.worker.engines.base import EngineEvent
+from peer.worker.engines.claude import ClaudeEngine
+from peer.worker.engines.codex import CodexEngine
+from peer.worker.engines.command import CommandEngine
+from peer.worker.rate_limits import cooldown_end_ms
+
+NOON = round(datetime(2026, 12, 21, 12).astimezone().timestamp() * 1000)
+MINUTE = 60_000
+
+
+@pytest.mark.parametrize(
+    ("said", "minutes"),
+    [
+        ("You've hit your usage limit. Try again in 2 hours 5 minutes.", 125),
+        ("You've hit your limit · resets 3:30pm", 210),
+        ("You've hit your limit · resets 9am (Europe/Berlin)", 21 * 60),
+        (f"Claude AI usage limit reached|{NOON // 1000 + 600}", 10),
+        ("API Error: 429 too many requests", 30),
+        ("API Error: 529 overloaded_error", 5),
+        ("stream disconnected before completion", 5),
+        ("Invalid API key · Please run /login", 10),
+    ],
+)
+def test_what_passes_by_itself_lets_an_engine_rest(said: str, minutes: int) -> None:
+    assert cooldown_end_ms(said, NOON) == NOON + minutes * MINUTE
+
+
+@pytest.mark.parametrize(
+    "said", ["ended with 1, without a result", "I could not find port 5000", "max turns reached"]
+)
+def test_other_faults_count_as_tries(said: str) -> None:
+    assert cooldown_end_ms(said, NOON) is None
+
+
+def test_claude_tells_errors_by_a_flag_whatever_else_it_says() -> None:
+    event = {"type": "result", "subtype": "success", "is_error": True, "result": "Invalid API key"}
+    assert ClaudeEngine().parse_line(json.dumps(event)) == EngineEvent(
+        ended=True, error="Invalid API key"
+    )
+    usage = {"input_tokens": 10, "output_tokens": 5, "cache_read_input_tokens": 900}
+    event |= {"is_error": False, "result": "Yes.", "total_cost_usd": 0.0125, "usage": usage}
+    assert ClaudeEngine().parse_line(json.dumps(event)) == EngineEvent(
+        ended=True, answer="Yes.", tokens=15, micro_usd=12_500
+    )
+
+
+def test_tools_at_work_are_counted() -> None:
+    use = {"type": "tool_use", "name": "Bash", "input": {"command": "ls"}}
+    begun = {"type": "assistant", "message": {"content": [{"type": "text", "text": "So."}, use]}}
+    ended = {"type": "user", "message": {"content": [{"type": "tool_result"}]}}
+    assert ClaudeEngine().parse_line(json.dumps(begun)) == EngineEvent(
+        text='So.\n> Bash {"command": "ls"}', calls=1
+    )
+    assert ClaudeEngine().parse_line(json.dumps(ended)).calls == -1
+    for kind, calls in (("item.started", 1), ("item.completed", -1)):
+        item = {"type": "command_execution", "command": "ls"}
+        assert CodexEngine().parse_line(json.dumps({"type": kind, "item": item})).calls == calls
+
+
+STRANGE = (
+    "", "no JSON", "[]", "17", "null", '{"type": 3}', '{"type": "item.started", "item": 3}',
+    '{"type": "assistant", "message": []}',
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("line", STRANGE)
+def test_no_line_is_a_surprise(line: str) -> None:
+    for engine in (ClaudeEngine(), CodexEngine(), CommandEngine("any")):
+        assert not engine.parse_line(line).ended
+
+
+def test_any_program_answers_in_text_or_in_json() -> None:
+    for lines, answer in (
+        (["Two", "lines"], "Two\nlines"),
+        (['{"response": "Hello", "stats": {}}'], "Hello"),
+        (['{"other": 1}'], '{"other": 1}'),
+    ):
+        program = CommandEngine("any --flag")
+        for line in lines:
+            program.parse_line(line)
+        assert program.handle_exit(0).answer == answer
+        assert program.handle_exit(3).error.startswith("it ended with 3")
+
+
+def test_codex_that_cannot_begin_says_why() -> None:
+    codex = CodexEngine()
+    for line in ("Error: no server of tools", "Stack backtrace:", "   0: <unknown>"):
+        codex.parse_line(line)
+    assert codex.handle_exit(1).error == "it ended with 1: no server of tools"
