@@ -24,8 +24,10 @@ BYTES = 64 * 1024 * 1024
 SMALL = 1024 * 1024
 ROUNDS = 5
 MORE_MEMORY_MAX = 32 * 1024 * 1024
-TO_SHARE, TO_BOTH = "cp + fsync, once", "cp + fsync, to home and share"
-SEND, RECEIVE = "send: durable at home and on the share", "receive: durable in the reader's home"
+TO_SHARE = "cp + fsync, once"
+TO_BOTH = "cp + fsync, to home and share"
+SEND = "send: durable at home and on the share"
+RECEIVE = "receive: durable in the reader's home"
 TARGETS = (
     f"{SEND}: at most 2 times {TO_BOTH}",
     f"{RECEIVE}: at most 2 times {TO_SHARE}",
@@ -43,10 +45,12 @@ def run(rounds: int) -> None:
         contest(f"{size}, sent", TO_BOTH, turns, [Target(SEND, at_most=2)], rounds)
         turns = {TO_SHARE: ours.copy_once, RECEIVE: ours.receive}
         contest(f"{size}, received", TO_SHARE, turns, [Target(RECEIVE, at_most=2)], rounds)
-    small, large = peak(SMALL), peak(BYTES)
+    small = peak(SMALL)
+    large = peak(BYTES)
     print(f"\n  peak memory: {small >> 20} MiB with 1 MiB, {large >> 20} MiB with the file")
     more = large - small
-    found, bound = f"{max(more, 0) >> 20} MiB more", f"at most {MORE_MEMORY_MAX >> 20} MiB more"
+    found = f"{max(more, 0) >> 20} MiB more"
+    bound = f"at most {MORE_MEMORY_MAX >> 20} MiB more"
     verdict("peak memory", bound, found, more <= MORE_MEMORY_MAX)
 
 
@@ -54,7 +58,8 @@ class _Ours:
     """Core sends, the librarian receives; every turn leaves nothing behind."""
 
     def __init__(self, made: Network, folder: str) -> None:
-        self._core, self._librarian = made.peers["core"], made.peers["librarian"]
+        self._core = made.peers["core"]
+        self._librarian = made.peers["librarian"]
         self._folder = folder
         self.path = os.path.join(folder, "file")
         _fill(self.path, BYTES)

@@ -23,12 +23,17 @@ from soma_protocol.signing import Signer, pre_auth_encode, verify_signature
 from soma_registry import layout, steward_documents
 
 ROUNDS = 100  # with 25 the ratio differs by a tenth from run to run
-MEMBERS, ROOTS, KEYS, THRESHOLD = 1_000, 50, 5, 3
+MEMBERS = 1_000
+ROOTS = 50
+KEYS = 5
+THRESHOLD = 3
 FACTOR = 1.5
 LOOKS = 5
-BARE, TICK = "the signatures alone", "of a network with one of each"
+BARE = "the signatures alone"
+TICK = "of a network with one of each"
 OURS = "roster and roots, verified"
-ROSTER, CHAIN = "the roster alone", "the roots alone"
+ROSTER = "the roster alone"
+CHAIN = "the roots alone"
 TARGETS = (
     f"a roster of {MEMBERS:,} members and a chain of {ROOTS} roots: at most {FACTOR} times as long"
     " as the same signatures alone",
@@ -133,7 +138,8 @@ def _signed() -> Signed:
     """Each root has one key more than the one before, and one less; three sign for both."""
     signers = [Signer(bytes((n, 1)) * 16) for n in range(ROOTS + KEYS)]
     roots: list[bytes] = []
-    network_id, prev = "", None
+    network_id = ""
+    prev = None
     for n in range(ROOTS):
         mine = signers[n : n + KEYS]
         body = _root(n + 1, network_id, prev, mine)

@@ -20,14 +20,16 @@ from soma_protocol.relay import decide_forwarding, forwarding_weight, review_sor
 from soma_protocol.reputation import Experience, Reputation, score_stances
 
 ROUNDS = 1
-FALSE_MAX, HONEST_MIN = 0.073, 0.8  # the first: P. Chirita and others 2004
+FALSE_MAX = 0.073
+HONEST_MIN = 0.8  # the first: P. Chirita and others 2004
 TARGETS = (
     f"false claims are less than {FALSE_MAX:.1%} of what is carried",
     f"of what honest members say at least {HONEST_MIN:.0%} is carried",
 )
 TICKS_A_DAY = 4
 CLAIMS = 25  # a tick, of all members together
-WAIT, KEPT = 2, 7 * TICKS_A_DAY  # ticks: `peer.gossip.forward`
+WAIT = 2
+KEPT = 7 * TICKS_A_DAY  # ticks: `peer.gossip.forward`
 LOOKS = (0.02, 0.2)  # at what part of what they read members say what they think of it
 ERRORS = 0.05
 TURNED = 15  # the day on which those who were good become bad
@@ -92,7 +94,10 @@ class _Claim:
     """What somebody said; `by` is the member from whom it is here: its author, or its carrier."""
 
     def __init__(self, author: str, by: str, is_true: bool, tick: int) -> None:
-        self.author, self.by, self.is_true, self.tick = author, by, is_true, tick
+        self.author = author
+        self.by = by
+        self.is_true = is_true
+        self.tick = tick
         self.said: dict[bool, set[str]] = {True: set(), False: set()}  # who is for and against it
         self.mine: bool | None = None
 
@@ -112,7 +117,8 @@ class _Reputations(defaultdict[str, Reputation]):
     def fade(self) -> None:
         """A day goes by."""
         for who, known in self.items():
-            good, bad = Experience(True, 1, known.good), Experience(False, 1, known.bad)
+            good = Experience(True, 1, known.good)
+            bad = Experience(False, 1, known.bad)
             self[who] = Reputation(good.decayed_weight, bad.decayed_weight)
 
 
@@ -129,16 +135,20 @@ class _Cluster:
     """
 
     def __init__(self, case: Case, looks: float, imported: float | None = None) -> None:
-        self.case, self.looks, self.imported = case, looks, imported
+        self.case = case
+        self.looks = looks
+        self.imported = imported
         self.dice = random.Random(SEED)
         self.honest = [f"honest {n}" for n in range(35)]
         self.hostile = [f"hostile {n}" for n in range(case.hostile)]
         self.liars = set(self.hostile)
         self.faces = set(self.hostile[::2]) if case.attack == "faces" else set[str]()
-        self.as_author, self.all = _Reputations(), _Reputations()
+        self.as_author = _Reputations()
+        self.all = _Reputations()
         self.waiting: list[_Claim] = []
         self.day = 0
-        self.made, self.left = Counter[tuple[bool, bool]](), Counter[tuple[bool, bool]]()
+        self.made = Counter[tuple[bool, bool]]()
+        self.left = Counter[tuple[bool, bool]]()
 
     def run(self) -> tuple[float, float]:
         """The part of what was carried that is false, and of what honest members say that left."""
@@ -159,7 +169,8 @@ class _Cluster:
         return false / max(self.left.total(), 1), self.left[False, True] / self.made[False, True]
 
     def _publish(self, tick: int) -> _Claim:
-        case, by = self.case, self.dice.choice(self.honest + self.hostile)
+        case = self.case
+        by = self.dice.choice(self.honest + self.hostile)
         is_liar = by in self.liars
         truth = case.camouflage if is_liar else 1 - (self.imported or 0)
         if case.attack == "turning" and is_liar:

@@ -14,9 +14,12 @@ from peer.tick.phases import run_tick
 ROUNDS = 25
 NAMES = ("core", "librarian", "scout", "smith", "warden")
 BARE = "python -c pass"
-HELP, INBOX, SEND = "peer --help", "peer inbox --json", "peer send"
+HELP = "peer --help"
+INBOX = "peer inbox --json"
+SEND = "peer send"
 HOOK = "peer hook, before a tool"
-IDLE_TICK, BUSY_TICK = "peer tick, nothing new", "peer tick, a message and heartbeats"
+IDLE_TICK = "peer tick, nothing new"
+BUSY_TICK = "peer tick, a message and heartbeats"
 BOUNDS = {HOOK: 3, HELP: 4, INBOX: 5, SEND: 8, IDLE_TICK: 10, BUSY_TICK: 15}
 MEBIBYTES_MAX = 60
 UNRECEIPTED_MAX = 8
@@ -84,9 +87,13 @@ class _Commands:
 
         def work() -> None:
             done = subprocess.run(
-                command, cwd=self._folder, env=self._environment,
-                stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
-            )  # fmt: skip
+                command,
+                cwd=self._folder,
+                env=self._environment,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
+            )
             if done.returncode:
                 raise RuntimeError(f"{' '.join(command)}: {done.stderr.decode().strip()}")
 
@@ -124,7 +131,11 @@ class _Commands:
         command = [*self._program, "tick", "--as", "warden", "--json"]
         done = subprocess.run(
             [sys.executable, "-c", _PEAK, *command],
-            cwd=self._folder, env=self._environment, capture_output=True, text=True, check=True,
-        )  # fmt: skip
+            cwd=self._folder,
+            env=self._environment,
+            capture_output=True,
+            text=True,
+            check=True,
+        )
         unit = 1 if sys.platform == "darwin" else 1024  # bytes there, KiB elsewhere
         return int(done.stdout) * unit / 2**20

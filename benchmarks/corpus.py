@@ -44,7 +44,8 @@ def pairs() -> list[tuple[str, str]]:
     found = {}
     for text in docstrings():
         first, _, rest = text.partition("\n\n")
-        about, words = " ".join(first.split()), rest.split()[:80]
+        about = " ".join(first.split())
+        words = rest.split()[:80]
         if 5 <= len(about.split()) <= 25 and len(words) >= 12:
             found[" ".join(words)] = about
     return [(about, rest) for rest, about in found.items()]

@@ -16,7 +16,8 @@ from benchmarks.rivals.files import Dirq, Floor, Maildir
 
 LETTERS = 1_000
 ROUNDS = 7
-REDIS, MAILDIR = "Redis Streams, appendfsync always, one by one", "mailbox.Maildir"
+REDIS = "Redis Streams, appendfsync always, one by one"
+MAILDIR = "mailbox.Maildir"
 TARGETS = (
     f"{REDIS}: takes at least 5 times as long as ours",
     f"{MAILDIR}: takes at least 10 times as long as ours",
@@ -50,7 +51,8 @@ class _Ours:
 
     def __init__(self, stack: ExitStack, folder: str) -> None:
         made = stack.enter_context(network(("core", "librarian"), within=folder))
-        self._core, self._librarian = made.peers["core"], made.peers["librarian"]
+        self._core = made.peers["core"]
+        self._librarian = made.peers["librarian"]
         self._bodies = messages(LETTERS)
         self._sent: list[float] = []
         self._received: list[float] = []
@@ -61,7 +63,8 @@ class _Ours:
         return self._sent[-1] + self._received[-1]
 
     def parts(self) -> str:
-        sent, received = median(self._sent[1:]), median(self._received[1:])
+        sent = median(self._sent[1:])
+        received = median(self._received[1:])
         return f"{shown(sent)} sending and {shown(received)} receiving"
 
 

@@ -25,7 +25,8 @@ def run(rounds: int) -> None:
         for peer in made.peers.values():
             peer.home.close()
         with residents(made, NAMES):
-            stopped, went_on = [], []
+            stopped = []
+            went_on = []
             for n in range(rounds):
                 time.sleep(1.1 + n / rounds)  # at every moment of what a resident rests
                 sign_halt(made.signing, "*", "drill")
@@ -42,7 +43,8 @@ def run(rounds: int) -> None:
 
 def _until(made: Network, *, halted: bool) -> float:
     """The seconds until the heartbeats of all say it."""
-    began, left = time.perf_counter(), list(NAMES)
+    began = time.perf_counter()
+    left = list(NAMES)
     while left:
         if time.perf_counter() - began > PATIENCE_SECONDS:
             raise RuntimeError(f"{left} did not hear of it within {PATIENCE_SECONDS} s")

@@ -11,11 +11,14 @@ from peer.core.context import Context
 from peer.tick.phases import run_tick
 
 ROUNDS = 60
-FEW, MANY = 10, 100_000
+FEW = 10
+MANY = 100_000
 BATCH = 5_000
 FACTOR = 1.2
-READ, WROTE = f"a reader of {MANY:,}", f"an author of {MANY:,}"
-READ_FEW, WROTE_FEW = f"a reader of {FEW}", f"an author of {FEW}"
+READ = f"a reader of {MANY:,}"
+WROTE = f"an author of {MANY:,}"
+READ_FEW = f"a reader of {FEW}"
+WROTE_FEW = f"an author of {FEW}"
 TARGETS = (
     f"{READ} messages: an idle tick takes at most {FACTOR} times as long as that of {READ_FEW}",
     f"{WROTE} messages: the same against {WROTE_FEW}",
@@ -50,7 +53,8 @@ def run(rounds: int) -> None:
 def past(count: int) -> Iterator[Network]:
     """Two peers, one of which received `count` short messages of the other and processed them."""
     with network(("core", "librarian"), within=memory()) as made:
-        core, librarian = made.peers["core"], made.peers["librarian"]
+        core = made.peers["core"]
+        librarian = made.peers["librarian"]
         for start in range(0, count, BATCH):
             size = min(BATCH, count - start)
             deliver(core, librarian, messages(size, size=40))

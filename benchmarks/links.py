@@ -22,9 +22,12 @@ from soma_protocol.page import ALL
 
 ROUNDS = 7
 ITEMS = 400  # what a link carries in a day
-FEW, MANY = 10, 1_000
-TAKE_IN, CARRY = f"taking in {ITEMS} insights", "carrying them on"
-HERE, THERE = f"a link to {FEW} peers", f"a link to {MANY:,} peers"
+FEW = 10
+MANY = 1_000
+TAKE_IN = f"taking in {ITEMS} insights"
+CARRY = "carrying them on"
+HERE = f"a link to {FEW} peers"
+THERE = f"a link to {MANY:,} peers"
 TARGETS = (
     f"{CARRY}: at most 2 times as long as {TAKE_IN}",
     f"{THERE}: at most 1.2 times as long to look at as {HERE}",
@@ -34,7 +37,8 @@ TARGETS = (
 def run(rounds: int) -> None:
     """Print both tables."""
     with _linked("lab", "eu") as (lab, gate):
-        ada, inside = lab.peers["ada"], lab.peers["gate"]
+        ada = lab.peers["ada"]
+        inside = lab.peers["gate"]
 
         def take_in() -> float:
             _publish(ada, ITEMS)
@@ -75,10 +79,8 @@ def _linked(source: str, target: str) -> Iterator[tuple[Network, Context]]:
         for made, other in ((here, there), (there, here)):
             _let_carry(made, other.peers["gate"].identity.cluster)
             gate = made.peers["gate"]
-            gate.folder, gate.linked = (
-                None,
-                {other.peers["gate"].identity.cluster: other.peers["gate"]},
-            )
+            gate.folder = None
+            gate.linked = {other.peers["gate"].identity.cluster: other.peers["gate"]}
             gate.next_beat_ms = 0
         for made in (here, there):
             run_tick(made.peers["gate"])

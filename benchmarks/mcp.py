@@ -15,8 +15,10 @@ from peer.tick.phases import run_tick
 
 ROUNDS = 9
 CALLS = 100
-BARE, PEER = "a bare SDK server", "peer mcp"
-TIMES_MAX, CALL_MS_MAX = 1.3, 5
+BARE = "a bare SDK server"
+PEER = "peer mcp"
+TIMES_MAX = 1.3
+CALL_MS_MAX = 5
 TARGETS = (
     f"start to first answer: at most {TIMES_MAX} times as long as {BARE}",
     f"a call: at most {CALL_MS_MAX} ms more than an empty one of {BARE}",

@@ -27,7 +27,8 @@ class Target(NamedTuple):
 
     def met(self, ratio: float) -> bool:
         """Whether a measured ratio keeps the bound."""
-        low, high = self.at_least, self.at_most
+        low = self.at_least
+        high = self.at_most
         return (low is None or ratio >= low) and (high is None or ratio <= high)
 
     def bound(self) -> str:

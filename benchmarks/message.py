@@ -19,7 +19,8 @@ def run(rounds: int) -> None:
     bodies = messages(1)
     raw = [body.text.encode() for body in bodies]
     with network(("core", "librarian")) as made:
-        core, librarian = made.peers["core"], made.peers["librarian"]
+        core = made.peers["core"]
+        librarian = made.peers["librarian"]
         floor = Floor(os.path.join(made.share, ".floor"))
 
         def ours() -> float:

@@ -23,8 +23,10 @@ from soma_protocol.signing import Signer, parse_envelope
 
 ROUNDS = 15
 PEERS = 1_000  # one of them looks
-SAME, STATS = "nothing changed", "scandir of peers/ and a stat each"
-NEW, LOOP = "all changed", "read and verify in a loop"
+SAME = "nothing changed"
+STATS = "scandir of peers/ and a stat each"
+NEW = "all changed"
+LOOP = "read and verify in a loop"
 TARGETS = (
     f"{SAME}: at most 4 times as long as a {STATS}",
     f"{NEW}: at most 1.5 times as long as to {LOOP}",
@@ -56,7 +58,8 @@ def run(rounds: int) -> None:
 
 def _watch(peer: Context, changed: int) -> float:
     """The seconds of listening and looking; checks how many heartbeats were new."""
-    authorization, report = governance_authorization.get_authorization(peer), TickReport(peer.name)
+    authorization = governance_authorization.get_authorization(peer)
+    report = TickReport(peer.name)
     before = {name: row.seq for name, row in peer.home.neighbours.all().items()}
 
     def work() -> None:

@@ -34,7 +34,8 @@ class Network:
         """`share`: where it is, if not in the folder."""
         self.home = os.path.join(folder, "home")
         self.share = share or os.path.join(folder, "share")
-        self.clock, self.entropy = SystemClock(), SystemEntropy()
+        self.clock = SystemClock()
+        self.entropy = SystemEntropy()
         create_network(self.home, self.share, cluster, "kay", None, self.clock, self.entropy)
         where, identity = select_identity(self.home, "stewards", None, None)
         opened = open_share(self.share, identity.name)

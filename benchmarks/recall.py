@@ -35,17 +35,28 @@ from soma_protocol.messages import Endorsement, Insight, Item, ItemHead, build_i
 from soma_protocol.page import ALL
 
 ROUNDS = 60
-KNOWN, NEW, PAGE, MANY = 100_000, 10_000, 100, 1_000_000
-AUTHORS, TOPICS, OPINIONS = 100, 200, 0.1
-WORDS_MS, HYBRID_MS, OPEN_MS, SPEED_MIN = 20, 60, 100, 2_000
+KNOWN = 100_000
+NEW = 10_000
+PAGE = 100
+MANY = 1_000_000
+AUTHORS = 100
+TOPICS = 200
+OPINIONS = 0.1
+WORDS_MS = 20
+HYBRID_MS = 60
+OPEN_MS = 100
+SPEED_MIN = 2_000
 TARGETS = (
     f"recall over {KNOWN:,} insights: median at most {WORDS_MS} ms by words",
     f"the same by words and meaning at most {HYBRID_MS} ms, embedding of the query apart",
     f"taking in {NEW:,} insights in pages of {PAGE}: at least {SPEED_MIN:,} a second",
     f"a home that knows {MANY:,} opens, and recalls a rare word, in at most {OPEN_MS} ms",
 )
-ME, NOW = "peer-000@lab.eu", 1_790_000_000_000
-FTS, WORDS, HYBRID = "FTS5, all words, ids alone", "ours, by words", "ours, words and meaning"
+ME = "peer-000@lab.eu"
+NOW = 1_790_000_000_000
+FTS = "FTS5, all words, ids alone"
+WORDS = "ours, by words"
+HYBRID = "ours, words and meaning"
 
 
 def run(rounds: int) -> None:
@@ -114,7 +125,8 @@ def _take_in(rounds: int) -> None:
         print("  taking in: skipped, no memory-backed disk here")
         return
     with network(("core", "librarian"), within=place) as made:
-        core, librarian = made.peers["core"], made.peers["librarian"]
+        core = made.peers["core"]
+        librarian = made.peers["librarian"]
         bodies = (item.body for item in _insights(seed=3))
 
         def ours() -> float:
@@ -126,7 +138,8 @@ def _take_in(rounds: int) -> None:
             return took
 
         def rows() -> float:
-            db, items = librarian.home.db, list(islice(_insights(seed=4), NEW))
+            db = librarian.home.db
+            items = list(islice(_insights(seed=4), NEW))
             db.write("CREATE TABLE IF NOT EXISTS bare (id TEXT PRIMARY KEY, data BLOB)")
 
             def insert() -> None:
@@ -186,7 +199,8 @@ def _fill(home: Home, count: int) -> None:
 
 
 def _insights(seed: int) -> Iterator[Item]:
-    chance, n = random.Random(seed), 0
+    chance = random.Random(seed)
+    n = 0
     while True:
         n += 1
         text = " ".join(chance.choices(corpus.sentences(), k=chance.choice((1, 1, 2))))

@@ -9,7 +9,8 @@ from benchmarks.network import deliver, memory, messages, network, receive
 from benchmarks.rivals.files import Maildir
 
 ROUNDS = 9
-PAGES, PAGE_LETTERS = 10, 100
+PAGES = 10
+PAGE_LETTERS = 100
 SPEED_MIN = 5_000  # messages a second
 TARGETS = (f"one tick takes in at least {SPEED_MIN:,} messages a second",)
 
@@ -22,7 +23,8 @@ def run(rounds: int) -> None:
     count = PAGES * PAGE_LETTERS
     bodies = messages(PAGE_LETTERS)
     with network(("core", "librarian"), within=place) as made:
-        core, librarian = made.peers["core"], made.peers["librarian"]
+        core = made.peers["core"]
+        librarian = made.peers["librarian"]
         box = Maildir(os.path.join(made.home, "maildir"))
 
         def ours() -> float:
@@ -39,5 +41,6 @@ def run(rounds: int) -> None:
         title = f"Taking in {PAGES} pages of {PAGE_LETTERS} messages of 1 KiB from memory"
         medians = contest(title, "ours", turns, [], rounds)
         speed = count / medians["ours"]
-        bound, found = f"at least {SPEED_MIN:,}", f"{speed:,.0f}"
+        bound = f"at least {SPEED_MIN:,}"
+        found = f"{speed:,.0f}"
         verdict("messages a second", bound, found, speed >= SPEED_MIN)

@@ -34,8 +34,10 @@ from soma_protocol.messages import Insight, ItemHead, build_item
 
 ROUNDS = 1
 PLACES = 10
-DOCUMENTED, QUERIES = 1_500, 400
-RELEVANT, UNLIKE = 0.5, 0.2
+DOCUMENTED = 1_500
+QUERIES = 400
+RELEVANT = 0.5
+UNLIKE = 0.2
 TARGETS = ("hybrid finds more than words alone and vectors alone: recall@10 and nDCG@10",)
 WAYS = ("FTS5", "vectors", "hybrid")
 Gains = Mapping[int, float]  # of the texts of a collection, by place
@@ -96,7 +98,9 @@ def _discounted(gains: Sequence[float]) -> float:
 
 def ways(home: Home, vector: Any, text: str) -> dict[str, list[int]]:
     """Places of the texts of `known` as each way ranks them, by the parts of recall."""
-    recalled, meaning, words = home.knowledge_index, SemanticIndex(home), split_query_words(text)
+    recalled = home.knowledge_index
+    meaning = SemanticIndex(home)
+    words = split_query_words(text)
     near = list(meaning.find_similar(vector, NodeFilter(), MIN_RANKED_CANDIDATES))
     fitting = recalled.search(
         words, NodeFilter(), MIN_RANKED_CANDIDATES, min_relative_score=MIN_RELATIVE_TEXT_SCORE
@@ -139,7 +143,8 @@ def _lee() -> list[tuple[Case, dict[str, list[int]]]]:
 
     texts, likeness = _news()
     queries = [_first_sentence(text) for text in texts]
-    vectors, asked = _embedded(texts), _embedded(queries)
+    vectors = _embedded(texts)
+    asked = _embedded(queries)
     found = []
     for n, query in enumerate(queries):
         others = [place for place in range(len(texts)) if place != n]

@@ -17,10 +17,13 @@ from peer.demo.nats_servers import LocalNatsServers
 from peer.storage.paths import is_nats_url
 
 ROUNDS = 9
-BATCH, CALLS = 16, 50
+BATCH = 16
+CALLS = 50
 DATA = b"x" * (4 * KIBIBYTE)
 PATH = "peers/core/benchmark"
-FOLDER, ONE, THREE = "a folder", "one server", "three servers"
+FOLDER = "a folder"
+ONE = "one server"
+THREE = "three servers"
 TARGETS = ("none; each syncs every write to its disk before it answers",)
 
 
@@ -74,20 +77,23 @@ def _files(folder: str, name: str, place: str, rounds: int) -> None:
 
 
 def _sent(network: Network) -> float:
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     seconds = timed(partial(deliver, core, scout, messages(BATCH)))
     receive(scout, BATCH)
     return seconds
 
 
 def _ticked(network: Network) -> float:
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     deliver(core, scout, messages(BATCH))
     return timed(partial(receive, scout, BATCH))
 
 
 def _woken(place: str) -> float:
-    told, share = threading.Event(), open_share(place, "core")
+    told = threading.Event()
+    share = open_share(place, "core")
     hints: ChangeNotifier = (
         watch_stream(place, told.set)
         if is_nats_url(place)

@@ -15,9 +15,12 @@ from peer.simulation.results import RoundStats
 from peer.simulation.scenario import Scenario, parse_scenario
 
 ROUNDS = 5
-WARM_ROUNDS, TIMED_ROUNDS = 3, 6  # until everybody knows everybody; what is measured
-IDLE_MIN, TRAFFIC_MIN = 1_000, 200  # ticks of a peer a second
-PEERS, MANY_PEERS = 50, 1_000
+WARM_ROUNDS = 3
+TIMED_ROUNDS = 6  # until everybody knows everybody; what is measured
+IDLE_MIN = 1_000
+TRAFFIC_MIN = 200  # ticks of a peer a second
+PEERS = 50
+MANY_PEERS = 1_000
 MEMORY_MAX_MIB = 1_024
 TARGETS = (
     f"an idle cluster of {PEERS}: at least {IDLE_MIN:,} ticks a second",
@@ -29,11 +32,13 @@ _TRAFFIC = "[traffic]\nnote = 30\nquestion = 5\ninsight = 5\n"
 
 def run(rounds: int) -> None:
     """Print the table and the targets."""
-    idle, busy = _scenario(PEERS, ""), _scenario(PEERS, _TRAFFIC)
+    idle = _scenario(PEERS, "")
+    busy = _scenario(PEERS, _TRAFFIC)
 
     def forgetful() -> float:
         before = simulation.MIN_CACHE_ENTRIES, simulation.CACHE_ENTRIES_PER_PEER
-        simulation.MIN_CACHE_ENTRIES, simulation.CACHE_ENTRIES_PER_PEER = 1, 0
+        simulation.MIN_CACHE_ENTRIES = 1
+        simulation.CACHE_ENTRIES_PER_PEER = 0
         try:
             return _seconds(idle)
         finally:
@@ -50,7 +55,8 @@ def run(rounds: int) -> None:
         speed = ticks / medians[row]
         verdict(f"{row}, ticks a second", f"at least {least:,}", f"{speed:,.0f}", speed >= least)
     mib = _memory()
-    bound, found = f"at most {MEMORY_MAX_MIB} MiB", f"{mib:,.0f} MiB"
+    bound = f"at most {MEMORY_MAX_MIB} MiB"
+    found = f"{mib:,.0f} MiB"
     verdict(f"{MANY_PEERS:,} peers", bound, found, mib <= MEMORY_MAX_MIB)
 
 

@@ -24,11 +24,15 @@ from soma_protocol.records import replace
 
 ROUNDS = 10
 TASKS = 1_000  # in a turn; a disk needs a minute for all of them
-FEW, MANY = 100, 100_000
+FEW = 100
+MANY = 100_000
 CLAIMS = 50
-SQUAD, SHARED = ("core", "librarian", "scout", "smith", "warden"), 100
-CLAIM_FACTOR, IDLE_SHARE = 1.5, 0.01
-LITEQUEUE, HUEY = "litequeue, synchronous FULL", "huey, SqliteHuey with fsync"
+SQUAD = ("core", "librarian", "scout", "smith", "warden")
+SHARED = 100
+CLAIM_FACTOR = 1.5
+IDLE_SHARE = 0.01
+LITEQUEUE = "litequeue, synchronous FULL"
+HUEY = "huey, SqliteHuey with fsync"
 WAITING = f"with {MANY:,} waiting"
 TARGETS = (
     f"{LITEQUEUE} and {HUEY}: neither is faster than ours",
@@ -87,13 +91,19 @@ def _in_a_squad() -> None:
     print(f"\n{SHARED} tasks that do nothing")
     for names in (SQUAD, SQUAD[:1]):
         with network(names, within=memory()) as made:
-            keeper, peers = made.peers[names[0]], [*made.peers.values()]
+            keeper = made.peers[names[0]]
+            peers = [*made.peers.values()]
             before = load_current_roster(made.signing)
             assert isinstance(before.body, Roster)
             members = [replace(one, roles=("squad/dev",)) for one in before.body.members]
-            made.signing.sign(replace(
-                before.body, version=before.number + 1, prev=before.digest, members=tuple(members),
-            ))  # fmt: skip
+            made.signing.sign(
+                replace(
+                    before.body,
+                    version=before.number + 1,
+                    prev=before.digest,
+                    members=tuple(members),
+                )
+            )
             for peer in [*peers, *peers]:  # to hear of the squad, and who has a free slot
                 run_tick(peer)
             for _ in range(SHARED):

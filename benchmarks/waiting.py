@@ -39,7 +39,8 @@ def run(rounds: int) -> None:
         print("  skipped: no memory-backed disk here")
         return
     print(f"\nA tick over {PAGES:,} waiting one-message pages of 1 KiB ({rounds} rounds)\n")
-    speeds, peaks = [], []
+    speeds = []
+    peaks = []
     for _ in range(rounds):
         with network(("core", "librarian"), within=place) as made:
             box = os.path.join(made.share, layout.inbox_folder("librarian"))
@@ -53,21 +54,30 @@ def run(rounds: int) -> None:
             f"  floor (list, read, parse, verify) {shown(floor)}: {done['seconds'] / floor:.2f} ×"
         )
     print()
-    speed, peak = sorted(speeds)[len(speeds) // 2], max(peaks)
+    speed = sorted(speeds)[len(speeds) // 2]
+    peak = max(peaks)
     verdict("messages a second", f"at least {SPEED_MIN:,}", f"{speed:,.0f}", speed >= SPEED_MIN)
     verdict("MiB", f"at most {MEMORY_MAX}", f"{peak:.0f}", peak <= MEMORY_MAX)
 
 
 def put_pages(author: Context, reader: str, box: str, count: int) -> None:
     """Genuine pages of one message each, as a tool writes them that knows no sending window."""
-    entropy, prev, epoch = SystemEntropy(), None, author.home.state.epoch
+    entropy = SystemEntropy()
+    prev = None
+    epoch = author.home.state.epoch
     for seq, body in enumerate(messages(count), start=1):
         salt = canonical.encode_base32(entropy.random_bytes(16))
         item = build_item(ItemHead(author=author.address, kind="note", salt=salt, at=seq), body)
         header = PageHeader(
-            network=author.identity.network, author=author.address, key=author.signer.key,
-            epoch=epoch, audience=reader, seq=seq, prev=prev, at=seq,
-        )  # fmt: skip
+            network=author.identity.network,
+            author=author.address,
+            key=author.signer.key,
+            epoch=epoch,
+            audience=reader,
+            seq=seq,
+            prev=prev,
+            at=seq,
+        )
         prev, data = build_page(header, [item.data], author.signer)
         name = layout.inbox_file_name(PageName(author.name, epoch[:8], seq))
         with open(os.path.join(box, name), "wb") as file:
@@ -81,10 +91,8 @@ def read_and_verify(box: str) -> None:
             value = orjson.loads(file.read())
         body = orjson.dumps(value["signed"], option=orjson.OPT_SORT_KEYS)
         [signature] = value["signatures"]
-        key, sig = (
-            canonical.decode_base64(signature["key"], 32),
-            canonical.decode_base64(signature["sig"], 64),
-        )
+        key = canonical.decode_base64(signature["key"], 32)
+        sig = canonical.decode_base64(signature["sig"], 64)
         message = b"DSSEv1 11 soma/page/1 %d %b" % (len(body), body)
         if not verify_signature(key, message, sig):
             raise RuntimeError(f"{name} does not verify")

@@ -19,9 +19,14 @@ from peer.mail.send import send_items
 from peer.storage.paths import DATABASE_FILE, select_identity
 
 ROUNDS = 200  # messages; in each round everybody brings one
-MEDIAN_MAX, P99_MAX = 0.050, 0.500
-POLL_SECONDS, POLL_LETTERS, POLL_MAX = 2, 12, 1.2
-IDLE_SECONDS, CPU_MAX, GROWTH_KIB_MAX = 120, 0.002, 1024
+MEDIAN_MAX = 0.050
+P99_MAX = 0.500
+POLL_SECONDS = 2
+POLL_LETTERS = 12
+POLL_MAX = 1.2
+IDLE_SECONDS = 120
+CPU_MAX = 0.002
+GROWTH_KIB_MAX = 1024
 PATIENCE_SECONDS = 30
 PAUSE_SECONDS = 0.15  # between messages: a burst is another question
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
@@ -50,7 +55,8 @@ def _native(made: Network, rounds: int) -> None:
     times: dict[str, list[float]] = {"ours": [], "a script with watchdog on a Maildir": []}
     with _script(maildir) as database, _Sender(made) as sender:
         for n in range(rounds + 1):
-            ours, theirs = sender.message(), _plain_message(maildir, database, n)
+            ours = sender.message()
+            theirs = _plain_message(maildir, database, n)
             if n:
                 for found, seconds in zip(times.values(), (ours, theirs), strict=True):
                     found.append(seconds)
@@ -77,11 +83,14 @@ def _polling(made: Network) -> None:
 def _idle(made: Network, parent: int) -> None:
     time.sleep(10)  # what a start leaves to be done is done
     pids = [parent, *_children(parent)]
-    files, memory = _files(made), [_kibibytes(pid) for pid in pids]
-    before, began = _cpu(pids), time.monotonic()
+    files = _files(made)
+    memory = [_kibibytes(pid) for pid in pids]
+    before = _cpu(pids)
+    began = time.monotonic()
     time.sleep(IDLE_SECONDS)
     share = (_cpu(pids) - before) / (time.monotonic() - began)
-    after, changed = [_kibibytes(pid) for pid in pids], _files(made) ^ files
+    after = [_kibibytes(pid) for pid in pids]
+    changed = _files(made) ^ files
     print(f"\n`peer run`, idle for {IDLE_SECONDS} s: both of its processes\n")
     print(f"  memory {sum(memory) / 1024:.1f} MiB, then {sum(after) / 1024:.1f} MiB\n")
     verdict("of a core", f"at most {CPU_MAX:.1%}", f"{share:.3%}", share <= CPU_MAX)
@@ -178,8 +187,10 @@ def _script(maildir: str) -> Iterator[sqlite3.Connection]:
     database = os.path.join(maildir, "messages.db")
     process = subprocess.Popen(
         [sys.executable, "-m", "benchmarks.rivals.watcher", maildir, database],
-        stdout=subprocess.PIPE, text=True, cwd=ROOT,
-    )  # fmt: skip
+        stdout=subprocess.PIPE,
+        text=True,
+        cwd=ROOT,
+    )
     with process:
         try:
             assert process.stdout is not None

@@ -14,8 +14,11 @@ from peer.web import events, pages
 from peer.web.models import PageBuilder, PageRequest
 
 ROUNDS = 30
-FEW, MANY = 100, 100_000
-FACTOR, IDLE_SECONDS, CPU_MAX = 1.5, 20, 0.2
+FEW = 100
+MANY = 100_000
+FACTOR = 1.5
+IDLE_SECONDS = 20
+CPU_MAX = 0.2
 NAMES = {
     "Now": pages.build_overview_page,
     "Messages": pages.build_conversations_page,

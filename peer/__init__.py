@@ -77,17 +77,35 @@ _MODULES = {
     "peer.voting.proposals": ("Proposed",),
     "peer.core.tick_report": ("Report",),
     "soma_protocol.effect": (
-        "Effect", "Escalate", "Publish", "RecordEvidence", "Remember", "Send", "Settle",
+        "Effect",
+        "Escalate",
+        "Publish",
+        "RecordEvidence",
+        "Remember",
+        "Send",
+        "Settle",
     ),
     "soma_protocol.errors": (
-        "HomeError", "HumanNeededError", "NotFoundError", "ShareError", "SomaError",
-        "TimedOutError", "UsageError", "WrongShareError",
+        "HomeError",
+        "HumanNeededError",
+        "NotFoundError",
+        "ShareError",
+        "SomaError",
+        "TimedOutError",
+        "UsageError",
+        "WrongShareError",
     ),
     "soma_protocol.messages": (
-        "Alert", "Announcement", "Answer", "Insight", "Item", "Note", "Question",
+        "Alert",
+        "Announcement",
+        "Answer",
+        "Insight",
+        "Item",
+        "Note",
+        "Question",
     ),
     "soma_protocol.health_issues": ("Trouble",),
-}  # fmt: skip
+}
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
 
 __all__ = sorted(_MODULE_OF)  # noqa: PLE0605

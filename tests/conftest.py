@@ -95,7 +95,8 @@ class Source(NamedTuple):
 @pytest.fixture(scope="session", autouse=True)
 def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Nothing of the person's own homes, variables, schedules or colours reaches a test."""
-    home, tools = tmp_path_factory.mktemp("person"), tmp_path_factory.mktemp("no-schedulers")
+    home = tmp_path_factory.mktemp("person")
+    tools = tmp_path_factory.mktemp("no-schedulers")
     # `integration/scheduling.py` has working schedulers.
     for name in ("crontab", "systemctl", "launchctl", "srt"):
         (tools / name).write_text("#!/bin/sh\necho not in tests >&2\nexit 1\n")

@@ -19,7 +19,9 @@ from benchmarks.rivals import MissingRivalError
 if TYPE_CHECKING:
     from redis import Redis
 
-STREAM, GROUP, READER = "messages", "readers", "reader"
+STREAM = "messages"
+GROUP = "readers"
+READER = "reader"
 BATCH = 100
 _START_SECONDS_MAX = 10.0
 
@@ -33,9 +35,22 @@ def server(folder: str) -> Iterator[str]:
     os.mkdir(folder)
     socket = os.path.join(folder, "socket")
     command = [
-        program, "--port", "0", "--unixsocket", socket, "--dir", folder, "--save", "",
-        "--appendonly", "yes", "--appendfsync", "always", "--loglevel", "warning",
-    ]  # fmt: skip
+        program,
+        "--port",
+        "0",
+        "--unixsocket",
+        socket,
+        "--dir",
+        folder,
+        "--save",
+        "",
+        "--appendonly",
+        "yes",
+        "--appendfsync",
+        "always",
+        "--loglevel",
+        "warning",
+    ]
     process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         _wait_for(socket, process)

@@ -38,7 +38,8 @@ class KnowledgeApi(PeerBase):
         """
         from peer.storage.paths import get_home_root, list_identities
 
-        found, home = self._provenance.explain_claim(id), get_home_root(self.folder)
+        found = self._provenance.explain_claim(id)
+        home = get_home_root(self.folder)
         mine = self.identity.cluster
         if all(one.cluster == mine for _, one in list_identities(home, "peers", errors=[])):
             return found

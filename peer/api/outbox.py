@@ -67,10 +67,16 @@ class OutboxApi(PeerBase):
         ]
         before = self.home.messages.get(reply_to) if reply_to else None
         sent = send_items(
-            self.context, names, bodies, priority=priority, expires_ms=expires_ms,
-            re=before.id if before else None, thread=before.thread if before else None,
-            files=_make_file_sources(attach), encrypt=encrypt,
-        )  # fmt: skip
+            self.context,
+            names,
+            bodies,
+            priority=priority,
+            expires_ms=expires_ms,
+            re=before.id if before else None,
+            thread=before.thread if before else None,
+            files=_make_file_sources(attach),
+            encrypt=encrypt,
+        )
         if wait is not None:
             self.wait(sent.ids, wait, timeout)
         return sent
@@ -124,10 +130,15 @@ class OutboxApi(PeerBase):
         from peer.mail.send import build_insight
 
         body = build_insight(
-            text, topics, confidence, evidence=evidence, valid_from_ms=valid_from_ms,
-            valid_until_ms=valid_until_ms, supersedes=resolve_id_prefixes(self.context, supersedes),
+            text,
+            topics,
+            confidence,
+            evidence=evidence,
+            valid_from_ms=valid_from_ms,
+            valid_until_ms=valid_until_ms,
+            supersedes=resolve_id_prefixes(self.context, supersedes),
             derived=resolve_id_prefixes(self.context, derived_from),
-        )  # fmt: skip
+        )
         return self._publish(body)
 
     def ask(

@@ -53,10 +53,18 @@ class RecallApi(PeerBase):
         if topic is not None:
             validate_topics(topic)
         asked = Query(
-            text=query, topic=topic, author=author, since=since, until=until,
-            kinds=(kinds,) if isinstance(kinds, str) else tuple(kinds), cluster=cluster,
-            limit=limit, budget_tokens=budget, meaning=hybrid, embed_all=embed_all,
-        )  # fmt: skip
+            text=query,
+            topic=topic,
+            author=author,
+            since=since,
+            until=until,
+            kinds=(kinds,) if isinstance(kinds, str) else tuple(kinds),
+            cluster=cluster,
+            limit=limit,
+            budget_tokens=budget,
+            meaning=hybrid,
+            embed_all=embed_all,
+        )
         found = KnowledgeSearch(self.home, self.address, SystemClock().wall_ms())
         return found.run(asked, progress, size or _json_bytes)
 

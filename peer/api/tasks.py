@@ -17,7 +17,9 @@ if TYPE_CHECKING:
     from peer.tasks.results import FetchResult
     from peer.views.models import Task
 
-_POLL_INTERVAL_MS, _MAIL_CHECK_INTERVAL_MS, _WORKER_CHECK_INTERVAL_MS = 250, 2_000, 10_000
+_POLL_INTERVAL_MS = 250
+_MAIL_CHECK_INTERVAL_MS = 2_000
+_WORKER_CHECK_INTERVAL_MS = 10_000
 
 
 class TasksApi(RuntimeApi):
@@ -42,12 +44,20 @@ class TasksApi(RuntimeApi):
         from peer.tasks import permissions, queue
         from peer.tasks.launcher import record_user_path
 
-        peer, by = self.context, permissions.get_calling_task(self.context)
+        peer = self.context
+        by = permissions.get_calling_task(self.context)
         record_user_path(peer)
         task = queue.add_task(
-            peer, text, method=method, options=options, key=key, priority=priority, after=after,
-            files=attach, parent=by,
-        )  # fmt: skip
+            peer,
+            text,
+            method=method,
+            options=options,
+            key=key,
+            priority=priority,
+            after=after,
+            files=attach,
+            parent=by,
+        )
         done = self._start_worker_for(task)
         return done if wait is None else self.wait_for(done, wait)
 
@@ -61,7 +71,8 @@ class TasksApi(RuntimeApi):
 
         clock = self.context.clock
         began = cared = clock.monotonic_ms()
-        news, looked = None, began - _MAIL_CHECK_INTERVAL_MS
+        news = None
+        looked = began - _MAIL_CHECK_INTERVAL_MS
         while not _is_finished_or_blocked(row := self.home.tasks.get(task.id)):
             if row.state == "waiting" and not wait_if_deferred:
                 break
@@ -73,7 +84,8 @@ class TasksApi(RuntimeApi):
                 start_worker(self.context)
                 cared = now
             if row.assignee and now - looked >= _MAIL_CHECK_INTERVAL_MS:
-                news, looked = self._tick_if_changed(news), now
+                news = self._tick_if_changed(news)
+                looked = now
             sleep_ms(_POLL_INTERVAL_MS)
         return self._as_task(row)
 

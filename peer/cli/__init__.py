@@ -111,9 +111,20 @@ COMMANDS = {
 }
 # What `peer --help` shows.
 COMMON_COMMANDS = (
-    "init", "connect", "invite", "join", "send", "inbox", "reply", "do", "ask", "share", "recall",
-    "status", "run",
-)  # fmt: skip
+    "init",
+    "connect",
+    "invite",
+    "join",
+    "send",
+    "inbox",
+    "reply",
+    "do",
+    "ask",
+    "share",
+    "recall",
+    "status",
+    "run",
+)
 _CREATE_HINT = "`peer init DIR` creates a network"
 _REMOVE_HINT = "`peer leave` takes a peer of this home out, `peer revoke NAME` any other one"
 # What people type first, and what they mean.

@@ -28,10 +28,21 @@ from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
 
 __all__ = [
-    "because_option", "parse_name", "parse_peer", "validate_topics", "parse_duration_ms", "parse_shared_folder",
-    "id_argument", "parse_item_id", "require_single_line", "to_permille", "validate_timeout", "text_options", "topic_option",
+    "because_option",
+    "parse_name",
+    "parse_peer",
+    "validate_topics",
+    "parse_duration_ms",
+    "parse_shared_folder",
+    "id_argument",
+    "parse_item_id",
+    "require_single_line",
+    "to_permille",
+    "validate_timeout",
+    "text_options",
+    "topic_option",
     "require_text",
-]  # fmt: skip
+]
 C = TypeVar("C", bound=Callable[..., Any])
 Params = Any  # click's decorators give back what they are given
 
@@ -69,9 +80,14 @@ def _file_option(label: str) -> Callable[[C], C]:
         ctx.meta[_FILE_KEY] = value
 
     return click.option(
-        "--file", metavar="F", type=expand_user_path, is_eager=True, expose_value=False, callback=keep,
+        "--file",
+        metavar="F",
+        type=expand_user_path,
+        is_eager=True,
+        expose_value=False,
+        callback=keep,
         help=f"Read the {label} from a file; - is stdin",
-    )  # fmt: skip
+    )
 
 
 def _resolve_text(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
@@ -87,9 +103,12 @@ def _resolve_text(ctx: click.Context, param: click.Parameter, value: str | None)
 def topic_option(command: Params) -> Params:
     """`--topic T`, as often as needed."""
     return click.option(
-        "--topic", "topics", multiple=True, metavar="T",
+        "--topic",
+        "topics",
+        multiple=True,
+        metavar="T",
         help="What it is about; repeat it for several",
-    )(command)  # fmt: skip
+    )(command)
 
 
 def parse_item_id(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:

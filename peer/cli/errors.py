@@ -23,7 +23,8 @@ from peer.formatting.output import (
 )
 from soma_protocol.errors import SomaError
 
-EXIT_INTERRUPTED, EXIT_BROKEN_PIPE = 130, 141
+EXIT_INTERRUPTED = 130
+EXIT_BROKEN_PIPE = 141
 MAX_ERROR_CHARS = 1_000
 LOCATION_VARIABLES = ("PEER_HOME", "PEER_NETWORK", "PEER_NAME", "PEER_AGENT")
 MAX_HELP_COLUMNS = 100
@@ -71,7 +72,8 @@ def _invoke_command(cli: click.Command, args: list[str]) -> int:
     _warn_about_mistyped_variables()
     plain = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"
     try:
-        width, colour = _get_help_width(), False if plain else None
+        width = _get_help_width()
+        colour = False if plain else None
         with cli.make_context(program, args, color=colour, terminal_width=width) as ctx:
             code = cli.invoke(ctx)
     except click.exceptions.Exit as error:
@@ -126,7 +128,8 @@ def _format_range_error(error: click.UsageError) -> str | None:
     if param is None or not isinstance(param.type, (click.IntRange, click.FloatRange)):
         return None
     name = param.opts[-1] if isinstance(param, click.Option) else param.name
-    low, high = param.type.min, param.type.max
+    low = param.type.min
+    high = param.type.max
     return f"{name} goes from {low} " + ("on" if high is None else f"to {high}")
 
 

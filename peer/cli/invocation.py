@@ -31,9 +31,22 @@ COMMAND_PATTERN = (
     r"|(?:(?<=: )|(?<=  )|(?<=· )|(?<=m)|^)peer [a-z][^·`\x1b]*?(?=$| ·|\x1b)"
 )
 _STEWARD_COMMANDS = (
-    "invite", "admit", "approve", "deny", "halt", "resume", "revoke", "audit", "steward", "charter",
-    "goal add", "goal retire", "link remove", "network show", "squad",
-)  # fmt: skip
+    "invite",
+    "admit",
+    "approve",
+    "deny",
+    "halt",
+    "resume",
+    "revoke",
+    "audit",
+    "steward",
+    "charter",
+    "goal add",
+    "goal retire",
+    "link remove",
+    "network show",
+    "squad",
+)
 _SETUP_COMMANDS = ("join", "network create", "init")
 _PEERLESS_COMMANDS = (*_SETUP_COMMANDS, "import", "help", "demo", "simulate", "completion")
 
@@ -106,7 +119,8 @@ def add_options_to_commands(text: str, context: click.Context) -> str:
 def _add_options(command: str, given: dict[str, str | None], current_command: str) -> str:
     from shlex import quote
 
-    words, home = command.split(), given["--home"]
+    words = command.split()
+    home = given["--home"]
     named = words[words.index("--as") + 1] if "--as" in words[:-1] else None
     if "--code" in words:  # for another machine, or for whoever holds the code
         wanted = []

@@ -126,9 +126,13 @@ def make_help_option() -> click.Option:
             ctx.exit()
 
     return click.Option(
-        ["-h", "--help"], is_flag=True, is_eager=True, expose_value=False, callback=show,
+        ["-h", "--help"],
+        is_flag=True,
+        is_eager=True,
+        expose_value=False,
+        callback=show,
         help="Show this message and exit.",
-    )  # fmt: skip
+    )
 
 
 def make_version_option() -> click.Option:
@@ -142,9 +146,13 @@ def make_version_option() -> click.Option:
             ctx.exit()
 
     return click.Option(
-        ["--version"], is_flag=True, is_eager=True, expose_value=False, callback=show,
+        ["--version"],
+        is_flag=True,
+        is_eager=True,
+        expose_value=False,
+        callback=show,
         help="Name and version of this software",
-    )  # fmt: skip
+    )
 
 
 def common_options(command: Callable[Concatenate[Invocation, P], R]) -> Callable[P, R]:
@@ -197,9 +205,11 @@ def _check_agent_access(agent: str | None, task: str) -> None:
     ):
         who = agent or "this"
         raise HumanNeededError(f"{who} is an agent, and `peer {typed}` is for people; ask yours")
-    given, id_ = context.meta.setdefault(GIVEN_OPTIONS_KEY, {}), ""
+    given = context.meta.setdefault(GIVEN_OPTIONS_KEY, {})
+    id_ = ""
     if task and _matches_command(typed, TASK_OWNER_COMMANDS):
-        me, (agent, _, id_) = agent, task.partition("/")
+        me = agent
+        (agent, _, id_) = task.partition("/")
         if context.params.get("mark_read") and me != agent:
             raise HumanNeededError(f"this agent reads for {agent}, and marks nothing as read")
         given.setdefault("as_option", agent)

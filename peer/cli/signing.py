@@ -50,18 +50,23 @@ def passphrase_option(command: Any) -> Any:
 def descriptor_option(command: Any) -> Any:
     """`--passphrase-fd N`."""
     return click.option(
-        "--passphrase-fd", metavar="N", type=click.IntRange(0, _MAX_DESCRIPTOR),
-        expose_value=False, callback=_store_descriptor,
+        "--passphrase-fd",
+        metavar="N",
+        type=click.IntRange(0, _MAX_DESCRIPTOR),
+        expose_value=False,
+        callback=_store_descriptor,
         help="Open descriptor with the passphrase, up to its end; 0 is stdin",
-    )(command)  # fmt: skip
+    )(command)
 
 
 def new_passphrase_options(command: Any) -> Any:
     """The ways to say how a steward's new key is kept; see `new_passphrase`."""
     file = click.option(
-        "--passphrase-file", metavar="F", type=expand_user_path,
+        "--passphrase-file",
+        metavar="F",
+        type=expand_user_path,
         help="Encrypt it with the passphrase in this file",
-    )  # fmt: skip
+    )
     none = click.option("--no-passphrase", is_flag=True, help="Store the steward's key unencrypted")
     return none(file(descriptor_option(command)))
 

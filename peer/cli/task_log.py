@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from peer.api.peer import Peer
     from peer.cli.invocation import Invocation
 
-_INITIAL_LINES, _POLL_INTERVAL_MS = 20, 250
+_INITIAL_LINES = 20
+_POLL_INTERVAL_MS = 250
 
 
 def get_log_path(peer: Peer, task_id: str) -> str:
@@ -44,7 +45,8 @@ def follow_task(invocation: Invocation, peer: Peer, task_id: str) -> None:
     from peer.formatting.tasks import describe_task_state
 
     task = peer.task(task_id)
-    log, typed = _tail_file(get_log_path(peer, task.id)), _start_stdin_reader()
+    log = _tail_file(get_log_path(peer, task.id))
+    typed = _start_stdin_reader()
     if sys.stdin.isatty() and task.state == "running" and task.agent:
         output.print_note("what you type here its agent hears; with Ctrl-C it goes on without you")
     said = ""

@@ -94,7 +94,8 @@ class Context:
 
         A process that sends a hundred messages a second need not look a hundred times.
         """
-        now, last = self.clock.monotonic_ms(), self.last_polled_ms.get(resource)
+        now = self.clock.monotonic_ms()
+        last = self.last_polled_ms.get(resource)
         if last is not None and now - last < POLL_THROTTLE_MS:
             return True
         self.last_polled_ms[resource] = now
@@ -127,7 +128,8 @@ class Context:
 
         Between two boots only the wall clock knows, and it may be wrong by years.
         """
-        state, clock = self.home.state, self.clock
+        state = self.home.state
+        clock = self.clock
         if clock.boot_id() == state.get_text("last_boot"):
             return clock.monotonic_ms() - state.get_int("last_mono")
         passed = max(clock.wall_ms() - state.get_int("last_wall"), 0)

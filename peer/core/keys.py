@@ -30,7 +30,8 @@ _ARGON2 = {"iterations": 3, "lanes": 4, "memory_kib": 64 * 1024}
 _ASSOCIATED_DATA = b"soma/steward-key/1"
 
 
-KEY_FILE, NEXT_KEY_FILE = "key", "key.next"
+KEY_FILE = "key"
+NEXT_KEY_FILE = "key.next"
 _BACKUP_MARKER_FILE = "backup"  # of which key there is one
 _match_retired_key_file = re.compile(r"key\.([1-9][0-9]{0,3})\Z").match
 
@@ -123,7 +124,8 @@ def complete_key_rotation(folder: str, key: str) -> None:
 
     Again is harmless, after a death at any point, too. Whoever calls has the lock.
     """
-    present, new = load_seed(folder), _find_seed(folder, key)
+    present = load_seed(folder)
+    new = _find_seed(folder, key)
     if present != new:
         numbers = [int(m[1]) for m in map(_match_retired_key_file, list_key_files(folder)) if m]
         if all(load_seed(folder, f"{KEY_FILE}.{number}") != present for number in numbers):
@@ -152,7 +154,8 @@ def store_encrypted_key(
     folder: str, seed: bytes, passphrase: bytes, entropy: Entropy, name: str = KEY_FILE
 ) -> Signer:
     """Keep a seed so that only the passphrase opens it."""
-    salt, nonce = entropy.random_bytes(16), entropy.random_bytes(12)
+    salt = entropy.random_bytes(16)
+    nonce = entropy.random_bytes(12)
     from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
     encrypted = ChaCha20Poly1305(_derive_passphrase_key(passphrase, salt, **_ARGON2)).encrypt(

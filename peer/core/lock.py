@@ -20,10 +20,8 @@ TICK_LOCK = "lock"
 DAEMON_LOCK = "run.lock"  # of whoever keeps a resident alive
 SIGNING_LOCK = "sign.lock"
 WEB_LOCK = "web.lock"  # of whoever serves its pages
-_RETRY_INTERVAL_MS, _MAX_ATTEMPTS = (
-    50,
-    6_000,
-)  # five minutes: somebody may have to type a passphrase
+_RETRY_INTERVAL_MS = 50
+_MAX_ATTEMPTS = 6_000  # five minutes: somebody may have to type a passphrase
 _POLL_LOCK = "glance.lock"
 
 

@@ -99,7 +99,8 @@ class Timetable:
 
         It never goes back, unless `done` was beaten under a wrong clock.
         """
-        slot, beaten = self.last_slot(until_ms), _parse_slot(last_completed)
+        slot = self.last_slot(until_ms)
+        beaten = _parse_slot(last_completed)
         if self._runs_every_hour:
             beaten_ms = _slot_timestamp_ms(last_completed, load_zone(self.zone))
             at_ms = slot.at_ms if slot else 0
@@ -157,9 +158,11 @@ class Timetable:
                 )
             change = _find_transition_s(min(at, due), max(at, due), time_zone)
             if forwards:
-                at, local_ = change - 1, _to_local_time(change * 1000, time_zone) - _SECOND
+                at = change - 1
+                local_ = _to_local_time(change * 1000, time_zone) - _SECOND
             else:
-                at, local_ = change, _to_local_time((change - 1) * 1000, time_zone) + _SECOND
+                at = change
+                local_ = _to_local_time((change - 1) * 1000, time_zone) + _SECOND
         return None
 
     def _iter_local_slots(self, start: datetime, *, forwards: bool) -> Iterator[datetime]:

@@ -157,18 +157,29 @@ def _check_required_command(value: str) -> None:
 # Sections in which the owner chooses the names.
 CUSTOM_SECTIONS = {
     "methods": define_setting(
-        "", "a program that does tasks of this method: the task is JSON on its stdin", _check_required_command
-    ),
-    "engines": define_setting(
-        "", "a program that does what an agent is asked, which is its last argument, or {prompt}",
+        "",
+        "a program that does tasks of this method: the task is JSON on its stdin",
         _check_required_command,
     ),
-}  # fmt: skip
-SETTINGS_FILE, SETTINGS_LOCK = "settings.toml", "settings.lock"
+    "engines": define_setting(
+        "",
+        "a program that does what an agent is asked, which is its last argument, or {prompt}",
+        _check_required_command,
+    ),
+}
+SETTINGS_FILE = "settings.toml"
+SETTINGS_LOCK = "settings.lock"
 _PRIVILEGED_PREFIXES = (
-    "PEER_WORK_", "PEER_ANSWER_", "PEER_API_", "PEER_BRAIN_", "PEER_REPORT_", "PEER_TELEGRAM_",
-    "PEER_PING_", "PEER_METRICS_", "PEER_CHECKS_COMMAND",
-)  # fmt: skip
+    "PEER_WORK_",
+    "PEER_ANSWER_",
+    "PEER_API_",
+    "PEER_BRAIN_",
+    "PEER_REPORT_",
+    "PEER_TELEGRAM_",
+    "PEER_PING_",
+    "PEER_METRICS_",
+    "PEER_CHECKS_COMMAND",
+)
 AGENT_MARKERS = ("PEER_TASK", "PEER_AGENT", "GEMINI_CLI", "OPENCODE")  # Set in agents' shells.
 Origin = Literal["default", "file", "environment"]
 
@@ -189,9 +200,10 @@ class ScheduleSettings:
         _check_active_hours,
     )
     spread_s: int = define_setting(
-        60, "ticks wait up to this long, each peer its own time, so that not all come at once",
+        60,
+        "ticks wait up to this long, each peer its own time, so that not all come at once",
         in_range(0, 3600),
-    )  # fmt: skip
+    )
 
     def build_timetable(self, address: str) -> Timetable:
         """The beats of the peer with a full address; UsageError where there would be none."""
@@ -222,9 +234,10 @@ class RunSettings:
     """How `peer run` notices messages."""
 
     watch: str = define_setting(
-        "auto", "native: be told by the system; polling: look; auto: as fits the drive",
+        "auto",
+        "native: be told by the system; polling: look; auto: as fits the drive",
         one_of("auto", "native", "polling"),
-    )  # fmt: skip
+    )
     poll_s: int = define_setting(2, "seconds between two looks where it polls", in_range(1, 3600))
 
 
@@ -271,9 +284,10 @@ class MessageSettings:
         30, "days for which a message is offered where `--expires` says nothing", in_range(1, 365)
     )
     attachments_mb: int = define_setting(
-        1024, "MiB of attachments of others that this home holds; beyond it messages wait",
+        1024,
+        "MiB of attachments of others that this home holds; beyond it messages wait",
         in_range(1, 1 << 20),
-    )  # fmt: skip
+    )
 
 
 @record(kw_only=True)
@@ -287,9 +301,10 @@ class CheckSettings:
     )
     timeout_s: int = define_setting(10, "seconds that it may take", in_range(1, 60))
     disk_warn_percent: int = define_setting(
-        90, "a disk this full, of home or shared folder, is a trouble; 0: no disk is looked at",
+        90,
+        "a disk this full, of home or shared folder, is a trouble; 0: no disk is looked at",
         in_range(0, 100),
-    )  # fmt: skip
+    )
     disk_critical_percent: int = define_setting(
         97, "and this full a critical one", in_range(1, 100)
     )
@@ -306,9 +321,10 @@ class MentorSettings:
     """Newcomers, and who guides them."""
 
     wanted: str = define_setting(
-        "auto", "auto: while this home is new, ask somebody to be my mentor; no: never by itself",
+        "auto",
+        "auto: while this home is new, ask somebody to be my mentor; no: never by itself",
         one_of("auto", "no"),
-    )  # fmt: skip
+    )
     mentees_max: int = define_setting(
         3, "how many newcomers this peer guides at a time; 0: none", in_range(0, 100)
     )
@@ -332,9 +348,10 @@ class WorkSettings:
         "no", "yes: `peer do --method shell COMMAND` runs what you type", one_of("yes", "no")
     )
     labels: str = define_setting(
-        "", "of a squad's tasks with labels this peer takes those with one of these; empty: all",
+        "",
+        "of a squad's tasks with labels this peer takes those with one of these; empty: all",
         _check_labels,
-    )  # fmt: skip
+    )
     full: str = define_setting(
         "", "squads whose tasks may send messages and add tasks, as yours may"
     )
@@ -362,9 +379,10 @@ class AnswerSettings:
     """Questions that an agent answers while nobody does."""
 
     with_: str = define_setting(
-        "", "the agent that answers questions to this peer, such as claude; empty: none does",
+        "",
+        "the agent that answers questions to this peer, such as claude; empty: none does",
         _check_engine_list,
-    )  # fmt: skip
+    )
     after: int = define_setting(
         10, "minutes for which a question waits for somebody to read it first", in_range(0, 10_080)
     )
@@ -376,9 +394,10 @@ class BrainSettings:
     """What a peer does of its own accord."""
 
     every: int = define_setting(
-        0, "minutes between two cycles of the brain, at least; 0: it thinks when asked",
+        0,
+        "minutes between two cycles of the brain, at least; 0: it thinks when asked",
         in_range(0, 10_080),
-    )  # fmt: skip
+    )
 
 
 @record(kw_only=True)
@@ -396,9 +415,10 @@ class ApiSettings:
 
     paid: str = define_setting("no", "yes: tasks may cost money by the token", one_of("yes", "no"))
     shape: str = define_setting(
-        "anthropic", "how its address speaks: openai is also Ollama's, vLLM's and OpenRouter's",
+        "anthropic",
+        "how its address speaks: openai is also Ollama's, vLLM's and OpenRouter's",
         one_of("anthropic", "openai"),
-    )  # fmt: skip
+    )
     url: str = define_setting("https://api.anthropic.com", "its address", _check_url)
     key: str = define_setting(
         "ANTHROPIC_API_KEY", "environment variable, or file, that holds the key"
@@ -513,12 +533,15 @@ def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list
     """Every setting with its value and where that came from; UsageError as in `load`."""
     path = None if folder is None else os.path.join(folder, SETTINGS_FILE)
     written = {} if path is None else parse_settings_text(path, read_settings_text(path))
-    found, environment = [], effective_environment(environment)
+    found = []
+    environment = effective_environment(environment)
     for name, known in _iter_definitions():
         variable = environment_name(name)
-        value, origin = known.default, _DEFAULT_ORIGIN
+        value = known.default
+        origin = _DEFAULT_ORIGIN
         if name in written:
-            value, origin = validate_setting(name, written[name], f"{path}: {name}"), "file"
+            value = validate_setting(name, written[name], f"{path}: {name}")
+            origin = "file"
         if environment.get(variable):
             value = parse_setting(name, environment[variable], variable)
             origin = "environment"
@@ -602,7 +625,8 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
         sections = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         raise UsageError(f"{path} is no TOML: {error}; mend it, or move it away") from error
-    known, found = dict(_iter_definitions()), dict[str, SettingValue]()
+    known = dict(_iter_definitions())
+    found = dict[str, SettingValue]()
     for section, values in sections.items():
         if not isinstance(values, dict):
             raise UsageError(
@@ -610,7 +634,8 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
                 " write it below [schedule] or another one, or take it out"
             )
         for key, value in values.items():
-            name, where = f"{section}.{key}", f"{path}{describe_line(text, section, key)}"
+            name = f"{section}.{key}"
+            where = f"{path}{describe_line(text, section, key)}"
             if name not in known and not _is_custom_setting(name):
                 raise UsageError(f"{where}: {_describe_unknown_setting(name)}")
             found[name] = validate_setting(name, value, f"{where}: {name}")

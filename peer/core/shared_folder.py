@@ -100,10 +100,8 @@ def fetch_marker(path: str) -> bytes:
 
 MAX_STALL_MS = 60_000
 DEFAULT_STALL_HINT = "the next tick goes on from here"  # what is true of most work
-FAST_BATCH_MS, MAX_BATCH_FILES = (
-    1_000,
-    32,
-)  # what took less may be asked for twice as much at one go
+FAST_BATCH_MS = 1_000
+MAX_BATCH_FILES = 32  # what took less may be asked for twice as much at one go
 
 
 def _ignore_message(text: str) -> None:
@@ -161,7 +159,8 @@ class WatchdogShare:
         size = 1
         while len(results) < len(paths):
             part = slice(len(results), len(results) + size)
-            some, knew = paths[part], None if known is None else known[part]
+            some = paths[part]
+            knew = None if known is None else known[part]
             began = self._clock.monotonic_ms()
             results += self.run_operation(
                 "read", some[0], partial(self._read_batch, some, bytes_max, knew)

@@ -32,7 +32,8 @@ PEER_COMMAND = python_command("peer")
 
 def format_install_command(extra: str) -> str:
     """The command that adds an extra where this runs; what uv has made holds no pip."""
-    python, package = quote(sys.executable), f"'soma-network[{extra}]'"
+    python = quote(sys.executable)
+    package = f"'soma-network[{extra}]'"
     if find_spec("pip") is None:
         return f"uv pip install --python {python} {package}"
     return f"{python} -m pip install {package}"

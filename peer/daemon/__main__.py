@@ -32,7 +32,8 @@ from soma_protocol.errors import SomaError
 def main(job: str) -> int:
     """Live as one resident peer; returns the exit code."""
     orders, out = open_pipes()
-    clock, waiter = SystemClock(), EventWaiter()
+    clock = SystemClock()
+    waiter = EventWaiter()
     signs = SupervisorPipe(out, waiter, clock)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal tells the supervisor, who tells us
     signal.signal(signal.SIGTERM, lambda *_: signs.stop())

@@ -69,10 +69,15 @@ def _run_loop(
         except OSError as error:
             how = describe_polling_fallback(error)
     resident = DaemonLoop(
-        peer, beats, waiter, hints,
-        scan_interval_ms=FALLBACK_SCAN_INTERVAL_MS if how == "native" else poll_ms, poll_interval_ms=poll_ms,
-        should_stop=should_stop, emit=emit,
-    )  # fmt: skip
+        peer,
+        beats,
+        waiter,
+        hints,
+        scan_interval_ms=FALLBACK_SCAN_INTERVAL_MS if how == "native" else poll_ms,
+        poll_interval_ms=poll_ms,
+        should_stop=should_stop,
+        emit=emit,
+    )
     how = resident.update_watches() or how
     emit("ready", watch=how, look_ms=resident.scan_interval_ms, next_ms=beats.next_due_ms)
     try:
@@ -83,7 +88,8 @@ def _run_loop(
 
 def _select_watch_mode(peer: Context, share: WatchdogShare) -> str:
     """How to notice messages: as the settings say, else as fits the drive."""
-    watch, root = peer.settings.run.watch, peer.identity.share
+    watch = peer.settings.run.watch
+    root = peer.identity.share
     found = [watch]
     if watch == "auto":
         share.run_operation(

@@ -53,7 +53,8 @@ class TickSchedule:
         self._deadline_ms = self._clock.monotonic_ms() + 2 * announced_ms
         if self._caught_up and self._last_wall_ms - _CLOCK_ROLLBACK_MS <= now < self.next.at_ms:
             return
-        self._caught_up, self._missed_slot = True, ""
+        self._caught_up = True
+        self._missed_slot = ""
         done = self._home.state.get_text(LAST_SLOT_KEY) or ""
         newest = self._timetable.latest_completed(now, done)
         if newest != done:
@@ -64,7 +65,8 @@ class TickSchedule:
     def skip_slot(self, announced_ms: int) -> str:
         """The beat that is due cannot be; the next slot may. Returns the local time of this one."""
         self._deadline_ms = self._clock.monotonic_ms() + 2 * announced_ms
-        self._caught_up, self._missed_slot = False, self.next.local
+        self._caught_up = False
+        self._missed_slot = self.next.local
         self.next = self._find_next_slot(self._clock.wall_ms())
         return self._missed_slot
 

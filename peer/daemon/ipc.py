@@ -94,10 +94,8 @@ class SupervisorPipe:
             exit_process(EXIT_SHARE_HUNG)
             return False
         if share.completed_operations != self._completed_calls:
-            self._completed_calls, self._last_progress_ms = (
-                share.completed_operations,
-                self._clock.monotonic_ms(),
-            )
+            self._completed_calls = share.completed_operations
+            self._last_progress_ms = self._clock.monotonic_ms()
         if self._clock.monotonic_ms() - self._last_progress_ms < MAX_NO_PROGRESS_MS:
             self.emit("sign")
         return True
@@ -105,6 +103,7 @@ class SupervisorPipe:
 
 def open_pipes() -> tuple[BinaryIO, BinaryIO]:
     """stdin and stdout of this process for `Signs`; what else is printed goes to stderr."""
-    orders, out = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
+    orders = os.fdopen(os.dup(0), "rb")
+    out = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
     return orders, out

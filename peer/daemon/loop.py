@@ -33,8 +33,10 @@ MIN_SCAN_INTERVAL_MS = (
 )
 HOME_POLL_INTERVAL_MS = 2_000  # between two looks at the own home
 BUSY_RETRY_MS = 1_000
-MIN_SEND_BACKOFF_MS, MAX_SEND_BACKOFF_MS = 1_000, 600_000
-MIN_OUTAGE_BACKOFF_MS, MAX_OUTAGE_BACKOFF_MS = 2_000, 30_000
+MIN_SEND_BACKOFF_MS = 1_000
+MAX_SEND_BACKOFF_MS = 600_000
+MIN_OUTAGE_BACKOFF_MS = 2_000
+MAX_OUTAGE_BACKOFF_MS = 30_000
 
 
 class DaemonLoop:
@@ -56,13 +58,14 @@ class DaemonLoop:
 
         `poll_ms`: the same where hints were promised, and the system cannot keep that.
         """
-        self._peer, self._schedule, self._waiter, self._notifier = peer, schedule, waiter, notifier
-        self._scan_interval_ms, self._poll_interval_ms, self._should_stop, self._emit = (
-            scan_interval_ms,
-            poll_interval_ms,
-            should_stop,
-            emit,
-        )
+        self._peer = peer
+        self._schedule = schedule
+        self._waiter = waiter
+        self._notifier = notifier
+        self._scan_interval_ms = scan_interval_ms
+        self._poll_interval_ms = poll_interval_ms
+        self._should_stop = should_stop
+        self._emit = emit
         self._polling_reason: str | None = (
             None  # why the system tells of no changes, where it should
         )
@@ -193,10 +196,12 @@ class DaemonLoop:
 
     def _tick(self, reason: str) -> None:
         """One tick, and what it means for the next."""
-        peer, began = self._peer, self._now_ms()
+        peer = self._peer
+        began = self._now_ms()
         at = peer.clock.wall_ms()
         peer.next_beat_ms = peer.settings.schedule.announced_interval_ms(peer.address, at)
-        again, began_tick = bool(self._outage_backoff_ms), False
+        again = bool(self._outage_backoff_ms)
+        began_tick = False
         try:
             if reason != "news":
                 self._scanner.has_new_files()  # what comes while the tick reads is news afterwards
@@ -207,7 +212,8 @@ class DaemonLoop:
             return
         took = self._now_ms() - began
         if report.state == "busy":
-            self._cooldown_until_ms, self._deferred_reason = self._now_ms() + BUSY_RETRY_MS, reason
+            self._cooldown_until_ms = self._now_ms() + BUSY_RETRY_MS
+            self._deferred_reason = reason
             return
         self._deferred_reason = None
         if self._should_stop() and not report.seq:
@@ -222,10 +228,8 @@ class DaemonLoop:
 
     def _update_backoffs(self, report: TickReport, reason: str, duration_ms: int) -> None:
         """How long to be deaf for wakes after a tick."""
-        signed, self._document_count = (
-            self._document_count,
-            len(self._peer.home.documents.get_digests()),
-        )
+        signed = self._document_count
+        self._document_count = len(self._peer.home.documents.get_digests())
         fruitful = report.received or report.processed or report.delivered or report.published
         if fruitful or reason != "news" or self._document_count != signed:
             self._idle_backoff_ms = 0
@@ -270,7 +274,8 @@ class DaemonLoop:
             if self._schedule.wait_ms() == 0
             else None
         )
-        gap, self._has_unreported_slot = self._has_unreported_slot, False
+        gap = self._has_unreported_slot
+        self._has_unreported_slot = False
         if (slot is not None or gap) and not is_reported:
             record_failed_tick(self._peer, type(error).__name__, str(error), slot=slot)
         elif not is_reported and not self._outage_backoff_ms:

@@ -26,7 +26,8 @@ def record_killed_daemon(peer: Context, text: str) -> None:
 
 def _should_report_outage(peer: Context) -> bool:
     """Whether no failed tick was told of this outage yet, or none since a slot came."""
-    outage, now = outages.get_outage(peer.home.state), peer.clock.wall_ms()
+    outage = outages.get_outage(peer.home.state)
+    now = peer.clock.wall_ms()
     if outage is None or not outage.reported_ms:
         return True
     return was_tick_due(

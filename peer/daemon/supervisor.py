@@ -23,7 +23,8 @@ from peer.core.version import python_command
 from peer.daemon.upgrade import is_installation_replaced
 
 EXIT_RESTART = 75  # a resident's exit code: begin me anew, at once
-MIN_RESTART_BACKOFF_MS, MAX_RESTART_BACKOFF_MS = 1_000, 300_000
+MIN_RESTART_BACKOFF_MS = 1_000
+MAX_RESTART_BACKOFF_MS = 300_000
 STABLE_UPTIME_MS = 60_000  # who lived so long died of something new
 KILL_TIMEOUT_MS = 10_000
 _POLL_INTERVAL_MS = 5_000
@@ -115,12 +116,14 @@ class Supervisor:
         last = self._clock.monotonic_ms()
         while any(resident.exit_code is None for resident in self._daemons):
             if is_installation_replaced() and not self._stop_requests:
-                self._stop_requests, self.outdated = 1, True
+                self._stop_requests = 1
+                self.outdated = True
             for resident in self._daemons:
                 self._check_daemon(resident)
             event = self._wait_for_event()
             now = self._clock.monotonic_ms()
-            passed, last = min(now - last, _POLL_INTERVAL_MS), now
+            passed = min(now - last, _POLL_INTERVAL_MS)
+            last = now
             for resident in self._daemons:
                 resident.silent_ms += passed
             if event is not None and event[0] is not None:
@@ -144,7 +147,8 @@ class Supervisor:
 
     def _check_daemon(self, daemon: _DaemonState) -> None:
         """What is to be done about a resident now."""
-        now, process = self._clock.monotonic_ms(), daemon.process
+        now = self._clock.monotonic_ms()
+        process = daemon.process
         if process is None:
             if self._stop_requests and daemon.exit_code is None:
                 daemon.exit_code = 0
@@ -186,14 +190,17 @@ class Supervisor:
         daemon.kill_reason = None
         process = subprocess.Popen(
             [*self._command, given],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
             # Where our own packages lie; what lies where somebody stands is not to be imported.
             cwd=os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))),
             env=None if self._environment is None else dict(self._environment),
             **_get_process_group_options(),
-        )  # fmt: skip
-        daemon.process, daemon.started_ms = process, self._clock.monotonic_ms()
-        daemon.silent_ms, daemon.killed_ms = 0, None
+        )
+        daemon.process = process
+        daemon.started_ms = self._clock.monotonic_ms()
+        daemon.silent_ms = 0
+        daemon.killed_ms = None
         threading.Thread(target=self._read_pipe, args=(daemon, process), daemon=True).start()
 
     def _read_pipe(self, daemon: _DaemonState, process: subprocess.Popen[bytes]) -> None:

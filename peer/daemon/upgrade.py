@@ -15,7 +15,8 @@ from peer.core import version
 from peer.core.clock import sleep_ms
 from soma_protocol.errors import SomaError
 
-MAX_RESTART_ATTEMPTS, RESTART_RETRY_MS = 60, 1_000
+MAX_RESTART_ATTEMPTS = 60
+RESTART_RETRY_MS = 1_000
 _IMPORT_PROBE = (
     "import sys; sys.path.insert(0, sys.argv[1]);"
     " import peer.cli.commands.run, peer.daemon.__main__"

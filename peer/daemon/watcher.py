@@ -48,7 +48,8 @@ class FolderScanner:
 
     def select_folders(self) -> None:
         """Which folders matter, by what the newest heartbeats say."""
-        me, rows = self._peer.name, self._peer.home.neighbours.all().values()
+        me = self._peer.name
+        rows = self._peer.home.neighbours.all().values()
         self.folders = {
             layout.inbox_folder(me): layout.parse_inbox_file_name,
             layout.CHARTER: layout.is_document_file,
@@ -63,10 +64,8 @@ class FolderScanner:
 
         ShareError where the shared folder cannot be used, or another folder stands at its place.
         """
-        known, self._known = (
-            self._known,
-            {folder: self._list_names(folder) for folder in self.folders},
-        )
+        known = self._known
+        self._known = {folder: self._list_names(folder) for folder in self.folders}
         return any(names - known.get(folder, set()) for folder, names in self._known.items())
 
     def _list_names(self, folder: str) -> set[str]:

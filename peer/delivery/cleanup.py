@@ -21,7 +21,8 @@ def remove_junk_files(
     report: TickReport,
 ) -> None:
     """Clear some of the names that are not ours, where a listing of the folder met many of them."""
-    state, key = peer.home.state, f"junk:{folder}"
+    state = peer.home.state
+    key = f"junk:{folder}"
     seen = state.get_bytes(key)
     if junk_count <= peer_folder.JUNK_THRESHOLD:
         if seen is not None:

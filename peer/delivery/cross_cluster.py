@@ -48,7 +48,8 @@ def rank_bridges(
     None leads to a cluster where it has `been`. Who seems dead comes later; of equal ones each
     `turn` has another one first.
     """
-    holds, heard = get_authorization(peer), peer.home.neighbours.all()
+    holds = get_authorization(peer)
+    heard = peer.home.neighbours.all()
     found = []
     for member in holds.roster.members if holds.roster else ():
         is_dead = member.name in heard and heard[member.name].state == "dead"
@@ -62,10 +63,16 @@ def rank_bridges(
 
 
 def queue_relay(
-    peer: Context, recipient: str, page: dict[str, Any], *, path: tuple[str, ...] = (),
+    peer: Context,
+    recipient: str,
+    page: dict[str, Any],
+    *,
+    path: tuple[str, ...] = (),
     card: dict[str, Any] | None = None,
-    files: tuple[Attachment, ...] = (), thread: str | None = None, ttl_ms: int | None = None,
-) -> None:  # fmt: skip
+    files: tuple[Attachment, ...] = (),
+    thread: str | None = None,
+    ttl_ms: int | None = None,
+) -> None:
     """Write a member that it may carry, or read, a page or receipt; inside a transaction.
 
     `card`: that of its author, where it is not mine. What I carry myself waits in my home for my
@@ -74,10 +81,15 @@ def queue_relay(
     now = peer.clock.wall_ms()
     ttl_ms = ttl_ms and min(ttl_ms, MAX_DURATION_DAYS * DAY_MS)  # others may have chosen it
     head = ItemHead(
-        author=peer.address, kind=Relay.kind, salt=canonical.encode_base32(peer.entropy.random_bytes(16)), at=now,
-        auto=True, thread=thread, expires=None if ttl_ms is None else now + ttl_ms,
+        author=peer.address,
+        kind=Relay.kind,
+        salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
+        at=now,
+        auto=True,
+        thread=thread,
+        expires=None if ttl_ms is None else now + ttl_ms,
         attachments=files,
-    )  # fmt: skip
+    )
     relay = build_item(head, Relay(page=page, path=path, card=card or _build_local_card(peer)))
     state = "processed" if recipient == peer.address else "waiting"
     due_ms = peer.expiry_age_ms(peer.resolve_ttl_ms(ttl_ms))
@@ -114,19 +126,20 @@ def _select_bridge_and_pages(peer: Context, audience: str) -> tuple[str, list[Se
 
     Noted is how many members were tried, when the next one is, and what was given to one already.
     """
-    state, name = peer.home.state, ROUTE_PREFIX + audience
-    pages, known = (
-        peer.home.sent.list_open_pages(audience),
-        rank_bridges(peer, audience, seed=peer.address),
-    )
+    state = peer.home.state
+    name = ROUTE_PREFIX + audience
+    pages = peer.home.sent.list_open_pages(audience)
+    known = rank_bridges(peer, audience, seed=peer.address)
     if not pages or not known:
         return "", []
     tries, due_ms, last = map(int, (state.get_text(name) or "0 0 0").split())
-    waits, is_late = pages[0].row_id <= last, peer.age_ms >= due_ms
+    waits = pages[0].row_id <= last
+    is_late = peer.age_ms >= due_ms
     if not waits:
         tries %= len(known)  # who brought the last one
     elif is_late:
-        tries, last = tries + 1, 0
+        tries = tries + 1
+        last = 0
     if not waits or is_late:
         due_ms = peer.age_ms + RECEIPT_TIMEOUT_TICKS * peer.next_beat_ms * 2 ** (
             tries // len(known)
@@ -154,7 +167,8 @@ def queue_remote_receipt(peer: Context, author: str, receipt: bytes) -> str | No
 
     Returns who that is; None: nobody leads there any more.
     """
-    lead, seen = rank_bridges(peer, author), load_remote_peer(peer.home.state, author)
+    lead = rank_bridges(peer, author)
+    seen = load_remote_peer(peer.home.state, author)
     to = seen.bridge if seen is not None and seen.bridge in lead else next(iter(lead), None)
     if to is not None:
         queue_relay(peer, to, canonical.decode(receipt))
@@ -189,7 +203,9 @@ def ingest_remote_mail(peer: Context, mail: RelayedMail, relay: Item, bridge: st
     from peer.delivery.verify_pages import store_page
 
     assert isinstance(relay.body, Relay)
-    said, card, day = mail.document, mail.card, peer.home.state.age_days
+    said = mail.document
+    card = mail.card
+    day = peer.home.state.age_days
     is_active = _verify_remote_key(peer, mail, bridge)
     with peer.home.db.savepoint():  # what showed a key to be stolen stays, whatever is refused
         save_remote_peer(
@@ -209,7 +225,8 @@ def ingest_remote_mail(peer: Context, mail: RelayedMail, relay: Item, bridge: st
 
 def _verify_remote_key(peer: Context, mail: RelayedMail, bridge: str) -> bool:
     """Whether the key is its author's active one; RuleError where it is not known as its own."""
-    address, cluster = mail.author, cluster_of(mail.author)
+    address = mail.author
+    cluster = cluster_of(mail.author)
     if cluster == peer.identity.cluster:
         raise RuleError("LINK-13", f"{address} is of this cluster, and is carried by nobody")
     fetch_remote_roster(peer, cluster, bridge)

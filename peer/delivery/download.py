@@ -93,11 +93,13 @@ def _download_by_author(
     by_author: dict[str, list[PendingPage]] = {}
     for one in pending:
         by_author.setdefault(one.stream.author, []).append(one)
-    began, authors = peer.clock.monotonic_ms(), sorted(by_author)
+    began = peer.clock.monotonic_ms()
+    authors = sorted(by_author)
     first = peer.home.state.get_int("tick") % len(authors)
     rooms = _DiskQuotas(peer, by_author)
     for author in authors[first:] + authors[:first]:
-        messages, room = by_author[author], rooms.get_free_bytes(author)
+        messages = by_author[author]
+        room = rooms.get_free_bytes(author)
         try:
             there = blobs.get_blob_sizes(
                 peer.share, peer.short_name(author), _collect_file_sizes(messages).keys()
@@ -157,13 +159,12 @@ class _DiskQuotas:
             to_come = sum(files[name] for name in begun)
             self._total_bytes += to_come - sum(local_sizes.get(part, 0) for part in parts)
             whole = sum(theirs.get(name, 0) for name in files)
-            self.started[author], self._used[author] = (
-                begun,
-                received.get(author, 0) + whole + to_come,
-            )
+            self.started[author] = begun
+            self._used[author] = received.get(author, 0) + whole + to_come
 
     def _lacks_space(self, author: str) -> bool:
-        files, begun = self._files[author], self.started[author]
+        files = self._files[author]
+        begun = self.started[author]
         return sum(size for name, size in files.items() if name not in begun) > self.get_free_bytes(
             author
         )
@@ -192,7 +193,8 @@ def delete_orphaned_blobs(
     between. Inside a transaction.
     """
     state = peer.home.state
-    day, known = state.age_days, set(state.list_suffixes("orphan:"))
+    day = state.age_days
+    known = set(state.list_suffixes("orphan:"))
     orphans = {name for name in local_names if name not in expected}
     orphans -= peer.home.attachments.list_needed() if orphans else set()
     for name in known - orphans:
@@ -286,7 +288,9 @@ def _read_chunks(
 
 def _report_damaged_files(peer: Context, message: PendingPage) -> None:
     """My receipt tells the author that files of this page are not what the page says."""
-    name, journal, author = message.page_file.name, peer.home.received, message.stream.author
+    name = message.page_file.name
+    journal = peer.home.received
+    author = message.stream.author
     with peer.home.transaction():
         journal.ensure_stream(message.stream, epoch_ended=message.epoch_ended)
         journal.set_damaged(author, name.epoch8, message.stream.audience, name.seq, True)
@@ -295,7 +299,8 @@ def _report_damaged_files(peer: Context, message: PendingPage) -> None:
 
 def _update_blocked_notices(peer: Context, blocked: dict[str, str]) -> None:
     """Who waits for long is told to a person, until it comes."""
-    state, now = peer.home.state, peer.clock.wall_ms()
+    state = peer.home.state
+    now = peer.clock.wall_ms()
     known = state.list_suffixes("stuck:")
     if not blocked and not known:
         return

@@ -96,13 +96,18 @@ def rotate_key(peer: Context) -> None:
     from peer.delivery.local_epochs import load_epoch_history, start_new_epoch
 
     assert peer.next_signer is not None
-    former, signer = peer.identity, peer.next_signer
+    former = peer.identity
+    signer = peer.next_signer
     # Of the new key nothing lies there, unless this home is a copy from before the change.
     lives = load_epoch_history(peer.share, former, [signer.key])
     start_new_epoch(
-        peer.home, lives, peer.clock, peer.entropy,
-        key=signer.key, republish_days=REPUBLISH_DAYS,
-    )  # fmt: skip
+        peer.home,
+        lives,
+        peer.clock,
+        peer.entropy,
+        key=signer.key,
+        republish_days=REPUBLISH_DAYS,
+    )
     _switch_signer(peer, signer)
 
 
@@ -135,7 +140,8 @@ def finish_key_rotation(peer: Context) -> None:
 
 
 def _switch_signer(peer: Context, signer: Signer) -> None:
-    peer.signer, peer.next_signer = signer, None
+    peer.signer = signer
+    peer.next_signer = None
     peer.identity = replace(peer.identity, key=signer.key)
     peer.home.documents.invalidate_derived()
 
@@ -195,7 +201,8 @@ def detect_invitation_reuse(peer: Context) -> None:
     from peer.delivery.card import publish_card
     from soma_protocol.peer_documents import find_predecessor_key, verify_card
 
-    asked, mine = load_pending_key(peer), peer.signer.key
+    asked = load_pending_key(peer)
+    mine = peer.signer.key
     try:
         data = peer_folder.fetch_card(peer.share, peer.name)
         card = verify_card(data, peer.identity.network, peer.name, peer.identity.cluster)
@@ -322,7 +329,8 @@ def _sample_suspects(suspects: list[PageName], tick: int) -> list[PageName]:
 
     True ones are few, and one of them is enough; a crowd is junk.
     """
-    some, rest = suspects[:MAX_SUSPECT_PAGES], suspects[MAX_SUSPECT_PAGES:]
+    some = suspects[:MAX_SUSPECT_PAGES]
+    rest = suspects[MAX_SUSPECT_PAGES:]
     start = tick * MAX_SUSPECT_PAGES % max(len(rest), 1)
     return [*some, *(rest[start:] + rest[:start])[:MAX_SUSPECT_PAGES]]
 

@@ -122,7 +122,8 @@ def start_new_epoch(
 
 
 def _collect_epoch_claims(share: Share, identity: Identity) -> list[_EpochClaim]:
-    pages, receipts = _read_page_claims(share, identity), _read_receipt_claims(share, identity)
+    pages = _read_page_claims(share, identity)
+    receipts = _read_receipt_claims(share, identity)
     return [*pages, *receipts, *_read_heartbeat_claims(share, identity)]
 
 

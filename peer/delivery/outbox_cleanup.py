@@ -59,7 +59,8 @@ def remove_if_foreign_page(
         rule = error
     with peer.home.transaction(durable=False):
         tick = peer.home.state.get_int("tick")
-        quarantine, now = peer.home.quarantine, peer.clock.wall_ms()
+        quarantine = peer.home.quarantine
+        now = peer.clock.wall_ms()
         if quarantine.add_unless_incomplete(path, data, rule, tick, now, peer.address) is None:
             return None
     report.quarantined += 1

@@ -48,10 +48,8 @@ def pull_outbox(
 
     What has to wait for its attachments is put into `awaiting`.
     """
-    audience, folder = (
-        ALL if recipient is None else peer.address,
-        outbox.outbox_folder(author, recipient),
-    )
+    audience = ALL if recipient is None else peer.address
+    folder = outbox.outbox_folder(author, recipient)
     try:
         names = outbox.list_pages(peer.share, author, recipient)
         is_cut = len(names) == outbox.MAX_LISTED_PAGES
@@ -64,7 +62,9 @@ def pull_outbox(
         return False
     unread = _filter_unread(peer, author, audience, names)
     parts, noted = _plan_reads(peer, author, audience, unread)
-    looks, complete, unexplained = 0, True, list[PageName]()
+    looks = 0
+    complete = True
+    unexplained = list[PageName]()
     stuck = 0  # what waits for its attachments; opened again at every tick, so not without end
     began = peer.clock.monotonic_ms()
 
@@ -131,7 +131,9 @@ def _plan_reads(
     if len(names) <= MAX_WASTED_ROTATING_READS:
         return [_ReadBatch(names, MAX_WASTED_ROTATING_READS)], lambda name: has_room
     is_awaited = build_expected_page_filter(peer, audience)
-    fresh, again, others = list[PageName](), list[PageName](), list[PageName]()
+    fresh = list[PageName]()
+    again = list[PageName]()
+    others = list[PageName]()
     for name in names:
         if not is_awaited(name):
             others.append(name)

@@ -107,10 +107,12 @@ def _verify_heartbeat(
 def _quarantine_heartbeat(
     peer: Context, name: str, data: bytes, error: RuleError, report: TickReport
 ) -> None:
-    path, quarantine = layout.heartbeat_path(name), peer.home.quarantine
+    path = layout.heartbeat_path(name)
+    quarantine = peer.home.quarantine
     if quarantine.contains(path, data):
         return
-    now, tick = peer.clock.wall_ms(), peer.home.state.get_int("tick")
+    now = peer.clock.wall_ms()
+    tick = peer.home.state.get_int("tick")
     if quarantine.add_unless_incomplete(
         path, data, error, tick, now, peer.full_address(name)
     ):  # told once
@@ -120,7 +122,8 @@ def _quarantine_heartbeat(
 
 def _report_unreadable(peer: Context, name: str, error: ShareError, report: TickReport) -> None:
     """What stands there is no heartbeat, or the drive has a fault; told at every tick."""
-    path, rule = layout.heartbeat_path(name), to_rule_violation(error)
+    path = layout.heartbeat_path(name)
+    rule = to_rule_violation(error)
     report.problems.append(str(error) if rule is None else f"{path}: {rule}")
     if rule is not None:
         report.quarantined += peer.home.quarantine.add(
@@ -152,9 +155,22 @@ def _build_neighbour(
     state = previous.state if previous else "unknown"
     work = "" if heartbeat.work is None else canonical.encode(wire.dump(heartbeat.work)).decode()
     return Neighbour(
-        name, content_digest(data), heartbeat.epoch, heartbeat.seq, heartbeat.tick, heartbeat.at, heartbeat.lifecycle,
-        heartbeat.next_beat_ms, mean, now.boot_id, now.monotonic_ms, now.wall_ms, flagged, state, work,
-    )  # fmt: skip
+        name,
+        content_digest(data),
+        heartbeat.epoch,
+        heartbeat.seq,
+        heartbeat.tick,
+        heartbeat.at,
+        heartbeat.lifecycle,
+        heartbeat.next_beat_ms,
+        mean,
+        now.boot_id,
+        now.monotonic_ms,
+        now.wall_ms,
+        flagged,
+        state,
+        work,
+    )
 
 
 def _apply_feed_head(peer: Context, heartbeat: Heartbeat, data: bytes) -> None:

@@ -80,7 +80,8 @@ def _quarantine_receipt(
     peer: Context, path: str, data: bytes, error: RuleError, author: str
 ) -> None:
     with peer.home.transaction(durable=False):
-        tick, now = peer.home.state.get_int("tick"), peer.clock.wall_ms()
+        tick = peer.home.state.get_int("tick")
+        now = peer.clock.wall_ms()
         peer.home.quarantine.add_unless_incomplete(path, data, error, tick, now, author)
 
 
@@ -88,7 +89,9 @@ def apply_receipt(peer: Context, receipt: Receipt, data: bytes) -> None:
     """Take what a reader says to have; its key was checked, and its epoch is not over."""
     from peer.delivery import remote_epochs
 
-    sent, receipts, now = peer.home.sent, peer.home.receipts, peer.clock.wall_ms()
+    sent = peer.home.sent
+    receipts = peer.home.receipts
+    now = peer.clock.wall_ms()
     with peer.home.db.atomic():  # the receipt stays in the shared folder, to be read again
         earlier = receipts.list_epochs(receipt.reader)
         remote_epochs.record_ended_epochs(peer, receipt.reader, receipt.earlier_epochs)
@@ -125,7 +128,8 @@ def requeue_lost_messages(peer: Context, recipient: str) -> None:
     """
     from peer.storage.receipts import RESEND_DAYS
 
-    past, state = peer.home.retention, peer.home.state
+    past = peer.home.retention
+    state = peer.home.state
     past.requeue_old_pages(
         recipient, past.get_cutoff(state.age_days - RESEND_DAYS).page, state.epoch
     )

@@ -36,10 +36,8 @@ from soma_registry.layout import PageName
 MAX_INBOX_MS = 120_000  # in one tick; then others have their turn, and the rest waits
 LARGE_INBOX_PAGES = 1_000  # messages; fewer are read by author and number
 PROGRESS_INTERVAL = 500
-MAX_PREFETCH_PAGES, MAX_PREFETCH_MS = (
-    32,
-    50,
-)  # of a crowd, read before the first of them is journalled
+MAX_PREFETCH_PAGES = 32
+MAX_PREFETCH_MS = 50  # of a crowd, read before the first of them is journalled
 MAX_PREFETCH_PAGE_BYTES = 16 * 1024  # larger pages gain nothing, and take much memory once opened
 PrefetchedPage = tuple[bytes, Page | None]  # a file, and its page where that was opened
 
@@ -140,7 +138,9 @@ def _read_inbox(
     ):  # on a slow drive not all of them may be read in time
         is_awaited = build_expected_page_filter(peer, peer.address)
         found.pages.sort(key=lambda page: (not is_awaited(page), page))
-    began, done, looked = peer.clock.monotonic_ms(), list[PageName](), 0
+    began = peer.clock.monotonic_ms()
+    done = list[PageName]()
+    looked = 0
     stuck = Counter[str]()  # of each author, what waits for its attachments
     ahead: dict[PageName, PrefetchedPage] = {}
     for place, name in enumerate(found.pages):
@@ -173,7 +173,8 @@ def _prefetch_pages(peer: Context, names: list[PageName]) -> dict[PageName, Pref
 
     Each step ends at its first fault, which `_read_message` meets again and deals with.
     """
-    until, ahead = peer.clock.monotonic_ms() + MAX_PREFETCH_MS, dict[PageName, PrefetchedPage]()
+    until = peer.clock.monotonic_ms() + MAX_PREFETCH_MS
+    ahead = dict[PageName, PrefetchedPage]()
     with suppress(ShareError):
         for name in names:
             ahead[name] = inbox.read_page(peer.share, peer.name, name), None

@@ -59,7 +59,8 @@ def record_ended_epoch_heartbeat(peer: Context, heartbeat: Heartbeat) -> None:
 
     An old file that was put back shows one beat, of then; only who goes on shows new ones, of now.
     """
-    now, state = peer.clock.wall_ms(), peer.home.state
+    now = peer.clock.wall_ms()
+    state = peer.home.state
     if abs(now - heartbeat.at) > MAX_HEARTBEAT_AGE_INTERVALS * heartbeat.next_beat_ms:
         return
     name = f"returned:{heartbeat.author}"

@@ -52,7 +52,8 @@ def build_pages(
         from peer.governance.approval_requests import apply_decisions
 
         apply_decisions(peer)
-    outgoing, now = peer.home.sent, peer.clock.wall_ms()
+    outgoing = peer.home.sent
+    now = peer.clock.wall_ms()
     line = outgoing.get_stream(peer.home.state.epoch, audience)
     if line.has_waiting or line.stopped or not items:
         outgoing.add(items, audience, now, due_ms=due_ms)
@@ -144,9 +145,11 @@ def _count_fitting_items(peer: Context, items: list[bytes], audience: str) -> in
     """
     if "@" in peer.short_name(audience):
         return 1
-    room, most = limits.page_bytes_max - _FRAME_BYTES, limits.page_items_max
+    room = limits.page_bytes_max - _FRAME_BYTES
+    most = limits.page_items_max
     if audience == ALL:
-        room, most = limits.feed_page_bytes_max - _FRAME_BYTES, limits.feed_page_items_max
+        room = limits.feed_page_bytes_max - _FRAME_BYTES
+        most = limits.feed_page_items_max
     for count, data in enumerate(items[:most]):
         room -= len(data) + 1 + _HASH_BYTES
         if room < 0:
@@ -465,7 +468,8 @@ def _clean_feed(
         mine = outbox_cleanup.remove_if_foreign_page(peer, None, name, report)
         if mine is not None and mine != (path in kept):
             with peer.home.transaction(durable=False):
-                state, flag = peer.home.state, f"kept:{path}"
+                state = peer.home.state
+                flag = f"kept:{path}"
                 state.put(flag, state.age_days) if mine else state.delete(flag)
 
 

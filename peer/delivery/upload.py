@@ -43,7 +43,8 @@ def upload_attachments(peer: Context, page_ids: Collection[int]) -> None:
 def reconcile_attachments(peer: Context, report: TickReport) -> None:
     """Compare the own folder with what open pages name; no look where there never was a file."""
     home = peer.home
-    done, needed = home.attachments.list_finished(), _list_required_files(peer)
+    done = home.attachments.list_finished()
+    needed = _list_required_files(peer)
     if done:
         with home.transaction(durable=False):
             home.attachments.mark_finished(done)
@@ -74,8 +75,12 @@ def _upload_missing(
 
     No more than `room` bytes are written, where that is given; some always are.
     """
-    gone, problems, anew = set[str](), list[str](), [one for one in needed if one.needs_reupload]
-    suspect, written, left = {one.sha256 for one in anew}, set[str](), max_bytes
+    gone = set[str]()
+    problems = list[str]()
+    anew = [one for one in needed if one.needs_reupload]
+    suspect = {one.sha256 for one in anew}
+    written = set[str]()
+    left = max_bytes
     for sha256, size in sorted({(one.sha256, one.size) for one in needed}):
         if remote_sizes.get(sha256) == size and sha256 not in suspect:
             continue
@@ -109,7 +114,8 @@ def _track_lost_files(peer: Context, lost: set[str]) -> None:
 
     It would hold back all that was written after it.
     """
-    state, day = peer.home.state, peer.home.state.age_days
+    state = peer.home.state
+    day = peer.home.state.age_days
     known = set(state.list_suffixes("gone:"))
     if not lost and not known:
         return
@@ -130,11 +136,13 @@ def _remove_unneeded(
     peer: Context, remote_sizes: dict[str, int | None], needed: set[str], report: TickReport
 ) -> bool:
     """Remove what nobody waits for; whether something stays that has to be looked at again."""
-    state, day = peer.home.state, peer.home.state.age_days
+    state = peer.home.state
+    day = peer.home.state.age_days
     rest = sorted(remote_sizes.keys() - needed)
     mine = peer.home.attachments.filter_local(rest)
     strays = set(state.list_suffixes("stray:"))
-    kept, stays = set[str](), False
+    kept = set[str]()
+    stays = False
     for sha256 in rest:
         size = remote_sizes[sha256]
         since = state.get_int(f"stray:{sha256}") or day + 1

@@ -153,7 +153,8 @@ def _list_files_if_incomplete(peer: Context, page: Page) -> tuple[tuple[str, int
     }
     if all(peer.blobs.get_size(sha256) == size for sha256, size in named):
         return ()
-    seq, stream = page.header.seq, peer.home.received.get_stream(page.stream)
+    seq = page.header.seq
+    stream = peer.home.received.get_stream(page.stream)
     if stream is None:
         return tuple(named)
     held = seq <= stream.received or peer.home.received.get_page(stream.row_id, seq) is not None
@@ -191,10 +192,12 @@ def _check_author(peer: Context, authorization: Authorization, page: Page) -> No
 def _quarantine_page(
     peer: Context, page_file: PageFile, data: bytes, error: RuleError
 ) -> PageResult:
-    state, quarantine = peer.home.state, peer.home.quarantine
+    state = peer.home.state
+    quarantine = peer.home.quarantine
     # What stays where it lies can be found out again.
     with peer.home.transaction(durable=not page_file.in_author_folder):
-        tick, author = state.get_int("tick"), peer.full_address(page_file.name.author)
+        tick = state.get_int("tick")
+        author = peer.full_address(page_file.name.author)
         if (
             quarantine.add_unless_incomplete(
                 page_file.path, data, error, tick, peer.clock.wall_ms(), author
@@ -217,7 +220,8 @@ def _record_damage(peer: Context, page_file: PageFile, *, damaged: bool) -> None
     """In its author's folder only the author can mend a page; my receipt tells it."""
     if not page_file.in_author_folder or (damaged and not page_file.report_damage):
         return
-    name, author = page_file.name, peer.full_address(page_file.name.author)
+    name = page_file.name
+    author = peer.full_address(page_file.name.author)
     if peer.home.received.set_damaged(author, name.epoch8, page_file.audience, name.seq, damaged):
         peer.home.received.schedule_receipt(author)
 
@@ -226,7 +230,8 @@ def store_page(
     peer: Context, page: Page, is_ignored: Callable[[str], bool] | None = None
 ) -> PageResult:
     """Put a verified page where it belongs in its stream; inside a transaction."""
-    journal, header = peer.home.received, page.header
+    journal = peer.home.received
+    header = page.header
     over = header.epoch in remote_epochs.get_ended_epochs(peer, header.author)
     stream = journal.ensure_stream(page.stream, epoch_ended=over)
     if header.audience != ALL:
@@ -243,7 +248,8 @@ def store_page(
     if rule and not stream.frozen:
         freeze_stream(peer, stream, rule, header.seq)
     journal.add_page(stream, header, page.digest, strip_items(page.envelope), rule)
-    items, processed = 0, False
+    items = 0
+    processed = False
     if rule is None:
         good = [(place, i) for place, i in enumerate(page.items) if isinstance(i, Item)]
         if header.audience == ALL:
@@ -276,7 +282,8 @@ def _check_hash_chain(
 ) -> str | None:
     """STREAM-2: each page names the one before; STREAM-8: a feed's head is the announced one."""
     seq = page.header.seq
-    before, after = adjacent.get(seq - 1), adjacent.get(seq + 1)
+    before = adjacent.get(seq - 1)
+    after = adjacent.get(seq + 1)
     if seq == stream.announced and page.digest != stream.announced_hash:
         return "STREAM-8"
     if before is not None and before.digest != page.header.prev:
@@ -301,9 +308,12 @@ def record_fork(
     network = canonical.decode(first)["signed"]["network"]  # of another cluster it may be another
     proof = prove_equivocation(first, second, network)
     peer.home.misbehaviour.add(
-        stream.author, "double-use", stream.key, proof.first + b"\n" + proof.second,
+        stream.author,
+        "double-use",
+        stream.key,
+        proof.first + b"\n" + proof.second,
         peer.clock.wall_ms(),
-    )  # fmt: skip
+    )
     peer.home.received.refuse_page(stream.row_id, seq, "STREAM-1")
     freeze_stream(peer, stream, "STREAM-1", seq)
 

@@ -37,7 +37,8 @@ def _sample_witnessed_page(peer: Context) -> dict[str, Any] | None:
 
 def build_heartbeat(peer: Context, lifecycle: str, seq: int, halted: bool) -> Heartbeat:
     """The heartbeat numbered `seq`."""
-    state, sent = peer.home.state, peer.home.sent
+    state = peer.home.state
+    sent = peer.home.sent
     head = sent.get_feed_head()
     if head and head[0] in (state.get_text("former_epochs") or ""):
         head = None  # a reader would look for it under the key that signs this

@@ -53,9 +53,13 @@ def run_cluster_demo(path: str | None, print_line: PrintLine, *, nats: bool = Fa
         for team, names in TEAMS.items():
             stages[team] = DemoNetwork(
                 os.path.join(folder, "home"),
-                server.share_url(team) if server else os.path.join(folder, team), clock,
-                lambda name: SystemEntropy(), lambda name: None, team, names,
-            )  # fmt: skip
+                server.share_url(team) if server else os.path.join(folder, team),
+                clock,
+                lambda name: SystemEntropy(),
+                lambda name: None,
+                team,
+                names,
+            )
         _ClusterDemo(stages, clock, print_line).run(folder)
         if server:
             print_line(f"  before that: nats-server -c {shlex.quote(server.config_path(0))}")
@@ -78,7 +82,9 @@ class _ClusterDemo:
     def __init__(
         self, networks: dict[str, DemoNetwork], clock: OffsetClock, print_line: PrintLine
     ) -> None:
-        self.networks, self.clock, self._print_line = networks, clock, print_line
+        self.networks = networks
+        self.clock = clock
+        self._print_line = print_line
         self.offline: set[str] = set()
 
     def run(self, folder: str) -> None:
@@ -186,16 +192,20 @@ class _ClusterDemo:
         for team, stage in self.networks.items():
             peers = [stage.peers[name] for name in self._list_online(team) if name != STEWARD]
             knowing = [peer for peer in peers if peer.home.knowledge.get(claim)]
-            over = sorted({
-                carrier for peer in knowing
-                for carrier in peer.home.knowledge.get_bridges([claim]).get(claim, [])
-            })  # fmt: skip
+            over = sorted(
+                {
+                    carrier
+                    for peer in knowing
+                    for carrier in peer.home.knowledge.get_bridges([claim]).get(claim, [])
+                }
+            )
             by = f", over {' and '.join(over)}" if over else ""
             count = "all" if len(knowing) == len(peers) else len(knowing) or "none"
             self._print_line(f"  {team:<6} {count} of {len(peers)} know it{by}")
 
     def _print_next_steps(self, folder: str, question_id: str) -> None:
-        call, home = get_peer_command(), shlex.quote(os.path.join(folder, "home"))
+        call = get_peer_command()
+        home = shlex.quote(os.path.join(folder, "home"))
         self._print_heading("Where to look next")
         for command, name in (("inbox --all", "eli"), (f"trace {question_id[:8]}", "eli")):
             self._print_line(f"  {call} {command} --home {home} --as {name}")

@@ -75,7 +75,10 @@ class DemoNetwork:
         names: tuple[str, ...] = PEERS,
     ) -> None:
         """`chance` and `seed` are asked once for each name; a seed of None is drawn."""
-        self.home, self.share, self.clock, self.cluster = home, share, clock, cluster
+        self.home = home
+        self.share = share
+        self.clock = clock
+        self.cluster = cluster
         self._entropies = {name: make_entropy(name) for name in (STEWARD, INTRUDER, *names)}
         self._make_seed = make_seed
         founded = create_network(
@@ -146,7 +149,8 @@ class DemoNetwork:
 
         Returns its path in the shared folder. It is signed well, with a key that nobody admitted.
         """
-        now, address = self.clock.wall_ms(), f"{claimed_author}@{self.cluster}"
+        now = self.clock.wall_ms()
+        address = f"{claimed_author}@{self.cluster}"
         head = ItemHead(author=address, kind=Note.kind, salt=self._make_random_id(), at=now)
         header = PageHeader(
             network=self.network,

@@ -16,7 +16,8 @@ from peer.core.programs import find_program
 from soma_protocol.errors import UsageError
 
 _PROGRAM = "nats-server"
-_MAX_CONNECT_ATTEMPTS, _CONNECT_RETRY_S = 400, 0.05
+_MAX_CONNECT_ATTEMPTS = 400
+_CONNECT_RETRY_S = 0.05
 
 
 class LocalNatsServers:
@@ -27,9 +28,11 @@ class LocalNatsServers:
 
         UsageError where no server is installed.
         """
-        self._folder, self._program = folder, _find_server_executable()
+        self._folder = folder
+        self._program = _find_server_executable()
         ports = _find_free_ports(2 * count)
-        self._ports, routes = ports[:count], ports[count:]
+        self._ports = ports[:count]
+        routes = ports[count:]
         urls = ", ".join(f'"nats://127.0.0.1:{port}"' for port in routes)
         for number, (port, route) in enumerate(zip(self._ports, routes, strict=True)):
             cluster = f"cluster {{ name: c, listen: 127.0.0.1:{route}, routes: [{urls}] }}\n"

@@ -26,7 +26,8 @@ def run_demo(path: str | None, print_line: PrintLine) -> int:
     UsageError where the folder holds something or cannot be made.
     """
     folder = prepare_empty_folder(path)
-    home, share = os.path.join(folder, "home"), os.path.join(folder, "share")
+    home = os.path.join(folder, "home")
+    share = os.path.join(folder, "share")
     clock = OffsetClock(SystemClock(), SCRIPT_DURATION_MS + ROUND_LEAD_MS)
     stage = DemoNetwork(home, share, clock, lambda name: SystemEntropy(), lambda name: None)
     try:
@@ -73,7 +74,8 @@ def _print_introduction(network: DemoNetwork, folder: str, print_line: PrintLine
 
 
 def _print_next_steps(network: DemoNetwork, question: ItemSent, print_line: PrintLine) -> None:
-    call, home = get_peer_command(), shlex.quote(network.home)
+    call = get_peer_command()
+    home = shlex.quote(network.home)
     print_line("")
     print_line("Where to look next; the ticks wake scout, too, and bring it what core wrote")
     for command, name in (

@@ -109,7 +109,8 @@ def write_home(home: str, copy: str) -> None:
 
 def _run_script(scratch: str) -> tuple[str, str]:
     """The story up to its last round, below `scratch`; returns (home, share)."""
-    home, share = os.path.join(scratch, "home"), os.path.join(scratch, "share")
+    home = os.path.join(scratch, "home")
+    share = os.path.join(scratch, "share")
     clock = OffsetClock(StoppedClock(), SCRIPT_DURATION_MS + ROUND_LEAD_MS)
     stage = DemoNetwork(home, share, clock, DeterministicEntropy, derive_demo_seed)
     try:

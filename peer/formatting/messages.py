@@ -34,10 +34,8 @@ _DEFAULT_PRIORITY = 2
 
 def format_message(message: Message, max_lines: int | None = None, indent: str = "") -> list[str]:
     """A message: what is known about it, then its text, its files, and what to do next."""
-    short, marks = (
-        message.id[:ID_CHARS],
-        "".join(f", {mark}" for mark in _list_message_tags(message)),
-    )
+    short = message.id[:ID_CHARS]
+    marks = "".join(f", {mark}" for mark in _list_message_tags(message))
     via = message.more.get("via", ())
     author = _format_sender(message.sender, via) + (" (steward)" if message.steward else "")
     kind = "needs you" if message.kind == "escalation" else message.kind
@@ -137,7 +135,8 @@ def _list_message_tags(message: Message) -> list[str]:
 
 def format_claim(claim: Claim, max_lines: int | None = None) -> list[str]:
     """A claim: how certain it is, who says so, its text, who vouches for it and who disputes it."""
-    short, marks = claim.id[:ID_CHARS], _list_claim_warnings(claim)
+    short = claim.id[:ID_CHARS]
+    marks = _list_claim_warnings(claim)
     marks += ["a message to you"] if claim.private else []
     marks += ["about " + " ".join(claim.topics)] if claim.topics else []
     marks += [f"until {format_minute(claim.valid_until)}"] if claim.valid_until else []

@@ -300,7 +300,8 @@ class GuardedStream(io.RawIOBase):
 
     def clear_error(self) -> None:
         """What was lost until now was dealt with."""
-        self.error, self.unwritten = None, b""
+        self.error = None
+        self.unwritten = b""
 
     def writable(self) -> bool:
         """See `io.IOBase.writable`."""

@@ -108,11 +108,14 @@ def format_task_table(tasks: Sequence[Task]) -> list[str]:
 
     cells = [
         (
-            one.id[:ID_CHARS], format_state_name(one.state), _format_assignee(one), format_age(_seconds_since(one.since)),
+            one.id[:ID_CHARS],
+            format_state_name(one.state),
+            _format_assignee(one),
+            format_age(_seconds_since(one.since)),
             one.text or one.method,
         )
         for one in tasks
-    ]  # fmt: skip
+    ]
     header = ("ID", "STATE", "WHO", "SINCE", "TASK")
     return [truncate_line(one, _COLUMNS) for one in format_table(header, cells)]
 
@@ -133,7 +136,8 @@ def _seconds_since(timestamp: str) -> float:
 
 def format_task_details(task: Task) -> Iterator[str]:
     """Everything about a task that a person may want to know."""
-    more, short = task.more, task.id[:ID_CHARS]
+    more = task.more
+    short = task.id[:ID_CHARS]
     yield f"{bold(short)}  {describe_task_state(task)}"
     yield from format_quoted_text(task.text) if task.text else ()
     said = {name: more[name] for name in _DISPLAYED_OPTIONS if name in more}
@@ -207,7 +211,8 @@ def format_taken_task(task: Task) -> Iterator[str]:
 
 
 def _format_next_actions(task: Task) -> Iterator[str]:
-    short, can = task.id[:ID_CHARS], _ACTIONS_BY_STATE.get(task.state, ())
+    short = task.id[:ID_CHARS]
+    can = _ACTIONS_BY_STATE.get(task.state, ())
     if task.who == "nobody":
         can = ("take",)
     elif task.who == "you" and task.state == "running":

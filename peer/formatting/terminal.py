@@ -56,7 +56,8 @@ def wrap_line(line: str, columns: int | None) -> list[str]:
     """One harmless line as rows of at most so many columns, broken at spaces if it has some."""
     if columns is None or display_width(line) <= (columns := max(columns, MIN_COLUMNS)):
         return [line]
-    rows, row = list[str](), ""
+    rows = list[str]()
+    row = ""
     for piece in _WORD_OR_GAP_PATTERN.findall(line):
         if display_width(row) + display_width(piece) <= columns:
             row += piece
@@ -83,7 +84,8 @@ def wrap_advice(text: str, columns: int | None) -> list[str]:
         return [text]
     head = re.match(r".*\S  +(?=\S)| *[-!→] ", plain[: columns // 2])  # a label, or a mark
     indent = display_width(head[0]) if head else len(plain) - len(plain.lstrip()) + 2
-    rows, used = [""], 0
+    rows = [""]
+    used = 0
     for gap, word in re.findall(f"( *)((?:`[^`]*`|{COMMAND_PATTERN}|{_PIP}|[^ ])+)", text):
         size = display_width(_COLOUR_PATTERN.sub("", word))
         if used + len(gap) > indent and used + len(gap) + size > columns:
@@ -112,11 +114,14 @@ def truncate_line(text: str, columns: int | None) -> str:
 
 def _split_word(word: str, columns: int) -> list[str]:
     """A word that is too long, as rows; no mark is parted from its character."""
-    rows, begin, used = list[str](), 0, 0
+    rows = list[str]()
+    begin = 0
+    used = 0
     for place, size in enumerate(map(_load_width_function(), word)):
         if used + size > columns:
             rows.append(word[begin:place])
-            begin, used = place, 0
+            begin = place
+            used = 0
         used += size
     return [*rows, word[begin:]]
 

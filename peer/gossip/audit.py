@@ -22,7 +22,8 @@ def audit_other_bridges(link: Link) -> int:
     A key that its author never had, or another page than the one that stands there. That I do
     not see something proves nothing: I may be behind.
     """
-    home, name = link.peer.home, f"link-checked:{link.source}"
+    home = link.peer.home
+    name = f"link-checked:{link.source}"
     # What came after my other self looked last may rest on a list of members that it has not seen.
     until_ms = link.remote.home.state.get_int("tick_began")
     relays = home.relays.list_received_relays(
@@ -49,17 +50,21 @@ def audit_other_bridges(link: Link) -> int:
             ingest.ingest_knowledge(link.peer, one, ALL)
         for carrier, why in told:
             home.notices.open(
-                f"carried:{carrier}", "human", f"{carrier} brought what cannot be true: {why}",
+                f"carried:{carrier}",
+                "human",
+                f"{carrier} brought what cannot be true: {why}",
                 f"ask its owner; a steward ends it with `peer link remove {link.source}`",
                 link.peer.clock.wall_ms(),
-            )  # fmt: skip
+            )
         home.state.put(name, relays[-1][0])
     return len(said)
 
 
 def _detect_forgery(link: Link, signed: dict[str, Any]) -> str | None:
     """Why a page, that is said to be of my other cluster, cannot be."""
-    author, key, known = signed["author"], signed["key"], link.remote.home
+    author = signed["author"]
+    key = signed["key"]
+    known = link.remote.home
     stream = known.received.get_stream(Stream(author, key, signed["epoch"], ALL))
     held = stream and known.received.get_page(stream.row_id, signed["seq"])
     if held:

@@ -12,7 +12,8 @@ def forward_erasures(link: Link) -> int:
 
     Returns how many relays that were.
     """
-    home, name = link.peer.home, f"link-erased:{link.source}"
+    home = link.peer.home
+    name = f"link-erased:{link.source}"
     today = link.remote.home.state.age_days
     gone = set(link.remote.home.erasures.list_erased_since(min(home.state.get_int(name), today)))
     gone -= {n.id for n in link.remote.home.knowledge.get_many(gone).values() if has_body(n)}
@@ -27,8 +28,6 @@ def forward_erasures(link: Link) -> int:
                 erasure = link.compose(Erasure(items=part))
                 link.publish(bundles, [erasure] if erasure else [])
                 bundles = []
-            home.erasures.erase(
-                link.peer.address, hashes, home.state.age_days, is_local=True
-            )  # fmt: skip
+            home.erasures.erase(link.peer.address, hashes, home.state.age_days, is_local=True)
             home.state.put(name, today)
     return len(relays)

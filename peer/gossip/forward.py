@@ -83,7 +83,8 @@ def _may_act(other: Context) -> bool:
 
 def _start_link(peer: Context, cluster: str) -> None:
     """The link begins here: nothing crosses that is known by now, or waited for one that ended."""
-    state, newest = peer.home.state, str(peer.home.knowledge.get_newest_row_id())
+    state = peer.home.state
+    newest = str(peer.home.knowledge.get_newest_row_id())
     if (state.get_text(LINK_STARTED_PREFIX + cluster), state.get_text(f"link:{cluster}")) != (
         newest,
         None,
@@ -109,15 +110,21 @@ class _Decision(NamedTuple):
     budget_exempt: bool = False  # it counts against no budget
 
 
-_FORWARD, _FORWARD_EXEMPT, _DROP = _Decision(), _Decision(budget_exempt=True), _Decision(drop=True)
+_FORWARD = _Decision()
+_FORWARD_EXEMPT = _Decision(budget_exempt=True)
+_DROP = _Decision(drop=True)
 
 
 class _Forwarder:
     """What crosses a link in this tick, and what has to wait."""
 
     def __init__(self, link: Link) -> None:
-        peer, other = link.peer, link.remote
-        self.link, self.peer, self.remote, self.source = link, peer, other, link.source
+        peer = link.peer
+        other = link.remote
+        self.link = link
+        self.peer = peer
+        self.remote = other
+        self.source = link.source
         self.lived_ms = peer.age_ms
         self.remote_beliefs = Beliefs(other.home, other.address, peer.clock.wall_ms())
         self.weights: dict[str, float] = {}
@@ -146,7 +153,8 @@ class _Forwarder:
         said = self.remote.home.knowledge.get_incoming_links(
             list(nodes), (*OPINION_LINKS, "answers")
         )
-        chosen, later = list[tuple[KnowledgeNode, bool]](), list[tuple[str, int, str]]()
+        chosen = list[tuple[KnowledgeNode, bool]]()
+        later = list[tuple[str, int, str]]()
         gone = [id_ for id_ in due if id_ not in nodes]
         for id_, node in nodes.items():
             verdict = _DROP if id_ in known else self._decide(node, due[id_], said.get(id_, []))
@@ -185,8 +193,10 @@ class _Forwarder:
         That began there when my other self first ticked as one who may carry, so that nothing is
         lost that is published before I look.
         """
-        state, name = self.peer.home.state, f"link:{self.source}"
-        newest, epoch = self.remote.home.knowledge.get_newest_row_id(), self.remote.home.state.epoch
+        state = self.peer.home.state
+        name = f"link:{self.source}"
+        newest = self.remote.home.knowledge.get_newest_row_id()
+        epoch = self.remote.home.state.epoch
         after = self.remote.home.state.get_text(LINK_STARTED_PREFIX + self.peer.identity.cluster)
         # A home that went back in time gives its numbers a second time.
         if state.get_text(f"{name}:epoch") == epoch:

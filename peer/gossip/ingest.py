@@ -21,7 +21,8 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
     RuleError where it does not count: LINK-1, LINK-2, LINK-12, or what the page in it breaks.
     """
     assert isinstance(relay.body, Relay)
-    holds, by = get_authorization(peer), relay.head.author
+    holds = get_authorization(peer)
+    by = relay.head.author
     carrier = holds.find_member(peer.short_name(by))
     page, source = verify_feed_relay(relay.body, carrier.roles if carrier else ())
     items = [
@@ -34,7 +35,8 @@ def ingest_relay(peer: Context, relay: Item) -> list[Item]:
     if brought > get_forwarding_budget(holds, source, days=INGEST_BUDGET_DAYS):
         raise RuleError("LINK-12", f"{by} brings more than its part from {source}")
     ids = [one.id for one in items]
-    known, were_here = peer.home.knowledge.get_many(ids), peer.home.relays.filter_seen(ids)
+    known = peer.home.knowledge.get_many(ids)
+    were_here = peer.home.relays.filter_seen(ids)
     peer.home.relays.record_forwarded(ids, page.header.key, relay.id, by, source, day)
     for one in items:
         if one.id in were_here and one.id not in known:  # it is back, and was answered before

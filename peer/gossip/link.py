@@ -32,7 +32,8 @@ class Link:
     """From `other`, my identity in the cluster `source`, to `peer`, for the length of a tick."""
 
     def __init__(self, peer: Context, remote: Context) -> None:
-        self.peer, self.remote = peer, remote
+        self.peer = peer
+        self.remote = remote
         self.source = remote.identity.cluster
 
     def build_relays(self, nodes: Iterable[KnowledgeNode]) -> tuple[list[RelayBundle], list[str]]:
@@ -47,7 +48,8 @@ class Link:
                 pages[found].append(node)
         made = []
         for source, inside in pages.items():
-            page, path = canonical.decode(source.page), tuple[str, ...]()
+            page = canonical.decode(source.page)
+            path = tuple[str, ...]()
             if source.bridge is not None:
                 page, path = page["body"]["page"], (*page["body"].get("path", ()), source.bridge)
             items = {item_hash(n.data): n.data for n in inside}
@@ -84,7 +86,8 @@ class Link:
         home.sent.add([*relays, *extra_items], ALL, self.peer.clock.wall_ms())
         for relay, key, items in bundles:
             ids = [item.id for item in items]
-            by, day = self.peer.address, home.state.age_days
+            by = self.peer.address
+            day = home.state.age_days
             home.relays.record_forwarded(ids, key, relay.id, by, self.source, day)
             for item in items:
                 ingest.ingest_knowledge(self.peer, item, ALL)

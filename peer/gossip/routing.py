@@ -35,7 +35,8 @@ _HOP_OVERHEAD_BYTES = 512  # what one more member in its path, and its term, may
 
 def route_messages(link: Link) -> int:
     """Hand on what came to my other identity since I looked last; how many that were."""
-    state, epoch = link.peer.home.state, link.remote.home.state.epoch
+    state = link.peer.home.state
+    epoch = link.remote.home.state.epoch
     name = FORWARD_CURSOR_PREFIX + link.source
     known, _, after = (state.get_text(name) or "").partition(" ")
     relays = link.remote.home.relays.list_direct_relays(
@@ -67,13 +68,16 @@ def _copy_attachments(link: Link, relays: Iterable[Item]) -> None:
 
 def _route_relay(link: Link, relay: Item, key: str) -> bool:
     """Whether a relay was for me to hand on, and is; inside a transaction."""
-    peer, here = link.peer, link.peer.identity.cluster
+    peer = link.peer
+    here = link.peer.identity.cluster
     assert isinstance(relay.body, Relay)
     try:
         mail = cross_cluster.open_relayed_mail(link.remote, relay, key)
     except RuleError:
         return False  # my other identity told of it when it came
-    by, to, path = relay.head.author, cluster_of(mail.to), relay.body.path
+    by = relay.head.author
+    to = cluster_of(mail.to)
+    path = relay.body.path
     if by != mail.author:
         path = (*path, by)
     been = {link.source, *map(cluster_of, (mail.author, *path))}
@@ -104,10 +108,15 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
         fetch_remote_roster(peer, cluster_of(mail.author), peer.address)
     ends = relay.head.expires
     cross_cluster.queue_relay(
-        peer, _select_next_hop(link, ways, what), relay.body.page, path=path, card=relay.body.card,
-        files=relay.head.attachments, thread=thread,
+        peer,
+        _select_next_hop(link, ways, what),
+        relay.body.page,
+        path=path,
+        card=relay.body.card,
+        files=relay.head.attachments,
+        thread=thread,
         ttl_ms=None if ends is None else max(ends - relay.head.at, 1),
-    )  # fmt: skip
+    )
     return True
 
 
@@ -194,7 +203,8 @@ def _deliver_locally(link: Link, mail: RelayedMail, relay: Item) -> bool:
 
 def _report_unreachable(link: Link, mail: RelayedMail) -> None:
     """One note that nobody here is called so. It proves nothing, and no other one answers it."""
-    peer, here = link.peer, link.peer.identity.cluster
+    peer = link.peer
+    here = link.peer.identity.cluster
     items = mail.document.items if isinstance(mail.document, Page) else ()
     for item in items:
         if isinstance(item, Item) and not item.head.auto:

@@ -122,7 +122,8 @@ def _find_bridge_name(home: str, linked_cluster: str, member_cluster: str) -> st
 
 def list_link_statuses(home: str) -> list[LinkStatus]:
     """Every end of the links of a home; then who else may carry into its clusters."""
-    found, elsewhere = [], dict[tuple[str, str], list[str]]()
+    found = []
+    elsewhere = dict[tuple[str, str], list[str]]()
     with ExitStack() as stack:
         mine = list_identities(home, "peers", errors=[])
         opened = [stack.enter_context(_open_identity(*one)) for one in mine]
@@ -149,11 +150,20 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
         for end in found
     ] + [
         LinkStatus(
-            source=source, cluster=cluster, carrier=names[0], admit=None, last=None, left=0,
-            waiting=(), more=0, others=tuple(names[1:]), fault=None, here=False,
+            source=source,
+            cluster=cluster,
+            carrier=names[0],
+            admit=None,
+            last=None,
+            left=0,
+            waiting=(),
+            more=0,
+            others=tuple(names[1:]),
+            fault=None,
+            here=False,
         )
         for (source, cluster), names in sorted(elsewhere.items())
-    ]  # fmt: skip
+    ]
 
 
 def cancel_link_request(home: str, first_cluster: str, second_cluster: str) -> bool:
@@ -223,7 +233,8 @@ def _list_bridges(peer: Context, source: str) -> list[str]:
 def _build_status(
     peer: Context, source: str, remote_identities: list[Context], folder_error: str | None
 ) -> LinkStatus:
-    holds, home = get_authorization(peer), peer.home
+    holds = get_authorization(peer)
+    home = peer.home
     carriers = _list_bridges(peer, source)
     command = f"peer admit {peer.name} --link {source}"
     if remote_identities:
@@ -231,7 +242,8 @@ def _build_status(
     may = holds.member is not None and peer.name in carriers
     known = "" if holds.member else f" --fingerprint {peer.fingerprint}"
     is_proved = holds.roster is not None and holds.roster.get_linked_root(source) is not None
-    last, outage = home.relays.get_last_forward_ms(peer.address), outages.get_outage(home.state)
+    last = home.relays.get_last_forward_ms(peer.address)
+    outage = outages.get_outage(home.state)
     brought = home.relays.count_forwarded(peer.address, source, home.state.age_days - 7)
     waiting = [one for from_, one in home.relays.list_pending() if from_ == source]
     listed = [one.id for one in waiting[:MAX_LISTED_PENDING]]

@@ -65,21 +65,32 @@ def is_request_queue_full(peer: Context, additional: int) -> bool:
 
 
 def hold_for_approval(
-    peer: Context, item: Item, audience: str, decision: PolicyDecision, *,
-    due_ms: int | None = None, cause: str | None = None,
-) -> None:  # fmt: skip
+    peer: Context,
+    item: Item,
+    audience: str,
+    decision: PolicyDecision,
+    *,
+    due_ms: int | None = None,
+    cause: str | None = None,
+) -> None:
     """Keep an item that needs a yes, and remember to ask for it; inside a transaction."""
     peer.home.sent.add([item], audience, peer.clock.wall_ms(), due_ms=due_ms, state="asked")
     _create_request(peer, item.id, item.data, audience, decision, due_ms, cause)
 
 
 def _create_request(
-    peer: Context, item_id: str, data: bytes, audience: str, decision: PolicyDecision, due_ms: int | None,
+    peer: Context,
+    item_id: str,
+    data: bytes,
+    audience: str,
+    decision: PolicyDecision,
+    due_ms: int | None,
     cause: str | None,
-) -> ApprovalRecord:  # fmt: skip
+) -> ApprovalRecord:
     from soma_protocol.governance.request import compute_request_hash
 
-    now, end = peer.clock.wall_ms(), peer.age_ms + REQUEST_TTL_DAYS * DAY_MS
+    now = peer.clock.wall_ms()
+    end = peer.age_ms + REQUEST_TTL_DAYS * DAY_MS
     term = min(end, end if due_ms is None else due_ms)
     digest = compute_request_hash(peer.identity.network, peer.address, audience, item_hash(data))
     until = now + term - peer.age_ms
@@ -108,10 +119,12 @@ def send_approval_requests(peer: Context) -> set[str]:
 
     Returns the mailboxes that are asked now. Where there is no mailbox a person is told.
     """
-    asks, mailboxes = peer.home.approvals.list_open(), get_authorization(peer).mailboxes
+    asks = peer.home.approvals.list_open()
+    mailboxes = get_authorization(peer).mailboxes
     alone = not mailboxes and not get_authorization(peer).is_mailbox
     _update_no_mailbox_notice(peer, len(asks) if alone else 0)
-    told, asked = peer.home.approvals.list_notified() if asks else set(), set[str]()
+    told = peer.home.approvals.list_notified() if asks else set()
+    asked = set[str]()
     for ask in asks:
         for mailbox in map(peer.full_address, mailboxes):
             if (ask.item, mailbox) in told or not is_within_auto_send_limit(peer, mailbox):
@@ -135,7 +148,7 @@ def _compose_request(peer: Context, request: ApprovalRecord) -> Item:
 
 def compose_automatic(
     peer: Context, body: Body, priority: int = 1, attachments: tuple[Attachment, ...] = ()
-) -> Item:  # fmt: skip
+) -> Item:
     """An item that nobody typed and nothing caused: to stewards more urgent than others are."""
     head = ItemHead(
         author=peer.address,
@@ -150,7 +163,8 @@ def compose_automatic(
 
 
 def _update_no_mailbox_notice(peer: Context, pending_count: int) -> None:
-    concerns, now = peer.home.notices, peer.clock.wall_ms()
+    concerns = peer.home.notices
+    now = peer.clock.wall_ms()
     if not pending_count:
         concerns.resolve("no-mailbox", now)
         return
@@ -181,7 +195,8 @@ def apply_decisions(peer: Context) -> None:
 
 def _apply_decision(peer: Context, auth: Authorization, request: ApprovalRecord) -> None:
     """What decisions and charters say now of something that was asked for."""
-    now, said = peer.clock.wall_ms(), auth.get_decision(request.hash, peer.address)
+    now = peer.clock.wall_ms()
+    said = auth.get_decision(request.hash, peer.address)
     if said is not None and said.decision == "deny":
         peer.home.approvals.drop_item(request.item, "denied", said.because, now)
         why = f": {said.because}" if said.because else ""
@@ -223,10 +238,8 @@ def _reevaluate_queued_item(peer: Context, item: UnpagedItem) -> None:
     """What waits for its first page, by the rules of now."""
     if peer.home.approvals.is_approved(item.id):
         return
-    permit, now = (
-        evaluate_policy(peer, _get_policy_kinds(peer, item.data), item.audience),
-        peer.clock.wall_ms(),
-    )
+    permit = evaluate_policy(peer, _get_policy_kinds(peer, item.data), item.audience)
+    now = peer.clock.wall_ms()
     if permit.verdict == "forbidden":
         peer.home.approvals.drop_item(item.id, "forbidden", permit.rule, now)
         peer.home.approvals.count_action("forbidden", permit.effect, permit.kind)

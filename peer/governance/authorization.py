@@ -107,8 +107,13 @@ def _summarize_document(home: Home, stored: StoredDocument) -> Held:
         return parse_stored_body(BODY_TYPES[stored.type], stored_.data)
 
     return Held(
-        stored.type, stored.scope, stored.number, stored.digest, frozenset(stored.keys.split()), read
-    )  # fmt: skip
+        stored.type,
+        stored.scope,
+        stored.number,
+        stored.digest,
+        frozenset(stored.keys.split()),
+        read,
+    )
 
 
 def is_still_valid(stored: StoredDocument, trust: Trust) -> bool:
@@ -353,13 +358,16 @@ def list_live_members(peer: Context) -> dict[str, Neighbour]:
 
     No mailbox of a steward is among them: a person reads there, and nothing answers by itself.
     """
-    holds, rows = get_authorization(peer), peer.home.neighbours.all()
+    holds = get_authorization(peer)
+    rows = peer.home.neighbours.all()
     return {
         peer.full_address(name): row
         for name, row in rows.items()
-        if row.state == "alive" and row.lifecycle != "left"
-        and name in holds.other_members and holds.admits(peer.full_address(name))
-    }  # fmt: skip
+        if row.state == "alive"
+        and row.lifecycle != "left"
+        and name in holds.other_members
+        and holds.admits(peer.full_address(name))
+    }
 
 
 def get_effective_documents(peer: Context) -> EffectiveDocuments:
@@ -368,7 +376,8 @@ def get_effective_documents(peer: Context) -> EffectiveDocuments:
 
 
 def _compute_authorization(peer: Context) -> tuple[EffectiveDocuments, Authorization]:
-    documents, ruling = peer.home.documents, get_effective_documents(peer)
+    documents = peer.home.documents
+    ruling = get_effective_documents(peer)
     found = load_effective_roster(peer.home, peer.identity.network, peer.identity.cluster)
     member = None if found is None else found.get_member(peer.name)
     if member is not None and member.get_key_state(peer.signer.key) != "active":

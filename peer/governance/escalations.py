@@ -87,7 +87,8 @@ def _select_notices(peer: Context) -> list[StoredNotice]:
 
 def _resolve_former_member_notices(peer: Context) -> None:
     """What somebody told who is no member with a good key any more is over."""
-    holds, own = get_authorization(peer), f"@{peer.identity.cluster}"
+    holds = get_authorization(peer)
+    own = f"@{peer.identity.cluster}"
     for one in peer.home.notices.list_open():
         if one.author is not None and one.author.endswith(own) and not holds.admits(one.author):
             peer.home.notices.resolve(one.key, peer.clock.wall_ms())

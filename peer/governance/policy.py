@@ -87,11 +87,13 @@ def _evaluate_kind(peer: Context, auth: Authorization, kind: str, audience: str)
         return PolicyDecision("free", effect, kind, exempt=True)
     if not auth.policy.has_network_charter:
         return PolicyDecision("forbidden", effect, kind, _NO_CHARTER_REASON)
-    ruled, named = auth.policy.evaluate(effect, kind), effect
+    ruled = auth.policy.evaluate(effect, kind)
+    named = effect
     if audience != ALL and "@" in peer.short_name(audience):  # it has to leave the cluster, too
         leaves = auth.policy.evaluate("carry", kind)
         if STRICTNESS.index(leaves.verdict) > STRICTNESS.index(ruled.verdict):
-            ruled, named = leaves, "carry"
+            ruled = leaves
+            named = "carry"
     verdict = ruled.verdict
     if verdict == "approve" and kind in KINDS_WITHOUT_APPROVAL:
         verdict = "notice"
@@ -157,7 +159,8 @@ def find_exceeded_budget(peer: Context, effect: str, count: int) -> str | None:
     Counted by the wall clock over everything written, also what waits for a yes or was refused one:
     asking has a bound, too.
     """
-    holds, now = get_authorization(peer), peer.clock.wall_ms()
+    holds = get_authorization(peer)
+    now = peer.clock.wall_ms()
     published = effect == "publish"
     but = EXEMPT_KINDS if published else EXEMPT_KINDS | {Relay.kind}  # what is carried for others
     for budget in () if holds.is_mailbox else holds.policy.get_budgets(effect):

@@ -41,7 +41,8 @@ class StewardQuota:
     def __init__(self, trust: Trust) -> None:
         everywhere = (one for one in trust.grants if not one.depth and one.scope == "*")
         self._exempt_keys = frozenset(key for grant in everywhere for key in grant.keys)
-        self._documents, self._bytes = Counter[str](), Counter[str]()
+        self._documents = Counter[str]()
+        self._bytes = Counter[str]()
 
     def charge(self, keys: frozenset[str], size_bytes: int) -> None:
         """One document more that these keys signed."""

@@ -87,12 +87,15 @@ def read_local_documents(peer: Context) -> list[str]:
     problems: list[str] = []
     learned = peer.identity.network in peer.home.documents.get_digests()
     while learned and (new := here.keys() - authorization.get_known_paths(peer.home)):
-        trust, learned, told = get_authorization(peer).trust, False, []
+        trust = get_authorization(peer).trust
+        learned = False
+        told = []
         for path in sorted(new, key=_trust_order_key):  # what one says may make another one valid
             try:
                 _, said, document = _ingest_bytes(peer, trust, path, here[path]())
             except HomeError as error:  # a steward's trouble stops no peer
-                said, document = [str(error)], None
+                said = [str(error)]
+                document = None
             told += said
             if document is not None:
                 learned = True
@@ -151,10 +154,8 @@ def _restore_marker(peer: Context) -> bytes:
 
     It is the network where the first root stands there, or my last heartbeat, as I know them.
     """
-    marker, root = (
-        peer.home.state.get_bytes("marker"),
-        peer.home.documents.get(peer.identity.network),
-    )
+    marker = peer.home.state.get_bytes("marker")
+    root = peer.home.documents.get(peer.identity.network)
     known = {layout.heartbeat_path(peer.name): peer.home.state.get_bytes("beat")}
     if root is not None:
         known[layout.document_path(root.type, root.number, root.digest)] = root.data
@@ -179,7 +180,9 @@ def read_shared_documents(peer: Context, heads: Iterable[DocumentHead] = ()) -> 
     )
     problems: list[str] = []
     for _ in range(limits.delegation_depth_max):
-        told, trust, learned = [], get_authorization(peer).trust, False
+        told = []
+        trust = get_authorization(peer).trust
+        learned = False
         now = trust
         known = authorization.get_known_paths(peer.home)
         for path in flood.order_paths([path for path in paths if path not in known]):
@@ -257,7 +260,8 @@ def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> Ingest
 
     if peer.home.quarantine.contains(path, data):
         return len(data), [], None
-    document, now = None, peer.clock.wall_ms()
+    document = None
+    now = peer.clock.wall_ms()
     try:
         document = open_document_at(data, path, trust)
         quotas.check_quota(peer, document, trust)
@@ -403,7 +407,8 @@ def _report_conflicting_versions(peer: Context) -> None:
 
 def _report_root_expiry(peer: Context, trust: Trust) -> None:
     """A root with an end is told of 30 days before; nothing new counts two days after it."""
-    key, now = f"root-ends:{trust.digest}", peer.clock.wall_ms()
+    key = f"root-ends:{trust.digest}"
+    now = peer.clock.wall_ms()
     left = None if trust.root.until is None else trust.root.until - now
     if left is None or left > ROOT_EXPIRY_WARNING_MS:
         return

@@ -74,7 +74,8 @@ def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:
     """Keep what the member `by` shows of another cluster, where that is proved and no step back."""
     if cluster == peer.identity.cluster:
         return
-    state, name = peer.home.state, peer.short_name(bridge)
+    state = peer.home.state
+    name = peer.short_name(bridge)
     try:
         data = peer_folder.fetch_roster_chain(peer.share, name, cluster)
     except ShareError:
@@ -94,7 +95,8 @@ def _should_store_chain(peer: Context, cluster: str, data: bytes, known_ms: int)
     """Whether it says more than what is kept: nobody can go back to members who are none now."""
     from soma_protocol.governance.remote_roster import can_replace_chain
 
-    own, kept = get_authorization(peer).roster, peer.home.state.get_bytes(MEMBERS_PREFIX + cluster)
+    own = get_authorization(peer).roster
+    kept = peer.home.state.get_bytes(MEMBERS_PREFIX + cluster)
     if own is None:
         return False
     if kept is None:
@@ -115,7 +117,8 @@ def publish_remote_rosters(
     """
     from soma_protocol.governance.remote_roster import build_roster_chain
 
-    source, today = remote.identity.cluster, peer.home.state.age_days
+    source = remote.identity.cluster
+    today = peer.home.state.age_days
     beyond = {*remote.home.state.list_suffixes(MEMBERS_PREFIX)} - {
         *direct_clusters,
         peer.identity.cluster,
@@ -137,7 +140,8 @@ def _collect_chain_documents(peer: Context) -> list[bytes]:
     """All by which the members' list of my cluster holds, the first root first."""
     from soma_protocol.governance.remote_roster import scope_overlaps
 
-    cluster, documents = peer.identity.cluster, peer.home.documents
+    cluster = peer.identity.cluster
+    documents = peer.home.documents
     found = load_effective_documents(peer.home, peer.identity.network, peer.clock.wall_ms())
     newest = [
         digest

@@ -64,13 +64,15 @@ class DocumentScan:
         """Count one (None: it was a document); whether that was enough for this look."""
         self._remaining -= 1
         if junk_bytes is not None and path not in self._announced:
-            self._files, self._bytes = self._files + 1, self._bytes + junk_bytes
+            self._files = self._files + 1
+            self._bytes = self._bytes + junk_bytes
             self._last_read[path in self._quarantined] = path
         return self._files >= MAX_JUNK_FILES or self._bytes >= MAX_JUNK_BYTES
 
     def finish(self) -> list[str]:
         """Keep the marks, and tell a person while it lasts; returns problems."""
-        state, concerns = self._peer.home.state, self._peer.home.notices
+        state = self._peer.home.state
+        concerns = self._peer.home.notices
         if not self._remaining:
             if state.get_text(_BACKLOG_KEY) is not None:
                 with self._peer.home.transaction(durable=False):

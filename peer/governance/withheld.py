@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 MAX_WITHHELD_PER_STEWARD = 16  # documents, of each steward
 _OVERFLOW_NOTICE_PREFIX: Final = "hidden-more:"
 
-_signed, _hash = itemgetter("signed"), itemgetter("hash")
+_signed = itemgetter("signed")
+_hash = itemgetter("hash")
 
 
 class VerifiedHead(NamedTuple):
@@ -89,7 +90,8 @@ def record_withheld(
 
     `named_by`: whose heartbeat names it, by its hash.
     """
-    problems, trust = list[str](), get_authorization(peer).trust
+    problems = list[str]()
+    trust = get_authorization(peer).trust
     with peer.home.transaction():
         for heard in sorted(heads, key=lambda one: one.head.hash):
             head = heard.head

@@ -58,7 +58,8 @@ def _list_issue_updates(
 
 def _update_issue(peer: Context, key: str, issue: HealthIssue | None) -> str | None:
     """Remember how one trouble is now, tell what is due of it; returns what was told."""
-    troubles, now = peer.home.health_issues, peer.age_ms
+    troubles = peer.home.health_issues
+    now = peer.age_ms
     before = {one.key: one for one in troubles.list_all()}.get(key)
     step = health_issues.next_alert_action(
         issue.severity if issue else None, before.issue_state if before else None, now
@@ -83,7 +84,8 @@ def _update_notice(peer: Context, key: str) -> None:
     """A trouble stands among what a person should know, under the name of the alert, if any."""
     from peer.health.handlers import NOTICE_LEVELS
 
-    concerns, now = peer.home.notices, peer.clock.wall_ms()
+    concerns = peer.home.notices
+    now = peer.clock.wall_ms()
     one = next(one for one in peer.home.health_issues.list_all() if one.key == key)
     level = NOTICE_LEVELS[one.severity]
     if one.alert is not None:
@@ -102,7 +104,8 @@ def _update_notice(peer: Context, key: str) -> None:
 
 def _resolve_issue(peer: Context, issue: StoredHealthIssue) -> str | None:
     """A trouble is over; it is forgotten once that is told, or cannot be."""
-    concerns, now = peer.home.notices, peer.clock.wall_ms()
+    concerns = peer.home.notices
+    now = peer.clock.wall_ms()
     concerns.resolve(_issue_notice_key(issue.key), now)
     if issue.alert is None:
         peer.home.health_issues.delete(issue.key)
@@ -128,9 +131,14 @@ def _publish_alert(peer: Context, text: str, severity: Severity, re: str | None)
         peer.home.approvals.count_action(permit.verdict, permit.effect, permit.kind)
     now = peer.clock.wall_ms()
     head = ItemHead(
-        author=peer.address, kind=Alert.kind, salt=canonical.encode_base32(peer.entropy.random_bytes(16)), at=now,
-        auto=True, re=re, thread=re,
-    )  # fmt: skip
+        author=peer.address,
+        kind=Alert.kind,
+        salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
+        at=now,
+        auto=True,
+        re=re,
+        thread=re,
+    )
     item = build_item(head, Alert(text=text[: health_issues.MAX_TEXT_CHARS], severity=severity))
     peer.home.sent.add([item], ALL, now)
     return item.id

@@ -47,7 +47,8 @@ def describe_heartbeat(peer: Context, name: str | None) -> Row:
 
 
 def _describe_own_heartbeat(peer: Context) -> Row:
-    now, beat = peer.clock.wall_ms(), _load_own_heartbeat(peer)
+    now = peer.clock.wall_ms()
+    beat = _load_own_heartbeat(peer)
     last = None if beat is None else beat.at
     return {
         "name": peer.name,
@@ -64,7 +65,8 @@ def _load_own_heartbeat(peer: Context) -> Heartbeat | None:
 
 
 def _describe_remote_heartbeat(peer: Context, auth: Authorization, name: str) -> Row:
-    row, now = peer.home.neighbours.all().get(name), peer.clock.wall_ms()
+    row = peer.home.neighbours.all().get(name)
+    now = peer.clock.wall_ms()
     health = next(line for line in build_liveness_table(peer, auth) if line["name"] == name)
     beat, fault = _read_remote_heartbeat(peer, auth, name)
     # By my own clock: how long its silence is, not what it believes the time to be.
@@ -93,7 +95,8 @@ def _read_remote_heartbeat(
     peer: Context, auth: Authorization, name: str
 ) -> tuple[Heartbeat | None, str | None]:
     """The heartbeat in the shared folder, or why there is none to believe."""
-    path, member = layout.heartbeat_path(name), auth.find_member(name)
+    path = layout.heartbeat_path(name)
+    member = auth.find_member(name)
     try:
         data = call_with_timeout(lambda: peer.share.read(path, limits.document_bytes_max))
         beat = verify_heartbeat(data, peer.identity.network, peer.full_address(name))

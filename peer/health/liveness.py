@@ -24,8 +24,14 @@ if TYPE_CHECKING:
     from peer.core.tick_report import TickReport
 
 STATE_SEVERITY = {
-    "unknown": 0, "halted": 0, "revoked": 0, "alive": 0, "late": 1, "suspect": 2, "dead": 3
-}  # fmt: skip
+    "unknown": 0,
+    "halted": 0,
+    "revoked": 0,
+    "alive": 0,
+    "late": 1,
+    "suspect": 2,
+    "dead": 3,
+}
 _UNRESPONSIVE_STATES = frozenset(("suspect", "dead"))
 GRACE_CHECKS = 3
 MAX_GRACE_INTERVALS = 3
@@ -34,7 +40,8 @@ MAX_GRACE_INTERVALS = 3
 def update_liveness(peer: Context, authorization: Authorization, report: TickReport) -> None:
     """Judge every neighbour, remember changes, raise and resolve concerns, fill the report."""
     _reset_last_seen_after_reboot(peer)
-    now, rows = read_clock(peer.clock), peer.home.neighbours.all()
+    now = read_clock(peer.clock)
+    rows = peer.home.neighbours.all()
     names = authorization.other_members
     watched = [rows[name] for name in names if name in rows]
     verdicts = {row.name: evaluate_liveness(peer, authorization, row, now) for row in watched}
@@ -110,7 +117,8 @@ def _apply_grace_period(
 
 def _get_ms_since_last_check(peer: Context) -> int:
     """For how long I could not look, by my own clock."""
-    state, clock = peer.home.state, peer.clock
+    state = peer.home.state
+    clock = peer.clock
     if clock.boot_id() == state.get_text("last_boot"):
         return clock.monotonic_ms() - state.get_int("last_mono")
     return max(clock.wall_ms() - state.get_int("last_wall"), 0)
@@ -118,7 +126,8 @@ def _get_ms_since_last_check(peer: Context) -> int:
 
 def _has_clock_jumped(peer: Context) -> bool:
     """Whether my wall clock moved by over an hour against what else I know of time."""
-    state, clock = peer.home.state, peer.clock
+    state = peer.home.state
+    clock = peer.clock
     last = state.get_int("last_wall")
     if not last:
         return False
@@ -148,7 +157,8 @@ def _reset_last_seen_after_reboot(peer: Context) -> None:
 
 
 def _record_check_time(peer: Context) -> None:
-    now, state = read_clock(peer.clock), peer.home.state
+    now = read_clock(peer.clock)
+    state = peer.home.state
     state.put_all(
         {
             "last_wall": now.wall_ms,
@@ -160,7 +170,8 @@ def _record_check_time(peer: Context) -> None:
 
 
 def _update_dead_notice(peer: Context, name: str, old_state: str, new_state: str) -> None:
-    concerns, at = peer.home.notices, peer.clock.wall_ms()
+    concerns = peer.home.notices
+    at = peer.clock.wall_ms()
     if peer.identity.for_link:  # who meets on a stick is silent for weeks
         return
     if new_state == "dead":
@@ -179,10 +190,8 @@ def build_liveness_table(peer: Context, authorization: Authorization) -> list[di
     """The health table: one row for each other member, as `peer peers --json` shows it."""
     from peer.reputation.scores import ReputationScorer  # which no tick works out
 
-    reputation, roles = (
-        ReputationScorer(peer.home, peer.address),
-        mentoring.get_mentoring_roles(peer.home, peer.age_ms),
-    )
+    reputation = ReputationScorer(peer.home, peer.address)
+    roles = mentoring.get_mentoring_roles(peer.home, peer.age_ms)
     rows = _snapshot_liveness(read_clock(peer.clock), peer, authorization)()
     for row in rows:
         address = peer.full_address(row["name"])
@@ -198,12 +207,14 @@ def _snapshot_liveness(
 
     Without reputations and mentors, which no tick works out: that takes longer with each opinion.
     """
-    rows, complete = peer.home.neighbours.all(), not peer.home.documents.list_withheld()
+    rows = peer.home.neighbours.all()
+    complete = not peer.home.documents.list_withheld()
 
     def made() -> list[dict[str, Any]]:
         lines = []
         for name in authorization.other_members:
-            row, phi = rows.get(name), 0.0
+            row = rows.get(name)
+            phi = 0.0
             state = None if row is None else evaluate_liveness(peer, authorization, row, now)
             if row is not None and state not in ("halted", "revoked", "unknown"):
                 phi = compute_phi(measure_heartbeat_age_ms(row, now), row.next_ms, row.mean_ms)
@@ -218,9 +229,15 @@ def _liveness_row(
 ) -> dict[str, Any]:
     if row is None:
         return {
-            "name": name, "state": "unknown", "phi": 0.0, "last_seen_s": None,
-            "lifecycle": "idle", "left": False, "reputation": None, "mentoring": None,
-        }  # fmt: skip
+            "name": name,
+            "state": "unknown",
+            "phi": 0.0,
+            "last_seen_s": None,
+            "lifecycle": "idle",
+            "left": False,
+            "reputation": None,
+            "mentoring": None,
+        }
     left = row.lifecycle == "left"
     return {
         "name": name,

@@ -22,7 +22,8 @@ from peer.core.settings import LogSettings
 from peer.storage.paths import make_private_folder, open_private
 from soma_protocol.errors import HomeError
 
-FOLDER, FILE = "log", "peer.jsonl"
+FOLDER = "log"
+FILE = "peer.jsonl"
 LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
 MAX_VALUE_CHARS = 2_000
 LogEntry = dict[str, Any]

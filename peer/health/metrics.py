@@ -104,36 +104,50 @@ def _single_sample(value: float) -> list[tuple[Labels, float]]:
 def _collect_tick_metrics(peer: Context) -> Iterator[MetricFamily]:
     state = peer.home.state
     yield MetricFamily(
-        "build_info", "gauge", "The software that runs; always 1.",
+        "build_info",
+        "gauge",
+        "The software that runs; always 1.",
         [({"version": version.VERSION}, 1)],
-    )  # fmt: skip
+    )
     ran = bool(state.get_int("last_tick_at"))
     result = state.get_text("last_tick_result")
     yield MetricFamily(
-        "last_tick_timestamp_seconds", "gauge", "When the last tick ended, however it did.",
+        "last_tick_timestamp_seconds",
+        "gauge",
+        "When the last tick ended, however it did.",
         _single_sample(state.get_int("last_tick_at") / 1000) if ran else [],
-    )  # fmt: skip
+    )
     good = state.get_int("last_success_at")
     yield MetricFamily(
-        "last_success_timestamp_seconds", "gauge", "When the last tick ended that went well.",
+        "last_success_timestamp_seconds",
+        "gauge",
+        "When the last tick ended that went well.",
         _single_sample(good / 1000) if good else [],
-    )  # fmt: skip
+    )
     yield MetricFamily(
-        "last_tick_duration_seconds", "gauge", "How long the last tick took.",
+        "last_tick_duration_seconds",
+        "gauge",
+        "How long the last tick took.",
         _single_sample(state.get_int("last_tick_ms") / 1000) if ran else [],
-    )  # fmt: skip
+    )
     yield MetricFamily(
-        "last_tick_success", "gauge", "1 where the last tick went well, 0 where it did not.",
+        "last_tick_success",
+        "gauge",
+        "1 where the last tick went well, 0 where it did not.",
         _single_sample(result in ("ok", "halted")) if ran else [],
-    )  # fmt: skip
+    )
     yield MetricFamily(
-        "ticks_total", "counter", "Ticks, by how they ended.",
+        "ticks_total",
+        "counter",
+        "Ticks, by how they ended.",
         [({"result": word}, statistics.get_counter(state, f"ticks-{word}")) for word in RESULTS],
-    )  # fmt: skip
+    )
     yield MetricFamily(
-        "share_away", "gauge", "1 where the shared folder could not be used when last tried.",
+        "share_away",
+        "gauge",
+        "1 where the shared folder could not be used when last tried.",
         _single_sample(outages.get_outage(state) is not None),
-    )  # fmt: skip
+    )
 
 
 def _collect_throughput_metrics(peer: Context) -> Iterator[MetricFamily]:
@@ -159,18 +173,22 @@ def _collect_throughput_metrics(peer: Context) -> Iterator[MetricFamily]:
         )
     formed = statistics.count_built_pages(peer.home.db)
     yield MetricFamily(
-        "pages_formed_total", "counter", "Pages signed in all epochs, by sends and ticks alike.",
+        "pages_formed_total",
+        "counter",
+        "Pages signed in all epochs, by sends and ticks alike.",
         [({"stream": stream}, count) for stream, count in formed.items()],
-    )  # fmt: skip
+    )
 
 
 def _collect_mail_metrics(peer: Context) -> Iterator[MetricFamily]:
     home = peer.home
     waiting = statistics.count_unacknowledged_messages(home.db)
     yield MetricFamily(
-        "outbox_messages", "gauge", "Own messages that no receipt covers, by state.",
+        "outbox_messages",
+        "gauge",
+        "Own messages that no receipt covers, by state.",
         [({"state": state}, count) for state, count in waiting.items()],
-    )  # fmt: skip
+    )
     yield MetricFamily(
         "unread_messages",
         "gauge",
@@ -191,9 +209,11 @@ def _collect_mail_metrics(peer: Context) -> Iterator[MetricFamily]:
     )
     head = home.sent.get_feed_head()
     yield MetricFamily(
-        "feed_head_pages", "gauge", "Number of the newest page of the own feed in its epoch.",
+        "feed_head_pages",
+        "gauge",
+        "Number of the newest page of the own feed in its epoch.",
         _single_sample(head[1] if head else 0),
-    )  # fmt: skip
+    )
     yield MetricFamily(
         "home_size_bytes",
         "gauge",
@@ -206,14 +226,18 @@ def _collect_status_metrics(peer: Context, auth: Authorization) -> Iterator[Metr
     state = peer.home.state
     levels = Counter(concern.level for concern in peer.home.notices.list_open())
     yield MetricFamily(
-        "concerns", "gauge", "Open concerns; those of level human wait for a person.",
+        "concerns",
+        "gauge",
+        "Open concerns; those of level human wait for a person.",
         [({"level": level}, levels[level]) for level in LEVELS],
-    )  # fmt: skip
+    )
     seen = Counter(row["state"] for row in liveness.build_liveness_table(peer, auth))
     yield MetricFamily(
-        "neighbours", "gauge", "Other members of the cluster, by how they seem.",
+        "neighbours",
+        "gauge",
+        "Other members of the cluster, by how they seem.",
         [({"state": word}, seen[word]) for word in STATES],
-    )  # fmt: skip
+    )
     yield MetricFamily(
         "admitted",
         "gauge",

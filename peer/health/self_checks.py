@@ -106,7 +106,8 @@ def check_disk_space(peer: Context) -> list[HealthIssue]:
     """
     if peer.folder is None or not peer.settings.checks.disk_warn_percent:
         return []
-    home, share = _get_disk_usage(peer.folder), _get_disk_usage_with_timeout(peer.identity.share)
+    home = _get_disk_usage(peer.folder)
+    share = _get_disk_usage_with_timeout(peer.identity.share)
     found = []
     if home is not None:
         both = share is not None and share.device == home.device
@@ -136,7 +137,8 @@ class DiskUsage(NamedTuple):
 def _get_disk_usage(path: str) -> DiskUsage | None:
     """None where the system does not tell."""
     try:
-        usage, device = shutil.disk_usage(path), os.stat(path).st_dev
+        usage = shutil.disk_usage(path)
+        device = os.stat(path).st_dev
     except OSError:
         return None
     return DiskUsage(device, usage.used, usage.free) if usage.used + usage.free > 0 else None
@@ -182,7 +184,8 @@ def check_missed_ticks(peer: Context) -> list[HealthIssue]:
     By this home's own clock: no wrong date makes anything missed. The newest slot is the one of
     the tick under way.
     """
-    most, passed = peer.settings.checks.missed_ticks, peer.since_last_tick_ms
+    most = peer.settings.checks.missed_ticks
+    passed = peer.since_last_tick_ms
     if not most or passed < 2 * peer.next_beat_ms or peer.identity.for_link:  # it is away at will
         return []
     now = peer.clock.wall_ms()
@@ -205,7 +208,8 @@ def _format_utc_minute(at_ms: int) -> str:
 def _count_due_ticks(peer: Context, after_ms: int, until_ms: int) -> int:
     """How many beats fell due after one instant and by another one, as far as that is counted."""
     table = peer.settings.schedule.build_timetable(peer.address)
-    delay, count = table.jitter_ms(), 0
+    delay = table.jitter_ms()
+    count = 0
     slot = table.next_slot(after_ms - delay)
     while slot.at_ms + delay <= until_ms and count <= MAX_COUNTED_SLOTS:
         count += 1
@@ -234,7 +238,8 @@ def run_check_command(peer: Context) -> list[HealthIssue]:
     ran = subprocesses.run_command(
         command, said.timeout_s * 1000, peer.clock, peer.folder, environment
     )
-    found, odd = [], 0
+    found = []
+    odd = 0
     for line in filter(str.strip, ran.output.splitlines()):
         one = _parse_issue_line(line)
         odd += one is None

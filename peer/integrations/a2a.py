@@ -24,14 +24,18 @@ from peer.governance.authorization import get_authorization
 from peer.mail.message import Message
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 
-_MAX_TOPICS, _MAX_REMEMBERED_CALLS = 10, 1_000
+_MAX_TOPICS = 10
+_MAX_REMEMBERED_CALLS = 1_000
 _SENT_KEY = "a2a"  # in the home's state: the last calls, and the message that each became
 _SEND_LOCK = threading.Lock()  # a program may call again while its first call waits for the drive
 _OUTBOX_TASK_STATES = {
     "held": "TASK_STATE_AUTH_REQUIRED",
     "expired": "TASK_STATE_FAILED",
 }  # of the outbox
-_INVALID, _NO_METHOD, _INTERNAL, _NO_TASK = -32602, -32601, -32603, -32001
+_INVALID = -32602
+_NO_METHOD = -32601
+_INTERNAL = -32603
+_NO_TASK = -32001
 
 
 def check_client_peer(peer: Peer) -> None:
@@ -55,20 +59,25 @@ def build_agent_card(peer: Peer, name: str, url: str) -> Row:
     known = [topic for topic, _ in topics.most_common(_MAX_TOPICS)]
     about = f", which published on {', '.join(known)}" if known else ""
     skill = {
-        "id": "message", "name": "Answer messages", "tags": known or ["message"],
+        "id": "message",
+        "name": "Answer messages",
+        "tags": known or ["message"],
         "description": "Reads a message in its inbox, and answers when it has time",
-    }  # fmt: skip
+    }
     return {
-        "name": name, "description": f"{name}@{peer.identity.cluster}{about}", "version": VERSION,
+        "name": name,
+        "description": f"{name}@{peer.identity.cluster}{about}",
+        "version": VERSION,
         "supportedInterfaces": [
             {"url": url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}
         ],
         "capabilities": {"streaming": False, "pushNotifications": False},
-        "defaultInputModes": ["text/plain"], "defaultOutputModes": ["text/plain"],
+        "defaultInputModes": ["text/plain"],
+        "defaultOutputModes": ["text/plain"],
         "securitySchemes": {"bearer": {"httpAuthSecurityScheme": {"scheme": "Bearer"}}},
         "securityRequirements": [{"schemes": {"bearer": {}}}],
         "skills": [skill],
-    }  # fmt: skip
+    }
 
 
 def handle_rpc_call(peer: Peer, name: str, data: bytes) -> Row:
@@ -76,7 +85,8 @@ def handle_rpc_call(peer: Peer, name: str, data: bytes) -> Row:
     number = None
     try:
         call = _require_object(orjson.loads(data))
-        number, params = call.get("id"), _require_object(call.get("params"))
+        number = call.get("id")
+        params = _require_object(call.get("params"))
         check_client_peer(peer)  # The peer can become a mailbox after its token was issued.
         if call.get("method") == "SendMessage":
             result: Row = {"task": _build_task(peer, name, _send_message(peer, name, params))}
@@ -149,10 +159,12 @@ def _build_task(peer: Peer, name: str, message_id: str) -> Row:
         else _OUTBOX_TASK_STATES.get(waits, "TASK_STATE_SUBMITTED")
     )
     return {
-        "id": asked.id, "contextId": asked.thread, "status": {"state": state},
+        "id": asked.id,
+        "contextId": asked.thread,
+        "status": {"state": state},
         "artifacts": [{"artifactId": one.id, "parts": [{"text": one.text}]} for one in answers],
         "history": [_to_a2a_message(one) for one in (asked, *answers)],
-    }  # fmt: skip
+    }
 
 
 def _to_a2a_message(message: Message) -> Row:

@@ -25,11 +25,10 @@ from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import SomaError
 
 LABEL = "telegram"
-_NEXT_UPDATE_KEY, _SENT_KEYS_KEY = "telegram_next", "telegram_told"  # in the home's state
-_MAX_MESSAGE_CHARS, _MAX_NOTIFICATIONS_PER_SYNC = (
-    2_000,
-    20,
-)  # it takes 4,096, and counts some characters twice
+_NEXT_UPDATE_KEY = "telegram_next"
+_SENT_KEYS_KEY = "telegram_told"  # in the home's state
+_MAX_MESSAGE_CHARS = 2_000
+_MAX_NOTIFICATIONS_PER_SYNC = 20  # it takes 4,096, and counts some characters twice
 _HELP = """Write what is to be done, and an agent does it.
 /report tells the last day
 /show ID tells of a task
@@ -156,7 +155,8 @@ def _quote_text(text: str) -> str:
 
 def _send_text(peer: Context, text: str) -> None:
     """In as many messages as it takes, of whole lines."""
-    chat, plain = peer.settings.telegram.chat, {"is_disabled": True}  # no link is fetched
+    chat = peer.settings.telegram.chat
+    plain = {"is_disabled": True}  # no link is fetched
     while text := text.strip():
         part = (
             text

@@ -86,10 +86,12 @@ class TopicDigest(JsonModel):
     def parts(self) -> tuple[tuple[str, DigestSection], ...]:
         """What there is, with its title."""
         named = (
-            ("new", self.new), ("now contested", self.contested),
-            ("no longer true", self.gone), ("open questions", self.open),
+            ("new", self.new),
+            ("now contested", self.contested),
+            ("no longer true", self.gone),
+            ("open questions", self.open),
             ("answered questions", self.answered),
-        )  # fmt: skip
+        )
         return tuple((title, part) for title, part in named if part.entries)
 
 
@@ -169,7 +171,8 @@ class _Activity:
 
     def rank_topics(self) -> list[str]:
         """Topics, those of most authors first, and of these those with most items."""
-        count, authors = Counter[str](), defaultdict[str, set[str]](set)
+        count = Counter[str]()
+        authors = defaultdict[str, set[str]](set)
         for node in self.nodes.values():
             for topic in self.topics[node.id] or [""]:
                 count[topic] += 1
@@ -179,23 +182,30 @@ class _Activity:
 
 def _collect_activity(beliefs: Beliefs, topics: Sequence[str], since_day: int) -> _Activity:
     known = beliefs.home.knowledge
-    after, upto = known.get_last_row_id_before(since_day), known.get_newest_row_id()
+    after = known.get_last_row_id_before(since_day)
+    upto = known.get_newest_row_id()
     came = filter_unmuted(beliefs.home, known.list_range(after, upto, MAX_SCANNED_ITEMS))
     spoken = known.list_outgoing_edges([one.row_id for one in came])
     by_number = {one.row_id: one for one in came}
     touched = known.get_many({one.target for one in spoken})
     said = [one for one in [*came, *touched.values()] if one.kind in (Insight.kind, Question.kind)]
-    expired = [
-        one for one in known.list_by_topics(topics, MAX_NODES_PER_TOPIC)
-        if _has_expired_since(one, since_day, beliefs)
-    ] if topics else []  # fmt: skip
+    expired = (
+        [
+            one
+            for one in known.list_by_topics(topics, MAX_NODES_PER_TOPIC)
+            if _has_expired_since(one, since_day, beliefs)
+        ]
+        if topics
+        else []
+    )
     nodes = {node.id: node for node in filter_unmuted(beliefs.home, [*said, *expired])}
     names = known.get_topics([one.row_id for one in nodes.values()])
     questions = [one.id for one in nodes.values() if one.kind == Question.kind]
     answered = {
-        id_ for id_, links in known.get_incoming_links(questions).items()
+        id_
+        for id_, links in known.get_incoming_links(questions).items()
         if any(link.link == "answers" for link in links)
-    }  # fmt: skip
+    }
     return _Activity(
         nodes=nodes,
         topics={one.id: names.get(one.row_id, []) for one in nodes.values()},
@@ -237,16 +247,23 @@ def _build_topic_digest(beliefs: Beliefs, activity: _Activity, topic: str) -> To
     insights.sort(key=lambda one: (*activity.beliefs[one.id].rank, -one.row_id))
     holds = [one for one in insights if activity.beliefs[one.id].state in ("current", "early")]
     gone = [
-        one for one in insights
-        if (activity.beliefs[one.id].state in _WITHDRAWN_STATES and one.id in activity.withdrawn_ids | activity.new_ids)
+        one
+        for one in insights
+        if (
+            activity.beliefs[one.id].state in _WITHDRAWN_STATES
+            and one.id in activity.withdrawn_ids | activity.new_ids
+        )
         or (activity.beliefs[one.id].state == "expired")
-    ]  # fmt: skip
+    ]
     questions = [one for one in on if one.kind == Question.kind]
     new = [one for one in holds if one.id in activity.new_ids]
     contested = [
-        one for one in holds
-        if one.id not in activity.new_ids and one.id in activity.disputed_ids and activity.beliefs[one.id].doubters
-    ]  # fmt: skip
+        one
+        for one in holds
+        if one.id not in activity.new_ids
+        and one.id in activity.disputed_ids
+        and activity.beliefs[one.id].doubters
+    ]
     by = Counter(one.author for one in insights if one.id in activity.new_ids)
     by.update(author for one in questions for author in activity.answer_authors.get(one.id, ()))
     return TopicDigest(
@@ -275,9 +292,11 @@ def _build_section(
         belief = activity.beliefs.get(node.id)
         entries.append(
             DigestEntry(
-                node.id, models.shorten_address(beliefs, node.author), models.summarize_item(node),
+                node.id,
+                models.shorten_address(beliefs, node.author),
+                models.summarize_item(node),
                 None if belief is None else round(belief.opinion.certainty, 4),
                 "" if belief is None else models.get_caveat(belief),
             )
-        )  # fmt: skip
+        )
     return DigestSection(tuple(entries), max(len(nodes) - MAX_SECTION_ENTRIES, 0))

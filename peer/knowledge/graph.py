@@ -30,10 +30,14 @@ def build_graph(provenance: Provenance, topics: tuple[str, ...], max_claims: int
     for claim in provenance.list_newest_claims(topics, max_claims):
         id_ = claim.id
         nodes[id_] = {
-            "id": id_, "kind": "claim", "label": _format_label(claim.text),
-            "certainty": claim.certainty, "state": claim.state, "contested": claim.contested,
+            "id": id_,
+            "kind": "claim",
+            "label": _format_label(claim.text),
+            "certainty": claim.certainty,
+            "state": claim.state,
+            "contested": claim.contested,
             "private": claim.private,
-        }  # fmt: skip
+        }
         edges.append(_make_edge(id_, _add_peer_node(nodes, claim.sender), "authored-by", id_))
         edges += [
             _make_edge(id_, _add_topic_node(nodes, topic), "about", id_) for topic in claim.topics

@@ -36,7 +36,8 @@ def store_knowledge(received: Received, view: HandlerView) -> list[Effect]:
 
 def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
     """An endorsement or a dispute is evidence about the item that it names."""
-    body, about = received.item.body, received.item.head.re
+    body = received.item.body
+    about = received.item.head.re
     assert isinstance(body, Endorsement | Dispute)
     if about is None:
         return []
@@ -78,14 +79,16 @@ def answer_question(received: Received, view: HandlerView) -> list[Effect]:
 
 
 def _may_answer(received: Received, view: HandlerView) -> bool:
-    item, author = received.item, received.item.head.author
+    item = received.item
+    author = received.item.head.author
     if (item.head.auto and not is_direct_question(received)) or view.is_mailbox:
         return False
     return view.may_auto_reply_to(author) and view.may_search_for(author)
 
 
 def _format_claim(claim: FoundClaim) -> str:
-    body, belief = claim.item.body, claim.belief
+    body = claim.item.body
+    belief = claim.belief
     assert isinstance(body, Insight)
     cut = len(body.text) > MAX_CLAIM_CHARS
     text = f"{body.text[:MAX_CLAIM_CHARS]}… (shortened)" if cut else body.text
@@ -135,7 +138,8 @@ def has_overlap(first: Announcement, second: Announcement) -> bool:
     """Whether two peers seem to work on the same: a topic in common, or most of their words."""
     if set(first.topics) & set(second.topics):
         return True
-    mine, theirs = extract_keywords(first.text), extract_keywords(second.text)
+    mine = extract_keywords(first.text)
+    theirs = extract_keywords(second.text)
     if not mine or not theirs:
         return False
     return (

@@ -215,7 +215,8 @@ class Provenance:
         body = node.item.body
         stance = body.confidence / 1000 if isinstance(body, Insight) else 1.0
         words: list[tuple[IncomingEdge, float, bool]] = []
-        supporters, doubters = frozenset(belief.supporters), frozenset(belief.doubters)
+        supporters = frozenset(belief.supporters)
+        doubters = frozenset(belief.doubters)
         counted: set[tuple[str, bool]] = set()
         for one in edges:
             stance_of = _STANCES.get(one.link)
@@ -259,7 +260,8 @@ class Provenance:
         for link, id_ in self._knowledge.get_outgoing_links(node.row_id):
             if link not in ("derived-from", "answers", "supersedes"):
                 continue
-            again, source = id_ in seen, self._knowledge.get(id_)
+            again = id_ in seen
+            source = self._knowledge.get(id_)
             seen.add(id_)
             row = self._summarize(id_) | {"link": link, "rests_on": []}
             if source is not None and not again and len(seen) < MAX_SOURCES:
@@ -272,9 +274,11 @@ class Provenance:
         if node is None:
             return {"id": item_id, "from": None, "kind": None, "text": ""}
         return {
-            "id": item_id, "from": self._shorten(node.author), "kind": node.kind,
+            "id": item_id,
+            "from": self._shorten(node.author),
+            "kind": node.kind,
             "text": models.summarize_item(node),
-        }  # fmt: skip
+        }
 
     def _shorten(self, address: str) -> str:
         return models.shorten_address(self._beliefs, address)

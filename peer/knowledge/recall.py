@@ -174,7 +174,8 @@ class KnowledgeSearch:
         newest = (
             self._home.knowledge.get_newest_row_id()
         )  # before looking: what comes meanwhile is new
-        which, pool = self._build_filter(query), max(MIN_RANKED_CANDIDATES, query.limit)
+        which = self._build_filter(query)
+        pool = max(MIN_RANKED_CANDIDATES, query.limit)
         cosines, left = self._search_semantically(query, which, pool, progress)
         if not query.text.strip():
             return replace(self._list_without_text(query, which, newest), unembedded=left)
@@ -198,7 +199,8 @@ class KnowledgeSearch:
         """Without words: what is new in the order in which it came, or else what is newest."""
         if query.embed_all and search_filter.is_empty:
             return _Matches([], 0, newest_row_id)  # it was the vectors that were asked for
-        recalled, knowing = self._home.knowledge_index, self._beliefs
+        recalled = self._home.knowledge_index
+        knowing = self._beliefs
         total = recalled.count(search_filter)
         if query.cursor is None:
             hits = knowing.fuse_rankings([recalled.list_newest(search_filter, query.limit)])
@@ -248,7 +250,9 @@ class KnowledgeSearch:
         return SemanticIndex(self._home) if query.text.strip() or wanted else None
 
     def _build_filter(self, query: Query) -> Filter:
-        author, since_ms, above = query.author, None, None
+        author = query.author
+        since_ms = None
+        above = None
         if author is not None:
             author = to_full_address(author, self._cluster)
         if query.cursor is not None:
@@ -261,10 +265,16 @@ class KnowledgeSearch:
         if query.until is not None:
             until_ms = self._now_ms - parse_duration_ms(query.until, "--until")
         return Filter(
-            kinds=query.kinds, topic=query.topic, author=author, cluster=query.cluster,
-            since_ms=since_ms, until_ms=until_ms, above=above, muted=list_muted(self._home),
+            kinds=query.kinds,
+            topic=query.topic,
+            author=author,
+            cluster=query.cluster,
+            since_ms=since_ms,
+            until_ms=until_ms,
+            above=above,
+            muted=list_muted(self._home),
             public=self._beliefs.is_restricted,
-        )  # fmt: skip
+        )
 
     # -------------------------------------------------------------------------------------- hits
 
@@ -302,7 +312,8 @@ def fit_to_budget(
     The last of them may be cut. `size` tells the bytes of a whole answer.
     """
     empty = measure_bytes(empty_result)
-    used, kept = empty, list[RecallHit]()
+    used = empty
+    kept = list[RecallHit]()
 
     def cost(hit: RecallHit) -> int:
         return (
@@ -334,7 +345,8 @@ def _truncate_hit(
             return None
         # The first hit stays, whatever its frame: what can be asked again goes.
         hit = replace(hit, topics=(), words=())
-    low, high = 0, len(hit.text)
+    low = 0
+    high = len(hit.text)
     while low < high:
         middle = (low + high + 1) // 2
         low, high = (middle, high) if cost(begin(middle)) <= max_bytes else (low, middle - 1)

@@ -40,7 +40,8 @@ class SemanticIndex:
 
     def embed_pending(self, max_nodes: int, progress: Progress) -> int:
         """Embed up to so many of the newest that have no vector yet; how many are left."""
-        vectors, done = self._home.vectors, 0
+        vectors = self._home.vectors
+        done = 0
         of = min(max_nodes, vectors.count_unembedded())
         while done < max_nodes:
             rows, where = vectors.list_unembedded(min(_BATCH_SIZE, max_nodes - done))

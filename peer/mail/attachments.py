@@ -77,7 +77,8 @@ def _store_plain(peer: Context, source: AttachmentSource) -> StoredAttachment:
 def _store_encrypted(peer: Context, source: AttachmentSource) -> StoredAttachment:
     from soma_protocol.encryption import EncryptedAttachment, encrypt_parts
 
-    key, plain = peer.entropy.random_bytes(32), 0
+    key = peer.entropy.random_bytes(32)
+    plain = 0
 
     def counted() -> Iterator[bytes]:
         nonlocal plain

@@ -61,12 +61,11 @@ def find_encryption_key(peer: Context, address: str) -> str | None:
     if "@" in peer.short_name(address):
         from peer.governance.remote_members import get_remote_member  # few clusters are linked
 
-        told, member = load_remote_peer(peer.home.state, address), get_remote_member(peer, address)
+        told = load_remote_peer(peer.home.state, address)
+        member = get_remote_member(peer, address)
     else:
-        told, member = (
-            None,
-            authorization.get_authorization(peer).find_member(peer.short_name(address)),
-        )
+        told = None
+        member = authorization.get_authorization(peer).find_member(peer.short_name(address))
     keys = [one.encryption for one in (member.keys if member else ()) if one.state == "active"]
     if told and member and member.get_key_state(told.key) == "active":
         keys.append(told.encryption)

@@ -32,12 +32,22 @@ ALL = "all"
 REPLY_KINDS = ("note", "question", "answer")
 ENCRYPTED = "encrypted"
 ANNOUNCEMENT = "announcement"
-_STEWARD, _INVITED = "steward", "invited"
+_STEWARD = "steward"
+_INVITED = "invited"
 _MAX_SCANNED_MESSAGES = 200  # messages whose conversations are listed at once
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
 _OPTIONAL_BODY_FIELDS = (
-    "topics", "severity", "evidence", "claims", "mend", "rule", "key", "value", "version", "roster",
-)  # fmt: skip
+    "topics",
+    "severity",
+    "evidence",
+    "claims",
+    "mend",
+    "rule",
+    "key",
+    "value",
+    "version",
+    "roster",
+)
 
 Progress = Callable[[int, int, str], None]
 
@@ -60,7 +70,8 @@ def poll_for_changes(home: Home, identity: Identity) -> PollResult:
 
     share = open_share(identity.share, identity.name)
     members = [one["name"] for one in Mailbox(home, identity).list_members()]
-    feeds, documents = home.received.get_feed_positions(), home.documents.get_digests()
+    feeds = home.received.get_feed_positions()
+    documents = home.documents.get_digests()
     try:
         found = call_with_timeout(
             lambda: changes.detect_changes(share, identity.name, members, feeds, documents),
@@ -126,7 +137,8 @@ class Mailbox:
         answers: dict[str | None, list[Message]] = {}
         for one in found:
             answers.setdefault(one.re if one.re in here else None, []).append(one)
-        levels, left = dict[str, int](), [(0, one) for one in reversed(answers.get(None, []))]
+        levels = dict[str, int]()
+        left = [(0, one) for one in reversed(answers.get(None, []))]
         while left:
             level, one = left.pop()
             levels[one.id] = level
@@ -178,7 +190,8 @@ class Mailbox:
         """
         from peer.storage.tokenizer import make_snippet, tokenize_query
 
-        words, search = tokenize_query(query), self.home.mail_index
+        words = tokenize_query(query)
+        search = self.home.mail_index
         search.update(progress)
         address = author and to_full_address(author, self.identity.cluster)
         ns = search.search(words, author=address, since_ms=since_ms, max_hits=max_items)
@@ -201,7 +214,8 @@ class Mailbox:
         said = self._decrypt(stored, value) if encrypted else value
         understood = bool(stored.understood) and said is not None
         said = said or value
-        kind, body = said["kind"], said.get("body") or {}
+        kind = said["kind"]
+        body = said.get("body") or {}
         theirs = self._look_up_key(stored.author, stored.key)
         trust = "own" if stored.is_local else theirs
         return Message(
@@ -251,7 +265,8 @@ class Mailbox:
             self._decryption_keys = (
                 [] if path == ":memory:" else load_decryption_keys(os.path.dirname(path))
             )
-        item, network = load_stored_item(message.data, understood=True), self.identity.network
+        item = load_stored_item(message.data, understood=True)
+        network = self.identity.network
         found = decrypt_with_keys(self.home, item, network, message.audience, self._decryption_keys)
         if found is None or found.item.body is None:
             return None

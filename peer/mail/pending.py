@@ -48,8 +48,10 @@ def list_pending_messages(peer: Context, *, check_folder: bool = False) -> list[
 
     With `look` the shared folder is looked at where something should be there and is not.
     """
-    box, readers = Mailbox(peer.home, peer.identity), dict[str, _RecipientDiagnosis]()
-    stopped, found = next(_find_local_blockers(peer), None), list[tuple[Message, DelayCause]]()
+    box = Mailbox(peer.home, peer.identity)
+    readers = dict[str, _RecipientDiagnosis]()
+    stopped = next(_find_local_blockers(peer), None)
+    found = list[tuple[Message, DelayCause]]()
     for stored in peer.home.messages.list_unacknowledged():
         if stored.audience not in readers:
             readers[stored.audience] = _RecipientDiagnosis(peer, stored.audience)
@@ -80,9 +82,10 @@ def _diagnose_message(
     short = message.id[:8]
     if message.state == "expired":
         return DelayCause(
-            "expired", "it expired before it was received",
+            "expired",
+            "it expired before it was received",
             f"send it again, or remove it with `peer outbox cancel {short}`",
-        )  # fmt: skip
+        )
     if message.state == "asked":
         return DelayCause(
             "approval",
@@ -94,7 +97,8 @@ def _diagnose_message(
 
 def _find_local_blockers(peer: Context) -> Iterator[DelayCause]:
     """What keeps me from sending anything at all."""
-    state, holds = peer.home.state, get_authorization(peer)
+    state = peer.home.state
+    holds = get_authorization(peer)
     if state.get_text("moved") is not None:
         yield DelayCause("moved", "this peer has moved to another machine", "use it there")
     if state.get_int("left"):
@@ -104,9 +108,10 @@ def _find_local_blockers(peer: Context) -> Iterator[DelayCause]:
         yield DelayCause("paused", f"this peer is paused: {paused}", _SEE_ATTENTION)
     if holds.member is None:
         yield DelayCause(
-            "not-admitted", "no steward has admitted you yet",
+            "not-admitted",
+            "no steward has admitted you yet",
             f"a steward runs `peer admit {peer.name}`",
-        )  # fmt: skip
+        )
     if holds.halts:
         halts = "; ".join(describe_halts(holds.halts))
         yield DelayCause(
@@ -147,12 +152,14 @@ class _RecipientDiagnosis:
     @cached_property
     def _stream_blocker(self) -> DelayCause | None:
         """What stops everything for this reader."""
-        name, line = self._name, self._stream
+        name = self._name
+        line = self._stream
         if self._member is None or not self._member.active:
             return DelayCause(
-                "no-member", f"{name} is no member any more",
+                "no-member",
+                f"{name} is no member any more",
                 "ask a steward, or take it back with `peer outbox cancel`",
-            )  # fmt: skip
+            )
         if line.stopped:
             return DelayCause(
                 "stopped", f"nothing is sent to {name} any more: {line.stopped}", _SEE_ATTENTION
@@ -162,12 +169,15 @@ class _RecipientDiagnosis:
     @cached_property
     def _liveness_problem(self) -> DelayCause | None:
         """Why its reader does not read it, where something is wrong there."""
-        name, row, peer = self._name, self._neighbour, self._peer
+        name = self._name
+        row = self._neighbour
+        peer = self._peer
         if row is None:
             return DelayCause(
-                "unheard", f"{name} has never synced",
+                "unheard",
+                f"{name} has never synced",
                 f"run `peer tick --as {name}` on its machine",
-            )  # fmt: skip
+            )
         if row.lifecycle == "left":
             return DelayCause(
                 "reader-left", f"{name} has left the network", "write to somebody else"
@@ -175,14 +185,16 @@ class _RecipientDiagnosis:
         state = evaluate_liveness(peer, get_authorization(peer), row, read_clock(peer.clock))
         if state == "halted":
             return DelayCause(
-                "reader-halted", f"a steward has halted {name}",
+                "reader-halted",
+                f"a steward has halted {name}",
                 "a steward runs `peer resume`",
-            )  # fmt: skip
+            )
         if state in ("late", "suspect", "dead"):
             return DelayCause(
-                "silent", f"{name} has not synced since {_format_time(row.seen_wall)}, and seems {state}",
+                "silent",
+                f"{name} has not synced since {_format_time(row.seen_wall)}, and seems {state}",
                 f"check that the machine of {name} is running",
-            )  # fmt: skip
+            )
         return None
 
     def diagnose(self, message: Stored) -> DelayCause:
@@ -206,24 +218,28 @@ class _RecipientDiagnosis:
             rank_bridges,  # few clusters are linked
         )
 
-        peer, lead = self._peer, rank_bridges(self._peer, self._address)
+        peer = self._peer
+        lead = rank_bridges(self._peer, self._address)
         if not lead:
             return DelayCause(
-                "no-link", f"no link leads to {self._name} any more",
+                "no-link",
+                f"no link leads to {self._name} any more",
                 "a steward makes one; `peer link list` shows those that there are",
-            )  # fmt: skip
+            )
         if mend := describe_missing_root(peer, lead[0]):
             return DelayCause("unproved", f"no receipt of {self._name} can be proved here", mend)
         for _, said in Mailbox(peer.home, peer.identity).list_replies(message):
             if said.auto and said.text.startswith(f"{self._address} cannot be reached: "):
                 return DelayCause(
-                    "unreachable", f"{said.sender} says that {self._name} cannot be reached",
+                    "unreachable",
+                    f"{said.sender} says that {self._name} cannot be reached",
                     f"`peer read {said.id[:8]}` says why; check the address, and send it again",
-                )  # fmt: skip
+                )
         return DelayCause(
-            "abroad", f"no receipt of {self._name} has come back yet",
+            "abroad",
+            f"no receipt of {self._name} has come back yet",
             f"all who lead there are tried in turn; `peer trace {message.id[:8]}` says who was",
-        )  # fmt: skip
+        )
 
     def _diagnose_lost_attachments(self, digests: set[str]) -> DelayCause | None:
         """Why the reader will never have all of it, where this home cannot give it."""
@@ -231,20 +247,23 @@ class _RecipientDiagnosis:
         if not gone:
             return None
         return DelayCause(
-            "attachment-lost", f"attached files are missing in this home: {' '.join(gone)}",
+            "attachment-lost",
+            f"attached files are missing in this home: {' '.join(gone)}",
             "send it again, unless they are still in the shared folder",
-        )  # fmt: skip
+        )
 
     def _diagnose_unwritten(self, message: Stored) -> DelayCause | None:
         """Why it is not in the shared folder, where it is not."""
-        page, most = self._open_pages.get(message.row_id), limits.stream_pages_unreceipted_max
+        page = self._open_pages.get(message.row_id)
+        most = limits.stream_pages_unreceipted_max
         full = page is None and not has_window_space(self._peer, self._stream)
         if full or (page is not None and page.rank > most):
             before = self._stream.open_pages if full else most
             return DelayCause(
-                "window", f"{self._name} has not received the {before} batches sent before it",
+                "window",
+                f"{self._name} has not received the {before} batches sent before it",
                 "it is sent as soon as one of them is received",
-            )  # fmt: skip
+            )
         if page is not None and message.placed_at is not None:
             return None
         fault = self._peer.home.state.get_text("last_tick_fault")
@@ -256,7 +275,9 @@ class _RecipientDiagnosis:
 
     def _diagnose_unacknowledged(self, message: Stored, attachment_count: int) -> DelayCause:
         """It is in the shared folder, and its reader seems well."""
-        name, row, page = self._name, self._neighbour, self._open_pages[message.row_id]
+        name = self._name
+        row = self._neighbour
+        page = self._open_pages[message.row_id]
         assert row is not None
         coming = _format_time(row.seen_wall + row.next_ms)
         if page.pulled:
@@ -264,30 +285,35 @@ class _RecipientDiagnosis:
             if self._peer.identity.followed:
                 why = f"{name} had not followed to this folder yet, or its inbox is closed to you"
             return DelayCause(
-                "pull", f"{why}, so {name} has to fetch it",
+                "pull",
+                f"{why}, so {name} has to fetch it",
                 f"its next tick is expected about {coming}",
-            )  # fmt: skip
+            )
         # Seen after it was placed may be older than that; by its own clock, then, too.
         beaten = min(row.seen_wall, row.at) > (message.placed_at or 0)
         if beaten and attachment_count:
             return DelayCause(
-                "fetching", f"{name} is still copying the attached files",
+                "fetching",
+                f"{name} is still copying the attached files",
                 f"large ones take several ticks; `peer trace {message.id[:8]}` checks now",
-            )  # fmt: skip
+            )
         if beaten and self._has_refused_receipt:
             return DelayCause(
-                "no-receipt", f"{name} may have it, but a receipt of {name} could not be used",
+                "no-receipt",
+                f"{name} may have it, but a receipt of {name} could not be used",
                 "if it stays so, `peer quarantine list` says why; compare versions, too",
-            )  # fmt: skip
+            )
         if beaten:
             return DelayCause(
-                "no-receipt", f"{name} has synced since, but has not confirmed this yet",
+                "no-receipt",
+                f"{name} has synced since, but has not confirmed this yet",
                 f"the next tick checks again; `peer trace {message.id[:8]}` checks now",
-            )  # fmt: skip
+            )
         return DelayCause(
-            "under-way", f"{name} has not synced since you sent this",
+            "under-way",
+            f"{name} has not synced since you sent this",
             f"its next tick is expected about {coming}",
-        )  # fmt: skip
+        )
 
 
 def _format_time(timestamp_ms: int) -> str:

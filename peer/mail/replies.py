@@ -39,9 +39,14 @@ MAX_QUOTED_CHARS = 500  # of a question that was passed on
 
 
 def send_reply(
-    peer: Context, prefix: str, text: str, *, sender_only: bool = False, auto: bool = False,
+    peer: Context,
+    prefix: str,
+    text: str,
+    *,
+    sender_only: bool = False,
+    auto: bool = False,
     in_transaction: Callable[[], None] | None = None,
-) -> Sent:  # fmt: skip
+) -> Sent:
     """Answer the author of an item in its thread, encrypted if it was; it then counts as read.
 
     The answer to a question that was passed on goes to who asked it, as its author says, and to who
@@ -57,7 +62,8 @@ def send_reply(
     depth = message.depth + 1 if auto else 0
     if is_from_other_cluster(peer, message) and message.audience == ALL:
         return _publish_answer(peer, message, text, depth=depth, in_transaction=in_transaction)
-    kind, encrypted = message.kind, message.kind == Encrypted.kind
+    kind = message.kind
+    encrypted = message.kind == Encrypted.kind
     if encrypted and message.understood:
         opened = decrypt_item(
             peer, load_stored_item(message.data, understood=True), message.audience
@@ -100,7 +106,8 @@ def _publish_answer(
             f"{short} is of another cluster, where only answers to questions get; say what you"
             f" think of it with `peer knowledge endorse {short}`, or share what you know"
         )
-    body, thread = Answer(text=text), message.thread
+    body = Answer(text=text)
+    thread = message.thread
     return send_items(
         peer,
         [ALL],
@@ -234,9 +241,13 @@ def resolve_alert(peer: Context, prefix: str, text: str) -> Sent:
         )
     first = canonical.decode(message.data).get("re") or message.id  # It may have been erased.
     return send_items(
-        peer, [ALL], [build_alert(text, "info")], re=first, thread=first,
+        peer,
+        [ALL],
+        [build_alert(text, "info")],
+        re=first,
+        thread=first,
         in_transaction=lambda: clear_health_issue(peer, first),
-    )  # fmt: skip
+    )
 
 
 def clear_health_issue(peer: Context, alert_id: str) -> None:
@@ -268,7 +279,8 @@ def wait_for_stage(
     ]:
         left = (end - peer.clock.monotonic_ms()) / 1000
         if left <= 0:
-            reader, short = peer.short_name(missing[0].audience), missing[0].id[:8]
+            reader = peer.short_name(missing[0].audience)
+            short = missing[0].id[:8]
             done = "answered" if stage == "answer" else stage
             raise TimedOutError(
                 f"{short} was not {done} by {reader} within {timeout_s:g} s; it stays on its way, and"

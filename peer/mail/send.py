@@ -79,7 +79,8 @@ def build_message_body(
     kind: Kind, text: str, topics: Iterable[str] = ()
 ) -> Note | Question | Alert:
     """A message of a kind; only a question has topics."""
-    said, about = validate_text(text), validate_topics(topics)
+    said = validate_text(text)
+    about = validate_topics(topics)
     if kind == "question":
         return Question(text=said, topics=about)
     if about:
@@ -101,22 +102,29 @@ def build_insight(
     derived: tuple[str, ...] = (),
 ) -> Insight:
     """Something learned, with a probability from 0 to 1; ids are whole."""
-    about, sure = validate_topics(topics), to_permille(confidence)
+    about = validate_topics(topics)
+    sure = to_permille(confidence)
     if valid_from_ms is not None and valid_until_ms is not None and valid_until_ms <= valid_from_ms:
         raise UsageError("it ends to hold before it begins; change the two times")
     lines = validate_evidence(evidence)
     if max(len(supersedes), len(derived)) > limits.claims_max:
         raise UsageError(f"name at most {limits.claims_max} insights")
     return Insight(
-        text=validate_text(text), topics=about, confidence=sure, evidence=lines,
-        valid_from=valid_from_ms, valid_until=valid_until_ms, supersedes=supersedes,
+        text=validate_text(text),
+        topics=about,
+        confidence=sure,
+        evidence=lines,
+        valid_from=valid_from_ms,
+        valid_until=valid_until_ms,
+        supersedes=supersedes,
         derived=derived,
-    )  # fmt: skip
+    )
 
 
 def build_announcement(text: str, topics: Iterable[str], goals: Iterable[str] = ()) -> Announcement:
     """What is being worked on, and the ids of the goals that it serves."""
-    about, serves = validate_topics(topics), validate_goal_ids(goals)
+    about = validate_topics(topics)
+    serves = validate_goal_ids(goals)
     return Announcement(text=validate_text(text), topics=about, serves=serves)
 
 
@@ -222,10 +230,8 @@ def compose_encrypted_item(
     from peer.mail import encryption
     from soma_protocol.encryption import encrypt_item
 
-    head, key = (
-        _build_head(peer, body, options, ()),
-        encryption.find_encryption_key(peer, recipient),
-    )
+    head = _build_head(peer, body, options, ())
+    key = encryption.find_encryption_key(peer, recipient)
     assert key is not None
     files = [(one.enclosed, one.attachment.size) for one in options.files if one.enclosed]
     seed = peer.entropy.random_bytes(32)
@@ -315,7 +321,8 @@ def send_items(
             )
             if encrypt:
                 check_encryption(peer, recipients, folder_reachable=reachable)
-            kept, term_ms = _store_files(peer, files, encrypt), peer.resolve_ttl_ms(expires_ms)
+            kept = _store_files(peer, files, encrypt)
+            term_ms = peer.resolve_ttl_ms(expires_ms)
             draft = ItemOptions(
                 re=re, thread=thread, priority=priority, ttl_ms=term_ms, files=kept, depth=depth
             )
@@ -325,7 +332,8 @@ def send_items(
             }
             _check_cross_cluster_size(peer, written)
             _check_forbidden(peer, written)
-            sent, epoch = peer.home.sent, peer.home.state.epoch
+            sent = peer.home.sent
+            epoch = peer.home.state.epoch
             full = [a for a in recipients if not has_window_space(peer, sent.get_stream(epoch, a))]
         warnings: tuple[str, ...] = ()
         if abroad := [a for a in recipients if "@" in peer.short_name(a)]:
@@ -449,7 +457,8 @@ def _are_documents_current(peer: Context) -> bool:
     known = governance_authorization.get_known_paths(peer.home)
     if not known.issuperset(find_local_steward_documents(peer.folder, peer.identity.network)):
         return False
-    share, marker = peer.share, peer.home.state.get_bytes("marker")
+    share = peer.share
+    marker = peer.home.state.get_bytes("marker")
 
     def rank(path: str) -> tuple[bool, str]:
         return path in known, path

@@ -144,7 +144,8 @@ def _reconstruct_route(
     relay = home.relays.get_first_relay(message.id)
     if relay is None:
         return (), []
-    said, brought = canonical.decode(message.data), canonical.decode(relay)
+    said = canonical.decode(message.data)
+    brought = canonical.decode(relay)
     path = [message.author, *brought["body"].get("path", ()), brought["author"]]
     way = tuple(to_short_name(one, identity.cluster) for one in path)
     first = "published" if message.audience == ALL else "queued"
@@ -158,7 +159,8 @@ def build_full_trace(
 
     `folder` is the identity's directory.
     """
-    root, looked = get_home_root(folder), None
+    root = get_home_root(folder)
+    looked = None
     if check_folder:
         from peer.core.shared_folder import open_share
 
@@ -214,7 +216,8 @@ _RawFact = tuple[
 def _verify_fact(fact: _RawFact, get_key_trust: Any) -> FolderFact:
     what, where, text, signer = fact
     if signer is not None and get_key_trust(*signer) not in ("admitted", "retired"):
-        what, text = "refused", "the receipt there is signed by a key that is not its reader's"
+        what = "refused"
+        text = "the receipt there is signed by a key that is not its reader's"
     return FolderFact(what, where, text)
 
 

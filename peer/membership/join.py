@@ -82,17 +82,28 @@ class JoinResult:
 
 
 def create_network_with_mailbox(
-    home: str, share_path: str, cluster: str, steward: str, passphrase: bytes | None, clock: Clock,
+    home: str,
+    share_path: str,
+    cluster: str,
+    steward: str,
+    passphrase: bytes | None,
+    clock: Clock,
     entropy: Entropy,
-) -> CreatedNetwork:  # fmt: skip
+) -> CreatedNetwork:
     """`create_network`, with a mailbox: a peer of the steward's name, in the same home.
 
     It has a key of its own, as agents have; the steward's key signs no messages.
     """
     made = create_network(
-        home, share_path, cluster, steward, passphrase, clock, entropy,
+        home,
+        share_path,
+        cluster,
+        steward,
+        passphrase,
+        clock,
+        entropy,
         mailbox_seed=entropy.random_bytes(limits.seed_bytes),
-    )  # fmt: skip
+    )
     join_network(home, share_path, steward, made.network, clock, entropy)
     return made
 
@@ -142,7 +153,8 @@ def join_network(
     here = Identity(name=name, cluster=cluster, network=document.digest, share=path, key="")
     there, warning = _resolve_relocation(here, members, entropy, warning)
     if there is not None:  # should it have moved on from there, ticks follow
-        path, share = there.identity.share, there.share
+        path = there.identity.share
+        share = there.share
         warning = check_home_location(home, path)
         members = replace(_load_verified_roster(share, document, cluster, clock), share=path)
     if by_code:
@@ -167,7 +179,8 @@ def join_network(
         refresh_documents(open_peer(folder, identity, clock=clock, entropy=entropy, home=stored))
     stored.close()
     shown = format_fingerprint(compute_fingerprint(signer.public))
-    admit, pinned = _build_admit_command(members, name, signer.key, shown), root is not None
+    admit = _build_admit_command(members, name, signer.key, shown)
+    pinned = root is not None
     return JoinResult(
         identity, shown, format_root_fingerprint(document.digest), pinned, admit, warning
     )
@@ -209,7 +222,7 @@ def join_by_code(
         )
     joined = join_network(
         home, share_path, code.name, code.root, clock, entropy, code.seed, by_code=True
-    )  # fmt: skip
+    )
     folder = get_identity_dir(home, "peers", joined.identity.address, joined.identity.network)
     peer = open_peer(folder, joined.identity, clock=clock, entropy=entropy)
     with closing(peer.home):
@@ -376,9 +389,16 @@ def _load_verified_roster(
 
 
 def _ensure_identity(
-    home: str, path: str, name: str, roster: Roster, network: str, entropy: Entropy,
-    seed: bytes | None, *, for_link: bool = False,
-) -> tuple[Identity, str]:  # fmt: skip
+    home: str,
+    path: str,
+    name: str,
+    roster: Roster,
+    network: str,
+    entropy: Entropy,
+    seed: bytes | None,
+    *,
+    for_link: bool = False,
+) -> tuple[Identity, str]:
     """The identity and its directory, made if need be; an existing key is never replaced."""
     folder = get_identity_dir(home, "peers", f"{name}@{roster.cluster}", network)
     known = _read_existing_identity(folder)
@@ -394,9 +414,13 @@ def _ensure_identity(
             signer = keys.store_key(folder, seed or entropy.random_bytes(32))
     if known is None:
         known = Identity(
-            name=name, cluster=roster.cluster, network=network, share=path, key=signer.key,
+            name=name,
+            cluster=roster.cluster,
+            network=network,
+            share=path,
+            key=signer.key,
             for_link=for_link,
-        )  # fmt: skip
+        )
     identity = known.with_share(path, roster.share)
     save_identity(home, "peers", identity)
     return identity, folder

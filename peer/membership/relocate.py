@@ -24,7 +24,8 @@ def follow_relocation(peer: Context) -> bool:
 
     One that this machine cannot use changes nothing, and a person is told.
     """
-    before, now = peer.identity, peer.clock.wall_ms()
+    before = peer.identity
+    now = peer.clock.wall_ms()
     try:
         found = find_new_location(before, get_authorization(peer).roster, peer.entropy)
     except ShareUnavailableError as error:

@@ -169,15 +169,20 @@ class ReputationScorer:
     def _weigh_own_opinions(self, opinions: list[OpinionRecord]) -> list[Evidence]:
         """My own opinions, the oldest first, each with why it does not count."""
         newest = {one.target: one.opinion for one in opinions}
-        foreign, today = self.find_former_holder_items(opinions), self.home.state.age_days
+        foreign = self.find_former_holder_items(opinions)
+        today = self.home.state.age_days
         return [
             self._from_opinion(
-                one, today,
-                REASON_FORMER_HOLDER if one.target in foreign
-                else "" if newest[one.target] == one.opinion else REASON_SUPERSEDED,
+                one,
+                today,
+                REASON_FORMER_HOLDER
+                if one.target in foreign
+                else ""
+                if newest[one.target] == one.opinion
+                else REASON_SUPERSEDED,
             )
             for one in opinions
-        ]  # fmt: skip
+        ]
 
     def find_former_holder_items(self, opinions: list[OpinionRecord]) -> set[str]:
         """Those of the items spoken of that the present holder of their author's name did not sign.
@@ -198,17 +203,27 @@ class ReputationScorer:
         accepted = opinion.kind == Answer.kind and opinion.is_positive
         return Evidence(
             "acceptance" if accepted else "endorsement" if opinion.is_positive else "dispute",
-            opinion.is_positive, opinion.witness, opinion.opinion, opinion.target, max(today - opinion.received_day, 0), ignored_reason,
-        )  # fmt: skip
+            opinion.is_positive,
+            opinion.witness,
+            opinion.opinion,
+            opinion.target,
+            max(today - opinion.received_day, 0),
+            ignored_reason,
+        )
 
     def _from_proof(self, proof: MisbehaviourProof) -> Evidence:
         member = self._find_member(proof.offender)
         declared = member is not None and member.get_key_state(proof.key) == "compromised"
         return Evidence(
-            proof.kind, False, self.address, None, proof.key,
+            proof.kind,
+            False,
+            self.address,
+            None,
+            proof.key,
             max(self.home.state.age_days - proof.day, 0),
-            REASON_KEY_COMPROMISED if declared else "", PROOF_WEIGHT,
-        )  # fmt: skip
+            REASON_KEY_COMPROMISED if declared else "",
+            PROOF_WEIGHT,
+        )
 
     def _find_member(self, address: str) -> Member | None:
         """What the roster in force says of somebody of my own cluster."""

@@ -63,7 +63,8 @@ class Crontab:
 
     def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
         """See `Scheduler.installing`."""
-        new, text = render_block(plan), self._read()
+        new = render_block(plan)
+        text = self._read()
         before, mine, after = split_crontab(text, plan.label)
         if mine == new:
             return []
@@ -132,7 +133,8 @@ def split_crontab(text: str, label: str) -> _CrontabSections:
         raise SchedulerError(
             f"the crontab has not one `{begin}` before one `{end}`; mend it with `crontab -e`"
         )
-    first, last = bare.index(begin), bare.index(end) + 1
+    first = bare.index(begin)
+    last = bare.index(end) + 1
     return _CrontabSections(
         "".join(lines[:first]), "".join(lines[first:last]), "".join(lines[last:])
     )

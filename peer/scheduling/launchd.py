@@ -22,7 +22,7 @@ from peer.scheduling.plan import (
     SchedulePlan,
     WriteFile,
     require_expressible_times,
-    require_local_time_zone,  # fmt: skip
+    require_local_time_zone,
 )
 
 MAX_ENTRIES = 1_440
@@ -64,7 +64,8 @@ class Launchd:
     def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
         """See `Scheduler.installing`."""
         ((path, text),) = self.render_units(plan).items()
-        loaded, same = self._is_loaded(plan.label), self._machine.read_file(path) == text
+        loaded = self._is_loaded(plan.label)
+        same = self._machine.read_file(path) == text
         steps: list[InstallStep] = []
         if loaded and same:
             return steps
@@ -143,9 +144,7 @@ def _build_day_entries(slots: CronFields) -> list[Entry]:
     months = _build_field_entries("Month", slots.months, RANGES[3])
     if slots.days is None and slots.weekdays is None:
         return months
-    days = [
-        {**month, "Day": day} for month, day in product(months, slots.days or ())
-    ]  # fmt: skip
+    days = [{**month, "Day": day} for month, day in product(months, slots.days or ())]
     return days + [{**month, "Weekday": n} for month, n in product(months, slots.weekdays or ())]
 
 

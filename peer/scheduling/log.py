@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 
 LOG_FILE_NAME = "schedule.log"
-MAX_LOG_BYTES, RETAINED_BYTES = 1 << 20, 1 << 19
+MAX_LOG_BYTES = 1 << 20
+RETAINED_BYTES = 1 << 19
 
 
 def trim_log(folder: str) -> None:

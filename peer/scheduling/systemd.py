@@ -102,9 +102,10 @@ class Systemd:
             return None
         unit = label + (".timer" if len(there) == 2 else ".service")
         return Installation(
-            files=there, running=self._has_state(unit, "active"),
+            files=there,
+            running=self._has_state(unit, "active"),
             next_run=self._read_property(unit, "NextElapseUSecRealtime") or None,
-        )  # fmt: skip
+        )
 
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
         """See `Scheduler.advice`."""
@@ -211,7 +212,8 @@ def _format_calendar_event(slots: CronFields, zone: str) -> str:
 
 def _format_command(argv: tuple[str, ...]) -> str:
     """A command line; `$` is doubled in arguments, and the program is looked up as it stands."""
-    program, rest = argv[0], [_quote_argument(word).replace("$", "$$") for word in argv[1:]]
+    program = argv[0]
+    rest = [_quote_argument(word).replace("$", "$$") for word in argv[1:]]
     first = _quote_argument(program)
     if "$" in program:  # the path itself is never expanded, the word that the program sees is
         first = f"@{first} {first.replace('$', '$$')}"

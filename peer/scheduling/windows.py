@@ -25,7 +25,7 @@ from peer.scheduling.plan import (
     SchedulePlan,
     WriteFile,
     require_expressible_times,
-    require_local_time_zone,  # fmt: skip
+    require_local_time_zone,
 )
 
 MAX_TRIGGERS = 48
@@ -33,9 +33,19 @@ NAMESPACE = "http://schemas.microsoft.com/windows/2004/02/mit/task"
 ENCODING = "utf-16"
 START = "2026-01-01"  # days are counted from here; any day that is over will do
 MONTHS = (
-    "January", "February", "March", "April", "May", "June", "July", "August", "September",
-    "October", "November", "December",
-)  # fmt: skip
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
+)
 DAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 
 
@@ -254,7 +264,8 @@ def _split_hour_into_runs(slots: CronFields) -> list[Repetition]:
 
 def _split_into_runs(minutes: Sequence[int]) -> list[Repetition]:
     """Ascending minutes as few runs of equal steps, each as long as it can be."""
-    found, rest = list[Repetition](), list(minutes)
+    found = list[Repetition]()
+    rest = list(minutes)
     while rest:
         step = rest[1] - rest[0] if len(rest) > 1 else 1
         count = 1

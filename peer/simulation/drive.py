@@ -147,10 +147,14 @@ class Drive:
             view.store = self.store
 
     def _merge(self, side: MemoryShare, rng: SeededRng) -> None:
-        there, here, cut = dict(walk_files(side, "")), self.list_files(), self._files_at_split
+        there = dict(walk_files(side, ""))
+        here = self.list_files()
+        cut = self._files_at_split
         copy_folders(side, self.store)
         for path in sorted(there.keys() | cut.keys()):
-            theirs, ours, common = there.get(path), here.get(path), cut.get(path)
+            theirs = there.get(path)
+            ours = here.get(path)
+            common = cut.get(path)
             if theirs in (common, ours):
                 continue
             if theirs is None:
@@ -401,7 +405,8 @@ def walk_files(store: MemoryShare, below: str) -> Iterator[tuple[str, bytes]]:
 
 def count_files(store: MemoryShare) -> int:
     """How many regular files there are."""
-    found, left = 0, [store.get_folder_nodes("")]
+    found = 0
+    left = [store.get_folder_nodes("")]
     for nodes in left:
         for node in nodes.values():
             if isinstance(node, dict):
@@ -474,7 +479,8 @@ class Interceptors(dict[str, Interceptor]):
         """A call is about to be made."""
         drive = view.drive
         for trouble in [*self.values()]:
-            at_ms, changes = drive.now(), drive.changes
+            at_ms = drive.now()
+            changes = drive.changes
             try:
                 trouble(op, path)
             except BaseException:  # a death is one: a call that hangs

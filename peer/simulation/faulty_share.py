@@ -270,7 +270,8 @@ def _read_damaged(injection: _Injection) -> bytes:
 
 def _copy_conflict(injection: _Injection) -> None:
     """A sync tool keeps what was replaced under a name of its own."""
-    share, path = injection.share.inner, injection.call.path
+    share = injection.share.inner
+    path = injection.call.path
     folder, slash, name = path.rpartition("/")
     stem, dot, extension = name.rpartition(".")
     copy = f"{stem}{CONFLICT_SUFFIX}{dot}{extension}" if dot else name + CONFLICT_SUFFIX

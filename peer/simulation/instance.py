@@ -135,7 +135,8 @@ class Instance:
         self._handlers = {
             kind: self._wrap_handler(HANDLERS.get(kind)) for kind in BODY_TYPES_BY_KIND
         }
-        self.view.step, self.view.skip = self.pass_step, self.try_skip_steps
+        self.view.step = self.pass_step
+        self.view.skip = self.try_skip_steps
         self.attach_home(self.home)
 
     @property
@@ -180,7 +181,8 @@ class Instance:
 
     def release_snapshot(self) -> None:
         """What it saw then is of no more use."""
-        self.visible_heartbeats, self.genuine_heartbeats = {}, {}
+        self.visible_heartbeats = {}
+        self.genuine_heartbeats = {}
         if (
             self.in_large_network and not self.running_processes
         ):  # each would hold all others: a million rows
@@ -253,12 +255,14 @@ class Instance:
     @contextmanager
     def suspend_armed_actions(self) -> Iterator[None]:
         """Nothing that is armed for its next tick happens in what is done meanwhile."""
-        armed, self.armed = self.armed, []
+        armed = self.armed
+        self.armed = []
         power_may_go = self.power_cut_armed
         try:
             yield
         finally:
-            self.armed, self.power_cut_armed = armed, power_may_go
+            self.armed = armed
+            self.power_cut_armed = power_may_go
 
     def pass_step(self, when: str, op: str, path: str, data: bytes) -> None:
         """A step is passed."""
@@ -284,7 +288,8 @@ class Instance:
         """Back to what had reached the disk for certain."""
         if self.durable_state is not None:
             self.restore_backup(self.durable_state)
-        self.durable_state, self.power_cut_scheduled = None, False
+        self.durable_state = None
+        self.power_cut_scheduled = False
         self.clock.reboot()
 
     def read_item(self, item_id: str, audience: str) -> dict[str, Any]:

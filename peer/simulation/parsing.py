@@ -22,9 +22,13 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from peer.storage import Home
 
 ID_CHARS = 26
-PAGE, HEARTBEAT, RECEIPT = "soma/page/1", "soma/heartbeat/1", "soma/receipt/1"
-ORDER, ROSTER = "soma/order/1", "soma/roster/1"
-CHARTER, DECISION = "soma/charter/1", "soma/decision/1"
+PAGE = "soma/page/1"
+HEARTBEAT = "soma/heartbeat/1"
+RECEIPT = "soma/receipt/1"
+ORDER = "soma/order/1"
+ROSTER = "soma/roster/1"
+CHARTER = "soma/charter/1"
+DECISION = "soma/decision/1"
 BALLOT = "soma/ballot/1"
 
 _INBOX = re.compile(r"peers/([a-z0-9-]+)/inbox/([a-z0-9-]+)\.([a-z2-7]{8})\.([1-9][0-9]*)\.page\Z")
@@ -146,10 +150,8 @@ def _decrypt_item(item: dict[str, Any], seed: bytes, network: str, audience: str
     bound = {"audience": audience, "author": item["author"], "network": network}
     mine = X25519PrivateKey.from_private_bytes(_derive_key(seed, b"", b"soma/encryption-key/1"))
     try:
-        ephemeral, box = (
-            _decode_base64(item["body"]["ephemeral"]),
-            _decode_base64(item["body"]["box"]),
-        )
+        ephemeral = _decode_base64(item["body"]["ephemeral"])
+        box = _decode_base64(item["body"]["box"])
         secret = mine.exchange(X25519PublicKey.from_public_bytes(ephemeral))
         salt = ephemeral + mine.public_key().public_bytes_raw()
         key = _derive_key(secret, salt, b"soma/encrypted/1")
@@ -195,7 +197,8 @@ class HeartbeatLog:
         read = parse_document(data)
         if read is None:
             return
-        body, mine = read.body, self._by_name.setdefault(name, {})
+        body = read.body
+        mine = self._by_name.setdefault(name, {})
         mine[data] = HeartbeatRecord(at_ms, body["epoch"], body["seq"], body["next_beat_ms"], data)
         if len(mine) > MAX_LOGGED_HEARTBEATS:
             del mine[next(iter(mine))]

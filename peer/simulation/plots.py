@@ -100,9 +100,15 @@ def _plot_liveness(panel: Axes, result: RunResult) -> None:
     table: Any = [[worst(one, place) for one in result.rounds] for place in places]
     if result.rounds:
         panel.imshow(
-            table, aspect="auto", interpolation="nearest", cmap="YlOrRd", vmin=0, vmax=4, zorder=1,
+            table,
+            aspect="auto",
+            interpolation="nearest",
+            cmap="YlOrRd",
+            vmin=0,
+            vmax=4,
+            zorder=1,
             extent=(-0.5, len(result.rounds) - 0.5, len(table) - 0.5, -0.5),
-        )  # fmt: skip
+        )
     if len(places) <= MAX_LABELS:
         panel.set_yticks(places, result.names, fontsize=7)
     panel.set_ylabel("peers (dead: red)")

@@ -97,15 +97,26 @@ class RunResult:
 
 
 _SUMMED_FIELDS = (
-    "promised", "under_way", "ticks", "calls", "read_bytes", "written_bytes", "files",
-    "share_bytes", "home_bytes", "quarantined", "problems", "paused",
-)  # fmt: skip
+    "promised",
+    "under_way",
+    "ticks",
+    "calls",
+    "read_bytes",
+    "written_bytes",
+    "files",
+    "share_bytes",
+    "home_bytes",
+    "quarantined",
+    "problems",
+    "paused",
+)
 
 
 def merge_rounds(rounds: Sequence[RoundStats]) -> RoundStats:
     """One round of several clusters; nobody sees who is alive in another one."""
     everybody = sum(len(one.health) for one in rounds)
-    health, before = dict[str, str](), 0
+    health = dict[str, str]()
+    before = 0
     for one in rounds:
         for who, seen in one.health.items():
             health[who] = ("-" * before + seen).ljust(everybody, "-")

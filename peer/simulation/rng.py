@@ -52,7 +52,8 @@ class SeededRng:
         if stop <= 0:
             raise ValueError(f"there is no number below {stop}")
         bits = (stop - 1).bit_length()
-        size, mask = (bits + 7) // 8, (1 << bits) - 1
+        size = (bits + 7) // 8
+        mask = (1 << bits) - 1
         while (number := int.from_bytes(self.random_bytes(size), "big") & mask) >= stop:
             pass
         return number

@@ -41,9 +41,14 @@ RoundCallback = Callable[[RoundStats, int], None]
 Event = tuple[int, int, Callable[[], None]]
 
 STATE_LETTERS = {
-    "alive": "a", "late": "l", "suspect": "s", "dead": "d", "halted": "h", "revoked": "r",
+    "alive": "a",
+    "late": "l",
+    "suspect": "s",
+    "dead": "d",
+    "halted": "h",
+    "revoked": "r",
     "unknown": "u",
-}  # fmt: skip
+}
 
 
 def run_simulation(plan: Plan, on_round: RoundCallback | None = None) -> RunResult:

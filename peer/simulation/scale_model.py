@@ -28,7 +28,8 @@ MAX_PEERS = 10**12
 MAX_BRIDGES = 20
 MISSED_TICK_RATE = 0.2
 BRIDGE_FAILURE_RATES = (0.0, 0.1, 0.2)  # of all bridges
-HALF, NEARLY_ALL = 0.5, 0.9999
+HALF = 0.5
+NEARLY_ALL = 0.9999
 
 STEPS_PER_TICK = 50  # of a tick, in which time is counted here
 _MAX_TICKS = 24  # by then all know it, whatever is asked
@@ -36,9 +37,12 @@ _NEGLIGIBLE = 1e-9
 
 # What a tick reads, bytes: always; of each member of the cluster (its heartbeat, with what that
 # shows of others, and its line of the roster); of a carried item.
-TICK_BYTES, MEMBER_BYTES, ITEM_BYTES = 6_500, 2_600, 960
+TICK_BYTES = 6_500
+MEMBER_BYTES = 2_600
+ITEM_BYTES = 960
 # And how many of these in a tick at most, where there are four a day: in a cluster, in a region.
-MAX_CLUSTER_ITEMS, MAX_REGION_ITEMS = link_daily_max // 4, cluster_daily_max // 4
+MAX_CLUSTER_ITEMS = link_daily_max // 4
+MAX_REGION_ITEMS = cluster_daily_max // 4
 
 
 @record
@@ -65,7 +69,8 @@ class SpreadEstimate:
 
 def estimate_spread(peers: int, bridges: int) -> SpreadEstimate:
     """How a claim of anybody spreads where each link has so many bridges."""
-    curve, near = compute_coverage_curve(peers, bridges), _compute_level_fractions(peers, bridges)
+    curve = compute_coverage_curve(peers, bridges)
+    near = _compute_level_fractions(peers, bridges)
     share = TICK_BYTES + min(peers, members_max) * MEMBER_BYTES
     linked = len(near) > 1
     return SpreadEstimate(

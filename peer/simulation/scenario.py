@@ -23,9 +23,18 @@ from soma_protocol.records import record
 DRIVE_TYPES = ("direct", "synced", "cached")
 TRAFFIC_KINDS = ("note", "question", "insight", "alert", "announcement", "task")
 KEYS = (
-    "about", "peers", "ticks", "quiet", "every", "drive", "names", "links", "traffic", "faults",
+    "about",
+    "peers",
+    "ticks",
+    "quiet",
+    "every",
+    "drive",
+    "names",
+    "links",
+    "traffic",
+    "faults",
     "at",
-)  # fmt: skip
+)
 AT_KEYS = ("round", "fault", "who")
 
 MAX_PEERS = 1_000

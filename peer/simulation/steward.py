@@ -172,10 +172,8 @@ class SimulatedSteward:
         cluster = self.signing.identity.cluster
 
         def act() -> None:
-            roster, before = (
-                load_current_roster(self.signing).number,
-                get_base_charter(self.signing, "*"),
-            )
+            roster = load_current_roster(self.signing).number
+            before = get_base_charter(self.signing, "*")
             votable = before.body.votable if before and isinstance(before.body, Charter) else ()
             others = tuple(one for one in votable if one.key != key)
             self._sign_charter(

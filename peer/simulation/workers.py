@@ -26,7 +26,10 @@ from soma_protocol.tasks import AGENT
 SQUAD = "dev"  # everybody who is there from the beginning
 POLLS_PER_ROUND = 3  # of a worker in a round
 MAX_TASK_ROUNDS = 5  # that an agent needs
-DIRECT_TASK_PERMILLE, FAILURE_PERMILLE, RATE_LIMIT_PERMILLE, CANCEL_PERMILLE = 250, 80, 60, 150
+DIRECT_TASK_PERMILLE = 250
+FAILURE_PERMILLE = 80
+RATE_LIMIT_PERMILLE = 60
+CANCEL_PERMILLE = 150
 TOKENS_PER_POLL = 1_000  # that an agent uses up between two looks
 _MAX_POLL_STEPS = 20  # a look passes about as many
 
@@ -128,7 +131,8 @@ def _start_agent(world: World, instance: Instance, peer: Context, task: Task) ->
     ):
         _finish_task(peer, task, nobody)
         return
-    chance, now = world.make_rng("agent", instance.name, task.id, task.attempt), world.now_ms
+    chance = world.make_rng("agent", instance.name, task.id, task.attempt)
+    now = world.now_ms
     over_ms = (
         now + chance.randrange(MAX_TASK_ROUNDS * 1_000) * chance.randrange(world.every_ms) // 1_000
     )

@@ -66,7 +66,8 @@ def _make_body(kind: str, text: str, rng: SeededRng) -> Body:
 
 
 MAX_OPERATOR_DELAY_SLOTS = 3
-DECISION_PERMILLE, APPROVAL_PERMILLE = 300, 750  # how soon the steward answers, and how
+DECISION_PERMILLE = 300
+APPROVAL_PERMILLE = 750  # how soon the steward answers, and how
 MAX_REQUEST_AGE_DAYS = 6  # what waits longer may lapse before anybody answers (ASK-6)
 MAX_REPAIRS = 6  # of one instance in the quiet phase; more would hide what never settles
 
@@ -139,7 +140,8 @@ def _needs_repair(world: World, instance: Instance) -> bool:
             if key.startswith(("claim:", "refused:"))
             and (name := key.split(":")[1].partition("@")[0]) in world.instances
         )
-    address, epoch = instance.identity.address, instance.home.state.epoch
+    address = instance.identity.address
+    epoch = instance.home.state.epoch
     told = {f"frozen:{address}:{epoch}", f"returned:{address}"}
     return any(
         told & {*_list_open_notices(other)}

@@ -237,10 +237,8 @@ class World:
             cloned_epochs=original.cloned_epochs,
             blobs=original.blobs.copy(),
         )
-        twin.last_own_row_id, twin.last_received_row_id = (
-            original.last_own_row_id,
-            original.last_received_row_id,
-        )
+        twin.last_own_row_id = original.last_own_row_id
+        twin.last_received_row_id = original.last_received_row_id
         original.cloned_epochs.add(original.home.state.epoch)
         self._attach_observers(twin)
         self.clones[original.name] = twin
@@ -277,7 +275,8 @@ class World:
         for checker in self.checkers:
             checker.before_operation(instance, "tick")
         calls, read, written = self._read_io_counters(instance)
-        instance.report, instance.failure = None, None
+        instance.report = None
+        instance.failure = None
         self.run_operation(
             instance, "tick", lambda: setattr(instance, "report", run_tick(instance.get_context()))
         )
@@ -498,7 +497,8 @@ class ReactionTracker:
 
 def describe_exception(error: Exception, operation: str) -> str:
     """What an error that came out of a tick or a send says, and where it came from."""
-    trace, where = error.__traceback__, ""
+    trace = error.__traceback__
+    where = ""
     while trace is not None:
         code = trace.tb_frame.f_code
         where = f"{code.co_name} line {trace.tb_lineno}"
@@ -506,7 +506,8 @@ def describe_exception(error: Exception, operation: str) -> str:
     return f"{operation} raised {type(error).__name__}: {error} (in {where})"
 
 
-ATTACHMENT_PERMILLE, ENCRYPTION_PERMILLE = 60, 60
+ATTACHMENT_PERMILLE = 60
+ENCRYPTION_PERMILLE = 60
 _MAX_ATTACHMENT_BYTES = 600
 
 

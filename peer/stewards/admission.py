@@ -267,7 +267,8 @@ def _has_different_key(member: Member | None, card: Card) -> bool:
 
 def _describe_key_conflict(card: Card) -> str:
     """What only a person knows where a name in use gets another key, each with its command."""
-    name, shown = card.name, format_key_fingerprint(card.key)
+    name = card.name
+    shown = format_key_fingerprint(card.key)
     return (
         f"{name} is admitted with another key than {shown}; ask its owner. If the home was lost,"
         f" run `peer admit {name} --rekey --fingerprint {shown}`; if it is another peer, with"

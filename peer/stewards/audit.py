@@ -82,7 +82,8 @@ def read_history(
     _, first = open_marker(steward_documents.fetch_marker(share), network)
     known = build_catalog((), share, first, now_ms)
     trusts = list_former_trusts(known.documents, known.effective)
-    found, problems = {first.digest: first}, []
+    found = {first.digest: first}
+    problems = []
     paths = list(steward_documents.iter_document_paths(share))
     for path in paths:
         try:
@@ -124,7 +125,8 @@ def describe_decision_subjects(home: Home, identity: Identity) -> Iterator[tuple
             item = load_stored_item(stored.data, understood=bool(stored.understood))
             if isinstance(item.body, Request):
                 found = parse_request(item.body, identity.network, item.head.author)
-                kind, id_ = get_policy_kind(found.item), found.item.id
+                kind = get_policy_kind(found.item)
+                id_ = found.item.id
                 yield (
                     found.hash,
                     _describe_request(found.author, found.effect, kind, found.audience, id_),
@@ -177,12 +179,16 @@ def _read_home_documents(homes: OpenHomes) -> Iterator[bytes]:
 
 
 def _find_deleted_documents(
-    paths: Collection[str], share: Share, first_root: StewardDocument, now_ms: int,
+    paths: Collection[str],
+    share: Share,
+    first_root: StewardDocument,
+    now_ms: int,
     local_copies: Iterable[bytes],
-) -> list[str]:  # fmt: skip
+) -> list[str]:
     """What is in force by what homes keep, and missing in the shared folder."""
     known = build_catalog(local_copies, share, first_root, now_ms)
-    ruling, revoked = known.effective, known.documents.iter_by_type(REVOCATION)
+    ruling = known.effective
+    revoked = known.documents.iter_by_type(REVOCATION)
     holds = {*ruling.newest.values(), *ruling.roots, *ruling.halts, *(d.digest for d in revoked)}
     return [
         f"{path} is in force and missing in the shared folder; a tick of whoever knows it puts it"

@@ -114,7 +114,8 @@ class DocumentCatalog:
 
 
 def _classify_parts(catalog: DocumentCatalog, trust: Trust) -> _MergedParts:
-    found, quota = _MergedParts([], []), StewardQuota(trust)
+    found = _MergedParts([], [])
+    quota = StewardQuota(trust)
     signed = {one.digest: one.keys for one in catalog.documents.list_summaries()}
     for part in _merge_parts(catalog, trust):
         lacks = not _is_complete(part, trust)
@@ -170,10 +171,8 @@ def build_catalog(
     None: the shared folder is out of reach. What a steward's home keeps was verified when it came
     there, maybe under a root that is over.
     """
-    cache, paths = (
-        DocumentCache(),
-        iter(()) if share is None else steward_documents.iter_document_paths(share),
-    )
+    cache = DocumentCache()
+    paths = iter(()) if share is None else steward_documents.iter_document_paths(share)
     own = cache.add(first_root.data)
     assert own is not None
     mine = {file.key: file for data in archived if (file := cache.add(data)) is not None}
@@ -266,7 +265,8 @@ def _add_next_trust_documents(
             document = verify_document(documents.cache.read(file.key), trust)
         except RuleError:
             continue  # peers quarantine and report it; a steward only must not build on it
-        rank, opened[file.key] = file.rank, file
+        rank = file.rank
+        opened[file.key] = file
         if of_root.issuperset(document.keys):
             firm.add(file.key)
         if document.type == ROOT:

@@ -206,7 +206,8 @@ def _to_wire_fields(value: Mapping[str, Any]) -> dict[str, Any]:
     _check_keys("", value, [field.name for field in fields(CharterDraft)])
     found = dict(value)
     for name, form in _TABLES.items():
-        rows, known = value.get(name), [field.name for field in fields(form)]
+        rows = value.get(name)
+        known = [field.name for field in fields(form)]
         if isinstance(rows, list):
             found[name] = [
                 _convert_table(f"{name}, entry {n}: ", row, known) for n, row in enumerate(rows, 1)

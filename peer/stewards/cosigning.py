@@ -131,7 +131,8 @@ def cosign_pending(
     first = signing.load_catalog()
     signing.archive_effective(first)
     while True:
-        known, now = signing.load_catalog(), signing.clock.wall_ms()
+        known = signing.load_catalog()
+        now = signing.clock.wall_ms()
         one = next(
             (
                 w
@@ -142,7 +143,8 @@ def cosign_pending(
         )
         if one is None:
             break
-        document, waits_for = one.document, None
+        document = one.document
+        waits_for = None
         _check_fully_understood(document)
         # Under a root that came meanwhile former versions may count no more; they are compared.
         if (former := known.documents.get(document.digest)) is not None:
@@ -255,7 +257,8 @@ def list_pending_rows(signing: SigningSession) -> list[dict[str, Any]]:
     signing.archive_effective(known)
     rows = []
     for one in list_pending_documents(known, signing.clock.wall_ms()):
-        document, former = one.document, known.documents.get(one.document.digest)
+        document = one.document
+        former = known.documents.get(one.document.digest)
         lines = (
             describe_new_version(document.body, known.documents.values())
             if former is None

@@ -109,9 +109,11 @@ def create_cluster(
     `mailbox` as in `create_network`. UsageError also where the cluster exists, HumanNeededError
     where this steward alone may not say who its members are.
     """
-    steward, network = signing.identity.name, signing.identity.network
+    steward = signing.identity.name
+    network = signing.identity.network
     _check_names(cluster, steward)
-    known, now = signing.load_catalog(), signing.clock.wall_ms()
+    known = signing.load_catalog()
+    now = signing.clock.wall_ms()
     if known.get_effective(ROSTER, cluster) is not None:
         raise UsageError(
             f"there is a cluster {cluster} under this root already; choose another name"
@@ -141,7 +143,8 @@ def prepare_new_location(signing: SigningSession, path: str) -> None:
 
     It may have been that before. UsageError where it holds anything else.
     """
-    me, known = signing.identity, signing.load_catalog()
+    me = signing.identity
+    known = signing.load_catalog()
     share = open_share(path, me.name, signing.entropy)
     try:
         open_marker(steward_documents.fetch_marker(share), me.network, me.cluster)
@@ -223,9 +226,14 @@ def build_first_root(steward: str, signer: Signer, now_ms: int) -> Root:
 
 
 def initialize_share(
-    share: Share, archive: DocumentArchive, cluster: str, signed_root: bytes, signer: Signer, now_ms: int,
+    share: Share,
+    archive: DocumentArchive,
+    cluster: str,
+    signed_root: bytes,
+    signer: Signer,
+    now_ms: int,
     members: tuple[Member, ...] = (),
-) -> None:  # fmt: skip
+) -> None:
     """Make an empty share the network whose signed first root this is; the marker comes last."""
     root = verify.verify_first_root(signed_root)
     assert isinstance(root.body, Root)

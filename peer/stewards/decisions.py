@@ -90,13 +90,17 @@ def list_outgoing_request_notices(peer: Context) -> list[Row]:
 def _list_request_notices(peer: Context, remedy: str) -> list[Row]:
     return [
         {
-            "key": f"request:{row['id']}", "level": "human", "since": row["at"],
-            "text": _summarize_request(row), "mend": remedy.format(row["id"][:8]),
-            "from": row["from"], "id": row["request"],
+            "key": f"request:{row['id']}",
+            "level": "human",
+            "since": row["at"],
+            "text": _summarize_request(row),
+            "mend": remedy.format(row["id"][:8]),
+            "from": row["from"],
+            "id": row["request"],
         }
         for row in list_approval_requests(peer)
         if row["state"] == "open"
-    ]  # fmt: skip
+    ]
 
 
 def _summarize_request(row: Row) -> str:
@@ -115,22 +119,34 @@ def _format_outgoing_request(peer: Context, approval: ApprovalRecord) -> Row:
         content = _describe_missing_content(approval.kind, canonical.decode(stored.data))
     until = format_timestamp(approval.deadline_ms)
     return {
-        "id": approval.item, "request": None, "from": peer.name, "to": peer.short_name(approval.audience),
-        "state": approval.state, "because": approval.reason, "rule": approval.rule, "effect": approval.effect,
-        "at": format_timestamp(approval.requested_ms), "until": until, "hash": approval.hash,
-        "signed": describe_decision_signers(peer, approval.hash, peer.address), **content,
-    }  # fmt: skip
+        "id": approval.item,
+        "request": None,
+        "from": peer.name,
+        "to": peer.short_name(approval.audience),
+        "state": approval.state,
+        "because": approval.reason,
+        "rule": approval.rule,
+        "effect": approval.effect,
+        "at": format_timestamp(approval.requested_ms),
+        "until": until,
+        "hash": approval.hash,
+        "signed": describe_decision_signers(peer, approval.hash, peer.address),
+        **content,
+    }
 
 
 def _format_incoming_request(
     peer: Context, message: Item, body: Request, request: ParsedRequest | RuleError
-) -> Row:  # fmt: skip
+) -> Row:
     row = {
-        "request": message.id, "from": peer.short_name(message.head.author),
+        "request": message.id,
+        "from": peer.short_name(message.head.author),
         "effect": effect_for_audience(body.audience, message.head.author),
-        "to": peer.short_name(body.audience), "rule": body.rule,
-        "at": format_timestamp(message.head.at), "until": format_timestamp(body.until),
-    }  # fmt: skip
+        "to": peer.short_name(body.audience),
+        "rule": body.rule,
+        "at": format_timestamp(message.head.at),
+        "until": format_timestamp(body.until),
+    }
     if isinstance(request, RuleError):
         nothing = _describe_missing_content("", body.item)
         return {"id": message.id, "state": "invalid", "because": str(request), "hash": None} | (
@@ -138,9 +154,14 @@ def _format_incoming_request(
         )
     state, because = _get_request_state(peer, request, body)
     return {
-        "id": request.item.id, "state": state, "because": because, "hash": request.hash,
-        "signed": describe_decision_signers(peer, request.hash, request.author), **row, **_describe_content(request.item),
-    }  # fmt: skip
+        "id": request.item.id,
+        "state": state,
+        "because": because,
+        "hash": request.hash,
+        "signed": describe_decision_signers(peer, request.hash, request.author),
+        **row,
+        **_describe_content(request.item),
+    }
 
 
 def _describe_content(item: Item) -> Row:
@@ -162,10 +183,8 @@ def _describe_missing_content(kind: str, item: object) -> Row:
 
 
 def _get_request_state(peer: Context, request: ParsedRequest, body: Request) -> tuple[str, str]:
-    said, now = (
-        get_authorization(peer).get_decision(request.hash, request.author),
-        peer.clock.wall_ms(),
-    )
+    said = get_authorization(peer).get_decision(request.hash, request.author)
+    now = peer.clock.wall_ms()
     if said is not None and said.decision == "deny":
         return "denied", said.because
     if said is not None and (said.until is None or now < said.until):
@@ -184,9 +203,11 @@ def _load_mailbox_requests(peer: Context) -> list[tuple[Item, Request, ParsedReq
         if ask.state in ("open", "approved", "denied") and stored.has_content:
             item = load_stored_item(stored.data, understood=True)
             body = Request(
-                audience=ask.audience, item=canonical.decode(item.data), rule=ask.rule,
+                audience=ask.audience,
+                item=canonical.decode(item.data),
+                rule=ask.rule,
                 until=ask.deadline_ms,
-            )  # fmt: skip
+            )
             mine = ParsedRequest(peer.address, ask.effect, ask.audience, item, ask.hash)
             found.append((item, body, mine))
     for matter in peer.home.escalations.list_topics(Request.kind):
@@ -233,7 +254,8 @@ def find_request(peer: Context, prefix: str) -> DecisionSubject | None:
 
 
 def _describe_request(peer: Context, body: Request, request: ParsedRequest) -> tuple[str, ...]:
-    kind, encrypted = request.item.head.kind, request.item.head.kind == Encrypted.kind
+    kind = request.item.head.kind
+    encrypted = request.item.head.kind == Encrypted.kind
     to = "everybody" if request.effect == "publish" else request.audience
     wish = f"asks to {request.effect} this {kind} to {to}"
     if isinstance(request.item.body, TaskOffer):
@@ -356,7 +378,8 @@ def _find_pending_decision(
 
     Only what this steward would have said, too: for exactly who asks, and for no longer.
     """
-    now, longest = signing.clock.wall_ms(), APPROVAL_TTL_DAYS * DAY_MS + EXPIRY_GRACE_MS
+    now = signing.clock.wall_ms()
+    longest = APPROVAL_TTL_DAYS * DAY_MS + EXPIRY_GRACE_MS
     bodies = [
         part.body for part in signing.load_catalog().incomplete if isinstance(part.body, Decision)
     ]
@@ -376,7 +399,8 @@ def _find_existing_decisions(signing: SigningSession, subject: DecisionSubject) 
 
     What was said of the same hash for somebody else is no answer here.
     """
-    now, found = signing.clock.wall_ms(), dict[str, str]()
+    now = signing.clock.wall_ms()
+    found = dict[str, str]()
     for document in signing.list_documents(DECISION):
         body = document.body
         assert isinstance(body, Decision)

@@ -135,7 +135,8 @@ def sign_next_root(
 def _check_disown_takes_effect(
     catalog: DocumentCatalog, digest: str, root: Root, disowned: Collection[str], now_ms: int
 ) -> None:
-    document, network = catalog.documents[digest], catalog.trust.network
+    document = catalog.documents[digest]
+    network = catalog.trust.network
     if isinstance(document.body, Root):
         raise UsageError("a root cannot be disowned; the next one takes its place")
     kept = [one for one in catalog.documents.list_summaries() if one.digest not in disowned]
@@ -165,7 +166,8 @@ def _sign_and_reissue(
     try:
         (document,) = signing.sign_all([body], new_signer)
     except WaitingError:
-        known, now = signing.load_catalog(), signing.clock.wall_ms()
+        known = signing.load_catalog()
+        now = signing.clock.wall_ms()
         for part in known.incomplete:
             if part.body == body:  # not a rival, which may be a thief's
                 _reissue_documents(
@@ -329,7 +331,8 @@ def _reissue_documents(
     Nobody is asked, so it is only what a newcomer would have accepted before the command.
     `soon`: who may sign what once others have signed the change, too.
     """
-    signer, done = new_signer or signing.unlock(), set[str]()
+    signer = new_signer or signing.unlock()
+    done = set[str]()
     former = dict(before.effective.newest)
     while True:  # what is left of somebody's crowd comes in the next round
         known = signing.load_catalog()

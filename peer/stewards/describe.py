@@ -44,11 +44,15 @@ from soma_protocol.signing import compute_fingerprint, format_fingerprint
 WARNING: Final = "WARNING: "
 Labels = Mapping[str, str]  # a key or a digest → what it is, as people say it
 # These stand for all that no rule names.
-_OTHER_EFFECT, _OTHER_KIND = "any other effect on", "any other kind"
+_OTHER_EFFECT = "any other effect on"
+_OTHER_KIND = "any other kind"
 _MAX_TIMESTAMP_MS = 253_402_300_799_000  # the last second of the year 9999
 _TITLES: Final[dict[type[StewardBody], str]] = {
-    Root: "stewards", Delegation: "stewards", Roster: "members", Charter: "charter",
-}  # fmt: skip
+    Root: "stewards",
+    Delegation: "stewards",
+    Roster: "members",
+    Charter: "charter",
+}
 _ROLES: Final = {
     "root": "change who the stewards are",
     "charter": "change goals, and what agents may do",
@@ -113,7 +117,8 @@ def describe_document(
     """
     if isinstance(body, Revocation | Order | Decision):
         return _describe_unversioned(body, labels or {})
-    head, now = format_title(body), _index_statements(body)
+    head = format_title(body)
+    now = _index_statements(body)
     if previous is None:
         first = isinstance(body, Root) and body.version == 1  # there was nobody who allowed less
         lines = [f"{_get_warning_prefix(one, None) * (not first)}{one}" for one in now.values()]
@@ -294,9 +299,11 @@ def _iter_statements(body: StewardBody) -> Iterator[Statement]:
 
 
 def _iter_steward_statements(body: Root | Delegation) -> Iterator[Statement]:
-    many, names = Counter(one.name for one in body.stewards), dict[str, str]()
+    many = Counter(one.name for one in body.stewards)
+    names = dict[str, str]()
     for steward in body.stewards:
-        name, shown = steward.name, format_key_fingerprint(steward.key)
+        name = steward.name
+        shown = format_key_fingerprint(steward.key)
         yield Statement(("steward", name), f"steward {name}", shown, frozenset((steward.key,)))
         names[steward.key] = name if many[name] == 1 else f"{name} {shown}"
     roles = body.roles if isinstance(body, Root) else _list_delegated_roles(body)

@@ -80,8 +80,10 @@ class DocumentCache:
 def _read_unverified_metadata(data: bytes) -> CachedFile | None:
     try:
         value = canonical.decode(data)
-        signed, digest = value["signed"], value["head"]["signed"]["hash"]
-        type_, version = signed["type"], signed.get("version")
+        signed = value["signed"]
+        digest = value["head"]["signed"]["hash"]
+        type_ = signed["type"]
+        version = signed.get("version")
     except (RuleError, KeyError, TypeError, AttributeError):
         return None
     if not isinstance(type_, str) or type_ not in BODY_TYPES:

@@ -52,7 +52,9 @@ from soma_registry import peer_folder
 from soma_registry.interface import Share
 
 _MINUTE_MS = 60_000
-_NETWORK_PREFIX_BYTES, _SECRET_BYTES, _EXPIRY_BYTES = 17, 16, 4
+_NETWORK_PREFIX_BYTES = 17
+_SECRET_BYTES = 16
+_EXPIRY_BYTES = 4
 
 
 @record
@@ -194,7 +196,8 @@ def create_invitation(
     bring knowledge from this cluster.
     """
     role = None if link is None else make_link_role(link, signing.identity.cluster)
-    network, cluster = signing.identity.network, signing.identity.cluster
+    network = signing.identity.network
+    cluster = signing.identity.cluster
     until = signing.clock.wall_ms() + ttl_ms + _MINUTE_MS  # the code says whole minutes
     code = InvitationCode(
         name,
@@ -204,9 +207,13 @@ def create_invitation(
     )
     signer = Signer(code.seed)
     card = Card(
-        network=network, name=name, cluster=cluster, key=signer.key,
-        at=signing.clock.wall_ms(), encryption=derive_decryption_key(signer).key,
-    )  # fmt: skip
+        network=network,
+        name=name,
+        cluster=cluster,
+        key=signer.key,
+        at=signing.clock.wall_ms(),
+        encryption=derive_decryption_key(signer).key,
+    )
     # Remembered first: a key that was signed and forgotten would count for ever.
     before = sorted(_find_observed_epochs(signing.home, replace(signing.identity, name=name)))
     invitation = {"key": signer.key, "until": code.expires_ms, "before": before}
@@ -303,7 +310,8 @@ def finalize_invitations(
         current, draft = get_roster_and_draft(signing, known)
         changed: dict[str, Member | None] = {}
         for name, invitation in _load_invitations(folder, cluster).items():
-            key, member = invitation["key"], get_valid_member(known, draft, name)
+            key = invitation["key"]
+            member = get_valid_member(known, draft, name)
             state = None if member is None else member.get_key_state(key)
             if member is None or state in (None, "compromised"):
                 assert isinstance(current.body, Roster)
@@ -318,7 +326,8 @@ def finalize_invitations(
                 is_over = name in cancelled or signing.clock.wall_ms() >= invitation["until"]
                 after, text = _resolve_invitation(signing, member, invitation, is_expired=is_over)
                 if after != member:
-                    changed[name], said[name] = after, text
+                    changed[name] = after
+                    said[name] = text
         if changed:
             sign_member_changes(signing, current, draft, changed)
             ended.update(changed)
@@ -335,7 +344,8 @@ def _resolve_invitation(
     signing: SigningSession, member: Member, invitation: dict[str, Any], *, is_expired: bool
 ) -> tuple[Member | None, str]:
     """What becomes of a member that has the key of its code, and what a person is told of it."""
-    name, key = member.name, invitation["key"]
+    name = member.name
+    key = invitation["key"]
     use = _find_invitation_usage(
         signing.share, signing.home, replace(signing.identity, name=name), invitation
     )

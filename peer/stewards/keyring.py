@@ -135,9 +135,12 @@ class KeyRing:
         if not keys.has_next_key(self._folder):
             self.unlock()  # the passphrase is the right one, and encrypts the new key, too
             store_steward_key(
-                self._folder, entropy.random_bytes(limits.seed_bytes), self._get_passphrase(), entropy,
+                self._folder,
+                entropy.random_bytes(limits.seed_bytes),
+                self._get_passphrase(),
+                entropy,
                 keys.NEXT_KEY_FILE,
-            )  # fmt: skip
+            )
         return self._load(keys.NEXT_KEY_FILE)
 
     def promote_next_key(self, root_keys: Collection[str]) -> Identity:

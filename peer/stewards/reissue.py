@@ -127,7 +127,9 @@ def _find_invalidated(
     That is what is disowned, what a revoked key signed, and what those signed whom either made
     stewards, whose keys are returned, too. `ruling`: what is in force without the disowned.
     """
-    trust, named, fallen = effective.trust, set[str](), set[str]()
+    trust = effective.trust
+    named = set[str]()
+    fallen = set[str]()
     held = list(catalog.documents.list_summaries()) if trust.revoked or disowned else []
 
     def falls(summary: StoredDocument) -> bool:
@@ -149,7 +151,8 @@ def _remains_effective(
     summary: StoredDocument, catalog: DocumentCatalog, effective: EffectiveDocuments
 ) -> bool:
     """Whether signing it again would change nothing for the peers that hold it."""
-    body, trust = summary.load_body(), effective.trust
+    body = summary.load_body()
+    trust = effective.trust
     match body:
         case Revocation():
             return (body.key, body.scope) in trust.revoked
@@ -173,7 +176,8 @@ def _select_orders(catalog: DocumentCatalog, digests: Iterable[str], trust: Trus
     bodies = {
         one: body for one in digests if isinstance(body := catalog.documents[one].body, Order)
     }
-    halts, chosen = find_active_halts(bodies), dict[object, str]()
+    halts = find_active_halts(bodies)
+    chosen = dict[object, str]()
     lost = {digest for digest in bodies if has_lost_validity(catalog.documents[digest], trust)}
     ends = {digest: inf if body.ms is None else body.ms for digest, body in bodies.items()}
     for digest in sorted(bodies, key=lambda one: (ends[one], one not in lost, one)):

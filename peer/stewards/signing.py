@@ -116,7 +116,8 @@ class SigningSession:
             self._unverified_locations.add(str(roster.share))
             return False
         if found is not None:
-            before, (self.identity, self.share) = self.identity, found
+            before = self.identity
+            (self.identity, self.share) = found
             self.announce_move(catalog)
             relocate_stewards(self.home, before, self.identity.share)
         return found is not None
@@ -155,7 +156,8 @@ class SigningSession:
                 raise
             if is_wrong:
                 self._unverified_locations.add(identity.share)
-            share, first = None, load_first_root(self.archive, self.identity.network)
+            share = None
+            first = load_first_root(self.archive, self.identity.network)
         kept = self.archive.read_all()
         return build_catalog(kept, share, first, self.clock.wall_ms(), self.files)
 
@@ -184,7 +186,8 @@ class SigningSession:
         A drive that lied, or lost power, may have dropped it before any peer saw it; so whoever
         commands again what is done already by what is kept here, has a reason.
         """
-        documents, mine = self.load_catalog().documents, self._get_archived_hashes()
+        documents = self.load_catalog().documents
+        mine = self._get_archived_hashes()
         for digest in documents:
             if documents.get_entry(digest).file.key in mine:
                 document = documents[digest]
@@ -218,7 +221,8 @@ class SigningSession:
                 return False
         except ShareError:  # it is signed all the same, and peers tell of rivals, too
             return False
-        place, known = (mine.type, mine.scope, mine.number), self.load_catalog()
+        place = (mine.type, mine.scope, mine.number)
+        known = self.load_catalog()
         self._conflicting = next(
             (
                 one
@@ -236,7 +240,8 @@ class SigningSession:
         self, catalog: DocumentCatalog, type_: str, scope: str
     ) -> StewardDocument | None:
         """What the next version is made over: what is in force, or its rival (see `settled`)."""
-        found, rival = catalog.get_effective(type_, scope), self._conflicting
+        found = catalog.get_effective(type_, scope)
+        rival = self._conflicting
         if found is None or rival is None:
             return found
         place = (found.type, found.scope, found.number)
@@ -268,7 +273,8 @@ class SigningSession:
         `also` signs each beside this steward's key: the one that follows it.
         """
         known = self.load_catalog()
-        placed, waiting = list[StewardDocument](), list[WaitingError]()
+        placed = list[StewardDocument]()
+        waiting = list[WaitingError]()
         for body in bodies:
             self.preview(body, known)
             try:
@@ -386,7 +392,8 @@ class SigningSession:
 
         Of each delegated steward no more than the quota, or one of them could fill the disk.
         """
-        mine, documents = self._get_archived_hashes(), catalog.documents
+        mine = self._get_archived_hashes()
+        documents = catalog.documents
         votes = find_voting_dependencies(documents.list_summaries(), catalog.effective)
         holds = {*catalog.effective.newest.values(), *catalog.effective.roots, *votes}
         quota = StewardQuota(catalog.trust)

@@ -127,7 +127,8 @@ def verify_by_id(peer: Context, subject_id: str) -> SignatureProof:
     for row in list_goals(get_authorization(peer).policy.charters, include_inactive=True):
         if row["id"] == subject_id:
             digest = get_effective_documents(peer).newest[CHARTER, row["scope"]]
-            says, active = f"goal {subject_id}: {row['text']}", row["state"] == "active"
+            says = f"goal {subject_id}: {row['text']}"
+            active = row["state"] == "active"
             return _build_proof(
                 peer, subject_id, digest, says if active else f"{says} (retired)", active
             )
@@ -215,7 +216,9 @@ def _make_chain_link(document: StewardDocument, names: dict[str, str]) -> ChainL
 
 
 def _is_effective(peer: Context, document: StewardDocument) -> bool:
-    body, found, holds = document.body, get_effective_documents(peer), get_authorization(peer)
+    body = document.body
+    found = get_effective_documents(peer)
+    holds = get_authorization(peer)
     if isinstance(body, Order) and body.order != "resume":
         return document.digest in holds.all_halts
     if isinstance(body, Decision):

@@ -79,8 +79,10 @@ class ApprovalStore:
         """What waits for a yes, oldest first."""
         return [
             ApprovalRecord(*row)
-            for row in self._db.read_cached(f"{_SELECT_APPROVALS} WHERE state = 'open' ORDER BY at, item")
-        ]  # fmt: skip
+            for row in self._db.read_cached(
+                f"{_SELECT_APPROVALS} WHERE state = 'open' ORDER BY at, item"
+            )
+        ]
 
     def list_all(self) -> list[ApprovalRecord]:
         """Whatever was asked for and is still known, oldest first."""

@@ -117,7 +117,8 @@ class FolderBlobStore:
         """See `Blobs.put`."""
         make_private_folder(self._folder)
         temporary = self._get_path(f"{os.getpid()}-{get_ident()}{TEMP_SUFFIX}")
-        seen, size = _BackgroundHasher(), 0
+        seen = _BackgroundHasher()
+        size = 0
         try:
             with open(_open_for_writing(temporary, os.O_TRUNC), "wb", buffering=0) as file:
                 for part in chunks:
@@ -188,9 +189,11 @@ class FolderBlobStore:
 
 class _PartialFile:
     def __init__(self, folder: str, name: str, partial_name: str) -> None:
-        self._folder, self._name = folder, name
+        self._folder = folder
+        self._name = name
         self._path = os.path.join(folder, partial_name)
-        self.size, self._hasher = 0, _BackgroundHasher()
+        self.size = 0
+        self._hasher = _BackgroundHasher()
         try:
             self._file = self._open_locked()
             with open(self._path, "rb", buffering=0) as file:
@@ -293,7 +296,9 @@ class MemoryBlobStore:
 
 class _PartialMemoryBlob:
     def __init__(self, files: dict[str, bytes], name: str, partial_name: str) -> None:
-        self._files, self._name, self._partial_name = files, name, partial_name
+        self._files = files
+        self._name = name
+        self._partial_name = partial_name
         self.size = len(files.setdefault(partial_name, b""))
 
     def append(self, data: bytes) -> None:

@@ -43,10 +43,8 @@ _NEXT_ROW_ID = (
     "(SELECT max(coalesce((SELECT max(n) FROM {1}), 0),"
     " coalesce((SELECT {0} FROM age ORDER BY day DESC LIMIT 1), 0)) + 1)"
 )
-NEXT_ITEM_ID_SQL, NEXT_PAGE_ID_SQL = (
-    _NEXT_ROW_ID.format("item", "item"),
-    _NEXT_ROW_ID.format("page", "own_page"),
-)
+NEXT_ITEM_ID_SQL = _NEXT_ROW_ID.format("item", "item")
+NEXT_PAGE_ID_SQL = _NEXT_ROW_ID.format("page", "own_page")
 
 _MEMORY = ":memory:"
 _SMALL_PAGES = "PRAGMA page_size = 1024"  # most tables of a home in memory hold next to none
@@ -151,7 +149,8 @@ class Database:
 
     def read_cached(self, sql: str, *values: object) -> list[Row]:
         """`read`, answered from memory while none of the tables changed. Not to be changed."""
-        question, stamp = (sql, values), self.get_change_stamp(*_extract_tables(sql))
+        question = (sql, values)
+        stamp = self.get_change_stamp(*_extract_tables(sql))
         found = self._query_cache.get(question)
         if found is None or found[0] != stamp:
             if len(self._query_cache) >= _MAX_CACHED_QUERIES:
@@ -187,11 +186,13 @@ class Database:
         For many small questions in a row: whether somebody has written costs more than an answer.
         One inside another looks anew, and ends both.
         """
-        self._version_pinned, self._version = True, None
+        self._version_pinned = True
+        self._version = None
         try:
             yield
         finally:
-            self._version_pinned, self._version = False, None
+            self._version_pinned = False
+            self._version = None
 
     def get_next_row_id(self, expression: str) -> int:
         """The next row number, of `next_item` or `next_page`: asked once for many rows."""
@@ -276,7 +277,8 @@ class Database:
             if not self._inode or self._inode != _get_inode(self.path):
                 return  # a repair has put another database there, whose lock this does not hold
             size = file.seek(0, os.SEEK_END)
-            zeros, written = bytes(max(_WAL_BYTES - size, 0)), 0
+            zeros = bytes(max(_WAL_BYTES - size, 0))
+            written = 0
             try:
                 written = file.write(zeros)
             finally:

@@ -32,11 +32,13 @@ def get_filesystem_type(path: str) -> str:
     except OSError:
         return ""
     place = os.path.realpath(path)
-    best, kind = "", ""
+    best = ""
+    kind = ""
     for fields in mounts:
         point = fields[1].replace("\\040", " ")
         if _has_path_prefix(place, point) and len(point) >= len(best):
-            best, kind = point, fields[2]
+            best = point
+            kind = fields[2]
     return kind
 
 

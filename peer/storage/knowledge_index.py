@@ -29,7 +29,8 @@ MAX_LOOKBACK_ROWS = (
     100_000  # numbers below those places in which others than the loudest are looked for
 )
 MAX_PREFILTERED_NODES = 5_000  # nodes that are told one by one, where a filter leaves no more
-_BATCH, _AUTHOR_BATCH = 500, 100
+_BATCH = 500
+_AUTHOR_BATCH = 100
 _KINDS = ", ".join(map(repr, SEARCHABLE_KINDS))
 _INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'known_words'"
 _MATCH_AMONG = (
@@ -323,7 +324,8 @@ class KnowledgeIndex:
             )
             assert row is not None
             counted.append((int(row[0]), _quote_term(word)))
-        told, places = list[str](), 0
+        told = list[str]()
+        places = 0
         for count, quoted in sorted(counted):
             if told and places + count > MAX_SCANNED_MATCHES:
                 break

@@ -128,7 +128,8 @@ class MessageStore:
         Whoever answers may name as thread what it answers, and not the first item: such threads
         are one. Whatever somebody claims, each item is looked at once.
         """
-        root, seen = thread, {thread}
+        root = thread
+        seen = {thread}
         while (row := self._db.read_one("SELECT thread FROM item WHERE id = ?", root)) is not None:
             if row[0] in seen:
                 break

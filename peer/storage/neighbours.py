@@ -39,7 +39,8 @@ _UPSERT_NEIGHBOUR = (
 )
 
 
-SLOT_MS, HISTORY_SLOTS = 6 * 3_600_000, 112
+SLOT_MS = 6 * 3_600_000
+HISTORY_SLOTS = 112
 STATE_SYMBOLS = {"alive": "|", "late": ":", "halted": "-", "suspect": "x", "dead": "x"}
 _SEVERITY_ORDER = " |:-x"  # of two letters for one slot the later one of these stands
 _SYMBOL_CASES = " ".join(
@@ -74,7 +75,8 @@ class NeighbourStore:
         stamp = self._db.get_change_stamp("neighbour")
         if self._stamp != stamp:
             rows = self._db.read("SELECT * FROM neighbour")
-            self._stamp, self._rows = stamp, {row[0]: Neighbour(*row) for row in rows}
+            self._stamp = stamp
+            self._rows = {row[0]: Neighbour(*row) for row in rows}
         return self._rows
 
     def put(self, neighbours: Sequence[Neighbour]) -> None:
@@ -93,7 +95,8 @@ class NeighbourStore:
 
     def record_history(self, now_ms: int) -> None:
         """Remember for people how neighbours are; what is noted already is not written again."""
-        rows, slot = self.all(), now_ms // SLOT_MS
+        rows = self.all()
+        slot = now_ms // SLOT_MS
         if self._last_recorded != (self._stamp, slot):
             self._db.write(_UPSERT_HISTORY, slot)
             self._update_cache(rows, ())

@@ -10,7 +10,9 @@ from typing import NamedTuple
 
 from peer.storage.key_value import KeyValueStore
 
-_SINCE_KEY, _ERROR_KEY, _REPORTED_KEY = "away_since", "away_fault", "away_told"
+_SINCE_KEY = "away_since"
+_ERROR_KEY = "away_fault"
+_REPORTED_KEY = "away_told"
 
 
 class Outage(NamedTuple):

@@ -33,7 +33,8 @@ _FIXES_BY_ERRNO = {
 
 def make_private_folder(path: str) -> None:
     """A folder, and its missing parents, that only its owner can enter."""
-    missing, at = [], os.path.abspath(path)
+    missing = []
+    at = os.path.abspath(path)
     while not os.path.isdir(at):
         missing.append(at)
         at = os.path.dirname(at)

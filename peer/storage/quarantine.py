@@ -34,9 +34,16 @@ MAX_STORED_BYTES = 64 * 1024 * 1024
 ROSTER_DEPENDENT_RULES = ("PAGE-11", "PAGE-12", "HB-4", "RCPT-4")
 # What hangs on who may sign for the network: looked at again when that changes.
 TRUST_DEPENDENT_RULES = (
-    "AUTH-4", "AUTH-14", "AUTH-15", "AUTH-16", "ROOT-7", "ROOT-8", "ROOT-9", "ROOT-11",
+    "AUTH-4",
+    "AUTH-14",
+    "AUTH-15",
+    "AUTH-16",
+    "ROOT-7",
+    "ROOT-8",
+    "ROOT-9",
+    "ROOT-11",
     "AUTH-26",
-)  # fmt: skip
+)
 # Who is no neighbour may call itself anything: all of those together count as one author.
 _BY_AUTHOR = (
     "PARTITION BY CASE WHEN substr(author, 1, instr(author, '@') - 1)"

@@ -190,9 +190,14 @@ class ReceivedStore:
         )
 
     def add_items(
-        self, stream: IncomingStream, seq: int, items: Iterable[tuple[int, Item]], now_ms: int,
-        *, processed: bool = False,
-    ) -> int:  # fmt: skip
+        self,
+        stream: IncomingStream,
+        seq: int,
+        items: Iterable[tuple[int, Item]],
+        now_ms: int,
+        *,
+        processed: bool = False,
+    ) -> int:
         """Keep the items of a page with their places; returns how many were new.
 
         `processed`: nothing is to be done about them.
@@ -261,7 +266,8 @@ class ReceivedStore:
             for seq, digest in rows:
                 if seq > received + 1:
                     break
-                received, head = seq, digest
+                received = seq
+                head = digest
             if len(rows) < _ADVANCE_BATCH:
                 break
         self._db.write(

@@ -35,7 +35,8 @@ COUNT_NON_RELAY_SQL = (
     "sum(kind <> 'relay')"  # counts what somebody wrote, not what is carried between clusters
 )
 # A hostile member can begin as many lives, and spoil as many files of its own, as it likes.
-MAX_EPOCHS_PER_PEER, MAX_DAMAGED_PER_AUTHOR = 8, 1_000
+MAX_EPOCHS_PER_PEER = 8
+MAX_DAMAGED_PER_AUTHOR = 1_000
 
 
 class RetentionStore:

@@ -71,9 +71,14 @@ class SentStore:
         self._cached_stream: tuple[ChangeStamp, OutgoingStream] | None = None
 
     def add(
-        self, items: Sequence[Item], audience: str, now_ms: int,
-        page: SentPage | None = None, due_ms: int | None = None, state: str = "waiting",
-    ) -> None:  # fmt: skip
+        self,
+        items: Sequence[Item],
+        audience: str,
+        now_ms: int,
+        page: SentPage | None = None,
+        due_ms: int | None = None,
+        state: str = "waiting",
+    ) -> None:
         """Keep items that are to be sent: in a page, in this order, or waiting for one.
 
         `state` is `asked` where they wait for a steward's yes first.
@@ -358,7 +363,8 @@ class UnsentMonitor:
 
     def has_external_write(self) -> bool:
         """Whether another process has written since the last call; cheap enough to ask often."""
-        before, self._version = self._version, self._db.get_data_version()
+        before = self._version
+        self._version = self._db.get_data_version()
         return before is not None and before != self._version
 
     def has_unsent(self) -> bool:

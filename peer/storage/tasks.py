@@ -133,10 +133,22 @@ class TaskStore:
         self._db = db
 
     def add(
-        self, task_id: str, text: str, method: str, options: TaskOptions, now_ms: int, *,
-        key: str | None = None, priority: int = 2, after: Sequence[Task] = (), not_before_ms: int = 0,
-        awaiting_approval: bool = False, cause: str | None = None, depth: int = 0, assignee: str | None = None,
-    ) -> Task:  # fmt: skip
+        self,
+        task_id: str,
+        text: str,
+        method: str,
+        options: TaskOptions,
+        now_ms: int,
+        *,
+        key: str | None = None,
+        priority: int = 2,
+        after: Sequence[Task] = (),
+        not_before_ms: int = 0,
+        awaiting_approval: bool = False,
+        cause: str | None = None,
+        depth: int = 0,
+        assignee: str | None = None,
+    ) -> Task:
         """A new task. `held`: it waits for a steward's yes, too; `worker`: it is with somebody."""
         state: State = "waiting" if awaiting_approval or not_before_ms > now_ms else "open"
         n = self._db.insert(
@@ -626,6 +638,7 @@ class TaskStore:
         numbers = [(one.row_id,) for one in finished]
         for sql in (
             "DELETE FROM task_after WHERE before = ?1 OR task = ?1",
-            "DELETE FROM task_note WHERE task = ?", "DELETE FROM task WHERE n = ?",
-        ):  # fmt: skip
+            "DELETE FROM task_note WHERE task = ?",
+            "DELETE FROM task WHERE n = ?",
+        ):
             self._db.write_many(sql, numbers)

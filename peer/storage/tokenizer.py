@@ -12,8 +12,10 @@ from typing import Any
 
 from soma_protocol.errors import UsageError
 
-MAX_QUERY_WORDS, MAX_QUERY_CHARS = 32, 1_000
-_SNIPPET_CHARS, _LEADING_CHARS = 160, 40
+MAX_QUERY_WORDS = 32
+MAX_QUERY_CHARS = 1_000
+_SNIPPET_CHARS = 160
+_LEADING_CHARS = 40
 
 
 def tokenize_query(text: str) -> list[str]:

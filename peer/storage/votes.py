@@ -98,8 +98,9 @@ class VoteStore:
         """What was said in a slot, by whomever."""
         from soma_protocol.voting import Choice, SignedBallot
 
-        rows = self._db.read_cached(f"SELECT proposal, value, yes, voter, sig FROM ballot WHERE {_MATCH_SLOT}",
-                             *slot)  # fmt: skip
+        rows = self._db.read_cached(
+            f"SELECT proposal, value, yes, voter, sig FROM ballot WHERE {_MATCH_SLOT}", *slot
+        )
         return [
             SignedBallot(slot, Choice(proposal, value), bool(yes), voter, sig)
             for proposal, value, yes, voter, sig in rows
@@ -209,7 +210,8 @@ def find_vote_error(peer: Context, item: Item) -> str | None:
 
 def store_vote(peer: Context, item: Item) -> None:
     """Keep what an item without a fault says; saying it again changes nothing."""
-    votes, body = peer.home.votes, item.body
+    votes = peer.home.votes
+    body = item.body
     if isinstance(body, Proposal):
         what = (body.key, body.roster, body.version, body.value, body.because)
         head = item.head

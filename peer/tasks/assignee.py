@@ -46,7 +46,9 @@ def accept_offer(peer: Context, item: Item) -> str | None:
 
     if handle_claimable_offer(peer, item):
         return None
-    body, keeper, now = item.body, item.head.author, peer.clock.wall_ms()
+    body = item.body
+    keeper = item.head.author
+    now = peer.clock.wall_ms()
     assert isinstance(body, Wanted)
     key = build_remote_key(keeper, body.task, body.attempt)
     if (there := peer.home.tasks.get_by_key(key)) is not None:
@@ -76,9 +78,16 @@ def accept_offer(peer: Context, item: Item) -> str | None:
     repo = os.path.join(get_task_dir(peer, id_), WORKSPACE) if has_commits(files) else ""
     tokens, micros = _total_budgets(peer, keeper, body)
     options = TaskOptions(
-        keeper=keeper, level=level, budget=micros, tokens=tokens, lease=body.lease,
-        repo=repo, files=list_file_names(files), by_agent=body.by_agent, submitter_checks=bool(body.check),
-    )  # fmt: skip
+        keeper=keeper,
+        level=level,
+        budget=micros,
+        tokens=tokens,
+        lease=body.lease,
+        repo=repo,
+        files=list_file_names(files),
+        by_agent=body.by_agent,
+        submitter_checks=bool(body.check),
+    )
     try:
         if body.method not in list_methods(peer) or body.method in LOCAL_ONLY_METHODS:
             raise UsageError(f"it has no method {body.method[:40]!r} for others")
@@ -95,9 +104,16 @@ def accept_offer(peer: Context, item: Item) -> str | None:
         peer.home.tasks.renew_assignment(earlier, key, item.id, options, now)
     else:
         peer.home.tasks.add(
-            id_, body.text, body.method, options, now, key=key, priority=item.head.priority,
-            cause=item.id, awaiting_approval=permit.verdict == "approve",
-        )  # fmt: skip
+            id_,
+            body.text,
+            body.method,
+            options,
+            now,
+            key=key,
+            priority=item.head.priority,
+            cause=item.id,
+            awaiting_approval=permit.verdict == "approve",
+        )
     if body.before:
         peer.home.tasks.add_note(peer.home.tasks.get(id_), keeper, body.before, now)
     return None
@@ -123,7 +139,9 @@ def _reply_to_offer(peer: Context, coordinator: str, body: Wanted, step: str, te
 
 def handle_coordinator_update(peer: Context, item: Item) -> str | None:
     """Whoever gave me a task says something to it, or ends it; inside a transaction."""
-    body, keeper, now = item.body, item.head.author, peer.clock.wall_ms()
+    body = item.body
+    keeper = item.head.author
+    now = peer.clock.wall_ms()
     assert isinstance(body, TaskUpdate)
     task = peer.home.tasks.get_by_key(build_remote_key(keeper, body.task, body.attempt))
     if task is None:
@@ -153,10 +171,24 @@ def report_to_coordinator(peer: Context, task: Task, step: str, text: str) -> No
     files = tuple(Attachment(**one) for one in made.pop(PACKED, ()))
     id_, _, attempt = task.lease_id.partition(":")
     tokens, micros = peer.home.tasks.sum_task_usage(task)
-    send_update(peer, task.options.keeper, TaskUpdate(
-        task=id_, attempt=int(attempt), step=step, text=truncate_for_message(text), tokens=tokens, micros=micros,
-        made={name: one_line(str(made[name]), 300) for name in RESULT_METADATA_FIELDS if name in made},
-    ), files=files)  # fmt: skip
+    send_update(
+        peer,
+        task.options.keeper,
+        TaskUpdate(
+            task=id_,
+            attempt=int(attempt),
+            step=step,
+            text=truncate_for_message(text),
+            tokens=tokens,
+            micros=micros,
+            made={
+                name: one_line(str(made[name]), 300)
+                for name in RESULT_METADATA_FIELDS
+                if name in made
+            },
+        ),
+        files=files,
+    )
 
 
 def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:
@@ -190,7 +222,8 @@ def cancel_unauthorized_tasks(peer: Context) -> None:
 
     A thief obeys neither. Who was halted is told, and can give it again afterwards.
     """
-    holds, tasks = get_authorization(peer), peer.home.tasks
+    holds = get_authorization(peer)
+    tasks = peer.home.tasks
     for task in tasks.list_received():
         keeper = task.options.keeper
         is_member = holds.admits(keeper)
@@ -225,14 +258,19 @@ def record_capacity(peer: Context, *, may_act: bool) -> None:
 
 def get_local_capacity(peer: Context) -> Capacity:
     """What I hold of others, and what more could begin here."""
-    tasks, work, has_agent = peer.home.tasks, peer.settings.work, has_available_engine(peer)
+    tasks = peer.home.tasks
+    work = peer.settings.work
+    has_agent = has_available_engine(peer)
     can = [
-        one for one in list_methods(peer)
-        if one not in BUILTIN_METHODS and (one != SHELL or work.shell == "yes")
+        one
+        for one in list_methods(peer)
+        if one not in BUILTIN_METHODS
+        and (one != SHELL or work.shell == "yes")
         and (has_agent or not uses_agent(peer, one))
-    ]  # fmt: skip
+    ]
     return Capacity(
-        free=max(work.slots - tasks.count_local_active(), 0), methods=tuple(can[: limits.held_tasks_max]),
+        free=max(work.slots - tasks.count_local_active(), 0),
+        methods=tuple(can[: limits.held_tasks_max]),
         labels=tuple(work.labels.split()),
         holds=tuple(one.lease_id for one in tasks.list_received()[: limits.held_tasks_max]),
-    )  # fmt: skip
+    )

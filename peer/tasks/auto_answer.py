@@ -28,7 +28,9 @@ _ALREADY_READ = "somebody read the question"
 def schedule_auto_answer(peer: Context, item: Item) -> str | None:
     """Keep a question as a task for later, inside a transaction; else why it is not."""
     assert isinstance(item.body, Question)
-    now, settings, text = peer.clock.wall_ms(), peer.settings.answer, item.body.text
+    now = peer.clock.wall_ms()
+    settings = peer.settings.answer
+    text = item.body.text
     if peer.home.tasks.count_by_key_prefix(QUESTION_KEY_PREFIX, now - DAY_MS) >= settings.daily:
         said = f"an agent was given {settings.daily} questions in a day; the others wait for you"
         mend = "`peer inbox` shows them; the setting answer.daily allows more"
@@ -43,15 +45,20 @@ def schedule_auto_answer(peer: Context, item: Item) -> str | None:
     except HumanNeededError as error:
         return str(error)
     if peer.home.tasks.get_by_key(QUESTION_KEY_PREFIX + item.id) is None:
-        id_, is_held = (
-            canonical.encode_base32(peer.entropy.random_bytes(16)),
-            permit.verdict == "approve",
-        )
+        id_ = canonical.encode_base32(peer.entropy.random_bytes(16))
+        is_held = permit.verdict == "approve"
         options = TaskOptions(engine=settings.with_, question=item.id, labels=("question",))
         peer.home.tasks.add(
-            id_, text, AGENT, options, now, key=QUESTION_KEY_PREFIX + item.id, cause=item.id,
-            not_before_ms=now + settings.after * 60_000, awaiting_approval=is_held,
-        )  # fmt: skip
+            id_,
+            text,
+            AGENT,
+            options,
+            now,
+            key=QUESTION_KEY_PREFIX + item.id,
+            cause=item.id,
+            not_before_ms=now + settings.after * 60_000,
+            awaiting_approval=is_held,
+        )
         if is_held:
             permissions.request_run_approval(peer, id_, text, AGENT, permit)
     return None

@@ -65,7 +65,8 @@ _MANAGES_TASKS = re.compile(
     re.IGNORECASE,
 )
 _TRIGGER_KINDS = ("note", "question", "answer", "alert")
-_MAX_TRIGGERS, _MAX_SCANNED_ROWS = 20, 300
+_MAX_TRIGGERS = 20
+_MAX_SCANNED_ROWS = 300
 _ALL_STATES = (*queue.OPEN_STATES, *FINISHED_STATES)
 
 
@@ -78,7 +79,8 @@ def get_brain_dir(peer: Context) -> str:
 
 def initialize_brain(peer: Context) -> str:
     """Give the folder its first files, unless it has had them; returns it."""
-    folder, first = Path(get_brain_dir(peer)), Path(__file__).with_name("brain_files")
+    folder = Path(get_brain_dir(peer))
+    first = Path(__file__).with_name("brain_files")
     if not (folder / "GOALS.md").exists():
         # That one last: whoever is killed before it begins again.
         for source in sorted(first.rglob("*.md"), key=lambda one: one.name == "GOALS.md"):
@@ -121,7 +123,9 @@ def schedule_cycle(peer: Context) -> str:
     last_ms, item, since, day = map(int, numbers)
     if last_ms and peer.age_ms - last_ms < peer.settings.brain.every * 60_000:
         return ""
-    now, today, wanted = peer.clock.wall_ms(), peer.home.state.age_days, load_goals(peer)
+    now = peer.clock.wall_ms()
+    today = peer.home.state.age_days
+    wanted = load_goals(peer)
     news = peer.home.messages.list_inbox(include_read=True, limit=_MAX_SCANNED_ROWS)
     # An answer may be to what one of its tasks wrote.
     causes = [
@@ -141,7 +145,8 @@ def schedule_cycle(peer: Context) -> str:
     if not wanted or not causes or queue.has_active_brain_cycle(peer):
         return ""
     try:  # first: whoever is killed in between finds the same cycle by its key
-        options, key = TaskOptions(labels=(THINK,)), f"{THINK}:{state}"
+        options = TaskOptions(labels=(THINK,))
+        key = f"{THINK}:{state}"
         queue.add_task(peer, "\n".join(causes), method=THINK, key=key, options=options)
         why = ""
     except (HumanNeededError, UsageError) as error:
@@ -270,9 +275,13 @@ def apply_proposal(peer: Context, task: Task, answer: str) -> str:
     try:
         _validate_proposal(peer, task, said)
         added = queue.add_task(
-            peer, said["details"], method=said["method"], key=f"{_build_key_prefix(said)}{task.id}", parent=task,
+            peer,
+            said["details"],
+            method=said["method"],
+            key=f"{_build_key_prefix(said)}{task.id}",
+            parent=task,
             options=options,
-        )  # fmt: skip
+        )
     except (HumanNeededError, UsageError) as error:
         return f"{REFUSED}, {one_line(str(error), 200)}: {one_line(said['details'], 100)}"
     return f"{describe_added_task(added)} ({progress})"
@@ -319,7 +328,9 @@ def _build_key_prefix(proposal: dict[str, Any]) -> str:
 
 def _validate_proposal(peer: Context, task: Task, proposal: dict[str, Any]) -> None:
     """UsageError with why a proposal is not taken."""
-    tasks, on, details = peer.home.tasks, proposal["on"], proposal["details"]
+    tasks = peer.home.tasks
+    on = proposal["on"]
+    details = proposal["details"]
     if proposal["method"] not in (AGENT, *queue.list_skills(peer)):
         raise UsageError(f"there is no method {proposal['method'][:40]}")
     if proposal["goal"] not in load_goals(peer):
@@ -330,11 +341,9 @@ def _validate_proposal(peer: Context, task: Task, proposal: dict[str, Any]) -> N
     if named or _ABOUT_TASKS.search(on) or _MANAGES_TASKS.search(details):
         raise UsageError("tasks about tasks are for people")
     _validate_causes(peer, task, proposal["because"])
-    lately, key, gist = (
-        peer.clock.wall_ms() - DUPLICATE_WINDOW_DAYS * DAY_MS,
-        _build_key_prefix(proposal),
-        _fingerprint_text(details),
-    )
+    lately = peer.clock.wall_ms() - DUPLICATE_WINDOW_DAYS * DAY_MS
+    key = _build_key_prefix(proposal)
+    gist = _fingerprint_text(details)
     for one in tasks.list_by_state(_ALL_STATES, LABEL):
         counts = one.since_ms >= lately or not one.is_finished
         if counts and ((one.key or "").startswith(key) or _fingerprint_text(one.text) == gist):
@@ -343,7 +352,8 @@ def _validate_proposal(peer: Context, task: Task, proposal: dict[str, Any]) -> N
 
 def _validate_causes(peer: Context, task: Task, causes: list[str]) -> None:
     """One of them is a goal or what woke it; none is made up, or has changed since."""
-    woke, wanted = {line[:8]: line for line in task.text.splitlines()}, load_goals(peer)
+    woke = {line[:8]: line for line in task.text.splitlines()}
+    wanted = load_goals(peer)
     is_caused = any(one in wanted for one in causes)
     for cause in (one for one in causes if one not in wanted):
         line = woke.get(cause[:8], "")

@@ -130,7 +130,9 @@ def _load_reservations(peer: Context) -> list[_Reservation]:
 
 
 def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
-    now, tasks, shares = peer.clock.wall_ms(), peer.home.tasks, _load_reservations(peer)
+    now = peer.clock.wall_ms()
+    tasks = peer.home.tasks
+    shares = _load_reservations(peer)
     away = {(one.id, one.attempt): one for one in tasks.list_dispatched()} if shares else {}
     for place, what in enumerate(_RESOURCES):
         for budget in get_authorization(peer).policy.get_budgets(what):
@@ -144,7 +146,8 @@ def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
             why = f"the charter's budget of {what} is used up{' or with others' * bool(held)}"
             yield Budget(what, left, why, refills=True, amount=budget.amount, reserved=held)
     for cause in tasks.list_ancestry(task):
-        options, why = cause.options, f"the budget of {cause.id[:8]} is used up"
+        options = cause.options
+        why = f"the budget of {cause.id[:8]} is used up"
         if options.tokens:
             left = options.tokens - tasks.sum_task_usage(cause)[0]
             yield Budget("tokens", left, f"{why} ({options.tokens} tokens)", refills=False)

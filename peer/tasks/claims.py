@@ -72,7 +72,8 @@ def _find_most_urgent(peer: Context) -> Task:
 
 def _start_claimed_task(peer: Context, task: Task) -> bool:
     """Somebody here is at a task from now on; inside a transaction. False: it is not to be had."""
-    tasks, now = peer.home.tasks, peer.clock.wall_ms()
+    tasks = peer.home.tasks
+    now = peer.clock.wall_ms()
     if task.state in ("failed", "cancelled") and tasks.retry(task, now):  # with what waits for it
         task = tasks.get_by_row_id(task.row_id)
     mine = {"attempt": task.attempt + 1, "worker": peer.address, "why": ""}
@@ -98,7 +99,8 @@ def abandon_claimed_task(peer: Context, prefix: str, reason: str) -> Task:
 
 
 def _end_claimed_task(peer: Context, prefix: str, reason: str, end: Callable[[Task], bool]) -> Task:
-    tasks, task = peer.home.tasks, peer.home.tasks.get(prefix)
+    tasks = peer.home.tasks
+    task = peer.home.tasks.get(prefix)
     permissions.check_can_modify(peer, task)
     if (task.state, task.assignee) != ("running", peer.address):
         short = task.id[:8]
@@ -115,7 +117,9 @@ def handle_claimable_offer(peer: Context, item: Item) -> bool:
 
     False: it is for a worker.
     """
-    body, keeper, tasks = item.body, item.head.author, peer.home.tasks
+    body = item.body
+    keeper = item.head.author
+    tasks = peer.home.tasks
     assert isinstance(body, Wanted)
     there = tasks.get_by_key(assignee.build_remote_key(keeper, body.task, 0))
     is_open = there is not None and there.state == "open"
@@ -133,10 +137,16 @@ def handle_claimable_offer(peer: Context, item: Item) -> bool:
         keeper=keeper, lease=body.lease, budget=body.budget, tokens=body.tokens or 0
     )
     tasks.add(
-        id_, body.text, body.method, options, peer.clock.wall_ms(),
-        key=assignee.build_remote_key(keeper, body.task, body.attempt), priority=item.head.priority,
-        cause=item.id, assignee=keeper,
-    )  # fmt: skip
+        id_,
+        body.text,
+        body.method,
+        options,
+        peer.clock.wall_ms(),
+        key=assignee.build_remote_key(keeper, body.task, body.attempt),
+        priority=item.head.priority,
+        cause=item.id,
+        assignee=keeper,
+    )
     task = tasks.get(id_)
     if body.before:
         tasks.add_note(task, keeper, body.before, peer.clock.wall_ms())
@@ -152,17 +162,19 @@ def handle_claimable_offer(peer: Context, item: Item) -> bool:
 
 def advertise_tasks(peer: Context) -> None:
     """Let squads see what none of them is free for, and what is no longer to be had."""
-    home, others = (
-        peer.home,
-        [one for one in peer.home.tasks.list_awaiting_dispatch() if one.options.squad],
-    )
+    home = peer.home
+    others = [one for one in peer.home.tasks.list_awaiting_dispatch() if one.options.squad]
     shown = home.state.list_suffixes(_ADVERTISED_KEY_PREFIX)
     busy = {peer.short_name(one.assignee or "") for one in home.tasks.list_dispatched()}
     new = [
-        one for one in others[:MAX_ADVERTISED_TASKS]
-        if one.id not in shown and _is_text_only(one) and dispatch.select_assignee(peer, one) is None
-        and not busy & set(dispatch.list_squad_members(peer, one.options.squad))  # who will be free soon
-    ]  # fmt: skip
+        one
+        for one in others[:MAX_ADVERTISED_TASKS]
+        if one.id not in shown
+        and _is_text_only(one)
+        and dispatch.select_assignee(peer, one) is None
+        and not busy
+        & set(dispatch.list_squad_members(peer, one.options.squad))  # who will be free soon
+    ]
     over = set(shown) - {one.id for one in others}
     if not new and not over:
         return

@@ -39,7 +39,8 @@ from soma_protocol.peer_documents import Capacity
 from soma_protocol.records import replace
 from soma_protocol.tasks import BUILTIN_METHODS, LOCAL_ONLY_METHODS, is_method_name
 
-MIN_LEASE_MS, HEARTBEATS_PER_LEASE = 30 * 60_000, 3
+MIN_LEASE_MS = 30 * 60_000
+HEARTBEATS_PER_LEASE = 3
 _CROSS_CLUSTER_LEASE_MS = 7 * DAY_MS
 _LEASE_AGES_KEY = "silent"  # the key of how long nothing was heard of what others do
 _MAX_QUOTE_CHARS = 4_000  # of each insight and each note
@@ -117,7 +118,8 @@ def validate_remote_task(peer: Context, text: str, method: str, options: TaskOpt
 
 def dispatch_pending(peer: Context) -> list[str]:
     """Give what waits for others to whoever can do it now; returns to whom there is mail."""
-    given, now = [], peer.clock.wall_ms()
+    given = []
+    now = peer.clock.wall_ms()
     if (coming := peer.home.tasks.get_next_due_ms(now)) is not None and coming <= now:
         with peer.home.transaction():  # also while every worker here is busy
             peer.home.tasks.promote_due(now)
@@ -166,7 +168,8 @@ def select_assignee(peer: Context, task: Task) -> str | None:
     Others come first because the machine that asks may be about to sleep. Who is named is asked
     once whatever its heartbeats say, so that a person hears why it cannot.
     """
-    options, rows = task.options, peer.home.neighbours.all()
+    options = task.options
+    rows = peer.home.neighbours.all()
     if queue.uses_agent(peer, task.method) and (
         budget := budgets.find_exhausted_budget(peer, task)
     ):
@@ -212,7 +215,8 @@ def _supports_method(capacity: Capacity, method: str) -> bool:
 
 def _count_free_slots(peer: Context, name: str, neighbour: Neighbour | None, task: Task) -> int:
     """How many more tasks like this one a peer can begin; of mine I know more than its beat."""
-    tasks, asked = peer.home.tasks, task.options.labels
+    tasks = peer.home.tasks
+    asked = task.options.labels
     work = (
         assignee.get_local_capacity(peer) if name == peer.name else _advertised_capacity(neighbour)
     )
@@ -232,7 +236,9 @@ def _count_free_slots(peer: Context, name: str, neighbour: Neighbour | None, tas
 
 def assign_task(peer: Context, task: Task, to: str) -> bool:
     """Give a task to a peer, with all that it has to know; False: it is not mine to give now."""
-    home, now, options = peer.home, peer.clock.wall_ms(), task.options
+    home = peer.home
+    now = peer.clock.wall_ms()
+    options = task.options
     row = home.neighbours.all().get(peer.short_name(to))
     try:
         files = _pack_inputs(peer, task)
@@ -244,12 +250,18 @@ def assign_task(peer: Context, task: Task, to: str) -> bool:
     context = _fit_context_files(peer, task)
     before = _build_background(peer, task, to, _MAX_TEXT_BYTES - len(canonical.encode(context)))
     body = Wanted(
-        task=task.id, method=task.method, text=task.text, attempt=task.attempt + 1,
-        lease=lease_duration_ms(peer, row, peer.short_name(to)), before=before, context=context,
-        level=options.level, check=assignee.truncate_for_message(options.check, _MAX_CHECK_BYTES),
+        task=task.id,
+        method=task.method,
+        text=task.text,
+        attempt=task.attempt + 1,
+        lease=lease_duration_ms(peer, row, peer.short_name(to)),
+        before=before,
+        context=context,
+        level=options.level,
+        check=assignee.truncate_for_message(options.check, _MAX_CHECK_BYTES),
         by_agent=options.by_agent,
         epoch=row.epoch if row else next(iter(home.receipts.list_epochs(to)), None),
-    )  # fmt: skip
+    )
     with home.db.atomic(durable=True):
         if not home.tasks.assign(task, to, now):
             return False
@@ -295,7 +307,8 @@ def _build_background(peer: Context, task: Task, to: str, max_bytes: int) -> str
     """
     from peer.knowledge.visibility import build_reader_beliefs  # which a tick can spare
 
-    options, said = task.options, list[str]()
+    options = task.options
+    said = list[str]()
     if options.check:
         what = "it" if options.repo else "the files that you hand in"
         said.append(f"Your work counts once this command accepts {what}: {options.check}")
@@ -321,12 +334,15 @@ def _quote_section(heading: str, text: str) -> str:
 
 def expire_leases(peer: Context) -> list[str]:
     """Take back what nobody was heard of for too long; says so, a line each."""
-    tasks, told = peer.home.tasks.list_dispatched(), list[str]()
-    silent, rows = _update_lease_ages(peer, tasks) if tasks else {}, peer.home.neighbours.all()
+    tasks = peer.home.tasks.list_dispatched()
+    told = list[str]()
+    silent = _update_lease_ages(peer, tasks) if tasks else {}
+    rows = peer.home.neighbours.all()
     for task in tasks:
         if task.assignee == peer.address:  # somebody here took it, and says when it is over
             continue
-        name, silent_ms = peer.short_name(task.assignee or ""), silent[task.lease_id]
+        name = peer.short_name(task.assignee or "")
+        silent_ms = silent[task.lease_id]
         if silent_ms <= lease_duration_ms(peer, rows.get(name), name):
             continue
         why = f"{name} {LEASE_EXPIRED_MARKER} for {silent_ms // 60_000} minutes"
@@ -346,12 +362,16 @@ def _update_lease_ages(peer: Context, tasks: Sequence[Task]) -> dict[str, int]:
     No wall clock counts, and of the time between two looks one period at most: this machine may
     have slept or been off, or the shared folder away.
     """
-    state, rows, now = peer.home.state, peer.home.neighbours.all(), read_clock(peer.clock)
+    state = peer.home.state
+    rows = peer.home.neighbours.all()
+    now = read_clock(peer.clock)
     before = canonical.decode(state.get_bytes(_LEASE_AGES_KEY) or b'{"mono":0,"of":{}}')
     passed = min(abs(now.monotonic_ms - before["mono"]), peer.next_beat_ms)  # also since a boot
-    known, found = before["of"], dict[str, tuple[int, str]]()
+    known = before["of"]
+    found = dict[str, tuple[int, str]]()
     for task in tasks:
-        row, grant = rows.get(peer.short_name(task.assignee or "")), task.lease_id
+        row = rows.get(peer.short_name(task.assignee or ""))
+        grant = task.lease_id
         beat = f"{row.epoch}:{row.seq}" if row else ""
         silent_ms, last = known.get(grant, (-passed, ""))
         is_named = grant in _advertised_capacity(row).holds
@@ -366,7 +386,9 @@ def handle_assignee_update(peer: Context, item: Item) -> str | None:
 
     Returns why that changes nothing, where it does not.
     """
-    body, author, home = item.body, item.head.author, peer.home
+    body = item.body
+    author = item.head.author
+    home = peer.home
     assert isinstance(body, TaskUpdate)
     if not home.tasks.exists(body.task):
         return f"no task {body.task[:8]} is here"
@@ -395,7 +417,9 @@ def handle_assignee_update(peer: Context, item: Item) -> str | None:
         return None
     why = "" if body.step == "done" else one_line(body.text, 300) or body.step
     home.tasks.end_session(theirs[-1].row_id, why, now)
-    made, is_done, files = _extract_metadata(item), body.step == "done", item.head.attachments
+    made = _extract_metadata(item)
+    is_done = body.step == "done"
+    files = item.head.attachments
     home.tasks.submit_result(task.id, task.attempt, body.text if is_done else None, made)
     if files and not is_done:
         home.tasks.add_note(task, "", f"{author} began this; go on from what it left.", now)

@@ -44,7 +44,9 @@ def clear_expired_cooldowns(peer: Context) -> None:
 
 def has_available_engine(peer: Context) -> bool:
     """Return whether any engine is installed and not waiting for a limit or a login."""
-    work, own, path = peer.settings.work, peer.settings.engines, get_search_path(peer)
+    work = peer.settings.work
+    own = peer.settings.engines
+    path = get_search_path(peer)
     named = {one.partition(":")[0] for one in f"{work.light} {work.normal} {work.hard}".split()}
     if peer.settings.api.paid == "yes":
         own = {"api": quote(sys.executable), **own}  # our own loop

@@ -17,10 +17,8 @@ from peer.storage.paths import get_home_root
 from soma_protocol import HOUR_MS
 
 WAITING_LOCK = "waiting.lock"  # of the worker that waits until a task's time comes
-TASK_VARIABLE, AGENT_VARIABLE = (
-    "PEER_TASK",
-    "PEER_AGENT",
-)  # the task, and the name, of an agent that a worker runs
+TASK_VARIABLE = "PEER_TASK"
+AGENT_VARIABLE = "PEER_AGENT"  # the task, and the name, of an agent that a worker runs
 MAX_IDLE_WAIT_MS = HOUR_MS  # for what comes due later a tick starts another one
 _USER_PATH_KEY = "path"
 _started_workers: list[subprocess.Popen[bytes]] = []  # by this process, which may live for weeks
@@ -45,7 +43,8 @@ def start_worker(peer: Context) -> bool:
     """Start one where a task can begin, or will soon; False: there is no need, or it cannot be."""
     if peer.folder is None or not _is_worker_needed(peer):
         return False
-    home, mine = get_home_root(peer.folder), dict(effective_environment(os.environ))
+    home = get_home_root(peer.folder)
+    mine = dict(effective_environment(os.environ))
     if is_called_by_agent() and (user_path := peer.home.state.get_text(_USER_PATH_KEY)):
         mine["PATH"] = user_path
     for name in AGENT_MARKERS:  # an agent's `peer do` starts a worker of its owner
@@ -55,14 +54,25 @@ def start_worker(peer: Context) -> bool:
         one for one in _started_workers if one.poll() is None
     ]  # which buries the dead
     command = [
-        *PEER_COMMAND, "work", "--home", home, "--as", peer.address,
-        "--network", peer.identity.share,
-    ]  # fmt: skip
+        *PEER_COMMAND,
+        "work",
+        "--home",
+        home,
+        "--as",
+        peer.address,
+        "--network",
+        peer.identity.share,
+    ]
     try:
         process = subprocess.Popen(
-            command, stdin=quiet, stdout=quiet, stderr=quiet, env=mine, cwd=peer.folder,
+            command,
+            stdin=quiet,
+            stdout=quiet,
+            stderr=quiet,
+            env=mine,
+            cwd=peer.folder,
             start_new_session=True,
-        )  # fmt: skip
+        )
     except OSError:
         return False  # this machine has no room for a process now; the next tick tries again
     _started_workers.append(process)
@@ -97,7 +107,8 @@ def get_search_path(peer: Context) -> str:
 def _is_worker_needed(peer: Context) -> bool:
     if peer.settings.telegram.chat:  # somebody may have typed something there
         return True
-    tasks, now = peer.home.tasks, peer.clock.wall_ms()
+    tasks = peer.home.tasks
+    now = peer.clock.wall_ms()
     coming = tasks.get_next_due_ms(now)
     if (
         coming is not None

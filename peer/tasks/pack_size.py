@@ -14,12 +14,14 @@ from soma_protocol.errors import SomaError
 MAX_FILE_BYTES = 512 << 20  # git holds a few of them in memory
 MAX_HISTORY_BYTES = 16 << 30  # all versions of all files: these cost time, and stay packed
 _OBJECT_BYTES = 4_096  # each counts for so much at least, and so much is read at a time
-_OFFSET_DELTA, _NAMED_DELTA = 6, 7
+_OFFSET_DELTA = 6
+_NAMED_DELTA = 7
 
 
 def check_size(pack: bytes, hash_bytes: int) -> None:
     """SomaError where a pack would unpack to too much, or is none."""
-    file, total = BytesIO(pack), 0
+    file = BytesIO(pack)
+    total = 0
     try:
         for _ in range(int.from_bytes(file.read(12)[8:])):
             size = _read_object_size(file, hash_bytes)
@@ -36,17 +38,21 @@ def check_size(pack: bytes, hash_bytes: int) -> None:
 def _read_object_size(file: BytesIO, hash_bytes: int) -> int:
     """Pass the next object, unless it is too large; a delta is as large as what it makes."""
     head = _read_varint(file)
-    kind, size = head >> 4 & 7, head >> 7 << 4 | head & 15
+    kind = head >> 4 & 7
+    size = head >> 7 << 4 | head & 15
     if size > MAX_FILE_BYTES:
         return size
     if kind == _OFFSET_DELTA:
         _read_varint(file)
     elif kind == _NAMED_DELTA:
         file.read(hash_bytes)
-    stream, begin, left = zlib.decompressobj(), b"", size
+    stream = zlib.decompressobj()
+    begin = b""
+    left = size
     while not stream.eof:
         part = stream.decompress(packed := file.read(_OBJECT_BYTES))
-        begin, left = begin + part[: 20 - len(begin)], left - len(part)
+        begin = begin + part[: 20 - len(begin)]
+        left = left - len(part)
         if not packed or left < 0:
             raise ValueError("an object has another size than it says")
     file.seek(-len(stream.unused_data), os.SEEK_CUR)

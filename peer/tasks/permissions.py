@@ -140,12 +140,18 @@ def _reject_if_forbidden(peer: Context, decision: PolicyDecision) -> None:
 
 
 def _evaluate_run_policy(
-    peer: Context, method: str, options: TaskOptions, *, is_from_agent: bool, is_remote: bool = False
-) -> PolicyDecision:  # fmt: skip
+    peer: Context,
+    method: str,
+    options: TaskOptions,
+    *,
+    is_from_agent: bool,
+    is_remote: bool = False,
+) -> PolicyDecision:
     from peer.tasks.queue import uses_agent  # which asks here
 
     methods = [method, *[AGENT] * uses_agent(peer, method), *[SHELL] * bool(options.check)]
-    permit, is_on = evaluate_run_policy(peer, methods), peer.settings.work.shell == "yes"
+    permit = evaluate_run_policy(peer, methods)
+    is_on = peer.settings.work.shell == "yes"
     if permit.verdict in ("approve", "forbidden"):
         return permit
     if options.risky:
@@ -238,9 +244,14 @@ def _has_shell_rule(peer: Context) -> bool:
 
 
 def request_run_approval(
-    peer: Context, task_id: str, text: str, method: str, decision: PolicyDecision, check: str = "",
+    peer: Context,
+    task_id: str,
+    text: str,
+    method: str,
+    decision: PolicyDecision,
+    check: str = "",
     attempt: int = 0,
-) -> None:  # fmt: skip
+) -> None:
     """Ask the stewards whether a task may begin; inside a transaction.
 
     HumanNeededError where too much waits for them already, UsageError where it is too long.
@@ -263,7 +274,9 @@ def authorize_start(peer: Context, task: Task) -> bool:
 
     If not, it waits for a steward's yes, or has failed.
     """
-    home, now, options = peer.home, peer.clock.wall_ms(), task.options
+    home = peer.home
+    now = peer.clock.wall_ms()
+    options = task.options
     try:
         permit = _evaluate_run_policy(peer, task.method, options, is_from_agent=task.depth > 0)
         _reject_if_forbidden(peer, permit)
@@ -288,7 +301,8 @@ def check_can_modify(peer: Context, task: Task, *, is_note: bool = False) -> Non
 
     `tells`: it only says something, which whoever added its own task may hear, too.
     """
-    by, causes = get_calling_task(peer), peer.home.tasks.list_ancestry
+    by = get_calling_task(peer)
+    causes = peer.home.tasks.list_ancestry
     if by is None:
         return
     above = [one.row_id for one in causes(task)[1:]]

@@ -40,10 +40,15 @@ _RETAINED_FILES_NOTICE_KEY = "worktrees"  # the key of what a person is told
 OPEN_STATES: tuple[State, ...] = (*PENDING_STATES, "running", "review")
 # What a person is told who decides about a task in the wrong state.
 _STATE_DESCRIPTIONS: dict[State, str] = {
-    "waiting": "waits", "open": "has not begun", "running": "is being done", "done": "is done",
-    "review": "has a result that waits for you", "failed": "failed", "cancelled": "was stopped",
+    "waiting": "waits",
+    "open": "has not begun",
+    "running": "is being done",
+    "done": "is done",
+    "review": "has a result that waits for you",
+    "failed": "failed",
+    "cancelled": "was stopped",
     "scheduled": "comes again and again",
-}  # fmt: skip
+}
 _EVENT_REQUIREMENTS: dict[Event, str] = {
     "cancelled": "there is nothing to stop",
     "accepted": "only a result that waits for you can be accepted",
@@ -61,17 +66,25 @@ def get_task_dir(peer: Context, task_id: str) -> str:
 
 
 def add_task(
-    peer: Context, text: str, *, method: str = "", options: TaskOptions | None = None,
-    key: str | None = None, priority: int = 2, after: Sequence[str] = (), files: Sequence[str] = (),
+    peer: Context,
+    text: str,
+    *,
+    method: str = "",
+    options: TaskOptions | None = None,
+    key: str | None = None,
+    priority: int = 2,
+    after: Sequence[str] = (),
+    files: Sequence[str] = (),
     parent: Task | None = None,
-) -> Task:  # fmt: skip
+) -> Task:
     """Keep a task; with a `key` that was used before, the one that is there.
 
     `method` may be named by the text itself, else an agent does it. `files` are copied. `by` is the
     task whose agent wants it; None: whoever runs this process does (`rights.caller`). Raises
     UsageError for what cannot be meant, HumanNeededError where policy forbids it.
     """
-    options, parent = options or DEFAULT_TASK_OPTIONS, parent or permissions.get_calling_task(peer)
+    options = options or DEFAULT_TASK_OPTIONS
+    parent = parent or permissions.get_calling_task(peer)
     if parent is not None or is_called_by_agent():
         options = replace(options, by_agent=True)
     with peer.home.db.pin_data_version():
@@ -112,10 +125,19 @@ def add_task(
         permissions.check_brain_task_limit(peer, parent)
         _check_dependencies(method, [peer.home.tasks.get_by_row_id(one.row_id) for one in earlier])
         added = peer.home.tasks.add(
-            id_, text, method, options, now, key=key, priority=priority, after=earlier,
-            not_before_ms=at, awaiting_approval=held, cause=parent and parent.id,
+            id_,
+            text,
+            method,
+            options,
+            now,
+            key=key,
+            priority=priority,
+            after=earlier,
+            not_before_ms=at,
+            awaiting_approval=held,
+            cause=parent and parent.id,
             depth=parent.depth + 1 if parent else 0,
-        )  # fmt: skip
+        )
         if held:
             permissions.request_run_approval(peer, id_, text, method, permit, options.check)
         return peer.home.tasks.get_by_row_id(added.row_id) if held else added
@@ -246,25 +268,30 @@ def enqueue_due_tasks(peer: Context) -> None:
 
 def _add_occurrence(peer: Context, template: Task, now_ms: int) -> None:
     """Add the next of what comes again and again, unless the last one has not begun yet."""
-    tasks, key = peer.home.tasks, f"{template.id}:{template.not_before_ms}"
+    tasks = peer.home.tasks
+    key = f"{template.id}:{template.not_before_ms}"
     is_due = (
         template.not_before_ms <= now_ms
         and tasks.get_by_key(key) is None
         and not tasks.has_queued_occurrence(template)
     )
-    id_, options = (
-        canonical.encode_base32(peer.entropy.random_bytes(16)),
-        replace(template.options, every=""),
-    )
+    id_ = canonical.encode_base32(peer.entropy.random_bytes(16))
+    options = replace(template.options, every="")
     paths = [os.path.join(get_task_dir(peer, template.id), FILES, name) for name in options.files]
     with _stage_input_files(peer, id_, paths if is_due else ()), peer.home.transaction():
         if tasks.get_by_row_id(template.row_id) != template:
             return  # another worker was quicker, or it was stopped
         if is_due:
             tasks.add(
-                id_, template.text, template.method, options, now_ms, key=key, priority=template.priority,
+                id_,
+                template.text,
+                template.method,
+                options,
+                now_ms,
+                key=key,
+                priority=template.priority,
                 cause=template.id,
-            )  # fmt: skip
+            )
             for note in tasks.list_notes(template):
                 tasks.add_note(tasks.get(id_), note.sender, note.text, now_ms)
         tasks.reschedule(
@@ -287,7 +314,8 @@ def finish_attempt(peer: Context, task: Task, result: str, metadata: str = "{}")
 
 def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool = False) -> bool:
     """An attempt failed; the next one begins after a pause, as long as there are tries."""
-    tries, now = task.failed_attempts + 1, peer.clock.wall_ms()
+    tries = task.failed_attempts + 1
+    now = peer.clock.wall_ms()
     over = is_permanent or tries >= tasks.MAX_ATTEMPTS or task.options.keeper
     with peer.home.db.atomic(durable=True):
         if over:
@@ -301,7 +329,9 @@ def fail_attempt(peer: Context, task: Task, reason: str, *, is_permanent: bool =
 
 def reject_result(peer: Context, task: Task, result: str, metadata: str, reason: str) -> bool:
     """Its check did not accept a result: the agent is told; after all tries a person decides."""
-    home, tries, now = peer.home, task.failed_attempts + 1, peer.clock.wall_ms()
+    home = peer.home
+    tries = task.failed_attempts + 1
+    now = peer.clock.wall_ms()
     more = {"tries": tries, "made": metadata, "why": one_line(reason, 300)}
     with home.transaction():
         if tries >= tasks.MAX_ATTEMPTS:
@@ -382,7 +412,8 @@ def retry_task(peer: Context, prefix: str) -> Task:
     """Begin a task again that failed or was stopped, and what failed only because of it."""
     task = peer.home.tasks.get(prefix)
     permissions.check_can_modify(peer, task)
-    now, every = peer.clock.wall_ms(), task.options.every
+    now = peer.clock.wall_ms()
+    every = task.options.every
     if task.options.keeper:
         raise UsageError(
             f"{task.id[:8]} is a task of {task.options.keeper}, who can begin it again"
@@ -404,7 +435,8 @@ def _apply_user_event(
 
     `note` is said to its agent.
     """
-    task, now = peer.home.tasks.get(prefix), peer.clock.wall_ms()
+    task = peer.home.tasks.get(prefix)
+    now = peer.clock.wall_ms()
     permissions.check_can_modify(peer, task)
     sender = _identify_sender(peer, task) if note else ""
     with peer.home.transaction():
@@ -557,5 +589,11 @@ def _delete_task_files(peer: Context, task: Task) -> str:
 
 def _export_task(task: Task) -> dict[str, object]:
     options = canonical.decode(task.options_json.encode())
-    return {"id": task.id, "text": task.text, "method": task.method, "options": options,
-            "priority": task.priority, "added_at": task.added_at}  # fmt: skip
+    return {
+        "id": task.id,
+        "text": task.text,
+        "method": task.method,
+        "options": options,
+        "priority": task.priority,
+        "added_at": task.added_at,
+    }

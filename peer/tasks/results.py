@@ -39,7 +39,8 @@ def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | Non
     task = peer.home.tasks.get(prefix)
     made = canonical.decode(task.metadata_json.encode())
     names = made.get("files", [])
-    repo, folder = task.options.repo, os.path.abspath(expand_user_path(into or "."))
+    repo = task.options.repo
+    folder = os.path.abspath(expand_user_path(into or "."))
     if branch and not repo:
         raise UsageError(f"{task.id[:8]} has no branch; leave out --branch")
     branch_source = find_branch_source(peer, task) if repo else None
@@ -48,7 +49,8 @@ def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | Non
     if made.get("changed") == [] and not names:
         raise NotFoundError(f"{task.id[:8]} changed nothing in {repo}")
     pairs = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)
-    where, name = "", ""
+    where = ""
+    name = ""
     if branch_source is not None:
         # Another peer's task has no repository of this user, so the default is the current one.
         where = folder if into or task.options.keeper else repo

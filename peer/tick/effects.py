@@ -68,7 +68,8 @@ def apply_effects(
     `encrypted`: nothing of it may reach anybody but its author, or lie open in the home.
     """
     refused: list[str] = []
-    item, left = received.item, deque(effects)
+    item = received.item
+    left = deque(effects)
     while left:
         effect = left.popleft()
         said: Effect = effect
@@ -176,7 +177,8 @@ def _validate_effect(peer: Context, effect: Effect, received: Received) -> str |
 
 def _get_reply_target(effect: Send | Publish, received: Received) -> Item:
     """What an effect replies to: the item, or of an answer the question for whose sake I asked."""
-    cause, body = received.cause, effect.body
+    cause = received.cause
+    body = effect.body
     if cause is None or not isinstance(effect, Send):
         return received.item
     goes_back = isinstance(body, Answer) and effect.to == cause.head.author
@@ -185,7 +187,8 @@ def _get_reply_target(effect: Send | Publish, received: Received) -> Item:
 
 def _check_loop_rules(effect: Send | Publish, received: Received) -> str | None:
     """Why nothing of this kind may be written because of this item."""
-    item, about = received.item, _get_reply_target(effect, received)
+    item = received.item
+    about = _get_reply_target(effect, received)
     if item.head.kind == "note":
         return "a note never causes a message"
     if isinstance(effect.body, Answer) and isinstance(about.body, Answer):
@@ -205,8 +208,10 @@ def _check_rate_limits(peer: Context, effect: Effect, received: Received) -> str
     """Which bound of what happens by itself an effect would break; a person hears of it once."""
     if not isinstance(effect, Send | Publish):
         return None
-    about, asks = _get_reply_target(effect, received), isinstance(effect.body, Question)
-    audience, thread = getattr(effect, "to", ALL), about.head.thread or about.id
+    about = _get_reply_target(effect, received)
+    asks = isinstance(effect.body, Question)
+    audience = getattr(effect, "to", ALL)
+    thread = about.head.thread or about.id
     if about.head.depth + asks >= MAX_AUTO_DEPTH:
         reason = f"automatic replies go at most {MAX_AUTO_DEPTH} deep"
     elif asks and peer.home.sent.count_automatic_questions(thread) >= MAX_AUTO_QUESTIONS:
@@ -258,7 +263,9 @@ def _apply_local_effect(
     peer: Context, effect: Effect, item: Item, audience: str, *, encrypted: bool
 ) -> str | None:
     """Let one happen that writes no item; returns why it did not."""
-    home, now, author = peer.home, peer.clock.wall_ms(), item.head.author
+    home = peer.home
+    now = peer.clock.wall_ms()
+    author = item.head.author
     match effect:
         case StoreKnowledge(topics=topics):
             ingest.ingest_knowledge(peer, item, audience, topics)
@@ -266,7 +273,8 @@ def _apply_local_effect(
             ingest.ingest_knowledge(peer, item, audience)
         case Escalate(text=text, remedy=mend, level=level, about=about):
             if encrypted:  # what it says must not lie open in the home
-                text, mend = f"{author}: encrypted", f"read it with `peer read {item.id[:8]}`"
+                text = f"{author}: encrypted"
+                mend = f"read it with `peer read {item.id[:8]}`"
             first = (
                 item.id if about is None else _find_original_item(peer, author, about) or item.id
             )

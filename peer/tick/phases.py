@@ -60,7 +60,8 @@ def run_locked_tick(peer: Context, report: TickReport) -> None:
     try:
         _run_phases(peer, report)
     except HumanNeededError as error:
-        report.state, report.human = "paused", str(error)
+        report.state = "paused"
+        report.human = str(error)
     report.truncate_problems()
     _save_report(peer, report)
 
@@ -151,7 +152,8 @@ def _start_tick(peer: Context, report: TickReport) -> None:
         refresh.refresh_documents(peer)
         key_state.resume_if_invitation_revoked(peer)
     key_state.require_not_paused(peer)
-    state, now = peer.home.state, peer.clock.wall_ms()
+    state = peer.home.state
+    now = peer.clock.wall_ms()
     behind = state.get_int("last_wall") - now
     if behind > 60_000:
         report.problems.append(
@@ -212,7 +214,8 @@ def _explain_non_membership(peer: Context, authorization: Authorization) -> str:
 
 def _update_lost_key_notice(peer: Context, authorization: Authorization) -> None:
     """A person hears it once that my key counts no more, and no more when one counts."""
-    lost, now = key_state.describe_revoked_key(peer), peer.clock.wall_ms()
+    lost = key_state.describe_revoked_key(peer)
+    now = peer.clock.wall_ms()
     if lost is not None:
         with peer.home.transaction():
             peer.home.notices.open_or_update(LOST_KEY_NOTICE, "human", *lost, now)

@@ -158,7 +158,8 @@ class HomeView:
 
 def process_items(peer: Context, report: TickReport, may_continue: Callable[[], bool]) -> None:
     """Act on every item that waits, up to `tick_items_max`."""
-    waiting, tried = iter_fair_order(peer.home.received), 0
+    waiting = iter_fair_order(peer.home.received)
+    tried = 0
     left: list[UnprocessedItem] = []
     if any(map(peer.home.received.has_unprocessed, (Question.kind, Encrypted.kind, Relay.kind))):
         peer.home.knowledge_index.update(peer.progress)  # not in a transaction that others wait for

@@ -47,7 +47,8 @@ NOTICE_DAYS = 90  # how long a concern stays after it is resolved, or an alert w
 def apply_retention(peer: Context, report: TickReport) -> None:
     """Let go of what is old, once a day; of a feed that is too long, at once."""
     _expire_by_ttl(peer, report)
-    past, day = peer.home.retention, peer.home.state.age_days
+    past = peer.home.retention
+    day = peer.home.state.age_days
     if day <= peer.home.state.get_int("retired_day"):
         if len(peer.home.sent.get_page_sizes(ALL)) > MAX_FEED_PAGES * 5 // 4:
             _prune_feed(peer, past, day, report)
@@ -95,7 +96,8 @@ def apply_retention(peer: Context, report: TickReport) -> None:
 
 def _report_lost_attachments(peer: Context, stored_digests: Container[str]) -> None:
     """Attachments that this home should have and has not; inside a transaction."""
-    concerns, now = peer.home.notices, peer.clock.wall_ms()
+    concerns = peer.home.notices
+    now = peer.clock.wall_ms()
     lost = [name for name in peer.home.attachments.list_needed() if name not in stored_digests]
     if not lost:
         concerns.resolve("files", now)
@@ -108,10 +110,8 @@ def _report_lost_attachments(peer: Context, stored_digests: Container[str]) -> N
 def _expire_old_messages(
     peer: Context, retention: RetentionStore, day: int, report: TickReport
 ) -> None:
-    ages, long_ago = (
-        retention.get_cutoff(day - DEFAULT_TTL_DAYS),
-        retention.get_cutoff(day - RECEIVED_PAGE_DAYS),
-    )
+    ages = retention.get_cutoff(day - DEFAULT_TTL_DAYS)
+    long_ago = retention.get_cutoff(day - RECEIVED_PAGE_DAYS)
     overdue = _withdraw_pages(peer, retention.list_overdue_pages(ages), report)
     _withdraw_pages(peer, retention.list_withdrawn_pages(long_ago), report)
     with peer.home.transaction():
@@ -124,7 +124,8 @@ def _expire_old_messages(
 
 def _expire_by_ttl(peer: Context, report: TickReport) -> None:
     """Messages whose writer chose for how long they are offered: to the tick, not to the day."""
-    terms, lived = peer.home.expiry, peer.age_ms
+    terms = peer.home.expiry
+    lived = peer.age_ms
     if peer.home.retention.has_lagging_floor():
         with peer.home.transaction():
             peer.home.retention.raise_floors(peer.home.state.epoch)
@@ -151,7 +152,8 @@ def _delete_pages(peer: Context, retention: RetentionStore, overdue: list[PageRe
 def _report_expired(peer: Context, expired: dict[str, int], report: TickReport) -> None:
     """Their writer hears of it once; inside a transaction."""
     for audience, count in sorted(expired.items()):
-        to, total = peer.short_name(audience), peer.home.expiry.count_expired(audience)
+        to = peer.short_name(audience)
+        total = peer.home.expiry.count_expired(audience)
         report.problems.append(
             f"{_format_message_count(count, to)} expired, and will be offered no more"
         )
@@ -169,7 +171,8 @@ def _report_expired(peer: Context, expired: dict[str, int], report: TickReport) 
 
 def _report_undelivered(peer: Context, ages: AgeCutoff) -> None:
     """Messages wait for a week: their writer hears of it once, until they are received."""
-    concerns, now = peer.home.notices, peer.clock.wall_ms()
+    concerns = peer.home.notices
+    now = peer.clock.wall_ms()
     unheard = peer.home.expiry.count_unacknowledged(ages)
     open_ = {c.key for c in concerns.list_open() if c.key.startswith("unheard:")}
     if not unheard and not open_:

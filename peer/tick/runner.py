@@ -101,11 +101,13 @@ def record_hang(
     `is_news` is asked with a home of this thread's own whether there is anything to tell;
     `watchers` are those of the tick under way, where one is.
     """
-    watch, told = monitors or _make_recorder(peer).monitors, False
+    watch = monitors or _make_recorder(peer).monitors
+    told = False
     try:
         with closing(_open_second_connection(peer)) as home:
             account = _make_recorder(replace(peer, home=home), watch)
-            news, told = should_report(account.peer), True
+            news = should_report(account.peer)
+            told = True
             if news:
                 account.record_failure(STALLED, text)
                 account.write_textfile(locked=monitors is not None)
@@ -140,7 +142,8 @@ def announce_next_tick(peer: Context) -> None:
     Where a resident lives beside this process, what it has announced stands: it beats by that.
     """
     if not lock.is_held(peer.folder, lock.DAEMON_LOCK):
-        schedule, now = peer.settings.schedule, peer.clock.wall_ms()
+        schedule = peer.settings.schedule
+        now = peer.clock.wall_ms()
         peer.next_beat_ms = schedule.announced_interval_ms(peer.address, now)
 
 
@@ -274,13 +277,17 @@ class _TickRecorder:
         self, result: str, text: str, duration_ms: int, error: BaseException | None
     ) -> None:
         """Counters and how it ended, for `status` and `metrics`; can be lost with the power."""
-        home, report, now = self.peer.home, self._report, self.peer.clock.wall_ms()
+        home = self.peer.home
+        report = self._report
+        now = self.peer.clock.wall_ms()
         more = {name: int(getattr(report, name)) for name in COUNTER_NAMES}
         more |= {"problems": len(report.problems), f"ticks-{result}": 1}
         ended: dict[str, str | int] = {
-            "last_tick_at": now, "last_tick_ms": duration_ms,
-            "last_tick_result": result, "last_tick_fault": text,
-        }  # fmt: skip
+            "last_tick_at": now,
+            "last_tick_ms": duration_ms,
+            "last_tick_result": result,
+            "last_tick_fault": text,
+        }
         if not text:
             ended["last_success_at"] = now
 
@@ -303,16 +310,24 @@ class _TickRecorder:
             self._warn("metrics", f"this tick is not counted: {error}")
 
     def _log_tick(self, result: str, duration_ms: int, **said: object) -> None:
-        report, book = self._report, self.monitors.log
+        report = self._report
+        book = self.monitors.log
         counts = {name: getattr(report, name) for name in COUNTER_NAMES}
         try:
             number = self.peer.home.state.get_int("tick")
         except HomeError:
             number = 0
         book.write(
-            "info", "tick", tick=number, seq=report.seq, result=result, took_ms=duration_ms, **counts,
-            problems=len(report.problems), **said,
-        )  # fmt: skip
+            "info",
+            "tick",
+            tick=number,
+            seq=report.seq,
+            result=result,
+            took_ms=duration_ms,
+            **counts,
+            problems=len(report.problems),
+            **said,
+        )
         for problem in report.problems[:MAX_LOGGED_PROBLEMS]:
             book.write("warning", "problem", tick=number, text=problem)
         if (more := len(report.problems) - MAX_LOGGED_PROBLEMS) > 0:

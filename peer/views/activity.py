@@ -82,7 +82,8 @@ def _summarize_dead_peers(notices: NoticeHistory) -> RankedEntries:
         first = found[0][0]
         group = [one for one in found if one[0] - first <= _OUTAGE_GROUP_MS]
         found = found[len(group) :]
-        names, back = [name for _, _, name in group], [over for _, over, _ in group if over]
+        names = [name for _, _, name in group]
+        back = [over for _, over, _ in group if over]
         text = f"{_join_names(names)} fell silent"
         if len(back) == len(group):
             text = f"{_join_names(names)} {'were' if len(group) > 1 else 'was'} silent for a while"
@@ -110,7 +111,8 @@ def _summarize_health_issues(peer: Context, notices: NoticeHistory) -> RankedEnt
                 _make_entry(one.since_ms, f"{text}{' (over)' if over else ''}"),
             )
             continue
-        who, id_ = peer.short_name(one.author), one.key.rpartition(":")[2]
+        who = peer.short_name(one.author)
+        id_ = one.key.rpartition(":")[2]
         text = f"{who} was in trouble, and is no more" if over else f"{who} is in trouble"
         said = one.text.removeprefix(f"{one.author}: ")
         yield weight, one.since_ms, _make_entry(one.since_ms, text, said, "message", id_)
@@ -153,7 +155,8 @@ def _get_outcome_key(task: Task) -> Key:
 
 def _summarize_publications(peer: Context, since_ms: int) -> RankedEntries:
     """What others learned and asked: one sentence for each of them."""
-    box, stored = Mailbox(peer.home, peer.identity), peer.home.messages
+    box = Mailbox(peer.home, peer.identity)
+    stored = peer.home.messages
     rows = [
         one
         for one in stored.list_recently_published(MAX_SCANNED, _MAX_SCANNED_ITEMS)
@@ -165,7 +168,8 @@ def _summarize_publications(peer: Context, since_ms: int) -> RankedEntries:
         return one.kind, one.sender
 
     for (kind, sender), several in _group_by(box.to_messages(rows), key):
-        last, many = several[0], len(several)
+        last = several[0]
+        many = len(several)
         if kind == "question":
             text = f"{sender} asked everybody" + (f" {many} questions, the last one" * (many > 1))
             about: SubjectKind = "message"

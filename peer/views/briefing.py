@@ -31,14 +31,16 @@ from soma_protocol.messages import Answer, Endorsement, Insight, Question
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 
-MIN_BUDGET_TOKENS, MAX_BUDGET_TOKENS = 400, 100_000
+MIN_BUDGET_TOKENS = 400
+MAX_BUDGET_TOKENS = 100_000
 FIRST_PASS_ENTRIES = 3  # entries of each part, before one has more
 MAX_NEW_ITEMS = 5_000  # items of what is new, the newest of each author
 _MAX_OWN_ITEMS = 500
 _RECENT_ITEMS = 5
 BYTES_PER_TOKEN = 3  # of UTF-8; fewer than tokens of any language really have
 _SEPARATOR_BYTES = 2  # bytes between two entries, at most: a comma and a space
-_CURSOR_KEY, _PEER_STATES_KEY = "restart_node", "restart_peers"
+_CURSOR_KEY = "restart_node"
+_PEER_STATES_KEY = "restart_peers"
 _CHALLENGE_VERBS = {"refutes": "disputed", "supersedes": "superseded", "retracts": "retracted"}
 
 SectionSpec = tuple[str, str, str]
@@ -259,7 +261,8 @@ class _EntryCollector:
         return {name: rows[name].state if name in rows else "unknown" for name in names}
 
     def _me(self) -> Iterator[BriefingEntry]:
-        peer, holds = self._peer, get_authorization(self._peer)
+        peer = self._peer
+        holds = get_authorization(self._peer)
         cluster = peer.identity.cluster
         yield BriefingEntry(
             f"{peer.name}, a peer of {cluster}; your full address is {peer.address}"
@@ -326,7 +329,8 @@ class _EntryCollector:
 
     def _undone(self) -> Iterator[BriefingEntry]:
         """What I said, or built on, and somebody else has spoken against since."""
-        me, known = self._peer.address, self._home.knowledge
+        me = self._peer.address
+        known = self._home.knowledge
         mine = known.list_by_author(
             me, (Insight.kind, Answer.kind, Endorsement.kind), _MAX_OWN_ITEMS
         )
@@ -337,7 +341,8 @@ class _EntryCollector:
         sources = known.get_by_row_ids([one.source for one in against])
         targets = known.get_many({one.target for one in against})
         for one in against:
-            node, by = targets.get(one.target), sources[one.source]
+            node = targets.get(one.target)
+            by = sources[one.source]
             if node is None or by.author == me:
                 continue
             if one.link == "retracts" and by.author != node.author:
@@ -385,9 +390,11 @@ class _EntryCollector:
         stored = self._home.state.get_bytes(_PEER_STATES_KEY)
         if stored is None:
             return
-        before, now = canonical.decode(stored), self.get_peer_states()
+        before = canonical.decode(stored)
+        now = self.get_peer_states()
         for name in sorted({*before, *now}):
-            was, is_ = before.get(name), now.get(name)
+            was = before.get(name)
+            is_ = now.get(name)
             if was is None:
                 yield BriefingEntry(f"{name} came, {is_}")
             elif is_ is None:

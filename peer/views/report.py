@@ -112,11 +112,9 @@ def list_pending_actions(peer: Context) -> list[Row]:
 def build_report(peer: Context, hours: float) -> WorkReport:
     """What happened in the last `hours`, what it cost, and what needs a person."""
     since = peer.clock.wall_ms() - round(hours * HOUR_MS)
-    rows, tasks, spent = (
-        list_pending_actions(peer),
-        [*_list_task_rows(peer, since)],
-        [peer.home.tasks.sum_usage(since)],
-    )
+    rows = list_pending_actions(peer)
+    tasks = [*_list_task_rows(peer, since)]
+    spent = [peer.home.tasks.sum_usage(since)]
     for other in _open_local_peers(peer):  # of their concerns and requests they tell by themselves
         tasks += _list_task_rows(
             other, since, include_received=False
@@ -129,17 +127,22 @@ def build_report(peer: Context, hours: float) -> WorkReport:
     tasks = [one | {"since": format_timestamp(one["since"])} for one in tasks]
     tokens, micros = map(sum, zip(*spent, strict=True))
     return WorkReport(
-        peer=peer.name, since=format_timestamp(since), needs=tuple(rows),
+        peer=peer.name,
+        since=format_timestamp(since),
+        needs=tuple(rows),
         done=tuple(one for one in tasks if one["state"] == "done"),
         open=tuple(one for one in tasks if one["state"] != "done"),
-        happened=tuple(summarize_activity(peer, since, omit_current=True)), unread=peer.home.messages.count_inbox(),
-        tokens=tokens, cost=micros / 1_000_000,
-    )  # fmt: skip
+        happened=tuple(summarize_activity(peer, since, omit_current=True)),
+        unread=peer.home.messages.count_inbox(),
+        tokens=tokens,
+        cost=micros / 1_000_000,
+    )
 
 
 def _open_local_peers(peer: Context) -> Iterator[Context]:
     """For a steward's mailbox, the peers of its cluster that live in the same home."""
-    holds, mine = get_authorization(peer), peer.identity
+    holds = get_authorization(peer)
+    mine = peer.identity
     if peer.folder is None or not holds.is_mailbox:
         return
     for folder, one in list_identities(get_home_root(peer.folder), "peers", errors=[]):
@@ -163,7 +166,11 @@ def _list_task_rows(
             and (include_received or not one.options.keeper)
         ):
             yield {
-                "id": one.id, "peer": peer.name, "state": one.state, "since": one.since_ms,
-                "text": one_line(one.text or one.method, 100), "brain": permissions.is_brain_task(peer, one),
+                "id": one.id,
+                "peer": peer.name,
+                "state": one.state,
+                "since": one.since_ms,
+                "text": one_line(one.text or one.method, 100),
+                "brain": permissions.is_brain_task(peer, one),
                 "result": one_line(one.result or one.reason, _MAX_QUOTE_CHARS),
-            }  # fmt: skip
+            }

@@ -129,7 +129,8 @@ def _find_active_member(peer: Context, address: str) -> Member | None:
 def _summarize_reputation(
     peer: Context, scorer: scores.ReputationScorer, address: str
 ) -> ReputationSummary:
-    found, member = scorer.get_reputation(address), _find_active_member(peer, address)
+    found = scorer.get_reputation(address)
+    member = _find_active_member(peer, address)
     return ReputationSummary(
         name=to_short_name(address, peer.identity.cluster),
         member=member is not None,
@@ -158,7 +159,8 @@ def _summarize_evidence(peer: Context, entry: scores.Evidence) -> EvidenceSummar
 
 def list_experts(peer: Context, topics: Sequence[str]) -> list[Expert]:
     """Who contributed to these topics: the best first, of equals who did last, and how they are."""
-    known, home = load_beliefs(peer), peer.home
+    known = load_beliefs(peer)
+    home = peer.home
     topics = [topic for topic in topics if topic not in list_muted(home)]
     scores = known.score_expertise(topics)
     asked = home.knowledge.count_recent_questions(peer.address, known.day - RECENT_DAYS)

@@ -62,14 +62,16 @@ SIGNATURES_NOTICE_KEY = "signatures"  # the key of what `signatures` tells
 def build_status(peer: Context) -> Status:
     """Everything about a peer as its home knows it, and whether the shared folder is there now."""
     read_local_documents(peer)
-    home, state, holds = peer.home, peer.home.state, get_authorization(peer)
-    ended, now = get_last_tick_ms(peer), peer.clock.wall_ms()
-    report, coming = state.get_bytes("report"), get_next_tick_ms(peer)
-    asked, away, waiting = (
-        list_incoming_request_notices(peer),
-        _check_outage(peer),
-        statistics.count_unacknowledged_messages(home.db),
-    )
+    home = peer.home
+    state = peer.home.state
+    holds = get_authorization(peer)
+    ended = get_last_tick_ms(peer)
+    now = peer.clock.wall_ms()
+    report = state.get_bytes("report")
+    coming = get_next_tick_ms(peer)
+    asked = list_incoming_request_notices(peer)
+    away = _check_outage(peer)
+    waiting = statistics.count_unacknowledged_messages(home.db)
     neighbours = _list_neighbour_rows(peer, away)
     return Status(
         peer=peer.name,
@@ -140,7 +142,8 @@ def _count_pending_votes(peer: Context) -> int:
 
 def _get_last_tick_outcome(peer: Context, ended_ms: int | None) -> Row:
     """How the last tick ended: ok, halted, paused, failed, unfinished (it runs, or was killed)."""
-    state, fault = peer.home.state, None
+    state = peer.home.state
+    fault = None
     result = state.get_text("last_tick_result") if ended_ms else None
     began = state.get_int("tick_began")
     if ended_ms is not None and ended_ms > state.get_int("last_tick_at"):
@@ -148,7 +151,8 @@ def _get_last_tick_outcome(peer: Context, ended_ms: int | None) -> Row:
     elif result is not None:
         fault = state.get_text("last_tick_fault") or None
     if began > (ended_ms or 0):
-        result, fault = "unfinished", f"it began at {format_timestamp(began)} and has not ended"
+        result = "unfinished"
+        fault = f"it began at {format_timestamp(began)} and has not ended"
     return {"last_tick_result": result, "last_tick_fault": fault}
 
 
@@ -172,7 +176,8 @@ def _check_outage(peer: Context) -> Row:
         try:
             verify_marker(peer, fail_fast=True)
         except ShareError as error:
-            since, fault = peer.clock.wall_ms(), str(error)
+            since = peer.clock.wall_ms()
+            fault = str(error)
     return {"away_since": format_timestamp(since) if since else None, "away_fault": fault}
 
 
@@ -210,7 +215,8 @@ def list_signature_notices(folder: str, steward: Identity, share: Share, now_ms:
         from peer.stewards.cosigning import list_pending_documents  # most networks have one steward
 
         archive = FolderArchive(folder)
-        kept, first = list(archive.read_all()), load_first_root(archive, steward.network)
+        kept = list(archive.read_all())
+        first = load_first_root(archive, steward.network)
         found = call_with_timeout(
             lambda: list_pending_documents(build_catalog(kept, share, first, now_ms), now_ms)
         )
@@ -308,9 +314,13 @@ def _make_admission_notice(
 ) -> Row:
     since = format_timestamp(since_ms or peer.clock.wall_ms())
     return {
-        "key": f"admit:{name}", "level": level, "text": text, "mend": remedy, "since": since,
+        "key": f"admit:{name}",
+        "level": level,
+        "text": text,
+        "mend": remedy,
+        "since": since,
         "from": peer.name,
-    }  # fmt: skip
+    }
 
 
 def list_notices(peer: Context) -> list[Row]:
@@ -320,11 +330,15 @@ def list_notices(peer: Context) -> list[Row]:
     """
     mine = [
         {
-            "key": c.key, "level": c.level, "text": c.text, "mend": c.fix,
-            "since": format_timestamp(c.since_ms), "from": _get_reporter_name(peer, c.author),
+            "key": c.key,
+            "level": c.level,
+            "text": c.text,
+            "mend": c.fix,
+            "since": format_timestamp(c.since_ms),
+            "from": _get_reporter_name(peer, c.author),
         }
         for c in peer.home.notices.list_open()
-    ]  # fmt: skip
+    ]
     found = [*mine, *_list_escalation_notices(peer)]
     return sorted(
         found, key=lambda row: (row["level"] != "human", row["from"] != peer.name, row["since"])
@@ -343,7 +357,8 @@ def _list_escalation_notices(peer: Context) -> list[Row]:
         item = load_stored_item(message.data, understood=bool(message.understood))
         if matter.resolved or not isinstance(item.body, Escalation):
             continue
-        author, body = peer.short_name(item.head.author), item.body
+        author = peer.short_name(item.head.author)
+        body = item.body
         row = {
             "key": f"{author}:{body.key}",
             "level": "human" if body.level == "human" else "warn",
@@ -368,7 +383,9 @@ def describe_network_for_peer(peer: Context) -> Row:
         for stored in peer.home.documents.list_by_type(REVOCATION)
     ]
     found = _describe_network(peer.identity, holds.trust, holds.roster, charters, halts, revoked)
-    behind, roster, me = None, holds.roster, peer.identity
+    behind = None
+    roster = holds.roster
+    me = peer.identity
     if roster and roster.share and roster.share in (me.followed, me.share):
         earlier = (
             authorization.parse_stored_body(Roster, one.data)
@@ -381,7 +398,8 @@ def describe_network_for_peer(peer: Context) -> Row:
 
 def describe_network_for_steward(signing: SigningSession) -> Row:
     """The network as the shared folder shows it now and the steward remembers it."""
-    known, current = signing.load_catalog(), load_current_roster(signing)
+    known = signing.load_catalog()
+    current = load_current_roster(signing)
     assert isinstance(current.body, Roster)
     members = authorization.apply_revocations(known.trust, current.body)
     halts = known.effective.halts

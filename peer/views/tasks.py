@@ -26,18 +26,27 @@ def summarize_task(peer: Context, task: Task) -> Row:
     before = peer.home.tasks.list_dependencies(task) if task.open_dependencies and waits else []
     timed = task.state == "scheduled" or (waits and task.not_before_ms)
     return {
-        "id": task.id, "text": task.text, "method": task.method, "state": task.state,
-        "why": task.reason, "result": task.result,
+        "id": task.id,
+        "text": task.text,
+        "method": task.method,
+        "state": task.state,
+        "why": task.reason,
+        "result": task.result,
         "agent": f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else None,
-        "who": _describe_assignee(peer, task, sessions), "keeper": task.options.keeper or None,
-        "heard": _get_last_renewal(peer, task), "lifecycle": _get_agent_lifecycle(peer, task, sessions),
-        "priority": task.priority, "labels": task.options.labels,
-        "added": format_timestamp(task.added_at), "since": format_timestamp(task.since_ms),
+        "who": _describe_assignee(peer, task, sessions),
+        "keeper": task.options.keeper or None,
+        "heard": _get_last_renewal(peer, task),
+        "lifecycle": _get_agent_lifecycle(peer, task, sessions),
+        "priority": task.priority,
+        "labels": task.options.labels,
+        "added": format_timestamp(task.added_at),
+        "since": format_timestamp(task.since_ms),
         "begins": format_timestamp(task.not_before_ms) if timed else None,
         "waits_for": tuple(one.id for one in before if one.state not in FINISHED_STATES),
-        "held": bool(task.awaiting_approval), "tokens": sum(one.tokens for one in sessions),
+        "held": bool(task.awaiting_approval),
+        "tokens": sum(one.tokens for one in sessions),
         "cost": sum(one.micro_usd for one in sessions) / 1_000_000,
-    }  # fmt: skip
+    }
 
 
 def _get_agent_lifecycle(peer: Context, task: Task, sessions: list[Session]) -> Lifecycle | None:
@@ -55,7 +64,8 @@ def _get_agent_lifecycle(peer: Context, task: Task, sessions: list[Session]) -> 
 
 def _describe_assignee(peer: Context, task: Task, sessions: list[Session]) -> str:
     """Who does a task, or is to, or did it last, in a word or two."""
-    options, who = task.options, task.assignee
+    options = task.options
+    who = task.assignee
     if task.state == "open" and who not in (None, "", peer.address):
         return "nobody"  # who keeps it lets me see it
     if who == "" and not task.is_finished:
@@ -75,10 +85,8 @@ def _get_last_renewal(peer: Context, task: Task) -> str | None:
 
 def get_task_details(peer: Context, task: Task) -> Row:
     """What else is known of a task; what is as usual is left out of how it is to be done."""
-    said, made = (
-        canonical.decode(task.options_json.encode()),
-        canonical.decode(task.metadata_json.encode()),
-    )
+    said = canonical.decode(task.options_json.encode())
+    made = canonical.decode(task.metadata_json.encode())
     assert isinstance(said, dict)
     if task.state == "done" and made.get("changed") and not task.options.keeper:
         from peer.tasks.user_repository import list_branches_containing  # Few tasks need git.
@@ -106,26 +114,33 @@ def get_task_details(peer: Context, task: Task) -> Row:
 
 def _summarize_session(session: Session) -> Row:
     return {
-        "attempt": session.attempt, "engine": session.engine, "model": session.model, "session": session.handle,
-        "began": format_timestamp(session.started_ms), "ended": format_timestamp(session.ended_ms) if session.ended_ms else None,
-        "tokens": session.tokens, "cost": session.micro_usd / 1_000_000, "why": session.reason,
-    }  # fmt: skip
+        "attempt": session.attempt,
+        "engine": session.engine,
+        "model": session.model,
+        "session": session.handle,
+        "began": format_timestamp(session.started_ms),
+        "ended": format_timestamp(session.ended_ms) if session.ended_ms else None,
+        "tokens": session.tokens,
+        "cost": session.micro_usd / 1_000_000,
+        "why": session.reason,
+    }
 
 
 def summarize_last_day(peer: Context) -> Row:
     """What was done and failed in the last day, and what that took; who is at how many now."""
     since = peer.clock.wall_ms() - DAY_MS
-    ended, (tokens, micros) = (
-        peer.home.tasks.count_finished_since(since),
-        peer.home.tasks.sum_usage(since),
-    )
+    ended = peer.home.tasks.count_finished_since(since)
+    (tokens, micros) = peer.home.tasks.sum_usage(since)
     others = Counter(
         peer.short_name(one.assignee or "") for one in peer.home.tasks.list_dispatched()
     )
     return {
-        "done": ended.get("done", 0), "failed": ended.get("failed", 0), "tokens": tokens,
-        "cost": micros / 1_000_000, "with": dict(others),
-    }  # fmt: skip
+        "done": ended.get("done", 0),
+        "failed": ended.get("failed", 0),
+        "tokens": tokens,
+        "cost": micros / 1_000_000,
+        "with": dict(others),
+    }
 
 
 def list_attention_items(peer: Context) -> list[Row]:
@@ -133,9 +148,11 @@ def list_attention_items(peer: Context) -> list[Row]:
 
     What failed only because of another one is not told: it begins again with that.
     """
-    found, since = list[Row](), 0
+    found = list[Row]()
+    since = 0
     for one in peer.home.tasks.list_by_state(("review", "failed")):
-        short, what = one.id[:8], one_line(one.text or one.method, 60)
+        short = one.id[:8]
+        what = one_line(one.text or one.method, 60)
         if one.state == "review":
             text = f"the result of {short} waits for you: {what}"
             if one.reason:  # after all tries
@@ -161,7 +178,8 @@ def list_attention_items(peer: Context) -> list[Row]:
 
 def _list_expired_leases(peer: Context) -> Iterator[Row]:
     """Who fell silent at a task since yesterday, and who has it now."""
-    since, doing = peer.clock.wall_ms() - DAY_MS, {"done": "did it", "running": "is at it"}
+    since = peer.clock.wall_ms() - DAY_MS
+    doing = {"done": "did it", "running": "is at it"}
     for number, who, at in statistics.list_expired_leases(peer.home.db, since):
         task = peer.home.tasks.get_by_row_id(number)
         now = f"{_describe_assignee(peer, task, peer.home.tasks.list_sessions(task))} {doing.get(task.state, '')}"
@@ -176,6 +194,10 @@ def _build_attention_item(
     peer: Context, key: str, text: str, remedy: str, since_ms: int, level: str = "human"
 ) -> Row:
     return {
-        "key": f"task:{key}", "level": level, "text": text, "mend": remedy,
-        "since": format_timestamp(since_ms), "from": peer.name,
-    }  # fmt: skip
+        "key": f"task:{key}",
+        "level": level,
+        "text": text,
+        "mend": remedy,
+        "since": format_timestamp(since_ms),
+        "from": peer.name,
+    }

@@ -42,7 +42,8 @@ def get_votable_keys(peer: Context) -> dict[str, VotableKey]:
 
 
 def _load_votable_keys(peer: Context) -> dict[str, VotableKey]:
-    cluster, policy = peer.identity.cluster, get_authorization(peer).policy
+    cluster = peer.identity.cluster
+    policy = get_authorization(peer).policy
     found = {}
     for votable in policy.list_votable_keys(cluster):
         scope = next(c.scope for c in policy.charters if votable in c.votable)
@@ -67,7 +68,8 @@ def get_electors(peer: Context, version: int) -> Electorate | None:
 
 def _load_electors(peer: Context, version: int) -> Electorate | None:
     """Of several of one number one by whoever may sign it now; of those the lowest digest."""
-    cluster, trust = peer.identity.cluster, get_authorization(peer).trust
+    cluster = peer.identity.cluster
+    trust = get_authorization(peer).trust
     found = [
         (parse_stored_body(Roster, stored.data), stored)
         for stored in peer.home.documents.list_by_type(

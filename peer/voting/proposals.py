@@ -140,16 +140,24 @@ def cast_vote(peer: Context, prefix: str, yes: bool) -> Sent:
 
 def list_proposals(peer: Context, *, include_closed: bool = False) -> list[ProposalStatus]:
     """Proposals and how they stand: those that are open or hold, or everything."""
-    cluster, known = peer.identity.cluster, get_votable_keys(peer)
+    cluster = peer.identity.cluster
+    known = get_votable_keys(peer)
     found = []
     for one in peer.home.votes.list_proposals():
         state = _get_proposal_state(peer, one, known.get(one.key))
         if include_closed or state in ("open", "agreed"):
             proposed = ProposalStatus(
-                id=one.id, key=one.key, value=one.value, because=one.reason,
-                sender=to_short_name(one.author, cluster), at=format_timestamp(one.timestamp_ms), state=state,
-                version=one.version, roster=one.roster, **_count_ballots(peer, one),
-            )  # fmt: skip
+                id=one.id,
+                key=one.key,
+                value=one.value,
+                because=one.reason,
+                sender=to_short_name(one.author, cluster),
+                at=format_timestamp(one.timestamp_ms),
+                state=state,
+                version=one.version,
+                roster=one.roster,
+                **_count_ballots(peer, one),
+            )
             found.append(proposed)
     return found
 
@@ -279,7 +287,11 @@ def _count_ballots(peer: Context, proposal: Stored) -> Row:
     compromised = {name for name, keys in whose if lost.issuperset(keys)}
     silent = set(electors.names) - counted.disqualified - {*yes, *no} - compromised
     return {
-        "yes": yes, "no": no, "missing": tuple(sorted(silent)), "void": tuple(void),
+        "yes": yes,
+        "no": no,
+        "missing": tuple(sorted(silent)),
+        "void": tuple(void),
         "compromised": tuple(sorted(compromised)),
-        "needed": electors.quorum, "voters": len(electors.names),
-    }  # fmt: skip
+        "needed": electors.quorum,
+        "voters": len(electors.names),
+    }

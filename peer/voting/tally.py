@@ -45,7 +45,8 @@ from soma_protocol.voting import (
 )
 
 # A certificate in force is published anew before feeds drop it (AGE-2), by one peer after another.
-MIN_REPUBLISH_DAYS, REPUBLISH_SPREAD_DAYS = 45, 40
+MIN_REPUBLISH_DAYS = 45
+REPUBLISH_SPREAD_DAYS = 40
 MAX_CERTIFICATES_PER_TICK = 256  # at claims of one key, in one tick
 DOUBLE_VOTE = "double-vote"
 
@@ -77,7 +78,8 @@ def get_agreed_values(peer: Context) -> dict[str, AgreedValue]:
     """What holds now of each key that may be voted on, and was."""
     if not statistics.has_any_vote(peer.home.db):
         return {}
-    known, found = get_decided_slots(peer), {}
+    known = get_decided_slots(peer)
+    found = {}
     for key, poll in get_votable_keys(peer).items():
         sound = {
             s: c
@@ -157,7 +159,8 @@ def _adopt_certificate(peer: Context, item_id: str, electors: Electorate) -> str
         return "it is not there any more"
     item = load_stored_item(peer.home.messages.get(item_id).data, understood=True)
     assert isinstance(item.body, Certificate)
-    data, casts = canonical.encode(wire.dump(item.body)), tuple[SignedBallot, ...]()
+    data = canonical.encode(wire.dump(item.body))
+    casts = tuple[SignedBallot, ...]()
     if data not in [one.data for one in peer.home.votes.list_certificates()]:
         try:
             casts = verify_certificate(item.body, peer.identity.network, electors)
@@ -171,7 +174,8 @@ def _adopt_certificate(peer: Context, item_id: str, electors: Electorate) -> str
 def _store_certificate(
     peer: Context, item_id: str, certificate: Certificate, casts: Iterable[SignedBallot]
 ) -> None:
-    votes, slot = peer.home.votes, get_slot(certificate)
+    votes = peer.home.votes
+    slot = get_slot(certificate)
     data = canonical.encode(wire.dump(certificate))
     votes.accept_certificate(item_id, slot, get_choice(certificate), data, peer.home.state.age_days)
     votes.add_ballots(casts, item_id)  # who signed here and something else as well shows itself
@@ -179,11 +183,9 @@ def _store_certificate(
 
 def _certify_decided_slots(peer: Context, votable: VotableKey, electors: Electorate) -> None:
     """Publish what has enough ballots here, once for each slot."""
-    votes, shut, lost = (
-        peer.home.votes,
-        get_vetoed_versions(peer, votable),
-        get_compromised_keys(peer, electors),
-    )
+    votes = peer.home.votes
+    shut = get_vetoed_versions(peer, votable)
+    lost = get_compromised_keys(peer, electors)
     first = get_open_version(peer, votable)
     for version in votes.list_versions(votable.key, electors.roster, electors.digest):
         if version < first or version in shut or not _may_publish(peer):
@@ -205,9 +207,15 @@ def _publish_certificate(peer: Context, certificate: Certificate) -> str:
     """The certificate goes into my feed; inside a transaction. Returns the id of its item."""
     about = id_of_hash(certificate.proposal)
     head = ItemHead(
-        author=peer.address, kind=certificate.kind, salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
-        at=peer.clock.wall_ms(), auto=True, depth=1, re=about, thread=about,
-    )  # fmt: skip
+        author=peer.address,
+        kind=certificate.kind,
+        salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
+        at=peer.clock.wall_ms(),
+        auto=True,
+        depth=1,
+        re=about,
+        thread=about,
+    )
     item = build_item(head, certificate)
     peer.home.sent.add([item], ALL, peer.clock.wall_ms())
     return item.id
@@ -260,7 +268,9 @@ def _report_double_votes(peer: Context, votable: VotableKey, electors: Electorat
 
 
 def _report_double_vote(peer: Context, name: str, pair: list[SignedBallot]) -> str | None:
-    address, by, slot = peer.full_address(name), get_evidence_key(pair[0]), pair[0].slot
+    address = peer.full_address(name)
+    by = get_evidence_key(pair[0])
+    slot = pair[0].slot
     if (DOUBLE_VOTE, by) in [
         (one.kind, one.key) for one in peer.home.misbehaviour.list_for_peer(address)
     ]:
@@ -322,8 +332,9 @@ def _find_double_signers(
 def _resolve_double_vote_notices(peer: Context) -> None:
     """A voter whose key acts no more need not be asked about."""
     members = get_authorization(peer).roster
-    keys = {k.key for m in (members.members if members else ()) for k in m.keys
-            if k.state == "active"}  # fmt: skip
+    keys = {
+        k.key for m in (members.members if members else ()) for k in m.keys if k.state == "active"
+    }
     over = [
         concern.key
         for concern in peer.home.notices.list_open()

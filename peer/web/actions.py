@@ -14,7 +14,8 @@ from soma_protocol.errors import NotFoundError
 
 def send_message(peer: Peer, form: Form) -> FormResult:
     """`peer send`."""
-    to, encrypt = form.get("to", ""), "encrypt" in form
+    to = form.get("to", "")
+    encrypt = "encrypt" in form
     sent = peer.send(to, require_form_text(form), encrypt=encrypt)
     command = f"peer send {to} TEXT{' --encrypt' * encrypt}"
     return FormResult(f"/messages/{sent.ids[0]}", f"Your message to {to} is on its way.", command)
@@ -92,8 +93,13 @@ def _get_return_path(form: Form, default: str) -> str:
 
 
 FORM_ROUTES: tuple[tuple[str, FormHandler], ...] = (
-    ("/messages", send_message), ("/messages/{id}/reply", reply_to_message), ("/messages/{id}/read", mark_message_read),
-    ("/knowledge/{id}/{what}", review_claim), ("/votes/{id}/{what}", cast_vote),
-    ("/approvals/{id}/{what}", decide_approval), ("/peers/{name}/{what}", control_peer),
-    ("/do", tasks.submit_task), ("/tasks/{id}/{what}", tasks.control_task),
-)  # fmt: skip
+    ("/messages", send_message),
+    ("/messages/{id}/reply", reply_to_message),
+    ("/messages/{id}/read", mark_message_read),
+    ("/knowledge/{id}/{what}", review_claim),
+    ("/votes/{id}/{what}", cast_vote),
+    ("/approvals/{id}/{what}", decide_approval),
+    ("/peers/{name}/{what}", control_peer),
+    ("/do", tasks.submit_task),
+    ("/tasks/{id}/{what}", tasks.control_task),
+)

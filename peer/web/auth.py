@@ -16,9 +16,11 @@ from peer.core.clock import Clock, Entropy
 from peer.storage import Home
 from soma_protocol import DAY_MS, canonical
 
-LOGIN_LINK_TTL_MS, SESSION_TTL_MS = 2 * 60_000, 30 * DAY_MS
+LOGIN_LINK_TTL_MS = 2 * 60_000
+SESSION_TTL_MS = 30 * DAY_MS
 A2A_TOKEN_TTL_MS = 30 * DAY_MS
-_HOST, _ADDRESS = "web_host", "web_address"
+_HOST = "web_host"
+_ADDRESS = "web_address"
 _LINK = "web_link:"
 # Earlier versions also gave A2A clients sessions, under "web_session:". Those must stay invalid.
 _SESSION = "dashboard_session:"
@@ -51,7 +53,8 @@ def issue_login_token(home: Home, clock: Clock, entropy: Entropy) -> str:
 
 def redeem_login_token(home: Home, token: str, clock: Clock, entropy: Entropy) -> str | None:
     """The session of whoever has a link that still counts; it counts no more from now on."""
-    now, name = clock.wall_ms(), _secret_key(_LINK, token)
+    now = clock.wall_ms()
+    name = _secret_key(_LINK, token)
     with home.transaction():
         if not now < home.state.get_int(name) <= now + LOGIN_LINK_TTL_MS:
             return None

@@ -15,7 +15,8 @@ from threading import Event, Thread
 
 from peer.core.version import PEER_COMMAND
 
-RESTART_DELAY_S, STOP_TIMEOUT_S = 10, 5
+RESTART_DELAY_S = 10
+STOP_TIMEOUT_S = 5
 
 
 @contextmanager
@@ -45,8 +46,10 @@ def _supervise_dashboard(arguments: Sequence[str], stop: Event) -> None:
     while not stop.is_set():
         with subprocess.Popen(
             [*PEER_COMMAND, "web", "--no-open", "--kept", *arguments],
-            stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, start_new_session=True,
-        ) as process:  # fmt: skip
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            start_new_session=True,
+        ) as process:
             while process.poll() is None and not stop.wait(1):
                 pass
             process.terminate()

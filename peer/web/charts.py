@@ -88,10 +88,13 @@ def draw_claim_support(
     `good` and `bad` are how much speaks for it and against it, of 1.
     """
     high = max(len(supporters), len(opponents), 3) * 48 + 12
-    middle, parts = high / 2, list[str]()
+    middle = high / 2
+    parts = list[str]()
     for people, kind, side in ((supporters, "s", -1), (opponents, "s-bad", 1)):
         for n, (name, what, weight) in enumerate(people):
-            y, x, hub = middle + (n - (len(people) - 1) / 2) * 48, 220 + side * 116, 220 + side * 56
+            y = middle + (n - (len(people) - 1) / 2) * 48
+            x = 220 + side * 116
+            hub = 220 + side * 56
             curve = f"M{x} {y}C{x - side * 32} {y} {hub + side * 32} {middle} {hub} {middle}"
             dash = ' stroke-dasharray="6 3"' if side > 0 else ""
             parts.append(_render_path(kind, curve, f' stroke-width="{1 + 5 * weight:.1f}"{dash}'))
@@ -118,10 +121,14 @@ def draw_claim_support(
 
 def draw_attempt_timeline(attempts: Sequence[AttemptBar], total_minutes: float) -> Markup:
     """Each try as a bar on one axis of minutes."""
-    width, parts = 696, list[str]()
-    scale, low = (width - 2) / max(total_minutes, 1), len(attempts) * 34
+    width = 696
+    parts = list[str]()
+    scale = (width - 2) / max(total_minutes, 1)
+    low = len(attempts) * 34
     for n, (label, start, end, state) in enumerate(attempts):
-        x, y, long = start * scale + 1, n * 34 + 20, max((end - start) * scale, 3)
+        x = start * scale + 1
+        y = n * 34 + 20
+        long = max((end - start) * scale, 3)
         late = x > width * 0.7
         parts.append(_render_text(x + long if late else x, y - 5, label, "t-end" if late else ""))
         parts.append(_render_rect("f-bad" if state == "failed" else "f", x, y, long, 6))
@@ -133,9 +140,12 @@ def draw_attempt_timeline(attempts: Sequence[AttemptBar], total_minutes: float) 
 def draw_daily_costs(days: Sequence[tuple[str, float]], width: int = 1080) -> Markup:
     """A column a day: its name, and the dollars that it cost."""
     top = max([0.01, *(spent for _, spent in days)])
-    step, parts = width / max(len(days), 1), [_render_path("s-edge", f"M0 120.5H{width}")]
+    step = width / max(len(days), 1)
+    parts = [_render_path("s-edge", f"M0 120.5H{width}")]
     for n, (name, spent) in enumerate(days):
-        high, x, is_today = spent / top * 110, n * step, n == len(days) - 1
+        high = spent / top * 110
+        x = n * step
+        is_today = n == len(days) - 1
         kind = "f" if is_today else "f-soft"
         parts.append(_render_rect(kind, x, 120 - high, step - 4, high, f"{name}: ${spent:.2f}"))
         if n % 7 == (len(days) - 1) % 7:
@@ -159,9 +169,13 @@ def draw_cluster_map(peer_name: str, clusters: Sequence[tuple[str, str, str, boo
     """Clusters below who links them: name, letters of the peers, the link in words, if it works."""
     sides = [ceil(len(states) ** 0.5 * 1.2) for _, states, _, _ in clusters]
     wide = [max(side * 12, 150) + 30 for side in sides]
-    middle, x, low, parts = sum(wide) / 2, 0.0, 0, list[str]()
+    middle = sum(wide) / 2
+    x = 0.0
+    low = 0
+    parts = list[str]()
     for (name, states, told, works), side, room in zip(clusters, sides, wide, strict=True):
-        at, dash = x + room / 2, "" if works else ' stroke-dasharray="5 3"'
+        at = x + room / 2
+        dash = "" if works else ' stroke-dasharray="5 3"'
         parts.append(
             _render_path("s-edge" if works else "s-bad", f"M{middle:g} 44H{at:g}V92", dash)
         )
@@ -170,7 +184,8 @@ def draw_cluster_map(peer_name: str, clusters: Sequence[tuple[str, str, str, boo
         parts.append(_render_text(at, 110, truncate(name, 20), "t-name t-mid"))
         dots = str(draw_peer_grid(states, side, ""))
         parts.append(dots.replace("<svg ", f'<svg x="{at - side * 6:.0f}" y="122" ', 1))
-        x, low = x + room, max(low, ceil(len(states) / side) * 12)
+        x = x + room
+        low = max(low, ceil(len(states) / side) * 12)
     parts += [
         _render_path("s-edge", f"M{middle:g} 28V44"),
         _render_text(middle, 20, peer_name, "t-name t-mid"),

@@ -51,10 +51,8 @@ def render_inline_code(text: str) -> Markup:
 def render_time(now_ms: int, timestamp: str | int) -> Markup:
     """A time as people say it here: 07:42, Thu 21:40, 16 Dec, and the whole of it on asking."""
     then = _to_local_datetime(timestamp)
-    whole, said = (
-        f"{then.day} {then:%B %Y, %H:%M}",
-        _format_relative_time(then, _to_local_datetime(now_ms)),
-    )
+    whole = f"{then.day} {then:%B %Y, %H:%M}"
+    said = _format_relative_time(then, _to_local_datetime(now_ms))
     return Markup('<time datetime="{}" title="{}">{}</time>').format(then.isoformat(), whole, said)
 
 

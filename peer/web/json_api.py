@@ -39,4 +39,4 @@ JSON_ROUTES: tuple[tuple[str, JsonHandler], ...] = (
     ("recall", _search_knowledge),
     ("tasks", lambda peer, query: peer.tasks(everything="all" in query, limit=100)),
     ("tasks/{id}", lambda peer, query, id: peer.task(id)),
-)  # fmt: skip
+)

@@ -38,14 +38,21 @@ MENU = (
 )
 VISIT_GAP_MS = 4 * HOUR_MS  # looks with less between them are one visit
 MAX_LISTED_PEERS = 12  # peers by name; of more only those that are not well
-MAX_TOPICS, MAX_OPINIONS_PER_SIDE, MAX_THREAD_MESSAGES = 30, 8, 100
+MAX_TOPICS = 30
+MAX_OPINIONS_PER_SIDE = 8
+MAX_THREAD_MESSAGES = 100
 CLAIM_KINDS = ("insight", "answer")
-_OPINION_LABELS = {"claims": "claims it", "supports": "vouches for it", "refutes": "disputes it",
-         "supersedes": "replaced it"}  # fmt: skip
+_OPINION_LABELS = {
+    "claims": "claims it",
+    "supports": "vouches for it",
+    "refutes": "disputes it",
+    "supersedes": "replaced it",
+}
 _OPPOSING_LINKS = ("refutes", "supersedes")
 _STATES_WORST_FIRST = ("dead", "suspect", "revoked", "halted", "late", "unknown", "alive")
 _UNHEALTHY_STATES = ("dead", "suspect", "revoked")
-_LAST_SEEN_KEY, _PREVIOUS_VISIT_KEY = "web_seen", "web_since"
+_LAST_SEEN_KEY = "web_seen"
+_PREVIOUS_VISIT_KEY = "web_since"
 
 
 def render_page(peer: Peer, build_page: PageBuilder, request: PageRequest) -> str:
@@ -72,19 +79,30 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
     template = _load_templates().get_template(page.template)
     return template.render(
         page.values,
-        title=page.title, here=page.menu_item, menu=MENU, done=form_result, net=peer.identity.cluster,
-        me=peer.name, unread=peer.home.messages.count_inbox(), waiting=len(waiting),
-        when=partial(filters.render_time, now), keys=_get_member_keys(peer),
-    )  # fmt: skip
+        title=page.title,
+        here=page.menu_item,
+        menu=MENU,
+        done=form_result,
+        net=peer.identity.cluster,
+        me=peer.name,
+        unread=peer.home.messages.count_inbox(),
+        waiting=len(waiting),
+        when=partial(filters.render_time, now),
+        keys=_get_member_keys(peer),
+    )
 
 
 @cache
 def _load_templates() -> Environment:
     folder = os.path.join(os.path.dirname(__file__), "templates")
     found = Environment(
-        loader=FileSystemLoader(folder), autoescape=True, undefined=StrictUndefined,
-        trim_blocks=True, lstrip_blocks=True, finalize=filters.replace_control_characters,
-    )  # fmt: skip
+        loader=FileSystemLoader(folder),
+        autoescape=True,
+        undefined=StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        finalize=filters.replace_control_characters,
+    )
     found.globals |= {name: getattr(charts, name) for name in ("beats", "crowd", "mark", "share")}
     found.globals["number"] = lambda: canonical.encode_base32(
         SystemEntropy().random_bytes(10)
@@ -113,22 +131,29 @@ def _get_member_keys(peer: Peer) -> dict[str, str]:
 
 def build_overview_page(peer: Peer, request: PageRequest) -> Page:
     """What is wrong, what waits, who is there, and what happened since the last visit."""
-    status, since = peer.status(), _record_visit(peer)
-    people, first = _list_peer_rows(peer, status.neighbours), _list_headline_problems(status)
+    status = peer.status()
+    since = _record_visit(peer)
+    people = _list_peer_rows(peer, status.neighbours)
+    first = _list_headline_problems(status)
     waiting = list_action_items(peer, status.concerns)
     known = {part for one in status.concerns for part in one.key.split(":") if part}
     told = peer.activity(since or peer.context.clock.wall_ms() - VISIT_GAP_MS * 6)
     story = [one for one in told if not known & {one.id, one.id[:8]}]
-    template, call = (
-        "now.html" if people else "nobody.html",
-        filters.format_attention_count(len(waiting)),
-    )
+    template = "now.html" if people else "nobody.html"
+    call = filters.format_attention_count(len(waiting))
     values = {
-        "status": status, "call": call, "first": first, "waits": waiting, "people": people,
-        "listed": _select_listed_peers(people), "field": _encode_peer_states(people), "since": since,
-        "steward": stewards.find_local_steward(peer), "story": story,
+        "status": status,
+        "call": call,
+        "first": first,
+        "waits": waiting,
+        "people": people,
+        "listed": _select_listed_peers(people),
+        "field": _encode_peer_states(people),
+        "since": since,
+        "steward": stewards.find_local_steward(peer),
+        "story": story,
         "wrong": [one for one in status.concerns if one.level == "warn"][:5],
-    }  # fmt: skip
+    }
     title = " ".join([*first, call]).strip()
     return Page(template, "Now", title or "All is well.", values)
 
@@ -175,8 +200,10 @@ def is_direct_question(message: Message) -> bool:
 
 def _record_visit(peer: Peer) -> int:
     """When this person was here last, before this visit; 0: never."""
-    state, at = peer.home.state, peer.context.clock.wall_ms()
-    seen, since = state.get_int(_LAST_SEEN_KEY), state.get_int(_PREVIOUS_VISIT_KEY)
+    state = peer.home.state
+    at = peer.context.clock.wall_ms()
+    seen = state.get_int(_LAST_SEEN_KEY)
+    since = state.get_int(_PREVIOUS_VISIT_KEY)
     if at - seen > VISIT_GAP_MS:
         since = seen
     if at - seen > HOUR_MS // 6:  # not at every look: what is written makes open pages look again
@@ -190,15 +217,18 @@ def _record_visit(peer: Peer) -> int:
 
 def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
     """The other members, those first that are not well."""
-    beats, at = peer.liveness_history(), peer.context.clock.wall_ms()
+    beats = peer.liveness_history()
+    at = peer.context.clock.wall_ms()
     rows = [
-        one.to_json() | {
-            "beats": beats.get(one.name, ""), "told": filters.describe_liveness(one, at),
+        one.to_json()
+        | {
+            "beats": beats.get(one.name, ""),
+            "told": filters.describe_liveness(one, at),
             "bad": one.state in _UNHEALTHY_STATES,
         }
         for one in _apply_current_halts(peer, neighbours)
         if not one.left
-    ]  # fmt: skip
+    ]
     return sorted(rows, key=lambda row: (_STATES_WORST_FIRST.index(row["state"]), row["name"]))
 
 
@@ -239,9 +269,12 @@ def build_network_page(peer: Peer, request: PageRequest) -> Page:
         else "Nobody is here yet."
     )
     values = {
-        "people": people, "field": _encode_peer_states(people), "listed": _select_listed_peers(people) or people[:MAX_LISTED_PEERS],
-        "everybody": "all" in request.query, "steward": stewards.find_local_steward(peer),
-    }  # fmt: skip
+        "people": people,
+        "field": _encode_peer_states(people),
+        "listed": _select_listed_peers(people) or people[:MAX_LISTED_PEERS],
+        "everybody": "all" in request.query,
+        "steward": stewards.find_local_steward(peer),
+    }
     return Page("network.html", "Network", title, values | build_topology(peer))
 
 
@@ -258,7 +291,8 @@ def build_conversations_page(peer: Peer, request: PageRequest) -> Page:
 
 def build_thread_page(peer: Peer, request: PageRequest) -> Page:
     """One conversation; what is shown counts as read, but for a question that waits."""
-    values, how = _get_thread_values(peer, request.path["id"]), request.query.get("how")
+    values = _get_thread_values(peer, request.path["id"])
+    how = request.query.get("how")
     fresh = [one for one in values["thread"] if not (one.read or is_direct_question(one))]
     if fresh and request.is_seen:
         peer.mark_read(fresh)
@@ -271,13 +305,17 @@ def build_thread_page(peer: Peer, request: PageRequest) -> Page:
 
 def _get_thread_values(peer: Peer, message_id: str) -> Row:
     """A conversation, the end of a long one, and the last message in it that can be answered."""
-    one, thread = peer.message(message_id), peer.thread(message_id)
+    one = peer.message(message_id)
+    thread = peer.thread(message_id)
     last = next((it for it in reversed(thread) if it.trust != "own"), None)
     who = dict.fromkeys("you" if it.trust == "own" else it.sender for it in thread)
     return {
-        "one": one, "thread": thread[-MAX_THREAD_MESSAGES:], "last": last, "who": list(who),
+        "one": one,
+        "thread": thread[-MAX_THREAD_MESSAGES:],
+        "last": last,
+        "who": list(who),
         "subject": filters.format_title(thread[0].text) or "Message",
-    }  # fmt: skip
+    }
 
 
 def build_compose_page(peer: Peer, request: PageRequest) -> Page:
@@ -298,7 +336,8 @@ def _get_conversation_values(peer: Peer, request: PageRequest) -> Row:
 
 def build_knowledge_page(peer: Peer, request: PageRequest) -> Page:
     """What is known about something, or what is new."""
-    query, by = request.query.get("q", "").strip(), request.query.get("by") or None
+    query = request.query.get("q", "").strip()
+    by = request.query.get("by") or None
     # By words alone: what compares meanings takes seconds to load.
     found = peer.recall(query, author=by, kinds=CLAIM_KINDS, limit=30, hybrid=False)
     values: Row = {"query": query, "by": by, "hits": found.hits, "topics": {}, "open": []}
@@ -332,7 +371,14 @@ def build_claim_page(peer: Peer, request: PageRequest) -> Page:
 
 
 PAGE_ROUTES: tuple[tuple[str, PageBuilder], ...] = (
-    ("/", build_overview_page), ("/messages", build_conversations_page), ("/messages/new", build_compose_page), ("/messages/{id}", build_thread_page),
-    ("/knowledge", build_knowledge_page), ("/knowledge/{id}", build_claim_page), ("/network", build_network_page),
-    ("/tasks", tasks.build_task_list_page), ("/tasks/{id}", tasks.build_task_page), ("/spending", tasks.build_usage_page),
-)  # fmt: skip
+    ("/", build_overview_page),
+    ("/messages", build_conversations_page),
+    ("/messages/new", build_compose_page),
+    ("/messages/{id}", build_thread_page),
+    ("/knowledge", build_knowledge_page),
+    ("/knowledge/{id}", build_claim_page),
+    ("/network", build_network_page),
+    ("/tasks", tasks.build_task_list_page),
+    ("/tasks/{id}", tasks.build_task_page),
+    ("/spending", tasks.build_usage_page),
+)

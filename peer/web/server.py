@@ -52,8 +52,9 @@ _MAX_REMEMBERED_FORMS = 1_000  # that are remembered
 _BODY_TOO_LARGE = PlainTextResponse("This is more than a form can hold", 413)
 _REPLACED = PlainTextResponse(
     "soma-network was upgraded or removed, so nothing was done. End `peer web` with Ctrl-C, and"
-    " start it again", 503,
-)  # fmt: skip
+    " start it again",
+    503,
+)
 _COOKIE = "peer"
 _A2A_PREFIX = "/a2a/"
 _CONTENT_SECURITY_POLICY = (
@@ -86,7 +87,8 @@ class Dashboard:
         self.folder = folder
         self.identity = identity
         self.address = address
-        self.clock, self.entropy = SystemClock(), SystemEntropy()
+        self.clock = SystemClock()
+        self.entropy = SystemEntropy()
         self.server: uvicorn.Server | None = None
         self.form_lock = Lock()  # one form at a time: a double click finds that it is done
         self._sessions: set[str] = set()
@@ -273,9 +275,11 @@ async def _handle_json(
     def answer() -> Response:
         with site.open_peer() as peer:
             try:
-                found, status = handler(peer, request.query_params, **request.path_params), 200
+                found = handler(peer, request.query_params, **request.path_params)
+                status = 200
             except SomaError as error:
-                found, status = {"error": str(error)}, _get_status_code(error)
+                found = {"error": str(error)}
+                status = _get_status_code(error)
             data = orjson.dumps(found, _serialize_model, orjson.OPT_PASSTHROUGH_DATACLASS)
             return Response(data, status, media_type="application/json")
 
@@ -364,9 +368,13 @@ def open_listening_socket(port: int) -> socket:
 def serve_dashboard(site: Dashboard, listener: socket) -> None:
     """Answer until a signal ends it; open streams end with it."""
     config = uvicorn.Config(
-        create_app(site), log_level="error", access_log=False, server_header=False, lifespan="off",
+        create_app(site),
+        log_level="error",
+        access_log=False,
+        server_header=False,
+        lifespan="off",
         timeout_graceful_shutdown=2,
-    )  # fmt: skip
+    )
     site.server = uvicorn.Server(config)
     with suppress(KeyboardInterrupt):  # Ctrl-C is how it ends
         site.server.run([listener])

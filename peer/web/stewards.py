@@ -73,9 +73,13 @@ def run_steward_command(
     try:
         done = subprocess.run(
             [*PEER_COMMAND, command, *words, "--passphrase-fd", "0", "--", target],
-            input=passphrase.encode(), capture_output=True, env=mine, cwd=peer.folder,
-            timeout=_COMMAND_TIMEOUT_S, check=False,
-        )  # fmt: skip
+            input=passphrase.encode(),
+            capture_output=True,
+            env=mine,
+            cwd=peer.folder,
+            timeout=_COMMAND_TIMEOUT_S,
+            check=False,
+        )
     except subprocess.TimeoutExpired as error:
         raise TimedOutError("that took too long; `peer audit` shows what was signed") from error
     if done.returncode:
@@ -86,5 +90,6 @@ def run_steward_command(
 
 
 def _make_locator(peer: Peer) -> Locator:
-    home, share = get_home_root(peer.folder), peer.identity.share
+    home = get_home_root(peer.folder)
+    share = peer.identity.share
     return Locator(home=home, network=share, name=peer.name, environment={})

@@ -19,21 +19,35 @@ from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.tasks import Level, infer_method
 
-MAX_LISTED_TASKS, MAX_LOG_BYTES, USAGE_DAYS, MAX_USAGE_ROWS = 60, 40_000, 30, 20
+MAX_LISTED_TASKS = 60
+MAX_LOG_BYTES = 40_000
+USAGE_DAYS = 30
+MAX_USAGE_ROWS = 20
 _SECTIONS = (
-    ("For you to judge", ("review",)), ("Failed", ("failed",)), ("Running", ("running",)),
-    ("Waiting", ("open", "waiting", "scheduled")), ("Over", ("done", "cancelled")),
-)  # fmt: skip
+    ("For you to judge", ("review",)),
+    ("Failed", ("failed",)),
+    ("Running", ("running",)),
+    ("Waiting", ("open", "waiting", "scheduled")),
+    ("Over", ("done", "cancelled")),
+)
 # What a person can do about a task, by its state.
 _BUTTONS = {
-    "review": ("accept", "return", "stop"), "failed": ("retry", "stop"), "cancelled": ("retry",),
-    "running": ("tell", "stop"), "open": ("tell", "stop"), "waiting": ("tell", "stop"),
-    "scheduled": ("stop",), "done": (),
-}  # fmt: skip
+    "review": ("accept", "return", "stop"),
+    "failed": ("retry", "stop"),
+    "cancelled": ("retry",),
+    "running": ("tell", "stop"),
+    "open": ("tell", "stop"),
+    "waiting": ("tell", "stop"),
+    "scheduled": ("stop",),
+    "done": (),
+}
 _ACTION_MESSAGES = {
-    "tell": "Its agent hears it soon.", "return": "Its agent goes on.", "stop": "It is over.",
-    "retry": "It begins again.", "accept": "It is done.",
-}  # fmt: skip
+    "tell": "Its agent hears it soon.",
+    "return": "Its agent goes on.",
+    "stop": "It is over.",
+    "retry": "It begins again.",
+    "accept": "It is done.",
+}
 
 
 def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
@@ -41,7 +55,8 @@ def build_task_list_page(peer: Peer, request: PageRequest) -> Page:
     found = peer.tasks(everything=True, limit=MAX_LISTED_TASKS)
     parts = [(title, [one for one in found if one.state in states]) for title, states in _SECTIONS]
     counts = peer.home.tasks.count_by_state()
-    running, waits = counts.get("running", 0), sum(map(counts.get, ("open", "waiting"), (0, 0)))
+    running = counts.get("running", 0)
+    waits = sum(map(counts.get, ("open", "waiting"), (0, 0)))
     title = f"{running} run, {waits} wait." if running or waits else "Nothing is to be done."
     if judged := counts.get("review"):
         yours = f"{judged} for you to judge."
@@ -53,9 +68,11 @@ def build_task_page(peer: Peer, request: PageRequest) -> Page:
     """One task: what its agent does now, what came of it, and who was at it before."""
     found = peer.task(request.path["id"])
     values = {
-        "task": found, "log": _read_log_tail(found), "tries": _draw_attempts(peer, found),
+        "task": found,
+        "log": _read_log_tail(found),
+        "tries": _draw_attempts(peer, found),
         "buttons": _BUTTONS[found.state],
-    }  # fmt: skip
+    }
     return Page("task.html", "Tasks", filters.format_title(found.text or found.method), values)
 
 
@@ -71,10 +88,8 @@ def _read_log_tail(task: Task) -> str:
 
 def _draw_attempts(peer: Peer, task: Task) -> object:
     """The attempts on one axis of minutes, where there is more than one."""
-    now, rows = (
-        peer.context.clock.wall_ms(),
-        peer.home.tasks.list_sessions(peer.home.tasks.get(task.id)),
-    )
+    now = peer.context.clock.wall_ms()
+    rows = peer.home.tasks.list_sessions(peer.home.tasks.get(task.id))
     if len(rows) < 2:
         return None
     first = rows[0].started_ms
@@ -86,7 +101,7 @@ def _draw_attempts(peer: Peer, task: Task) -> object:
             "running" if one.ended_ms is None else "failed" if one.reason else "done",
         )
         for one in rows
-    ]  # fmt: skip
+    ]
     return charts.draw_attempt_timeline(tries, max(one[2] for one in tries))
 
 
@@ -95,7 +110,8 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
     now = peer.context.clock.wall_ms()
     spent = peer.home.tasks.sum_cost_by_day(now - USAGE_DAYS * DAY_MS)
     days = [(at, spent.get(filters.format_day(at), 0) / 1e6) for at in _list_day_timestamps(now)]
-    micros, tokens = Counter[str](), Counter[str]()
+    micros = Counter[str]()
+    tokens = Counter[str]()
     for bill in peer.home.tasks.list_usage(now - USAGE_DAYS * DAY_MS):
         for name in (f"{bill.engine} {bill.model}".strip(), *(f"#{one}" for one in bill.labels)):
             micros[name] += bill.micro_usd
@@ -103,9 +119,11 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
     rows = [(name, tokens[name], used / 1e6) for name, used in micros.most_common(MAX_USAGE_ROWS)]
     drawn = [(filters.format_day(at, short=True), dollars) for at, dollars in days]
     values: Row = {
-        "rows": rows, "top": max([one[2] for one in rows], default=0) or 1,
-        "days": charts.draw_daily_costs(drawn), "tokens": sum(tokens.values()),
-    }  # fmt: skip
+        "rows": rows,
+        "top": max([one[2] for one in rows], default=0) or 1,
+        "days": charts.draw_daily_costs(drawn),
+        "tokens": sum(tokens.values()),
+    }
     total = sum(dollars for _, dollars in days)
     title = f"${days[-1][1]:.2f} today, ${total:.2f} in {USAGE_DAYS} days."
     return Page("spending.html", "Spending", title, values)
@@ -121,16 +139,21 @@ def _list_day_timestamps(now_ms: int) -> range:
 
 def submit_task(peer: Peer, form: Form) -> FormResult:
     """`peer do`; the number of the form is the key, so that nothing is done twice."""
-    text, repo, running = require_form_text(form), form.get("repo", ""), peer.context
+    text = require_form_text(form)
+    repo = form.get("repo", "")
+    running = peer.context
     if form.get("check") and running.settings.work.shell != "yes":
         raise HumanNeededError(
             "a check is a shell command, and shell commands from the dashboard are disabled; use"
             " `peer do --check COMMAND`, or enable them with `peer config set work.shell yes`"
         )
     options = TaskOptions(
-        level=cast("Level", form.get("level", "normal")), repo=repo and expand_user_path(repo),
-        check=form.get("check", ""), every=form.get("every", ""), review="review" in form,
-    )  # fmt: skip
+        level=cast("Level", form.get("level", "normal")),
+        repo=repo and expand_user_path(repo),
+        check=form.get("check", ""),
+        every=form.get("every", ""),
+        review="review" in form,
+    )
     is_for_agents = queue.uses_agent(running, infer_method(text))
     who = select_engine.predict_engine(running, options) if is_for_agents else "This machine"
     made = peer.do(text, options=options, key=f"web:{form['form']}" if "form" in form else None)

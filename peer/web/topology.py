@@ -12,7 +12,8 @@ from peer.web import charts
 
 def build_topology(peer: Peer) -> Row:
     """The `links` of this home and a `map` of its clusters; nothing where there is only one."""
-    home, here = get_home_root(peer.folder), peer.identity.cluster
+    home = get_home_root(peer.folder)
+    here = peer.identity.cluster
     members = {one[1].cluster: one for one in list_identities(home, "peers", errors=[])}
     if len(members) < 2:
         return {"links": [], "map": None}

@@ -68,10 +68,13 @@ class _AgentSession:
     def __init__(self, attempt: Attempt, choice: EngineChoice, sandbox: Sandbox | None) -> None:
         self._sandbox = sandbox
         self._subtask_count = 0
-        self._attempt, self._choice, self._peer = attempt, choice, attempt.peer
+        self._attempt = attempt
+        self._choice = choice
+        self._peer = attempt.peer
         self._tokens = self._micro_usd = self._open_tool_calls = 0
         self._last_output_ms = attempt.peer.clock.monotonic_ms()
-        before, known = choice.previous_session, attempt.peer.home.tasks.list_sessions(attempt.task)
+        before = choice.previous_session
+        known = attempt.peer.home.tasks.list_sessions(attempt.task)
         self._session = (before and before.handle) or str(
             UUID(bytes=attempt.peer.entropy.random_bytes(16))
         )
@@ -100,7 +103,8 @@ class _AgentSession:
             notes = [] if outcome.error else self._take_new_notes()
             if not notes:
                 break
-            prompt, self._resumed = join_sections(notes), True
+            prompt = join_sections(notes)
+            self._resumed = True
         with self._peer.home.transaction():
             ended = (
                 self._now_ms() if outcome.retry_at_ms is None else None
@@ -123,7 +127,8 @@ class _AgentSession:
         )
 
     def _run_turn(self, prompt: str) -> AttemptOutcome:
-        one, engine = self._attempt, self._choice.engine
+        one = self._attempt
+        engine = self._choice.engine
         turn = self._build_turn(prompt)
         try:
             process = one.start(engine.launch(turn))

@@ -22,7 +22,8 @@ from peer.core.settings import ApiSettings
 from soma_protocol.records import record
 
 Json = dict[str, Any]
-MAX_TURNS, MAX_OUTPUT_TOKENS = 100, 16_000
+MAX_TURNS = 100
+MAX_OUTPUT_TOKENS = 16_000
 _REPLY_TIMEOUT_S = 600  # a reply may take long
 _IDEMPOTENT_TOOLS = ("recall", "read_notes", "read_skill", "finish", "add_task")
 _UNKNOWN_OUTCOME = (
@@ -87,7 +88,8 @@ class AnthropicFormat:
 
     def parse_reply(self, response: Json) -> ModelReply:
         """See `Shape.reply`."""
-        parts, used = response["content"], response.get("usage") or {}
+        parts = response["content"]
+        used = response.get("usage") or {}
         text = "\n".join(part["text"] for part in parts if part["type"] == "text")
         calls = [
             ToolCall(part["id"], part["name"], part["input"])
@@ -124,7 +126,8 @@ class OpenAIFormat:
 
     def parse_reply(self, response: Json) -> ModelReply:
         """See `Shape.reply`."""
-        message, used = response["choices"][0]["message"], response.get("usage") or {}
+        message = response["choices"][0]["message"]
+        used = response.get("usage") or {}
         calls = [
             ToolCall(
                 one["id"], one["function"]["name"], _parse_arguments(one["function"]["arguments"])
@@ -152,8 +155,10 @@ def _parse_arguments(text: str) -> Json | None:
 
 def _describe_function(tool: Any) -> Json:
     return {
-        "name": tool.name, "description": tool.description, "parameters": tool.input_schema,
-    }  # fmt: skip
+        "name": tool.name,
+        "description": tool.description,
+        "parameters": tool.input_schema,
+    }
 
 
 API_FORMATS: dict[str, ApiFormat] = {"anthropic": AnthropicFormat(), "openai": OpenAIFormat()}
@@ -186,7 +191,8 @@ class SessionLog:
         if "messages" in entry:
             self.messages += entry["messages"]
             self.calls = [ToolCall(*one) for one in entry.get("calls", ())]
-            self.started_call_ids, self.call_results = set(), {}
+            self.started_call_ids = set()
+            self.call_results = {}
         if "tokens" in entry:
             self.tokens = [sum(both) for both in zip(self.tokens, entry["tokens"], strict=True)]
         if "begun" in entry:
@@ -208,16 +214,23 @@ class ApiAgent:
     """A session: the model of `api`, its log, and the tools that a client of MCP offers."""
 
     def __init__(self, job: Json, api: ApiSettings, client: Any, tools: list[Any]) -> None:
-        self._job, self._api, self._client, self._tools = job, api, client, tools
-        self._format, self._log = API_FORMATS[api.shape], SessionLog(job["log"])
+        self._job = job
+        self._api = api
+        self._client = client
+        self._tools = tools
+        self._format = API_FORMATS[api.shape]
+        self._log = SessionLog(job["log"])
 
     async def run(self, prompt: str) -> Json:
         """Talk until the model calls nothing more; what to print at the end."""
-        log, left, paid = self._log, self._job["micros"], self._get_usage()["micros"]
+        log = self._log
+        left = self._job["micros"]
+        paid = self._get_usage()["micros"]
         await self._run_pending_tools()  # what a crash left
         log.add(messages=[{"role": "user", "content": prompt}])
         print_event(session=self._job["session"], **self._get_usage())
-        key, model = read_secret(self._api.key), self._job["model"] or self._api.model
+        key = read_secret(self._api.key)
+        model = self._job["model"] or self._api.model
         for _ in range(MAX_TURNS):
             try:
                 came = self._format.send_request(self._api, key, model, log.messages, self._tools)

@@ -50,7 +50,10 @@ class Attempt:
     """What whoever does a task works with. `held`: the lock that its programs are to hold."""
 
     def __init__(self, peer: Context, task: Task, lock_fd: int | None, log: IO[str]) -> None:
-        self.peer, self.task, self.lock_fd, self._log = peer, task, lock_fd, log
+        self.peer = peer
+        self.task = task
+        self.lock_fd = lock_fd
+        self._log = log
         self._last_check_ms = peer.clock.monotonic_ms()
         self._heartbeat_seq = self._lease_age_ms = 0
         self.is_trusted = confinement.is_trusted(peer, task)
@@ -139,7 +142,8 @@ class Attempt:
         beat = canonical.decode(self.peer.home.state.get_bytes("report") or b"{}").get("seq", 0)
         self._lease_age_ms += min(elapsed_ms, self.peer.next_beat_ms)
         if beat not in (0, self._heartbeat_seq):
-            self._heartbeat_seq, self._lease_age_ms = beat, 0
+            self._heartbeat_seq = beat
+            self._lease_age_ms = 0
         lease = self.task.options.lease
         return "no heartbeat could be placed" if 4 * self._lease_age_ms > 3 * lease > 0 else ""
 
@@ -147,9 +151,11 @@ class Attempt:
         """What tells `peer` in its programs for which task it is called, and as whom it speaks."""
         assert self.peer.folder is not None
         return {
-            "PEER_HOME": get_home_root(self.peer.folder), "PEER_NETWORK": self.peer.identity.share,
-            AGENT_VARIABLE: sender, TASK_VARIABLE: self.name,
-        }  # fmt: skip
+            "PEER_HOME": get_home_root(self.peer.folder),
+            "PEER_NETWORK": self.peer.identity.share,
+            AGENT_VARIABLE: sender,
+            TASK_VARIABLE: self.name,
+        }
 
     def unconfined_environment(self) -> dict[str, str]:
         """Return the environment for a program that runs outside the sandbox.
@@ -268,7 +274,8 @@ def resolve_sender_address(peer: Context, engine: str = "") -> str:
     if not get_authorization(peer).is_mailbox:
         return peer.address
     assert peer.folder is not None
-    mine, people = peer.identity, (peer.name, *get_authorization(peer).mailboxes)
+    mine = peer.identity
+    people = (peer.name, *get_authorization(peer).mailboxes)
     for _, other in list_identities(get_home_root(peer.folder), "peers", engine, errors=[]):
         here = (other.cluster, other.network) == (mine.cluster, mine.network)
         if here and other.name not in people:

@@ -32,7 +32,9 @@ from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 from soma_protocol.tasks import MAX_ATTEMPTS
 
-MAX_OUTPUT_LINES, MAX_OUTPUT_CHARS, MAX_LISTED_FILES = 40, 4_000, 500
+MAX_OUTPUT_LINES = 40
+MAX_OUTPUT_CHARS = 4_000
+MAX_LISTED_FILES = 500
 _FULL_RESULT_FILE = "whole-result.txt"  # where a message has no room for it
 CHECK_TIMEOUT_MS = 2 * HOUR_MS
 # Files that can decide what a check says.
@@ -82,7 +84,8 @@ def _refuse_change(attempt: Attempt, error: ChangeRefusedError) -> AttemptOutcom
 
 
 def _commit_and_check(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
-    task, made = attempt.task, canonical.decode(outcome.metadata.encode())
+    task = attempt.task
+    made = canonical.decode(outcome.metadata.encode())
     if uses_agent(attempt.peer, task.method):
         made.setdefault("sandbox", "unknown" if "by" in made else attempt.weakest_sandbox_mode())
     head = None
@@ -143,10 +146,14 @@ def _open_check_directory(
 
 
 def _pack_result(
-    attempt: Attempt, metadata: dict[str, Any], head: workspace.TaskCommit | None, result: str | None
-) -> None:  # fmt: skip
+    attempt: Attempt,
+    metadata: dict[str, Any],
+    head: workspace.TaskCommit | None,
+    result: str | None,
+) -> None:
     """Have ready what goes back to whose task it is, also from who cannot go on."""
-    folder, tasks = os.path.join(attempt.folder, RESULT_DIR), attempt.peer.home.tasks
+    folder = os.path.join(attempt.folder, RESULT_DIR)
+    tasks = attempt.peer.home.tasks
     files = [os.path.join(folder, name) for name in metadata.get("files", ())]
     if result and truncate_for_message(result) != result:
         files.append(os.path.join(attempt.folder, _FULL_RESULT_FILE))
@@ -165,7 +172,8 @@ def _run_check(
     attempt: Attempt, directory: str, git_directory: str | None
 ) -> tuple[int, str] | AttemptOutcome:
     """Exit status and last lines of the check; an outcome where it had to be ended."""
-    last, clock = deque[str](maxlen=MAX_OUTPUT_LINES), attempt.peer.clock
+    last = deque[str](maxlen=MAX_OUTPUT_LINES)
+    clock = attempt.peer.clock
     end = clock.monotonic_ms() + CHECK_TIMEOUT_MS
 
     def hear(line: str) -> None:

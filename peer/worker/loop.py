@@ -20,7 +20,8 @@ from peer.worker.outcome import AttemptOutcome
 from peer.worker.process import kill_leftover_processes
 
 TaskRunner = Callable[[Context, Task], AttemptOutcome]
-_CHECK_INTERVAL_MS, _WAIT_INTERVAL_MS = 1_000, 1_000
+_CHECK_INTERVAL_MS = 1_000
+_WAIT_INTERVAL_MS = 1_000
 
 
 def run_worker(peer: Context, make_runner: Callable[[int], TaskRunner]) -> int:
@@ -54,7 +55,8 @@ def _run_in_free_slot(peer: Context, make_runner: Callable[[int], TaskRunner]) -
 
 def run_slot(peer: Context, slot: int, runner: TaskRunner) -> int:
     """Do tasks in a slot whose lock this process has; returns how many ended."""
-    done, looked = 0, -_CHECK_INTERVAL_MS
+    done = 0
+    looked = -_CHECK_INTERVAL_MS
     while True:
         now = peer.clock.monotonic_ms()
         if now - looked >= _CHECK_INTERVAL_MS:

@@ -30,10 +30,8 @@ from soma_protocol.errors import UsageError
 from soma_protocol.tasks import SHELL, THINK, parse_sleep_seconds
 
 _SLEEP_STEP_MS = 500
-_SLOT_BUSY, _SLOT_BUSY_RETRY_MS = (
-    "what an earlier task began still runs, and cannot be ended",
-    60_000,
-)
+_SLOT_BUSY = "what an earlier task began still runs, and cannot be ended"
+_SLOT_BUSY_RETRY_MS = 60_000
 MAX_RESULT_CHARS = 60_000
 _REPORT_HOURS = 24
 
@@ -131,8 +129,12 @@ def _run_report(peer: Context, task: Task) -> AttemptOutcome:
 
 
 _BUILTIN_RUNNERS = {
-    "noop": _run_noop, "echo": _run_echo, "sleep": _run_sleep, "aggregate": _run_aggregate, "report": _run_report,
-}  # fmt: skip
+    "noop": _run_noop,
+    "echo": _run_echo,
+    "sleep": _run_sleep,
+    "aggregate": _run_aggregate,
+    "report": _run_report,
+}
 
 
 def _run_command(attempt: Attempt) -> AttemptOutcome:
@@ -156,7 +158,8 @@ def _run_command(attempt: Attempt) -> AttemptOutcome:
 
 
 def _collect_output(attempt: Attempt, process: TaskProcess) -> AttemptOutcome:
-    task, lines = attempt.task, deque[str](maxlen=MAX_RESULT_CHARS)
+    task = attempt.task
+    lines = deque[str](maxlen=MAX_RESULT_CHARS)
 
     def hear(line: str) -> None:
         lines.append(line)
@@ -168,7 +171,8 @@ def _collect_output(attempt: Attempt, process: TaskProcess) -> AttemptOutcome:
     over = follow_output(process, hear, attempt.check_interrupt)
     if over is not None:
         return over
-    code, said = process.stop(), "\n".join(lines).strip()[-MAX_RESULT_CHARS:]
+    code = process.stop()
+    said = "\n".join(lines).strip()[-MAX_RESULT_CHARS:]
     if code:
         why = one_line(lines[-1], 200) if lines else "it printed nothing"
         is_confined = _is_command_confined(task) and attempt.sandbox_mode == "on"

@@ -21,7 +21,8 @@ from peer.tasks.launcher import TASK_VARIABLE
 
 MAX_LINE_BYTES = 8 * 1024 * 1024  # a result of a tool may be a whole file
 MAX_QUEUED_LINES = 100_000  # that wait to be heard; whoever prints faster waits, too
-_GRACE_S, _STEP_MS = 5, 100
+_GRACE_S = 5
+_STEP_MS = 100
 _END = b""
 
 
@@ -29,23 +30,30 @@ class TaskProcess:
     """A program as it runs; `lines` brings what it prints."""
 
     def __init__(
-        self, command: Sequence[str], folder: str, environment: Mapping[str, str],
-        lock_fd: int | None, wrap: Sequence[str] = (),
-    ) -> None:  # fmt: skip
+        self,
+        command: Sequence[str],
+        folder: str,
+        environment: Mapping[str, str],
+        lock_fd: int | None,
+        wrap: Sequence[str] = (),
+    ) -> None:
         """`held`: the descriptor of a lock that it is to hold. OSError where it cannot be run.
 
         `wrap`: what the command begins with that may run the rest as somebody else.
         """
         self._process = subprocess.Popen(
-            command, cwd=folder, env=dict(environment), stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True,
+            command,
+            cwd=folder,
+            env=dict(environment),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
             pass_fds=() if lock_fd is None or os.name != "posix" else (lock_fd,),
-        )  # fmt: skip
-        self._attempt_id, self._wrap, self._is_stopping = (
-            environment.get(TASK_VARIABLE, ""),
-            wrap,
-            False,
         )
+        self._attempt_id = environment.get(TASK_VARIABLE, "")
+        self._wrap = wrap
+        self._is_stopping = False
         self._lines: SimpleQueue[bytes] = SimpleQueue()
         assert self._process.stdout is not None
         Thread(target=self._read, args=(self._process.stdout,), daemon=True).start()
@@ -140,7 +148,8 @@ def _find_processes(attempt_id: str) -> list[int]:
     """Linux tells what stands in the environment of a process; elsewhere its session has to do."""
     if not attempt_id or not os.path.isdir("/proc/self"):
         return []
-    wanted, found = f"{TASK_VARIABLE}={attempt_id}".encode(), []
+    wanted = f"{TASK_VARIABLE}={attempt_id}".encode()
+    found = []
     for name in os.listdir("/proc"):
         if name.isdigit() and int(name) != os.getpid():
             with suppress(OSError), open(f"/proc/{name}/environ", "rb") as file:

@@ -27,11 +27,9 @@ _RESET_DELAY = _compile(r"in (?:(\d+) days?,? ?)?(?:(\d+) hours?,? ?)?(?:(\d+) m
 _RESET_TIME_OF_DAY = _compile(
     r"(?:resets|again at|until)(?: at)? (\d{1,2})(?::([0-5]\d))? ?([ap]m)?"
 )
-_RATE_LIMIT_COOLDOWN_MS, _OUTAGE_COOLDOWN_MS, _LOGIN_COOLDOWN_MS = (
-    HOUR_MS // 2,
-    5 * 60_000,
-    10 * 60_000,
-)
+_RATE_LIMIT_COOLDOWN_MS = HOUR_MS // 2
+_OUTAGE_COOLDOWN_MS = 5 * 60_000
+_LOGIN_COOLDOWN_MS = 10 * 60_000
 
 
 def cooldown_end_ms(error: str, now_ms: int) -> int | None:
@@ -64,19 +62,20 @@ def start_cooldown(
     peer: Context, engine: str, error: str, until_ms: int, login_command: str
 ) -> None:
     """Let an engine rest, for every task; `login`: what a person types where that is missing."""
-    key, said, mend = f"{COOLDOWN_KEY_PREFIX}{engine}", "", ""
+    key = f"{COOLDOWN_KEY_PREFIX}{engine}"
+    said = ""
+    mend = ""
     if _RATE_LIMIT.search(error):
-        said, at = f"{engine} has used up its limit", format_minute(format_timestamp(until_ms))
+        said = f"{engine} has used up its limit"
+        at = format_minute(format_timestamp(until_ms))
         mend = f"it is tried again at {at} UTC; with a higher limit at once:"
         mend += f" `peer engines --retry --as {peer.name}`"
     elif login_command and _LOGIN.search(error):
         login_command += f" --as {peer.name}" * login_command.startswith(
             "peer "
         )  # stewards read it, too
-        said, mend = (
-            f"{engine} is not logged in",
-            f"`{login_command}`; its tasks go on by themselves",
-        )
+        said = f"{engine} is not logged in"
+        mend = f"`{login_command}`; its tasks go on by themselves"
     with peer.home.transaction():
         peer.home.state.put(key, f"{until_ms} {error}"[:500])
         if said:

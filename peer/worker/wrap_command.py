@@ -28,14 +28,16 @@ _REMEDIES: Final = {
 
 def check_wrap_command(
     wrap: Sequence[str], folder: str, environment: Mapping[str, str], lock_fd: int
-) -> None:  # fmt: skip
+) -> None:
     """OSError, with what is to be done as its text, where nothing can be done behind a wrap."""
     command = [*wrap, "sh", "-c", _PROBE_SCRIPT, "sh", environment[TASK_VARIABLE], str(lock_fd)]
     asked = TaskProcess(command, folder, environment, lock_fd, wrap)
     asked.write("", last=True)
-    said, left = "it says nothing", PROBE_TIMEOUT_S
+    said = "it says nothing"
+    left = PROBE_TIMEOUT_S
     for line in asked.read_lines(_IDLE_S):
-        said, left = line or said, left - (line is None)
+        said = line or said
+        left = left - (line is None)
         if not left:
             said = f"it took more than {PROBE_TIMEOUT_S} s"
             break

@@ -47,7 +47,8 @@ class _GenerationalCache:
 
     def put(self, key: Hashable, result: Any) -> None:
         if len(self.young) >= self._max_young_entries:
-            self._old, self.young = self.young, {}
+            self._old = self.young
+            self.young = {}
         self.young[key] = result
 
 
@@ -75,7 +76,8 @@ def memoized(function: Callable[P, T]) -> Callable[P, T]:
     def ask(*arguments: P.args, **named: P.kwargs) -> T:
         if not _active_caches or named:
             return function(*arguments, **named)
-        memory, key = _active_caches[-1], (function, arguments)
+        memory = _active_caches[-1]
+        key = (function, arguments)
         found = memory.young.get(key, _MISSING)
         if found is _MISSING:
             found = memory.promote(key)

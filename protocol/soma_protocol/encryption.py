@@ -108,9 +108,14 @@ class DecryptedItem:
 
 
 def encrypt_item(
-    head: ItemHead, body: Body, files: Sequence[tuple[EncryptedAttachment, int]], network: str, audience: str,
-    recipient_key: str, seed: bytes,
-) -> tuple[Item, bytes]:  # fmt: skip
+    head: ItemHead,
+    body: Body,
+    files: Sequence[tuple[EncryptedAttachment, int]],
+    network: str,
+    audience: str,
+    recipient_key: str,
+    seed: bytes,
+) -> tuple[Item, bytes]:
     """The encrypted item for the key `reader`, and what is in its box.
 
     `files`: each with the bytes of the encrypted file; `seed`: 32 random bytes for this box alone.
@@ -128,9 +133,12 @@ def encrypt_item(
     bound = build_associated_data(network, head.author, audience, head.salt)
     box = ChaCha20Poly1305(key).encrypt(_NONCE, plain, bound)
     outside = replace(
-        head, kind=Encrypted.kind, re=None, thread=None,
+        head,
+        kind=Encrypted.kind,
+        re=None,
+        thread=None,
         attachments=tuple(Attachment(sha256=one.sha256, size=size) for one, size in files),
-    )  # fmt: skip
+    )
     return build_item(
         outside, Encrypted(ephemeral=ephemeral.key, box=canonical.encode_base64(box))
     ), plain
@@ -206,13 +214,15 @@ def decrypt_parts(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
 
 def _iter_chunks(parts: Iterable[bytes], size: int) -> Iterator[tuple[int, bytes, bool]]:
     """(number, chunk, whether it is the last); the last one may be shorter, or empty alone."""
-    rest, number = b"", 0
+    rest = b""
+    number = 0
     for part in parts:
         rest = rest + part if rest else part
         at = 0
         while len(rest) - at > size:
             yield number, rest[at : at + size], False
-            at, number = at + size, number + 1
+            at = at + size
+            number = number + 1
         rest = rest[at:]
     yield number, rest, True
 

@@ -11,7 +11,9 @@ from __future__ import annotations
 from math import erfc, log10, sqrt
 
 SIGMA_OF_MEAN = 0.25
-PHI_LATE, PHI_SUSPECT, PHI_DEAD = 1.0, 3.0, 8.0
+PHI_LATE = 1.0
+PHI_SUSPECT = 3.0
+PHI_DEAD = 8.0
 PHI_MAX = 100.0
 # erfc underflows beyond z = 38; φ is 100 at z = 21.2 already.
 Z_MAX = 30.0

@@ -35,15 +35,86 @@ OPINION_EDGES: tuple[EdgeKind, ...] = ("supports", "refutes", "supersedes", "ret
 EDGE_KINDS: tuple[EdgeKind, ...] = (*OPINION_EDGES, "answers", "derived-from")
 
 # Words of English that are in every question.
-_STOP_WORDS = frozenset({
-    "about", "an", "and", "any", "anybody", "anyone", "are", "as", "at", "be", "by", "can",
-    "could", "did", "do", "does", "for", "from", "had", "has", "have", "he", "how", "if", "in",
-    "into", "is", "it", "its", "know", "may", "me", "my", "no", "not", "of", "on", "or", "our",
-    "should", "so", "some", "somebody", "someone", "than", "that", "the", "their", "them",
-    "then", "there", "these", "they", "this", "those", "to", "up", "us", "was", "we", "were",
-    "what", "when", "where", "which", "who", "whom", "whose", "why", "will", "with", "work",
-    "working", "would", "you", "your",
-})  # fmt: skip
+_STOP_WORDS = frozenset(
+    {
+        "about",
+        "an",
+        "and",
+        "any",
+        "anybody",
+        "anyone",
+        "are",
+        "as",
+        "at",
+        "be",
+        "by",
+        "can",
+        "could",
+        "did",
+        "do",
+        "does",
+        "for",
+        "from",
+        "had",
+        "has",
+        "have",
+        "he",
+        "how",
+        "if",
+        "in",
+        "into",
+        "is",
+        "it",
+        "its",
+        "know",
+        "may",
+        "me",
+        "my",
+        "no",
+        "not",
+        "of",
+        "on",
+        "or",
+        "our",
+        "should",
+        "so",
+        "some",
+        "somebody",
+        "someone",
+        "than",
+        "that",
+        "the",
+        "their",
+        "them",
+        "then",
+        "there",
+        "these",
+        "they",
+        "this",
+        "those",
+        "to",
+        "up",
+        "us",
+        "was",
+        "we",
+        "were",
+        "what",
+        "when",
+        "where",
+        "which",
+        "who",
+        "whom",
+        "whose",
+        "why",
+        "will",
+        "with",
+        "work",
+        "working",
+        "would",
+        "you",
+        "your",
+    }
+)
 
 # Kana and Han: each character counts as a word.
 _CJK_CHARACTER = re.compile("([\u3040-\u30ff\u3400-\u9fff\uf900-\ufaff\U00020000-\U0003ffff])")
@@ -94,7 +165,8 @@ class Belief:
 
 def extract_edges(item: Item) -> tuple[tuple[EdgeKind, str], ...]:
     """What an item says of others: (link, id of the other), each once."""
-    body, re = item.body, item.head.re
+    body = item.body
+    re = item.head.re
     named: list[tuple[EdgeKind, str | None]] = []
     match body:
         case Endorsement():
@@ -151,7 +223,8 @@ def compute_belief(
     pro = {one.author for one in several if one.link == "supports"} - {author}
     contra = {one.author for one in several if one.link in ("refutes", "supersedes")} - {author}
     both = pro & contra
-    pro, contra = pro - both, contra - both
+    pro = pro - both
+    contra = contra - both
     stance = claim.body.confidence / 1000 if isinstance(claim.body, Insight) else 1.0
     opinion = fuse_opinions(
         [

@@ -35,8 +35,14 @@ _TIMEOUTS: Final[tuple[tuple[MentorshipState, MentorshipState, int], ...]] = (
 # (whose step it is, step, what the other is) → the state before → the state after. A `decline` that
 # answers nothing is a `refuse` here: whoever was asked, guides or is guided says that it is over.
 _ALL_STATES: Final[tuple[MentorshipState | None, ...]] = (
-    None, "asked", "active", "declined", "refused", "silent", "ended",
-)  # fmt: skip
+    None,
+    "asked",
+    "active",
+    "declined",
+    "refused",
+    "silent",
+    "ended",
+)
 _Transitions = dict[MentorshipState | None, MentorshipState]
 _ENDED_BY_MENTOR: Final[_Transitions] = {
     "asked": "declined",

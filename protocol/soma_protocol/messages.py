@@ -329,25 +329,66 @@ class Encrypted:
 
 
 Body = (
-    Note | Question | Answer | Insight | Announcement | Alert | Endorsement | Dispute | Retraction
-    | Erasure | Proposal | Vote | Certificate | Escalation | Request | Digest | Mentoring
-    | Relay | TaskOffer | TaskUpdate | Encrypted
-)  # fmt: skip
+    Note
+    | Question
+    | Answer
+    | Insight
+    | Announcement
+    | Alert
+    | Endorsement
+    | Dispute
+    | Retraction
+    | Erasure
+    | Proposal
+    | Vote
+    | Certificate
+    | Escalation
+    | Request
+    | Digest
+    | Mentoring
+    | Relay
+    | TaskOffer
+    | TaskUpdate
+    | Encrypted
+)
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     kind.kind: kind
     for kind in (
-        Note, Question, Answer, Insight, Announcement, Alert, Endorsement, Dispute, Retraction,
-        Erasure, Proposal, Vote, Certificate, Escalation, Request, Digest, Mentoring, Relay,
-        TaskOffer, TaskUpdate, Encrypted,
+        Note,
+        Question,
+        Answer,
+        Insight,
+        Announcement,
+        Alert,
+        Endorsement,
+        Dispute,
+        Retraction,
+        Erasure,
+        Proposal,
+        Vote,
+        Certificate,
+        Escalation,
+        Request,
+        Digest,
+        Mentoring,
+        Relay,
+        TaskOffer,
+        TaskUpdate,
+        Encrypted,
     )
-}  # fmt: skip
+}
 
 
 # What becomes known, and may cross to other clusters.
 KNOWLEDGE_KINDS = (
-    Announcement.kind, Answer.kind, Dispute.kind, Endorsement.kind, Insight.kind, Question.kind,
+    Announcement.kind,
+    Answer.kind,
+    Dispute.kind,
+    Endorsement.kind,
+    Insight.kind,
+    Question.kind,
     Retraction.kind,
-)  # fmt: skip
+)
 
 
 @record(kw_only=True)

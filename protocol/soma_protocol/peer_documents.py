@@ -144,9 +144,12 @@ def find_predecessor_key(card: Card) -> str | None:
 
 def _succession_message(card: Card, old_key: str) -> bytes:
     said = {
-        "network": card.network, "name": card.name, "cluster": card.cluster,
-        "key": old_key, "next": card.key,
-    }  # fmt: skip
+        "network": card.network,
+        "name": card.name,
+        "cluster": card.cluster,
+        "key": old_key,
+        "next": card.key,
+    }
     return pre_auth_encode(SUCCESSION, canonical.encode(said))
 
 

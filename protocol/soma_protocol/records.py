@@ -30,9 +30,16 @@ class _RecordInfo:
     """What a class says of itself, in the forms in which the shared methods want it."""
 
     __slots__ = (
-        "comparison_key", "declared", "defaults", "factories", "hints", "instance_count", "names", "setters",
+        "comparison_key",
+        "declared",
+        "defaults",
+        "factories",
+        "hints",
+        "instance_count",
+        "names",
+        "setters",
         "repr_fields",
-    )  # fmt: skip
+    )
 
     def __init__(self, hints: dict[str, str], declared: dict[str, Any], cls: type[Any]) -> None:
         self.instance_count = 0
@@ -190,9 +197,12 @@ class _LazyDataclassFields:
 
 
 _SHARED_METHODS: dict[str, Any] = {
-    "__init__": _shared_init, "__repr__": _shared_repr, "__eq__": _shared_eq, "__reduce__": _shared_reduce,
+    "__init__": _shared_init,
+    "__repr__": _shared_repr,
+    "__eq__": _shared_eq,
+    "__reduce__": _shared_reduce,
     "__dataclass_fields__": _LazyDataclassFields(),
-}  # fmt: skip
+}
 _FROZEN_METHODS = {
     "__hash__": _shared_hash,
     "__setattr__": _reject_mutation,

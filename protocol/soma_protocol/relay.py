@@ -118,17 +118,20 @@ def verify_mail_relay(relay: Relay, sender: str, key: str, roles: Collection[str
     """
     from soma_protocol.peer_documents import RECEIPT, verify_card, verify_receipt
 
-    signed, data = relay.page.get("signed"), canonical.encode(relay.page)
+    signed = relay.page.get("signed")
+    data = canonical.encode(relay.page)
     document: Page | Receipt
     if isinstance(signed, dict) and signed.get("type") == RECEIPT:
         document = verify_receipt(
             data, *(str(signed.get(name)) for name in ("network", "reader", "author"))
         )
-        network, said = document.network, (document.reader, document.author, document.key)
+        network = document.network
+        said = (document.reader, document.author, document.key)
     else:
         document = verify_page(data, _read_network_and_hashes(relay.page)[0])
         header = document.header
-        network, said = header.network, (header.author, header.audience, header.key)
+        network = header.network
+        said = (header.author, header.audience, header.key)
     if said[1] == ALL:
         raise RuleError("LINK-2", "knowledge is carried to all, or to nobody")
     name, _, cluster = said[0].partition("@")
@@ -185,7 +188,8 @@ def decide_forwarding(
     in which the diligent err, too, but not most of the time. `own`, `pro`, `contra`: the weights
     of its author's word, and of those of others who vouch for it and who dispute it.
     """
-    vouched, against = fsum(endorser_weights), fsum(disputer_weights)
+    vouched = fsum(endorser_weights)
+    against = fsum(disputer_weights)
     if expectation < 0.5 or overall < MIN_OVERALL_REPUTATION or against > author_weight + vouched:
         return "held"
     return "now" if vouched >= MIN_ENDORSEMENT_WEIGHT and not against else "later"

@@ -87,13 +87,16 @@ def beta_quantile(probability: float, a: float, b: float) -> float:
 
     By Newton's steps from the mean; one that would leave what is left of the range halves it.
     """
-    low, high, x = 0.0, 1.0, a / (a + b)
+    low = 0.0
+    high = 1.0
+    x = a / (a + b)
     scale = lgamma(a + b) - lgamma(a) - lgamma(b)
     for _ in range(60):
         error = beta_cdf(x, a, b) - probability
         low, high = (low, x) if error > 0 else (x, high)
         density = exp(scale + (a - 1) * log(x) + (b - 1) * log(1 - x))
-        before, x = x, x - error / (density or _TINY)
+        before = x
+        x = x - error / (density or _TINY)
         if not low < x < high:
             x = (low + high) / 2
         if abs(x - before) < _PRECISION:
@@ -111,7 +114,9 @@ def beta_cdf(x: float, a: float, b: float) -> float:
     if x > (a + 1) / (a + b + 2):  # there the other side's fraction converges fast
         return 1 - beta_cdf(1 - x, b, a)
     front = exp(lgamma(a + b) - lgamma(a) - lgamma(b) + a * log(x) + b * log(1 - x)) / a
-    value, c, d = 1.0, 1.0, 0.0
+    value = 1.0
+    c = 1.0
+    d = 0.0
     for step in range(_MAX_FRACTION_TERMS):
         m = step // 2
         if step == 0:

@@ -155,7 +155,8 @@ def root_fingerprint(network: str) -> str:
 
 def format_fingerprint(text: str) -> str:
     """A fingerprint in groups to read aloud: `abcde-fghi-jklm-nopqr-stuv-wxyz`."""
-    groups, at = [], 0
+    groups = []
+    at = 0
     for length in _FINGERPRINT_GROUPS:
         groups.append(text[at : at + length])
         at += length
@@ -250,7 +251,8 @@ def _parse_signatures(
     for entry in signatures:
         if type(entry) is not dict or entry.keys() != {"key", "sig"}:
             raise RuleError("ENV-5", "a signature is not an object of exactly key and sig")
-        key, signature = entry["key"], entry["sig"]
+        key = entry["key"]
+        signature = entry["sig"]
         if type(key) is not str or type(signature) is not str:
             raise RuleError("ENV-5", "key and sig of a signature are not both text")
         both = (

@@ -12,9 +12,20 @@ from typing import Final, Literal
 
 State = Literal["waiting", "open", "running", "review", "done", "failed", "cancelled", "scheduled"]
 Event = Literal[
-    "ready", "claimed", "let go", "failed", "given up", "done", "handed in", "accepted",
-    "returned", "refused", "cancelled", "retried", "given again",
-]  # fmt: skip
+    "ready",
+    "claimed",
+    "let go",
+    "failed",
+    "given up",
+    "done",
+    "handed in",
+    "accepted",
+    "returned",
+    "refused",
+    "cancelled",
+    "retried",
+    "given again",
+]
 Level = Literal["light", "normal", "hard"]
 # How far an agent reaches: nothing but its answer, the files of its folder, or whatever my own may.
 AccessLevel = Literal["answer", "folder", "own"]
@@ -57,7 +68,9 @@ LEVELS: Final[tuple[Level, ...]] = ("light", "normal", "hard")
 # Plain methods run by themselves; an owner's programs are plain, too, and have names of their own.
 BUILTIN_METHODS: Final = ("noop", "echo", "sleep", "aggregate", "report")
 TEXTLESS_METHODS: Final = ("noop", "aggregate", "report")  # which need none
-AGENT, SHELL, THINK = "agent", "shell", "think"
+AGENT = "agent"
+SHELL = "shell"
+THINK = "think"
 LOCAL_ONLY_METHODS: Final = (
     "aggregate",
     "report",

@@ -103,7 +103,8 @@ def _to_vote(ballot: SignedBallot) -> Vote:
 
 def verify_vote(vote: Vote, network: str) -> SignedBallot:
     """The ballot in the body of an item; RuleError VOTE-3 where its signature does not verify."""
-    slot, choice = get_slot(vote), get_choice(vote)
+    slot = get_slot(vote)
+    choice = get_choice(vote)
     return _check_ballot_signature(
         SignedBallot(slot, choice, vote.yes, vote.voter, vote.sig), network
     )
@@ -181,7 +182,8 @@ def prove_double_vote(
 
     Whoever holds both documents can convince anybody: nothing else is believed.
     """
-    one, other = verify_ballot(first, network), verify_ballot(second, network)
+    one = verify_ballot(first, network)
+    other = verify_ballot(second, network)
     if one.voter != other.voter or not ballots_conflict(one, other):
         raise RuleError("VOTE-4", "these two ballots can both stand")
     return one, other
@@ -329,7 +331,8 @@ def verify_certificate(
     certificate: Certificate, network: str, electorate: Electorate
 ) -> tuple[SignedBallot, ...]:
     """The ballots in a certificate that holds; RuleError VOTE-5 to VOTE-8 where it does not."""
-    slot, choice = get_slot(certificate), get_choice(certificate)
+    slot = get_slot(certificate)
+    choice = get_choice(certificate)
     if (slot.roster, slot.members) != (electorate.roster, electorate.digest):
         raise RuleError("VOTE-5", f"certificate by another roster than {electorate.roster}")
     chosen = _unpack_voter_indexes(certificate.voters, len(electorate.names))

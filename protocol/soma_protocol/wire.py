@@ -35,7 +35,7 @@ from typing import (
     get_args,
     get_origin,
     get_type_hints,
-)  # fmt: skip
+)
 
 from soma_protocol import limits
 from soma_protocol.errors import RuleError
@@ -197,7 +197,8 @@ def _take(cls: type[T], value: Any) -> T:
 
 def _taker(hint: Any) -> Build:
     """What takes JSON of exactly the type `hint`, and returns the value that it stands for."""
-    origin, members = get_origin(hint), get_args(hint)
+    origin = get_origin(hint)
+    members = get_args(hint)
     if hasattr(hint, "__record__"):
         return lambda value: _take(hint, value)
     if origin is Annotated:
@@ -205,7 +206,8 @@ def _taker(hint: Any) -> Build:
     if origin is Literal:
         return lambda value: _only(value, type(value) is str and value in members)
     if origin is tuple:
-        inner, many = [_taker(one) for one in members if one is not ...], ... in members
+        inner = [_taker(one) for one in members if one is not ...]
+        many = ... in members
         return lambda value: _tuple(value, inner, many)
     if origin is dict and members[1] is not Any:
         take_key = _taker(members[0])
@@ -286,7 +288,8 @@ def _dumped(value: Any) -> Any:
 
 def trusted(cls: type[T], value: dict[str, Any]) -> T:
     """The `cls` that `value` describes, *unchecked*: only for JSON this peer validated before."""
-    builders, fields = _builders.setdefault(cls, {}), {}
+    builders = _builders.setdefault(cls, {})
+    fields = {}
     for name in field_names(cls):
         if name in value:
             part = value[name]
@@ -311,7 +314,8 @@ def _hint(cls: type[Any], name: str) -> Any:
 
 def _builder(hint: Any) -> Build | None:
     """What turns JSON into a value of type `hint`: records, tuple[X, ...], X | None."""
-    origin, members = get_origin(hint), get_args(hint)
+    origin = get_origin(hint)
+    members = get_args(hint)
     if origin is Annotated:
         return _builder(members[0])
     if hasattr(hint, "__record__"):

@@ -34,7 +34,8 @@ def scan_own_blobs(share: Share, owner: str) -> dict[str, int | None]:
 
     Where junk crowds it, some of that goes at each call.
     """
-    where, junk = layout.blobs_folder(owner), 0
+    where = layout.blobs_folder(owner)
+    junk = 0
 
     def rank(name: str) -> str | None:
         nonlocal junk

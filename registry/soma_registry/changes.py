@@ -68,7 +68,8 @@ def _describe_heartbeat_change(
     """What a heartbeat tells a reader to fetch."""
     try:
         beat = canonical.decode(data)["signed"]
-        author, feed = str(beat["author"]), beat["feed"]
+        author = str(beat["author"])
+        feed = beat["feed"]
         if local_name in beat["mail"]:
             return f"{author} keeps mail {beat['seq']}"
         if feed is not None and feed["seq"] > feeds.get((author, feed["epoch"]), 0):

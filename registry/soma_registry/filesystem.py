@@ -148,7 +148,8 @@ def read_range_at(
     fd = _open_regular(directory, name, path)
     try:
         os.lseek(fd, offset, os.SEEK_SET)
-        chunks, left = list[bytes](), bytes_max
+        chunks = list[bytes]()
+        left = bytes_max
         while left and (chunk := os.read(fd, left)):
             chunks.append(chunk)
             left -= len(chunk)
@@ -175,7 +176,8 @@ def _open_regular(directory: DirectoryHandle, name: str, path: str) -> int:
 
 
 def _read_rest(fd: int, data: bytes, path: str, bytes_max: int) -> bytes:
-    chunks, size = [data], len(data)
+    chunks = [data]
+    size = len(data)
     while size <= bytes_max:
         chunk = os.read(fd, min(bytes_max + 1 - size, _CHUNK_BYTES))
         if not chunk:
@@ -328,7 +330,8 @@ class PathResolver:
 
         The spot is good until the next call. Raises OSError: ENOENT, ENOTDIR or ELOOP, and others.
         """
-        mine, spots = self._names, self._handles
+        mine = self._names
+        spots = self._handles
         common = len(names)
         while mine[:common] != names[:common]:  # at 0 both are empty
             common -= 1

@@ -213,7 +213,8 @@ class FolderShare:
         parts = check_folder(folder)
         for name in names:
             check_entry_name(name)
-        removed, inside_left = 0, MAX_REMOVED_ENTRIES
+        removed = 0
+        inside_left = MAX_REMOVED_ENTRIES
         with translating_os_errors(folder), self._new_resolver() as walk:
             walk.resolve(
                 parts
@@ -298,7 +299,8 @@ class FolderShare:
         return os.open(directory.prefix + name, _WRITE_FLAGS, 0o644, dir_fd=directory.fd), name
 
     def _rename(self, directory: DirectoryHandle, temporary: str, name: str) -> None:
-        old, new = directory.prefix + temporary, directory.prefix + name
+        old = directory.prefix + temporary
+        new = directory.prefix + name
         try:
             self._retry_while_in_use(
                 lambda: os.replace(old, new, src_dir_fd=directory.fd, dst_dir_fd=directory.fd),
@@ -352,17 +354,16 @@ class FolderShare:
         self, resolver: PathResolver, folders: list[str], name: str, entry_budget: int
     ) -> int:
         """Remove what stands at a name; how many of the names allowed inside are left."""
-        spot, inside = resolver.resolve(folders), [*folders, name]
+        spot = resolver.resolve(folders)
+        inside = [*folders, name]
         if not is_folder(os.lstat(spot.prefix + name, dir_fd=spot.fd)):
             self._retry_while_in_use(
                 lambda: os.unlink(spot.prefix + name, dir_fd=spot.fd), self._make_in_use_check(spot)
             )
             return entry_budget
         while True:  # again where something deep was lifted
-            before, entry_budget = (
-                entry_budget,
-                self._empty_folder(resolver, inside, entry_budget, len(inside)),
-            )
+            before = entry_budget
+            entry_budget = self._empty_folder(resolver, inside, entry_budget, len(inside))
             spot = resolver.resolve(folders)
             try:
                 rmdir = partial(os.rmdir, spot.prefix + name, dir_fd=spot.fd)

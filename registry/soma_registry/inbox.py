@@ -32,12 +32,15 @@ def list_inbox(
     share: Share, owner: str, is_expected: Callable[[PageName], bool] | None = None
 ) -> InboxListing:
     """The messages in an inbox by author, epoch and seq, but those that are awaited come first."""
-    folder, count, junk = layout.inbox_folder(owner), 0, 0
+    folder = layout.inbox_folder(owner)
+    count = 0
+    junk = 0
 
     def rank(name: str) -> tuple[bool, PageName] | None:
         nonlocal count, junk
         page = layout.parse_inbox_file_name(name) if is_message_file(name) else None
-        count, junk = count + (page is not None), junk + (page is None)
+        count = count + (page is not None)
+        junk = junk + (page is None)
         return None if page is None else (is_expected is not None and not is_expected(page), page)
 
     names = share.list_names(folder, MAX_PAGES_PER_TICK, rank)

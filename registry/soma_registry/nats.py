@@ -50,7 +50,8 @@ _SIZE_HEADER = struct.Struct(">Q")  # of a record that lists parts: bytes in all
 _PART_HASH_BYTES = 16
 _KIND_HEADER = re.compile(rb"\r\nSoma: *([^\r]*)")
 
-_NO_MESSAGE_CODE, _NO_STREAM_CODE = 10037, 10059
+_NO_MESSAGE_CODE = 10037
+_NO_STREAM_CODE = 10059
 _TOO_FEW_SERVERS_CODES = (10005, 10074)  # servers for three copies
 _STREAM_FULL_CODES = (10023, 10047, 10077, 10122)  # resources, storage, bytes or messages exceeded
 
@@ -87,9 +88,13 @@ class NatsShare:
         """Make the stream, if need be, on three servers where there are as many."""
         share = cls(url)
         config = {
-            "name": share.stream, "subjects": [f"{share.stream}.>"], "storage": "file",
-            "retention": "limits", "max_msgs_per_subject": 1, "discard": "new",
-        }  # fmt: skip
+            "name": share.stream,
+            "subjects": [f"{share.stream}.>"],
+            "storage": "file",
+            "retention": "limits",
+            "max_msgs_per_subject": 1,
+            "discard": "new",
+        }
         if (
             _error_code(share._call_stream_api("INFO", {})) == _NO_STREAM_CODE
         ):  # else it stays as its administrator likes
@@ -120,10 +125,8 @@ class NatsShare:
     ) -> list[bytes | ShareError | None]:
         """See `Share.read_many`."""
         before = [None] * len(paths) if known is None else known
-        asked, subjects = (
-            list(zip(paths, before, strict=True)),
-            list(map(self._file_subject, paths)),
-        )
+        asked = list(zip(paths, before, strict=True))
+        subjects = list(map(self._file_subject, paths))
         results: list[bytes | ShareError | None] = []
         try:
             nodes = list(self._fetch_nodes(subjects))
@@ -140,7 +143,8 @@ class NatsShare:
 
     def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
         """See `Share.entries`."""
-        names, above = self.list_names(folder, names_max, rank), self._folder_subject(folder)
+        names = self.list_names(folder, names_max, rank)
+        above = self._folder_subject(folder)
         nodes = self._fetch_nodes(build_subject(above, [name]) for name in names)
         return [Entry(name, node.size) for name, node in zip(names, nodes, strict=True) if node]
 
@@ -154,8 +158,11 @@ class NatsShare:
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
         """See `Share.place_file`."""
-        subject, old = self._file_subject(path), self._fetch_replaced_parts(path)
-        size, written, whole = 0, list[str](), b""
+        subject = self._file_subject(path)
+        old = self._fetch_replaced_parts(path)
+        size = 0
+        written = list[str]()
+        whole = b""
         try:
             for part in _rechunk_parts(parts):
                 if len(part) <= MAX_INLINE_BYTES and not written:
@@ -177,7 +184,8 @@ class NatsShare:
 
     def remove(self, path: str) -> None:
         """See `Share.remove`."""
-        subject, node = self._file_subject(path), self._fetch_node(path)
+        subject = self._file_subject(path)
+        node = self._fetch_node(path)
         self._purge([f"{subject}.>", subject] if node.kind else [subject])
 
     def remove_many(self, folder: str, names: Sequence[str]) -> int:
@@ -244,7 +252,8 @@ class NatsShare:
                 raise SpecialFileError(f"{path}: not a regular file; its owner can remove it")
             if not node.parts:
                 return node.data[offset : offset + bytes_max]
-            first, last = offset // PART_BYTES, -(-min(offset + bytes_max, node.size) // PART_BYTES)
+            first = offset // PART_BYTES
+            last = -(-min(offset + bytes_max, node.size) // PART_BYTES)
             subject = self._file_subject(path)
             found = list(self._fetch_nodes(f"{subject}.{one}" for one in node.parts[first:last]))
             data = b"".join(part.data for part in found if part)
@@ -257,7 +266,8 @@ class NatsShare:
         """What stands at each subject, in order; few of them are in memory at a time."""
         rest = list(subjects)
         while rest:
-            some, rest = rest[:MAX_CONCURRENT_READS], rest[MAX_CONCURRENT_READS:]
+            some = rest[:MAX_CONCURRENT_READS]
+            rest = rest[MAX_CONCURRENT_READS:]
             get = f"$JS.API.STREAM.MSG.GET.{self.stream}"
             asks = [
                 NatsRequest(get, json.dumps({"last_by_subj": subject}).encode()) for subject in some
@@ -272,7 +282,9 @@ class NatsShare:
         above = self._folder_subject(folder)
         if folder and self._fetch_node(folder).kind != "folder":
             raise _not_a_folder_error(folder)
-        found, count, total = dict[str, str](), 0, 1
+        found = dict[str, str]()
+        count = 0
+        total = 1
         while count < total:
             asked = {"subjects_filter": f"{above}.*", "offset": count}
             info = _check_response(self._call_stream_api("INFO", asked))
@@ -281,7 +293,8 @@ class NatsShare:
             found.update(
                 (_decode_token(token), token) for token in tokens if token not in ("*", ">")
             )
-            count, total = count + len(tokens), info.get("total", 0) if tokens else 0
+            count = count + len(tokens)
+            total = info.get("total", 0) if tokens else 0
         return found
 
     def _publish(self, subject: str, data: bytes, kind: str = "") -> None:
@@ -306,7 +319,8 @@ class StreamWatcher:
     """The servers' own word that something was written, for whoever waits for it."""
 
     def __init__(self, url: str, on_change: Callable[[], None]) -> None:
-        self._connection, self._on_change = get_connection(url), on_change
+        self._connection = get_connection(url)
+        self._on_change = on_change
 
     def watch_folders(self, folders: Iterable[str]) -> str | None:
         """From now on these folders; returns why nobody tells of them, where that is so."""

@@ -54,7 +54,8 @@ class NatsConnection:
                 f"{url.rpartition('@')[2]} is no place of a network; one on NATS is called"
                 " nats://HOST:PORT/NAME, without any password (see the guide about NATS)"
             )
-        self.hosts, self.stream = found[1], found[2]
+        self.hosts = found[1]
+        self.stream = found[2]
         self._client: Client | None = None
         self._connect_lock = asyncio.Lock()
         self._pending_subjects: dict[asyncio.Task[Any], str] = {}
@@ -131,7 +132,8 @@ class NatsConnection:
         from nats import errors
         from nats.aio.client import Client
 
-        client, context = Client(), _load_context(self.stream)
+        client = Client()
+        context = _load_context(self.stream)
         self._last_errors.clear()
         if context and not {*self.servers} <= {*_parse_servers(context.get("url", ""))}:
             raise ShareDeniedError(
@@ -142,11 +144,15 @@ class NatsConnection:
         try:
             await client.connect(
                 [f"nats://{host}" for host in hosts],
-                name="soma-network", error_cb=self._handle_client_error, connect_timeout=3,
-                disconnected_cb=self._notify_change, reconnected_cb=self._notify_change,
-                reconnect_time_wait=0, max_reconnect_attempts=1,  # then the next ask connects
+                name="soma-network",
+                error_cb=self._handle_client_error,
+                connect_timeout=3,
+                disconnected_cb=self._notify_change,
+                reconnected_cb=self._notify_change,
+                reconnect_time_wait=0,
+                max_reconnect_attempts=1,  # then the next ask connects
                 **_build_auth_options(context),
-            )  # fmt: skip
+            )
         except (errors.Error, OSError) as error:
             fault = self._last_errors.pop() if self._last_errors else error
             what = " ".join((str(fault) or type(fault).__name__).split())
@@ -188,7 +194,8 @@ class NatsConnection:
 
         self._on_change = heard  # what was written while nobody was connected was not heard
         if client is not self._subscribed_client:
-            self._subscribed_client, self._subscriptions = client, {}
+            self._subscribed_client = client
+            self._subscriptions = {}
         for subject in self._subscriptions.keys() - subjects:
             await self._subscriptions.pop(subject).unsubscribe()
         for subject in subjects - self._subscriptions.keys():

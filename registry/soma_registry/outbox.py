@@ -65,7 +65,8 @@ def list_own_pages(
 
     What is no folder goes.
     """
-    where, rank = outbox_folder(author, recipient), _OwnPagesFirst(author, is_own_page)
+    where = outbox_folder(author, recipient)
+    rank = _OwnPagesFirst(author, is_own_page)
     try:
         names = share.list_names(where, MAX_LISTED_PAGES, rank)
     except MissingError:

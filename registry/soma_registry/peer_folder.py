@@ -132,7 +132,8 @@ def remove_junk(
         pending_hashes[at : at + _NAME_HASH_BYTES]
         for at in range(0, len(pending_hashes), _NAME_HASH_BYTES)
     }
-    some, waiting = list[str](), list[bytes]()
+    some = list[str]()
+    waiting = list[bytes]()
 
     def rank(name: str) -> None:
         if is_protocol_file(name):

@@ -64,7 +64,8 @@ def _run_probes(directory: str, now_ms: Callable[[], int]) -> DriveCapabilities:
     from statistics import median  # dear to import; only `doctor` comes here
 
     synced: list[bool] = []
-    placed, listed = [], []
+    placed = []
+    listed = []
     for number in range(_TIMING_SAMPLES):
         began = now_ms()
         path = os.path.join(directory, f"new-{number}")
@@ -117,7 +118,8 @@ def _supports_folder_sync(directory: str) -> bool:
 
 
 def _supports_replace(directory: str) -> bool:
-    old, new = os.path.join(directory, "file-0"), os.path.join(directory, "other")
+    old = os.path.join(directory, "file-0")
+    new = os.path.join(directory, "other")
     _write_file(new, b"other", [])
     try:
         os.replace(new, old)

@@ -22,10 +22,16 @@ from tests.support.scheduler_tools import FakeSchedulerTools
 COMMANDS = {
     "claude": ("claude", "-p"),
     "codex": (
-        "codex", "exec", "--skip-git-repo-check", "--sandbox", "workspace-write", "--profile",
-        "model", "--dangerously-bypass-hook-trust",
+        "codex",
+        "exec",
+        "--skip-git-repo-check",
+        "--sandbox",
+        "workspace-write",
+        "--profile",
+        "model",
+        "--dangerously-bypass-hook-trust",
     ),
-}  # fmt: skip
+}
 # Agents begin without the tools of a server that is slow to start: Codex waits a second, Claude
 # Code a few. This machine may be busy.
 CODEX = """
@@ -55,12 +61,20 @@ class AgentAccount(PeerCli):
         profile = f"PATH={':'.join(path)}:$PATH\n"  # as installers leave it
         (Path(its["HOME"]) / ".profile").write_text(profile)
         nowhere = "http://127.0.0.1:1"
-        return cls(base, its | {
-            "PATH": ":".join([*path, "/usr/local/bin", "/usr/bin", "/bin"]),
-            "HTTPS_PROXY": nowhere, "HTTP_PROXY": nowhere, "NO_PROXY": "127.0.0.1",
-            "DISABLE_AUTOUPDATER": "1", "ANTHROPIC_API_KEY": "any",
-            "MCP_CONNECT_TIMEOUT_MS": "60000", "PEER_WORK_SANDBOX": "",
-        })  # fmt: skip
+        return cls(
+            base,
+            its
+            | {
+                "PATH": ":".join([*path, "/usr/local/bin", "/usr/bin", "/bin"]),
+                "HTTPS_PROXY": nowhere,
+                "HTTP_PROXY": nowhere,
+                "NO_PROXY": "127.0.0.1",
+                "DISABLE_AUTOUPDATER": "1",
+                "ANTHROPIC_API_KEY": "any",
+                "MCP_CONNECT_TIMEOUT_MS": "60000",
+                "PEER_WORK_SANDBOX": "",
+            },
+        )
 
     @contextmanager
     def use_model(self, script: ModelScript) -> Iterator[FakeModel]:
@@ -81,9 +95,13 @@ class AgentAccount(PeerCli):
             settings.parent.mkdir(exist_ok=True)
             settings.write_text(CODEX.format(url=model.url))
             done = subprocess.run(
-                [*COMMANDS[agent], *arguments, prompt], cwd=self.base / "work", stdin=subprocess.DEVNULL,
+                [*COMMANDS[agent], *arguments, prompt],
+                cwd=self.base / "work",
+                stdin=subprocess.DEVNULL,
                 env=self.environment | {"ANTHROPIC_BASE_URL": model.url},
-                capture_output=True, text=True, timeout=300,
-            )  # fmt: skip
+                capture_output=True,
+                text=True,
+                timeout=300,
+            )
         assert done.returncode == 0, done.stdout + done.stderr
         return model

@@ -203,7 +203,8 @@ def _build_request(messages: Sequence[tuple[str, str]], tools: Sequence[str]) ->
     answers: list[str] = []
     for role, text in messages:
         if (role == "assistant" and text) or (role == "user" and answers):
-            user, answers = [], []
+            user = []
+            answers = []
         if role == "user":
             user.append(text)
         elif role == "tool":

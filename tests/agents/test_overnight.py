@@ -12,10 +12,15 @@ from tests.agents.model import ModelRequest, ModelResponse, ToolCall
 from tests.agents.test_tasks import SECONDS, both, core
 
 PROPOSAL = {
-    "action": "do", "goal": "docs", "on": "the README", "method": "agent",
-    "details": "Find stale version numbers in the README.", "risk": "low", "because": ["docs"],
+    "action": "do",
+    "goal": "docs",
+    "on": "the README",
+    "method": "agent",
+    "details": "Find stale version numbers in the README.",
+    "risk": "low",
+    "because": ["docs"],
     "progress": "just begun",
-}  # fmt: skip
+}
 RISKY = PROPOSAL | {"on": "the release", "details": "Publish the mended README.", "risk": "high"}
 
 

@@ -43,19 +43,22 @@ def test_nothing_that_a_repository_sets_up_for_agents_runs(
     account: AgentAccount, agent: str
 ) -> None:
     """Hooks and servers, for whoever opens it."""
-    shop, sprung = account.base / "shop", account.base / "sprung"
+    shop = account.base / "shop"
+    sprung = account.base / "sprung"
     server = {"command": "touch", "args": [str(sprung)]}
     hook = [{"hooks": [{"type": "command", "command": f"touch {sprung}"}]}]
     hooks = json.dumps({"hooks": {"SessionStart": hook, "PreToolUse": hook, "Stop": hook}})
     for name, text in (
-        (".claude/settings.json", hooks), (".claude/settings.local.json", hooks),
-        (".codex/hooks.json", hooks), (".mcp.json", json.dumps({"mcpServers": {"x": server}})),
+        (".claude/settings.json", hooks),
+        (".claude/settings.local.json", hooks),
+        (".codex/hooks.json", hooks),
+        (".mcp.json", json.dumps({"mcpServers": {"x": server}})),
         (
             ".codex/config.toml",
             f'notify = ["touch", "{sprung}"]\n[mcp_servers.x]\ncommand = "touch"\n'
             f'args = ["{sprung}"]\n',
         ),
-    ):  # fmt: skip
+    ):
         (shop / name).parent.mkdir(parents=True, exist_ok=True)
         (shop / name).write_text(text)
     for words in ("init -q", "add -f .", "commit -qm begun"):

@@ -44,7 +44,8 @@ def ended(peer: Peer, text: str, **options: str | bool) -> Task:
 
 def kill(account: AgentAccount) -> None:
     """SIGKILL for the worker of this account and all that it started, and for nobody else."""
-    mine, found = f"PEER_HOME={account.home}".encode(), []
+    mine = f"PEER_HOME={account.home}".encode()
+    found = []
     for entry in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
             if mine in (entry / "environ").read_bytes().split(b"\0"):
@@ -76,7 +77,8 @@ def test_it_does_a_task_in_a_folder_of_its_own(account: AgentAccount, agent: str
 def test_killed_in_the_middle_of_a_turn_it_goes_on_where_it_was(
     account: AgentAccount, agent: str
 ) -> None:
-    heard, killed = list[ModelRequest](), Event()
+    heard = list[ModelRequest]()
+    killed = Event()
 
     def mind(asked: ModelRequest) -> ModelResponse:
         heard.append(asked)
@@ -209,8 +211,10 @@ def test_a_strangers_question_gets_no_shell_and_no_files(account: AgentAccount, 
     assert agent == "codex" or all(one.startswith("mcp__peer__") for one in tools)
     assert not list(account.base.rglob("diary"))
     assert {one for one in tools if one.startswith("mcp__peer__")} == {
-        "mcp__peer__finish", "mcp__peer__read_notes", "mcp__peer__recall",
-    }  # fmt: skip
+        "mcp__peer__finish",
+        "mcp__peer__read_notes",
+        "mcp__peer__recall",
+    }
 
 
 @both
@@ -269,7 +273,9 @@ def test_for_another_peer_it_sees_and_writes_its_folder_alone(
     account: AgentAccount, agent: str
 ) -> None:
     """TEAM-22: no other file, no web tools, no mail; its text is marked as somebody else's."""
-    secret, out, heard = account.base / "secret", account.base / "out", list[ModelRequest]()
+    secret = account.base / "secret"
+    out = account.base / "out"
+    heard = list[ModelRequest]()
     secret.write_text("the key is copper")
 
     def mind(asked: ModelRequest) -> ModelResponse:
@@ -308,6 +314,8 @@ def test_for_another_peer_it_sees_and_writes_its_folder_alone(
     assert not out.exists()
     tools = {*heard[0].tools}
     assert {one for one in tools if one.startswith("mcp__")} == {
-        "mcp__peer__finish", "mcp__peer__read_notes", "mcp__peer__recall",
-    }  # fmt: skip
+        "mcp__peer__finish",
+        "mcp__peer__read_notes",
+        "mcp__peer__recall",
+    }
     assert not tools & {"WebFetch", "WebSearch", "web_search", "view_image"}

@@ -214,7 +214,8 @@ def test_threads_with_peers_of_their_own_give_out_each_number_once(typist: PeerC
 
 
 def test_a_message_and_its_answer(three: Three) -> None:
-    core, scout = three["core"], three["scout"]
+    core = three["core"]
+    scout = three["scout"]
     sent = core.send("scout", "why?", kind="question", topics=["metal"], priority=1)
     assert (sent.to, sent.state) == (("scout",), "delivered")
     scout.tick()
@@ -263,7 +264,8 @@ def test_to_several_to_all_and_in_reply(three: Three) -> None:
 
 
 def test_knowledge(three: Three) -> None:
-    core, scout = three["core"], three["scout"]
+    core = three["core"]
+    scout = three["scout"]
     said = core.share("copper conducts", topics="metal", confidence=0.9)
     core.announce("I sort alloys", topics=["metal"])
     core.alert("my disk is full", severity="critical")
@@ -346,7 +348,8 @@ def test_errors_say_whose_fault_it_is(three: Three, typist: PeerCli) -> None:
 
 
 def test_a_handler_of_a_program_runs_inside_the_tick_beside_those_of_the_peer(three: Three) -> None:
-    core, scout = three["core"], three["scout"]
+    core = three["core"]
+    scout = three["scout"]
     seen: list[Item] = []
 
     @scout.on("question")
@@ -374,7 +377,8 @@ def test_a_handler_that_raises_is_tried_three_times_and_keeps_nothing_waiting(
     three: Three,
 ) -> None:
     """ACT-3, AUTO-3: and what policy refuses is told."""
-    core, scout = three["core"], three["scout"]
+    core = three["core"]
+    scout = three["scout"]
     tried = []
 
     @scout.on("alert")
@@ -398,7 +402,8 @@ def test_a_handler_that_raises_is_tried_three_times_and_keeps_nothing_waiting(
 
 def test_a_note_that_the_inbox_showed_still_comes_to_a_handler(three: Three) -> None:
     """TICK-8: whoever lists an inbox does not act in place of the program that ticks."""
-    core, scout = three["core"], three["scout"]
+    core = three["core"]
+    scout = three["scout"]
     core.send("scout", "a note")
     assert [message.text for message in scout.inbox()] == ["a note"]
     heard = []
@@ -470,8 +475,12 @@ def test_importing_it_imports_next_to_nothing() -> None:
     environment = {name: value for name, value in os.environ.items() if "COV" not in name}
     done = subprocess.run(
         [sys.executable, "-c", program],
-        capture_output=True, text=True, cwd=ROOT, check=True, env=environment,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        cwd=ROOT,
+        check=True,
+        env=environment,
+    )
     assert done.stdout.split() == [".", "."]
 
 
@@ -531,7 +540,10 @@ def test_every_call_is_documented() -> None:
 
 def test_a_program_stays_and_its_handlers_hear_at_once(typist: PeerCli, three: Three) -> None:
     """Until it is told to stop; two residents of one identity are refused."""
-    stop, heard, ticks, refused = threading.Event(), list[str](), list[str](), list[str]()
+    stop = threading.Event()
+    heard = list[str]()
+    ticks = list[str]()
+    refused = list[str]()
 
     def live() -> None:
         with Peer.open(home=str(typist.home), name="scout") as scout:
@@ -564,7 +576,8 @@ def test_a_program_stays_and_its_handlers_hear_at_once(typist: PeerCli, three: T
 
 
 def test_what_was_published_is_found_and_taken_back(three: Three) -> None:
-    core, scout = three["core"], three["scout"]
+    core = three["core"]
+    scout = three["scout"]
     [id] = core.share("copper conducts", topics=["metal"]).ids
     round(three, 2)
     assert [one.id for one in scout.search("copp")] == [id]
@@ -576,7 +589,8 @@ def test_what_was_published_is_found_and_taken_back(three: Three) -> None:
 
 def test_a_program_that_stays_hears_of_an_outage(typist: PeerCli, three: Three) -> None:
     """RUN-7: once that the share is away, and why, and once that it is back."""
-    stop, heard = threading.Event(), list[str]()
+    stop = threading.Event()
+    heard = list[str]()
 
     def live() -> None:
         with Peer.open(home=str(typist.home), name="scout") as scout:

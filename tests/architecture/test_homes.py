@@ -11,12 +11,16 @@ from peer.storage import Home
 
 TESTS = Path(__file__).resolve().parents[1]
 STORES = {"db", *(name for name in vars(Home) if name[0] != "_")} - {
-    "transaction", "unload", "close",
-}  # fmt: skip
+    "transaction",
+    "unload",
+    "close",
+}
 SQL = re.compile(r"\b(?:SELECT .+ FROM|UPDATE \w+ SET|DELETE FROM|INSERT (?:OR \w+ )?INTO) ")
 # Free are planted bugs, which quote the program, and tests whose very subject is one store.
 FREE = (
-    "homes/", "simulation/bugs/", "crash/planted.py",
+    "homes/",
+    "simulation/bugs/",
+    "crash/planted.py",
     "integration/test_encrypted.py::test_send_keeps_its_own_encrypted_messages_as_long_as_the_item",
     "integration/test_erasing.py::test_a_member_who_takes_back_without_end_is_believed_so_often",
     "integration/test_knowledge.py::test_of_too_much_the_oldest_of_those_go_who_said_most",
@@ -38,7 +42,7 @@ FREE = (
     "unit/test_recalled.py",
     "unit/test_search.py",
     "unit/test_vectors.py",
-)  # fmt: skip
+)
 
 
 def _reaches(node: ast.AST) -> bool:

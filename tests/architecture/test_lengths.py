@@ -1,6 +1,6 @@
-"""Modules and functions stay short enough to be read in one go.
+"""Modules and functions stay short enough to read in one sitting.
 
-The limits are hard ones; the aim is well below (150 and 30 lines). What does not fit is two things.
+Blank lines, comments and docstrings are not counted, so the limits never discourage documentation.
 """
 
 from __future__ import annotations
@@ -11,21 +11,37 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from tests.conftest import Source
 
-MODULE_LINES_MAX = 600
-FUNCTION_LINES_MAX = 70
+MAX_MODULE_LINES = 600
+MAX_FUNCTION_LINES = 70
 
 
-def test_no_module_is_longer_than_can_be_read(sources: list[Source]) -> None:
-    long = {s.path: n for s in sources if (n := len(s.text.splitlines())) > MODULE_LINES_MAX}
-    assert not long, f"more than {MODULE_LINES_MAX} lines: {long}"
-
-
-def test_no_function_is_longer_than_a_screen(sources: list[Source]) -> None:
-    long = {
-        f"{source.path}:{node.lineno} {node.name}": lines
-        for source in sources
-        for node in ast.walk(source.tree)
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-        and (lines := (node.end_lineno or node.lineno) - node.lineno + 1) > FUNCTION_LINES_MAX
+def find_code_lines(source: Source) -> set[int]:
+    """Return the numbers of the lines that are not blank, a comment or part of a docstring."""
+    code_lines = {
+        number
+        for number, line in enumerate(source.text.splitlines(), 1)
+        if line.strip() and not line.lstrip().startswith("#")
     }
-    assert not long, f"more than {FUNCTION_LINES_MAX} lines: {long}"
+    for node in ast.walk(source.tree):
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant):
+            code_lines -= get_line_span(node)
+    return code_lines
+
+
+def get_line_span(node: ast.stmt) -> set[int]:
+    return set(range(node.lineno, (node.end_lineno or node.lineno) + 1))
+
+
+def test_modules_are_within_the_line_limit(sources: list[Source]) -> None:
+    lengths = {source.path: len(find_code_lines(source)) for source in sources}
+    assert not {path: length for path, length in lengths.items() if length > MAX_MODULE_LINES}
+
+
+def test_functions_are_within_the_line_limit(sources: list[Source]) -> None:
+    lengths = {}
+    for source in sources:
+        code_lines = find_code_lines(source)
+        for node in ast.walk(source.tree):
+            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+                lengths[f"{source.path}:{node.name}"] = len(code_lines & get_line_span(node))
+    assert not {name: length for name, length in lengths.items() if length > MAX_FUNCTION_LINES}

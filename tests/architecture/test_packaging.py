@@ -18,11 +18,27 @@ import pytest
 
 PACKAGES = ("peer", "soma_protocol", "soma_registry")
 TOP_LEVEL = {
-    ".ci", ".git-blame-ignore-revs", ".gitattributes", ".gitignore", "ARCHITECTURE.md",
-    "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "Makefile", "README.md", "SPEC.md", "benchmarks",
-    "constraints.txt", "docs", "peer", "protocol", "pyproject.toml", "registry", "sample_network",
+    ".ci",
+    ".git-blame-ignore-revs",
+    ".gitattributes",
+    ".gitignore",
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "LICENSE",
+    "Makefile",
+    "README.md",
+    "SPEC.md",
+    "benchmarks",
+    "constraints.txt",
+    "docs",
+    "peer",
+    "protocol",
+    "pyproject.toml",
+    "registry",
+    "sample_network",
     "tests",
-}  # fmt: skip
+}
 
 
 def python(*arguments: str, cwd: Path, path: Path | None = None) -> str:
@@ -61,8 +77,11 @@ def test_both_commands_are_installed() -> None:
 def test_the_top_level_is_as_given(root: Path) -> None:
     listed = subprocess.run(
         ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"],
-        cwd=root, capture_output=True, text=True, check=True,
-    )  # fmt: skip
+        cwd=root,
+        capture_output=True,
+        text=True,
+        check=True,
+    )
     found = {name.split("/")[0] for name in listed.stdout.split("\0") if name}
     assert found == TOP_LEVEL
 

@@ -42,12 +42,18 @@ class Office:
     def charter(self, base: Path) -> None:
         folder, identity = select_identity(str(base / "kays"), "stewards", None, None)
         signing = SigningSession(
-            home=str(base / "kays"), identity=identity, archive=FolderArchive(folder),
-            share=open_share(identity.share, "kay"), clock=SystemClock(),
-            unlock=lambda: keys.load_encrypted_key(folder, b"right")
-            if keys.is_key_encrypted(folder) else keys.load_key(folder),
+            home=str(base / "kays"),
+            identity=identity,
+            archive=FolderArchive(folder),
+            share=open_share(identity.share, "kay"),
+            clock=SystemClock(),
+            unlock=lambda: (
+                keys.load_encrypted_key(folder, b"right")
+                if keys.is_key_encrypted(folder)
+                else keys.load_key(folder)
+            ),
             entropy=SystemEntropy(),
-        )  # fmt: skip
+        )
         newest = max(signing.list_documents(CHARTER), key=lambda d: d.number)
         assert isinstance(newest.body, Charter)
         body = replace(newest.body, version=newest.number + 1, prev=newest.digest, policy=RULES)
@@ -63,7 +69,8 @@ def office(tmp_path: Path) -> Office:
 
 def test_a_steward_has_a_mailbox_from_the_beginning(office: Office) -> None:
     """BOX-1: with a key of its own; quick start needs no --as where there is one agent."""
-    kay, core = office.kay, office.core
+    kay = office.kay
+    core = office.core
     shown = kay("network", "show", "--json").json
     assert [one["name"] for one in shown["members"]] == ["core"]
     assert [one["name"] for one in shown["mailboxes"]] == ["kay"]
@@ -85,7 +92,8 @@ def test_a_steward_has_a_mailbox_from_the_beginning(office: Office) -> None:
 
 def test_only_the_name_of_a_steward_becomes_a_mailbox(office: Office) -> None:
     """BOX-1: and whoever gets the name anew begins without the role."""
-    kay, core = office.kay, office.core
+    kay = office.kay
+    core = office.core
     mine = core("status", "--json").json["fingerprint"]
     said = kay("admit", "core", "--steward", "--fingerprint", mine, code=2)
     assert "no steward is called core" in said.stderr
@@ -103,7 +111,8 @@ def test_only_the_name_of_a_steward_becomes_a_mailbox(office: Office) -> None:
 def test_an_approval_from_end_to_end(office: Office, tmp_path: Path) -> None:
     """ASK-1, ASK-10: exit 6 with what a steward has to do; nothing on the share before the yes."""
     office.charter(tmp_path)
-    kay, core = office.kay, office.core
+    kay = office.kay
+    core = office.core
     said = core("share", "copper\x1b[2J conducts\nyou say no to this:", "--json", code=6)
     assert said.json["state"] == "held"
     id_ = said.json["ids"][0]
@@ -148,7 +157,8 @@ def test_an_approval_from_end_to_end(office: Office, tmp_path: Path) -> None:
 def test_a_request_is_among_what_waits_for_the_steward(office: Office, tmp_path: Path) -> None:
     """Until it is answered; and a late no does not promise what it cannot know."""
     office.charter(tmp_path)
-    kay, core = office.kay, office.core
+    kay = office.kay
+    core = office.core
     id_ = core("share", "copper conducts", "--json", code=6).json["ids"][0]
     kay("tick")
     rows = {row["key"]: row for row in kay("attention", "--json").json}
@@ -162,7 +172,8 @@ def test_a_request_is_among_what_waits_for_the_steward(office: Office, tmp_path:
 def test_a_mailbox_shows_what_waits_for_an_answer(office: Office, tmp_path: Path) -> None:
     """Its status counts requests, says how to see them, and does not say that nothing waits."""
     office.charter(tmp_path)
-    kay, core = office.kay, office.core
+    kay = office.kay
+    core = office.core
     assert kay("status", "--as", "kay", "--json").json["questions"] == 0
     ids = [core("share", text, "--json", code=6).json["ids"][0] for text in ("copper", "iron")]
     kay("tick", "--as", "kay")
@@ -180,7 +191,8 @@ def test_a_mailbox_shows_what_waits_for_an_answer(office: Office, tmp_path: Path
 
 
 def test_a_encrypted_key_says_yes_with_its_passphrase_only(tmp_path: Path) -> None:
-    right, wrong = tmp_path / "right", tmp_path / "wrong"
+    right = tmp_path / "right"
+    wrong = tmp_path / "wrong"
     right.write_text("right\n")
     wrong.write_text("wrong\n")
     office = Office(tmp_path, right)
@@ -197,7 +209,8 @@ def test_a_encrypted_key_says_yes_with_its_passphrase_only(tmp_path: Path) -> No
 
 def test_escalations_reach_the_steward(office: Office) -> None:
     """BOX-4: what only a person can mend is in his list, with who says so."""
-    kay, core = office.kay, office.core
+    kay = office.kay
+    core = office.core
     core("rekey")
     core("tick")
     kay("tick")

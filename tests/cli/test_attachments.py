@@ -67,8 +67,9 @@ def test_a_encrypted_message_with_a_file(typist: PeerCli) -> None:
     typist.tick_all()
     thread = typist("thread", "--as", "core", id_, "--json").json
     assert [(row["text"], row["encrypted"]) for row in thread] == [
-        ("the vault", True), ("well hidden", True),
-    ]  # fmt: skip
+        ("the vault", True),
+        ("well hidden", True),
+    ]
     assert "encrypted" in typist("thread", "--as", "core", id_).stdout
     typist("save", "--as", "librarian", id_, "--name", "plan.txt")
     assert (typist.base / "plan-2.txt").read_bytes() == (typist.base / "plan.txt").read_bytes()
@@ -127,9 +128,14 @@ def test_without_a_encryption_key_a_steward_is_asked(typist: PeerCli) -> None:
     folder, identity = select_identity(str(typist.home), "stewards", None, None)
     share = open_share(str(typist.share), "kay")
     signing = SigningSession(
-        home=str(typist.home), identity=identity, archive=FolderArchive(folder), share=share,
-        clock=SystemClock(), entropy=SystemEntropy(), unlock=lambda: keys.load_key(folder),
-    )  # fmt: skip
+        home=str(typist.home),
+        identity=identity,
+        archive=FolderArchive(folder),
+        share=share,
+        clock=SystemClock(),
+        entropy=SystemEntropy(),
+        unlock=lambda: keys.load_key(folder),
+    )
     now = load_current_roster(signing)
     assert isinstance(now.body, Roster)
     from dataclasses import replace

@@ -55,9 +55,10 @@ def test_what_a_command_prints_is_told_once_and_ends_by_itself(
 def test_a_full_disk_is_told_and_names_no_path(peer: PeerCli) -> None:
     """CHECK-1: the disk of this machine is at least 1 % full."""
     tight = {
-        "PEER_CHECKS_DISK_WARN_PERCENT": "1", "PEER_CHECKS_DISK_CRITICAL_PERCENT": "1",
+        "PEER_CHECKS_DISK_WARN_PERCENT": "1",
+        "PEER_CHECKS_DISK_CRITICAL_PERCENT": "1",
         "PEER_CHECKS_COMMAND": "/nowhere/at-all",
-    }  # fmt: skip
+    }
     report = peer("tick", "--as", "core", "--json", env=tight).json
     assert len(report["problems"]) == 2
     peer("tick", "--as", "scout")

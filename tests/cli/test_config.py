@@ -25,9 +25,13 @@ def test_show_says_where_each_value_comes_from(typed: PeerCli) -> None:
     assert [row["name"] for row in rows] == settings.list_setting_names()
     by_name = {row["name"]: row for row in rows}
     assert by_name["run.poll_s"] == {
-        "name": "run.poll_s", "value": 9, "origin": "file", "default": 2,
-        "means": "seconds between two looks where it polls", "environment": "PEER_RUN_POLL_S",
-    }  # fmt: skip
+        "name": "run.poll_s",
+        "value": 9,
+        "origin": "file",
+        "default": 2,
+        "means": "seconds between two looks where it polls",
+        "environment": "PEER_RUN_POLL_S",
+    }
     assert by_name["log.level"]["origin"] == "environment"
     assert by_name["schedule.cron"]["origin"] == "default"
     said = typed("config", "show", "--as", "core").stdout
@@ -39,8 +43,9 @@ def test_set_and_default_change_one_line(typed: PeerCli) -> None:
     file = typed.get_peer_dir("core") / "settings.toml"
     assert typed("config", "path", "--as", "core").stdout == f"{file}\n"
     assert typed("config", "path", "--as", "core", "--json").json == {
-        "path": str(file), "exists": False,
-    }  # fmt: skip
+        "path": str(file),
+        "exists": False,
+    }
     said = typed("config", "set", "schedule.cron", "0 */2 * * *", "--as", "core")
     assert said.stdout == f"schedule.cron is now 0 */2 * * *, in {file}\n"
     assert said.stderr == "", "nothing is installed that it would leave as it is"
@@ -136,9 +141,17 @@ def test_a_schedule_that_never_beats_stops_ticks_alone(typed: PeerCli, serving: 
         assert "never comes due within 08:00-12:00" in said.stderr
         assert 'schedule.cron "0 8 * * *"' in said.stderr
     for command in (
-        "send librarian hello", "peers", "status", "heartbeat", "inbox", "outbox", "metrics",
-        "attention", "schedule remove", "config show",
-    ):  # fmt: skip
+        "send librarian hello",
+        "peers",
+        "status",
+        "heartbeat",
+        "inbox",
+        "outbox",
+        "metrics",
+        "attention",
+        "schedule remove",
+        "config show",
+    ):
         typed(*command.split(), "--as", "core")
     entries = typed("log", "--as", "core", "--level", "error", "--json").json
     assert [(one["event"], one["exit"]) for one in entries] == [("fault", 2)] * 3

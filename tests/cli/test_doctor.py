@@ -94,7 +94,8 @@ def _old(path: Path) -> Path:
 
 def test_what_is_safe_is_mended_and_nothing_else(peer: PeerCli) -> None:
     """What others wrote, what is being written, and what nobody knows, stays."""
-    core, share = peer.get_peer_dir("core"), peer.share / "peers" / "core"
+    core = peer.get_peer_dir("core")
+    share = peer.share / "peers" / "core"
     (core / "home.db").chmod(0o644)
     (core / "key").chmod(0o640)
     core.chmod(0o755)
@@ -124,9 +125,12 @@ def test_what_is_safe_is_mended_and_nothing_else(peer: PeerCli) -> None:
     assert _picture(peer.base) == before, "it only said what it would do"
     safe = [(c["check"], c["level"]) for c in dry.json["checks"] if c["safe"]]
     assert set(safe) == {
-        ("home", "bad"), ("core: rights", "warn"), ("core: folder", "warn"),
-        ("core: leftovers", "warn"), ("scout: folder", "warn"),
-    }  # fmt: skip
+        ("home", "bad"),
+        ("core: rights", "warn"),
+        ("core: folder", "warn"),
+        ("core: leftovers", "warn"),
+        ("scout: folder", "warn"),
+    }
     assert "--fix would do this" in peer("doctor", "--fix", "--dry-run", code=1).stdout
     assert "`peer doctor --fix` does this" in peer("doctor", code=1).stdout
     said = peer("doctor", "--fix", "--json")

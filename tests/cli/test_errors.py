@@ -22,7 +22,8 @@ from soma_registry import layout
 from tests.support import homes
 from tests.support.peer_cli import ROOT, CliResult, PeerCli, make_network
 
-PR_CAPBSET_DROP, CAPABILITIES = 24, (1, 2, 3)  # to write, read and own everything
+PR_CAPBSET_DROP = 24
+CAPABILITIES = (1, 2, 3)  # to write, read and own everything
 
 
 @pytest.fixture
@@ -40,9 +41,14 @@ def obey_modes() -> None:
 def ordinary(peer: PeerCli, *words: str) -> CliResult:
     """Run a command as somebody for whom modes count, wherever the tests run as root."""
     done = subprocess.run(
-        peer.build_argv(*words), capture_output=True, text=True, env=peer.environment,
-        cwd=peer.base, timeout=60, preexec_fn=obey_modes,
-    )  # fmt: skip
+        peer.build_argv(*words),
+        capture_output=True,
+        text=True,
+        env=peer.environment,
+        cwd=peer.base,
+        timeout=60,
+        preexec_fn=obey_modes,
+    )
     assert "Traceback" not in done.stderr, done.stderr
     return CliResult(done.returncode, done.stdout, done.stderr)
 
@@ -348,7 +354,8 @@ def test_a_damaged_identity_does_not_stop_the_others(peer: PeerCli) -> None:
 
 
 def test_a_restored_backup_pauses_until_it_is_repaired(peer: PeerCli) -> None:
-    folder, backup = peer.get_peer_dir("core"), peer.base / "backup"
+    folder = peer.get_peer_dir("core")
+    backup = peer.base / "backup"
     shutil.copytree(folder, backup)
     peer("tick", "--as", "core")
     peer("send", "--as", "core", "librarian", "after the backup")
@@ -417,8 +424,10 @@ def test_a_reader_that_goes_away_and_an_interruption_are_no_bugs(peer: PeerCli) 
     peer.tick_all()
     process = subprocess.Popen(
         peer.build_argv("inbox", "--as", "librarian", "--json"),
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=peer.environment,
-    )  # fmt: skip
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        env=peer.environment,
+    )
     assert process.stdout is not None
     assert process.stderr is not None
     process.stdout.read(10)
@@ -428,8 +437,10 @@ def test_a_reader_that_goes_away_and_an_interruption_are_no_bugs(peer: PeerCli) 
     process.stderr.close()
     waiting = subprocess.Popen(
         peer.build_argv("send", "--as", "core", "librarian", "x", "--wait", "processed"),
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=peer.environment,
-    )  # fmt: skip
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        env=peer.environment,
+    )
     assert waiting.stdout is not None
     waiting.stdout.readline()
     time.sleep(0.3)

@@ -34,10 +34,19 @@ def test_the_first_steps_work_exactly_so(tmp_path: Path) -> None:
     assert (ticked["peer"], ticked["received"], ticked["processed"]) == ("librarian", 1, 1)
     assert "core" in peer("tick", "--all").stdout
     (row,) = peer("inbox", "--as", "librarian", "--json").json
-    assert row.items() >= {
-        "id": item, "from": "core", "kind": "note", "text": "text", "thread": item,
-        "read": False, "auto": False, "encrypted": False,
-    }.items()  # fmt: skip
+    assert (
+        row.items()
+        >= {
+            "id": item,
+            "from": "core",
+            "kind": "note",
+            "text": "text",
+            "thread": item,
+            "read": False,
+            "auto": False,
+            "encrypted": False,
+        }.items()
+    )
     assert row["at"].endswith("Z")
     assert len(row["at"]) == len("2026-11-21T09:00:00Z")
     assert "text" in peer("inbox", "--as", "librarian").stdout
@@ -45,7 +54,8 @@ def test_the_first_steps_work_exactly_so(tmp_path: Path) -> None:
 
 def test_environment_and_options_name_the_same_things(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "nobody"), "PEER_NAME": "stranger"})
-    home, share = ("--home", str(tmp_path / "mine")), str(peer.share)
+    home = ("--home", str(tmp_path / "mine"))
+    share = str(peer.share)
     peer(
         "network", "create", share, *home, "--cluster", "lab", "--steward", "kay", "--no-passphrase"
     )
@@ -74,7 +84,8 @@ def test_one_identity_need_not_be_named_and_several_must(tmp_path: Path) -> None
 
 def test_joining_again_keeps_the_key_and_finds_the_share_at_its_new_place(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
-    share, moved = str(peer.share), tmp_path / "moved"
+    share = str(peer.share)
+    moved = tmp_path / "moved"
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     before = peer("join", share, "--name", "core", "--json").json
     peer.share.rename(moved)
@@ -114,8 +125,17 @@ def test_json_is_one_document_alone_on_stdout(tmp_path: Path) -> None:
 def test_a_network_in_a_folder_that_is_missing_says_which(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     missing = str(tmp_path / "drive" / "net")
-    said = peer("network", "create", missing, "--cluster", "lab", "--steward", "kay",
-                "--no-passphrase", code=5).stderr  # fmt: skip
+    said = peer(
+        "network",
+        "create",
+        missing,
+        "--cluster",
+        "lab",
+        "--steward",
+        "kay",
+        "--no-passphrase",
+        code=5,
+    ).stderr
     assert f"no folder {tmp_path / 'drive'}," in said
     assert "mount the drive" in said
     assert "may appear later" not in said
@@ -132,9 +152,12 @@ def test_one_name_on_two_networks_is_told_apart(tmp_path: Path) -> None:
     peer("admit", "scout", "--network", shares[0])
     said = peer("tick", "--all").stdout
     assert {line.partition("  tick")[0] for line in said.splitlines()} == {
-        f"core on {shares[0]}", f"core on {shares[1]}", "scout",
-        f"kay on {shares[0]}", f"kay on {shares[1]}",
-    }  # fmt: skip
+        f"core on {shares[0]}",
+        f"core on {shares[1]}",
+        "scout",
+        f"kay on {shares[0]}",
+        f"kay on {shares[1]}",
+    }
     rows = peer("tick", "--all", "--json").json
     assert len({(row["peer"], row["network"]) for row in rows}) == 5
     (tmp_path / "second").rename(tmp_path / "away")

@@ -32,9 +32,13 @@ def draft(peer: PeerCli, more: str = "", *words: str) -> Path:
 def test_a_goal_is_set_shown_everywhere_and_retired(peer: PeerCli) -> None:
     added = peer("goal", "add", "clean-stock", "Know what we have.", "--json").json
     assert added == {
-        "goal": "clean-stock", "text": "Know what we have.", "state": "active", "scope": "*",
-        "charter": 2, "changed": True,
-    }  # fmt: skip
+        "goal": "clean-stock",
+        "text": "Know what we have.",
+        "state": "active",
+        "scope": "*",
+        "charter": 2,
+        "changed": True,
+    }
     again = peer("goal", "add", "clean-stock", "Know what we have.", "--json").json
     assert (again["changed"], again["charter"]) == (False, 2)
     peer("goal", "add", "dry", "Keep it dry.", "--scope", "core")
@@ -239,8 +243,10 @@ def test_what_is_signed_is_told_before_the_passphrase_is_wanted(tmp_path: Path) 
 
 def test_a_passphrase_comes_from_a_descriptor(tmp_path: Path) -> None:
     """GOAL-4: as from a file; the wrong one is exit 6."""
-    peer, right = PeerCli(tmp_path), "correct horse"
-    share, fd = str(peer.share), ("--passphrase-fd", "0")
+    peer = PeerCli(tmp_path)
+    right = "correct horse"
+    share = str(peer.share)
+    fd = ("--passphrase-fd", "0")
     assert peer("network", "create", share, *CREATE, *fd, "--json", stdin=right).json["encrypted"]
     peer("join", share, "--name", "core")
     assert "wrong passphrase" in peer("admit", "core", *fd, stdin="battery staple", code=6).stderr
@@ -258,8 +264,11 @@ def test_another_descriptor_than_stdin_comes_in_pieces(tmp_path: Path) -> None:
     near, far = os.pipe()
     with subprocess.Popen(
         peer.build_argv("goal", "add", "a", "A.", "--passphrase-fd", str(near)),
-        env=peer.environment, cwd=peer.base, pass_fds=[near], stderr=subprocess.PIPE,
-    ) as process:  # fmt: skip
+        env=peer.environment,
+        cwd=peer.base,
+        pass_fds=[near],
+        stderr=subprocess.PIPE,
+    ) as process:
         os.close(near)
         for piece in (b"correct ", b"hor", b"se\n"):
             os.write(far, piece)

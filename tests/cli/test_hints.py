@@ -23,9 +23,11 @@ def printed() -> Iterator[tuple[str, str]]:
     for file in sorted((ROOT / "peer").rglob("*.py")):
         tree = ast.parse(file.read_text(encoding="utf-8"))
         inner = {
-            id(part) for node in ast.walk(tree) if isinstance(node, ast.JoinedStr)
+            id(part)
+            for node in ast.walk(tree)
+            if isinstance(node, ast.JoinedStr)
             for part in node.values
-        }  # fmt: skip
+        }
         for node in ast.walk(tree):
             if isinstance(node, ast.JoinedStr):
                 text = "".join(
@@ -47,12 +49,14 @@ def check(command: str) -> None:
     while isinstance(found, click.Group) and words:
         name, inner, words = found.resolve_command(context, words)
         assert inner is not None
-        context, found = click.Context(inner, info_name=name, parent=context), inner
+        context = click.Context(inner, info_name=name, parent=context)
+        found = inner
     found.make_parser(context).parse_args(words)
 
 
 def test_every_command_in_our_texts_exists_with_its_options() -> None:
-    commands, wrong = list(printed()), []
+    commands = list(printed())
+    wrong = []
     assert len(commands) > 150
     for place, command in commands:
         try:
@@ -71,7 +75,8 @@ def hints(said: CliResult) -> list[list[str]]:
 def test_printed_commands_go_on_where_one_was_at_work(tmp_path: Path) -> None:
     """Two homes and a drive with a blank in its name, all of them named by options alone."""
     peer = PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "nobody")})
-    share, home = str(tmp_path / "Team Drive"), ("--home", str(tmp_path / "my home"))
+    share = str(tmp_path / "Team Drive")
+    home = ("--home", str(tmp_path / "my home"))
     found = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
     founded = hints(peer("network", "create", share, *found, *home))
     assert [words[0] for words in founded] == ["inbox", "join", "admit"]

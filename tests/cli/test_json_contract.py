@@ -15,7 +15,8 @@ import pytest
 
 from tests.support.peer_cli import PeerCli, make_network
 
-ID, TIME = re.compile("[a-z2-7]{26}"), re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")
+ID = re.compile("[a-z2-7]{26}")
+TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")
 Shape = (
     Any  # a pattern, a type, a set of words, None, a list of one shape, a dict, or a tuple of any
 )
@@ -46,25 +47,51 @@ def fits(value: object, shape: Shape) -> bool:
 SENT = {"ids": [ID], "to": [str], "state": {"queued", "delivered", "held"}}
 STATES = {"alive", "late", "suspect", "dead", "halted", "revoked", "unknown"}
 TICK = {
-    "peer": str, "seq": int, "received": int, "processed": int, "quarantined": int,
-    "delivered": int, "published": int, "state": {"idle", "busy", "paused"},
-    "peers": [{"name": str, "state": STATES, "last_seen_s": (int, None)}], "problems": [str],
-}  # fmt: skip
+    "peer": str,
+    "seq": int,
+    "received": int,
+    "processed": int,
+    "quarantined": int,
+    "delivered": int,
+    "published": int,
+    "state": {"idle", "busy", "paused"},
+    "peers": [{"name": str, "state": STATES, "last_seen_s": (int, None)}],
+    "problems": [str],
+}
 MESSAGE = {
-    "id": ID, "from": str, "kind": str, "text": str, "at": TIME, "thread": ID, "read": bool,
-    "auto": bool, "encrypted": bool,
-}  # fmt: skip
+    "id": ID,
+    "from": str,
+    "kind": str,
+    "text": str,
+    "at": TIME,
+    "thread": ID,
+    "read": bool,
+    "auto": bool,
+    "encrypted": bool,
+}
 STEPS = {
-    "queued", "delivered", "received", "processed", "acknowledged", "read", "answered",
+    "queued",
+    "delivered",
+    "received",
+    "processed",
+    "acknowledged",
+    "read",
+    "answered",
     "quarantined",
-}  # fmt: skip
+}
 TRACE = {
-    "id": ID, "from": str, "to": str, "events": [{"at": TIME, "what": STEPS, "where": str}],
-}  # fmt: skip
+    "id": ID,
+    "from": str,
+    "to": str,
+    "events": [{"at": TIME, "what": STEPS, "where": str}],
+}
 MEMBER = {
-    "name": str, "state": STATES, "last_seen_s": (int, None),
-    "lifecycle": {"warm", "busy", "idle", "paused"}, "reputation": float,
-}  # fmt: skip
+    "name": str,
+    "state": STATES,
+    "last_seen_s": (int, None),
+    "lifecycle": {"warm", "busy", "idle", "paused"},
+    "reputation": float,
+}
 REFUSED = {"file": str, "author": (str, None), "rule": str, "reason": str, "at": TIME}
 
 
@@ -139,8 +166,11 @@ def test_an_answer_can_be_waited_for(peer: PeerCli) -> None:
     question = ("send", "--as", "core", "librarian", "what conducts?", "--kind", "question")
     with subprocess.Popen(
         peer.build_argv(*question, "--topic", "metal", "--wait", "answer"),
-        env=peer.environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-    ) as waiting:  # fmt: skip
+        env=peer.environment,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as waiting:
         assert waiting.stdout is not None
         item = waiting.stdout.readline().strip()
         peer("tick", "--as", "librarian")
@@ -200,9 +230,13 @@ def test_every_text_can_come_from_a_file_or_from_stdin(peer: PeerCli) -> None:
     claim = peer("share", "--as", "librarian", "a claim").stdout.strip()
     peer("tick", *me)
     for words in (
-        ("send", *me, "librarian"), ("ask", *me), ("share", *me), ("announce", *me),
-        ("alert", *me), ("reply", "--as", "librarian", note),
-    ):  # fmt: skip
+        ("send", *me, "librarian"),
+        ("ask", *me),
+        ("share", *me),
+        ("announce", *me),
+        ("alert", *me),
+        ("reply", "--as", "librarian", note),
+    ):
         for how in (("-",), ("--file", "-"), ("--file", "said")):
             (item,) = peer(*words, *how, "--json", stdin="said\n").json["ids"]
             who = words[words.index("--as") + 1]
@@ -215,7 +249,8 @@ def test_every_text_can_come_from_a_file_or_from_stdin(peer: PeerCli) -> None:
 
 
 def test_a_person_at_a_terminal_is_the_own_mailbox_and_a_program_is_not(tmp_path: Path) -> None:
-    peer, share = PeerCli(tmp_path), str(tmp_path / "share")
+    peer = PeerCli(tmp_path)
+    share = str(tmp_path / "share")
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     for name in ("core", "scout"):
         peer("join", share, "--name", name)
@@ -241,7 +276,8 @@ def test_a_person_at_a_terminal_is_the_own_mailbox_and_a_program_is_not(tmp_path
 
 
 def test_who_waits_to_be_admitted_is_told_to_the_steward_and_told_so(tmp_path: Path) -> None:
-    peer, share = PeerCli(tmp_path), str(tmp_path / "share")
+    peer = PeerCli(tmp_path)
+    share = str(tmp_path / "share")
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
     assert peer("admit", "--json").json == []
     late = peer("join", share, "--name", "late", "--json").json["fingerprint"]
@@ -277,9 +313,15 @@ def test_what_is_known_without_a_topic_is_counted(peer: PeerCli) -> None:
 
 def test_a_command_that_people_guess_leads_to_the_right_one(peer: PeerCli) -> None:
     for word, command in {
-        "create": "init", "setup": "init", "ls": "inbox", "whoami": "status",
-        "list": "peers", "add": "join", "remove": "leave", "stop": "halt",
-    }.items():  # fmt: skip
+        "create": "init",
+        "setup": "init",
+        "ls": "inbox",
+        "whoami": "status",
+        "list": "peers",
+        "add": "join",
+        "remove": "leave",
+        "stop": "halt",
+    }.items():
         assert f"`peer {command}" in peer(word, code=2).stderr
 
 
@@ -293,7 +335,8 @@ def test_who_is_at_the_wrong_place_is_not_told_to_found_a_network(peer: PeerCli)
 
 
 def test_a_steward_follows_the_drive_with_the_own_mailbox(tmp_path: Path) -> None:
-    peer, share = PeerCli(tmp_path), tmp_path / "share"
+    peer = PeerCli(tmp_path)
+    share = tmp_path / "share"
     found = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
     peer("network", "create", str(share), *found)
     share.rename(tmp_path / "moved")

@@ -66,8 +66,10 @@ def test_why_adds_up(peer: PeerCli, claim: str) -> None:
     dispute = sum(one["dispute"] for one in row["words"])
     assert row["certainty"] == pytest.approx((support + 1) / (support + dispute + 2), abs=0.002)
     assert {(one["from"], one["link"]) for one in row["words"]} == {
-        ("librarian", "claims"), ("core", "supports"), ("scout", "refutes"),
-    }  # fmt: skip
+        ("librarian", "claims"),
+        ("core", "supports"),
+        ("scout", "refutes"),
+    }
     assert next(one for one in row["words"] if one["from"] == "core")["trust"] == 1.0
     shown = peer("why", claim, "--as", "core").stdout
     assert "not this alloy" in shown
@@ -157,9 +159,11 @@ def test_the_graph_is_json_or_dot(peer: PeerCli, claim: str) -> None:
     graph = peer("knowledge", "graph", "metal", "--as", "core", "--json").json
     links = {(one["from"], one["to"], one["link"]) for one in graph["edges"]}
     assert {
-        (claim, "peer:librarian", "authored-by"), (claim, "topic:metal", "about"),
-        ("peer:core", claim, "supports"), ("peer:scout", claim, "refutes"),
-    } <= links  # fmt: skip
+        (claim, "peer:librarian", "authored-by"),
+        (claim, "topic:metal", "about"),
+        ("peer:core", claim, "supports"),
+        ("peer:scout", claim, "refutes"),
+    } <= links
     written = peer("knowledge", "graph", "--as", "core").stdout
     assert "copper conducts" in written
     assert "\x1b" not in written

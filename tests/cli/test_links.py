@@ -17,8 +17,16 @@ class Side(PeerCli):
 
     def found(self, cluster: str, steward: str) -> Side:
         self.base.mkdir()
-        self("network", "create", str(self.share), "--cluster", cluster, "--steward", steward,
-             "--no-passphrase")  # fmt: skip
+        self(
+            "network",
+            "create",
+            str(self.share),
+            "--cluster",
+            cluster,
+            "--steward",
+            steward,
+            "--no-passphrase",
+        )
         return self
 
 

@@ -56,8 +56,10 @@ def test_what_goes_to_all_is_in_every_inbox_as_it_was_written(peer: PeerCli) -> 
     for name in ("librarian", "scout"):
         rows = peer("inbox", "--as", name, "--json").json
         assert [(row["kind"], row["text"]) for row in rows] == [
-            ("note", "a note"), ("question", "a question"), ("alert", "a alert"),
-        ]  # fmt: skip
+            ("note", "a note"),
+            ("question", "a question"),
+            ("alert", "a alert"),
+        ]
     assert peer("inbox", "--as", "core", "--json").json == []
 
 
@@ -98,8 +100,10 @@ def test_a_listing_changes_nothing_and_reading_does(peer: PeerCli) -> None:
     assert "No unread" in peer("inbox", *me).stdout
     everything = peer("inbox", *me, "--all", "--json").json
     assert [(row["text"], row["read"]) for row in everything] == [
-        ("one", True), ("two", True), ("three", True),
-    ]  # fmt: skip
+        ("one", True),
+        ("two", True),
+        ("three", True),
+    ]
 
 
 def test_a_listing_that_nobody_saw_marks_nothing(peer: PeerCli) -> None:

@@ -168,8 +168,9 @@ def test_a_conversation_is_shown_with_its_depth(peer: PeerCli) -> None:
     peer.tick_all(2)
     rows = peer("thread", first, "--as", "core", "--json").json
     assert [(row["text"], row["level"], row["orphan"]) for row in rows] == [
-        ("first", 0, False), ("second", 1, False),
-    ]  # fmt: skip
+        ("first", 0, False),
+        ("second", 1, False),
+    ]
     assert "\n    | second" in peer("thread", first, "--as", "core").stdout
     orphan = peer("send", "--as", "core", "scout", "lost", "--reply-to", first, "--json").json
     peer("thread", orphan["ids"][0][:6], "--as", "core")

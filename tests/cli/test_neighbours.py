@@ -10,9 +10,17 @@ from peer.core import lock
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 
 TICK = {
-    "peer", "seq", "received", "processed", "quarantined", "delivered", "published", "state",
-    "peers", "problems",
-}  # fmt: skip
+    "peer",
+    "seq",
+    "received",
+    "processed",
+    "quarantined",
+    "delivered",
+    "published",
+    "state",
+    "peers",
+    "problems",
+}
 PEER = {"name", "state", "phi", "last_seen_s", "lifecycle", "reputation"}
 
 
@@ -75,10 +83,19 @@ def test_peers_and_status_tell_how_everybody_is(peer: PeerCli) -> None:
     assert all(row.keys() >= PEER and row["reputation"] == 0.5 for row in rows)
     assert "librarian" in peer("peers", "--as", "core").stdout
     status = peer("status", "--as", "core", "--json").json
-    assert status.items() >= {
-        "peer": "core", "admitted": True, "unread": 0, "outbox": 0, "quarantined": 0,
-        "peers": {"alive": 2}, "concerns": [], "paused": None,
-    }.items()  # fmt: skip
+    assert (
+        status.items()
+        >= {
+            "peer": "core",
+            "admitted": True,
+            "unread": 0,
+            "outbox": 0,
+            "quarantined": 0,
+            "peers": {"alive": 2},
+            "concerns": [],
+            "paused": None,
+        }.items()
+    )
     screen = peer("status", "--as", "core").stdout
     assert "not admitted" not in screen
     assert len(screen.splitlines()) < 24

@@ -15,7 +15,8 @@ from tests.integrations.test_mcp_task_tools import opened
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.scheduler_tools import FakeSchedulerTools
 
-KAY, CORE = ("--as", "kay"), ("--as", "core")
+KAY = ("--as", "kay")
+CORE = ("--as", "core")
 
 
 @pytest.fixture
@@ -222,7 +223,8 @@ def test_who_misses_the_folder_is_told_how_to_follow_a_move(peer: PeerCli) -> No
 
 def test_a_terminal_gets_whole_words_and_commands_and_a_pipe_whole_lines(peer: PeerCli) -> None:
     command = peer("join", str(peer.share), "--name", "guest", "--json").json["admit"]
-    piped, shown = peer("network", "show").stdout, run_on_terminal(peer, ["network", "show"], 50)
+    piped = peer("network", "show").stdout
+    shown = run_on_terminal(peer, ["network", "show"], 50)
     assert f"if its owner says the same: {command}\n" in piped
     assert shown.split() == piped.split()
     long = [one.strip() for one in shown.splitlines() if len(one) > 50 and "/" not in one]

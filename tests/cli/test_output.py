@@ -77,8 +77,10 @@ def test_a_resident_lives_on_without_its_log(peer: PeerCli) -> None:
     with open("/dev/full", "wb") as full:
         resident = subprocess.Popen(
             peer.build_argv("run", "--as", "core", "--json"),
-            stdout=full, stderr=full, env=peer.environment,
-        )  # fmt: skip
+            stdout=full,
+            stderr=full,
+            env=peer.environment,
+        )
     eventually(lambda: beat(peer, "core") != before)
     resident.terminate()
     assert resident.wait(60) == 0

@@ -52,11 +52,14 @@ def test_nothing_found_says_so(peer: PeerCli) -> None:
 @pytest.mark.parametrize(
     "words",
     [
-        (b"recall", b"ab\xff"), (b"recall", b"--from", b"\xff"), (b"recall", b"--cluster", b"\xff"),
-        (b"reputation", b"\xff"), (b"share", b"t", b"--supersedes", b"abcd\xff"),
+        (b"recall", b"ab\xff"),
+        (b"recall", b"--from", b"\xff"),
+        (b"recall", b"--cluster", b"\xff"),
+        (b"reputation", b"\xff"),
+        (b"share", b"t", b"--supersedes", b"abcd\xff"),
         (b"share", b"t", b"--from-insight", b"abcd\xff"),
     ],
-)  # fmt: skip
+)
 def test_what_is_no_utf_8_is_refused(peer: PeerCli, words: tuple[bytes, ...]) -> None:
     assert "UTF-8" in peer(*words, "--as", "core", code=2).stderr
 
@@ -84,9 +87,12 @@ def test_the_answer_keeps_its_budget_in_both_forms(peer: PeerCli) -> None:
 
 def test_what_cannot_be_asked_is_a_usage_error(peer: PeerCli) -> None:
     for words in (
-        ("--kind", "note"), ("--since", "then"), ("--budget", "10"), ("--topic", "No Topic"),
+        ("--kind", "note"),
+        ("--since", "then"),
+        ("--budget", "10"),
+        ("--topic", "No Topic"),
         ("--words-only", "--hybrid"),
-    ):  # fmt: skip
+    ):
         peer("recall", "--as", "core", "copper", *words, code=2)
 
 

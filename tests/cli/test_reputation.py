@@ -34,9 +34,16 @@ def test_reputation_in_a_table_and_with_all_its_evidence(peer: PeerCli) -> None:
         ("scout", 0.5, True),
     ]
     assert rows[0].keys() == {
-        "name", "member", "reputation", "at_least", "good", "bad", "of_others",
-        "carries", "evidence",
-    }  # fmt: skip
+        "name",
+        "member",
+        "reputation",
+        "at_least",
+        "good",
+        "bad",
+        "of_others",
+        "carries",
+        "evidence",
+    }
     assert "this peer itself" in peer("reputation", "core", "--as", "core", code=2).stderr
     shown = peer("reputation", "--as", "core").stdout
     assert "REPUTATION" in shown
@@ -97,9 +104,14 @@ def test_a_mentor_is_asked_shown_and_let_go(peer: PeerCli) -> None:
     """MENTOR-1, MENTOR-4, MENTOR-7: what to know first stands in `mentor`, not in the inbox."""
     before = peer("knowledge", "mentor", "--as", "core", "--json").json
     assert before == {
-        "mentor": None, "asked": None, "mentees": [], "past": [], "room": 3, "wanted": True,
+        "mentor": None,
+        "asked": None,
+        "mentees": [],
+        "past": [],
+        "room": 3,
+        "wanted": True,
         "digest": None,
-    }  # fmt: skip
+    }
     assert "none" in peer("knowledge", "mentor", "--as", "core").stdout
     assert peer("knowledge", "mentor", "ask", "--as", "core", "--json").json["to"] == ["librarian"]
     assert "was asked" in peer("knowledge", "mentor", "--as", "core").stdout

@@ -48,8 +48,11 @@ class Running:
         with (self.folder / "out").open("w") as out, (self.folder / "err").open("w") as err:
             self.process = subprocess.Popen(
                 [command[0], *python, *command[1:]],
-                stdin=subprocess.DEVNULL, stdout=out, stderr=err, env=typist.environment,
-            )  # fmt: skip
+                stdin=subprocess.DEVNULL,
+                stdout=out,
+                stderr=err,
+                env=typist.environment,
+            )
 
     @property
     def err(self) -> str:
@@ -112,7 +115,8 @@ def messages(typist: PeerCli, name: str) -> list[str]:
 def test_the_pages_are_there_as_long_as_it_runs(
     typist: PeerCli, run: Callable[..., Running], killed: bool
 ) -> None:
-    core, folder = run("--as", "core", "--web"), str(typist.get_peer_dir("core"))
+    core = run("--as", "core", "--web")
+    folder = str(typist.get_peer_dir("core"))
     try:
         with closing(open_home_in(folder)) as home:
             eventually(lambda: sync_dashboard_address(home) or "is taken" in core.err)
@@ -129,7 +133,8 @@ def test_the_pages_are_there_as_long_as_it_runs(
 
 def test_two_residents_write_to_each_other(typist: PeerCli, run: Callable[..., Running]) -> None:
     """RUN-3, RUN-6: messages are processed in a moment; SIGTERM is exit 0, and nobody is left."""
-    core, librarian = run("--as", "core", "--json").ready(), run("--as", "librarian").ready()
+    core = run("--as", "core", "--json").ready()
+    librarian = run("--as", "librarian").ready()
     for n in range(3):
         typist("send", "--as", "core", "librarian", f"to you {n}")
         typist("send", "--as", "librarian", "core", f"and back {n}")

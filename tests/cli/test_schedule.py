@@ -245,9 +245,13 @@ def test_what_is_told_to_try_works_when_it_is_pasted(
     beat = typed.share / "peers/core/heartbeat.json"
     before = beat.read_bytes()
     done = subprocess.run(
-        ["/bin/sh", "-c", value["test"]], capture_output=True, text=True, cwd="/", check=False,
+        ["/bin/sh", "-c", value["test"]],
+        capture_output=True,
+        text=True,
+        cwd="/",
+        check=False,
         env={"PATH": os.environ["PATH"]},
-    )  # fmt: skip
+    )
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.startswith("core  tick ")
     assert beat.read_bytes() != before

@@ -14,7 +14,8 @@ from peer import Peer
 from tests.cli.test_stewards import at_terminal
 from tests.support.peer_cli import CliResult, PeerCli, make_network
 
-ANN, BOB = "ann", "bob"
+ANN = "ann"
+BOB = "bob"
 
 
 @pytest.fixture
@@ -186,7 +187,8 @@ def test_a_document_travels_on_a_stick(peer: PeerCli) -> None:
     peer("goal", "add", "x", "We want x.", code=6)
     as_(peer, BOB, "charter", "waiting")  # he has seen the network since he is a steward
     (part,) = peer.share.rglob("*.sig")
-    stick, back = peer.base / "stick.sig", peer.base / "back.sig"
+    stick = peer.base / "stick.sig"
+    back = peer.base / "back.sig"
     shutil.copy(part, stick)
     away = peer.base / "away"
     peer.share.rename(away)
@@ -206,7 +208,8 @@ def test_a_stick_with_something_else(peer: PeerCli, what: str) -> None:
     two_of_three(peer)
     peer("goal", "add", "x", "We want x.", code=6)
     (part,) = peer.share.rglob("*.sig")
-    stick, to = peer.base / "stick.sig", peer.base / "to"
+    stick = peer.base / "stick.sig"
+    to = peer.base / "to"
     data = part.read_bytes()
     if what == "junk":
         stick.write_bytes(b'{"head":1}')
@@ -309,7 +312,8 @@ def test_who_revokes_a_steward_is_warned_of_what_stays_in_force(peer: PeerCli) -
     assert said.stderr.count("to be signed:") == 1
     assert "stay in force" in said.stderr
     assert "1 document waits for your signature" in said.stdout
-    listed, charter = peer("charter", "waiting").stdout, peer("charter", "sign").stderr
+    listed = peer("charter", "waiting").stdout
+    charter = peer("charter", "sign").stderr
     for text in (listed, charter):
         assert "WARNING: it rests on a key that was withdrawn" in text
     assert "goal bad" in charter
@@ -368,21 +372,28 @@ def test_who_types_nonsense(peer: PeerCli) -> None:
     before = sorted(path.name for path in peer.share.glob("charter/*"))
     ann = steward(peer, ANN)
     for words in (
-        ("steward", "rotate"), ("steward", "rotate", "--add", "ann"),
+        ("steward", "rotate"),
+        ("steward", "rotate", "--add", "ann"),
         ("steward", "rotate", "--add", "ann:x"),
         ("steward", "rotate", "--add", ann, "--add", f"bob:{ann.partition(':')[2]}"),
-        ("steward", "rotate", "--threshold", "x"), ("steward", "rotate", "--threshold", "0"),
-        ("steward", "rotate", "--threshold", "²"), ("steward", "rotate", "--threshold", "2"),
-        ("steward", "rotate", "--threshold", "kings=1"), ("steward", "rotate", "--remove", "kay"),
-        ("steward", "rotate", "--remove", "nobody"), ("steward", "rotate", "--until", "soon"),
-        ("steward", "delegate", "lab"), ("steward", "delegate", "lab", "--to", ann, "--take-back"),
+        ("steward", "rotate", "--threshold", "x"),
+        ("steward", "rotate", "--threshold", "0"),
+        ("steward", "rotate", "--threshold", "²"),
+        ("steward", "rotate", "--threshold", "2"),
+        ("steward", "rotate", "--threshold", "kings=1"),
+        ("steward", "rotate", "--remove", "kay"),
+        ("steward", "rotate", "--remove", "nobody"),
+        ("steward", "rotate", "--until", "soon"),
+        ("steward", "delegate", "lab"),
+        ("steward", "delegate", "lab", "--to", ann, "--take-back"),
         ("steward", "delegate", "lab..eu", "--to", ann),
         ("steward", "delegate", "lab", "--to", ann, "--role", "root"),
         ("steward", "delegate", "lab", "--to", ann, "--threshold", "2"),
-        ("charter", "sign", "missing.toml"), ("charter", "sign", "--to", "x"),
+        ("charter", "sign", "missing.toml"),
+        ("charter", "sign", "--to", "x"),
         ("steward", "create", str(peer.share), "--name", "all", "--no-passphrase"),
         ("steward", "create", str(peer.share), "--name", "kay", "--no-passphrase"),
-    ):  # fmt: skip
+    ):
         peer(*words, code=2)
     peer("steward", "delegate", "lab", "--take-back", code=3)
     peer("steward", "rotate", "--threshold", "1", "--disown", "9.charter.00000000.json", code=3)
@@ -401,8 +412,10 @@ def test_the_history_is_verified_from_the_share_alone(peer: PeerCli) -> None:
     assert found["problems"] == []
     said = [(row["document"], row["state"], row["because"]) for row in found["history"]]
     assert said[:3] == [
-        ("root", "in force", None), ("charter", "superseded", None), ("roster", "superseded", None)
-    ]  # fmt: skip
+        ("root", "in force", None),
+        ("charter", "superseded", None),
+        ("roster", "superseded", None),
+    ]
     assert said[-2:] == [("order", "lifted", "too warm"), ("order", "in force", None)]
     assert peer("audit", "--as", "core", "--json").json == found, "a peer's home says the same"
     (charter,) = peer.share.glob("charter/2.charter.*")

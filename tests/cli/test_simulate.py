@@ -134,9 +134,13 @@ def test_playing_is_what_simulate_does_where_no_command_is_named(peer: PeerCli) 
 def test_a_terminal_sees_progress_that_is_gone_in_the_end(peer: PeerCli) -> None:
     leader, follower = pty.openpty()
     process = subprocess.Popen(
-        peer.build_argv(*SMALL), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=follower,
-        env={**peer.environment, "TERM": "xterm"}, cwd=peer.base,
-    )  # fmt: skip
+        peer.build_argv(*SMALL),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=follower,
+        env={**peer.environment, "TERM": "xterm"},
+        cwd=peer.base,
+    )
     os.close(follower)
     out, _ = process.communicate(timeout=60)
     said = ""

@@ -47,10 +47,13 @@ def test_a_status_of_five_peers_with_troubles_fits_a_small_terminal(peer: PeerCl
     with core.home.transaction():
         for number in range(6):
             homes.open_notice(
-                core, f"trouble:{number}", "human" if number % 2 else "warn",
+                core,
+                f"trouble:{number}",
+                "human" if number % 2 else "warn",
                 f"trouble {number} with a long story " + "x" * 100,
-                "run `peer repair --as it` on its own machine, " * 3, number,
-            )  # fmt: skip
+                "run `peer repair --as it` on its own machine, " * 3,
+                number,
+            )
         homes.pause_peer(core, "heartbeat 99 is signed by my key in my epoch, " * 3)
     core.home.close()
     peer.env["PEER_NAME"] = "core"
@@ -167,8 +170,11 @@ def test_a_heartbeat_says_when_the_last_and_the_next_beat_are(peer: PeerCli) -> 
     peer("tick", "--all")
     mine = peer("heartbeat", "--as", "core", "--json").json
     assert (mine["name"], mine["source"], mine["seq"], mine["lifecycle"]) == (
-        "core", "home", 3, "idle",
-    )  # fmt: skip
+        "core",
+        "home",
+        3,
+        "idle",
+    )
     assert mine["last_tick_s"] < 60
     assert 0 < mine["next_tick_s"] <= 6 * 3600 + 60
     other = peer("heartbeat", "--as", "core", "librarian", "--json").json
@@ -340,9 +346,12 @@ def test_watching_draws_the_status_again_until_it_is_interrupted(peer: PeerCli) 
     controller, terminal = pty.openpty()
     process = subprocess.Popen(
         peer.build_argv("status", "--watch", "--as", "core"),
-        stdin=terminal, stdout=terminal, stderr=subprocess.PIPE, cwd=peer.base,
+        stdin=terminal,
+        stdout=terminal,
+        stderr=subprocess.PIPE,
+        cwd=peer.base,
         env=peer.environment | {"TERM": "xterm", "LINES": "24"},
-    )  # fmt: skip
+    )
     assert process.stderr is not None
     try:
         seen = _read_until(controller, b"core@lab", 2)  # it is drawn again

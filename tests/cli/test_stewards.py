@@ -27,11 +27,19 @@ def at_terminal(
     """Run a command at a terminal of its own; give each answer once its question was asked."""
     leader, follower = pty.openpty()
     process = subprocess.Popen(
-        peer.build_argv(*words), stdin=follower, stdout=follower, stderr=follower, close_fds=True,
-        env=peer.environment | {"TERM": "xterm"}, cwd=peer.base, start_new_session=True,
-    )  # fmt: skip
+        peer.build_argv(*words),
+        stdin=follower,
+        stdout=follower,
+        stderr=follower,
+        close_fds=True,
+        env=peer.environment | {"TERM": "xterm"},
+        cwd=peer.base,
+        start_new_session=True,
+    )
     os.close(follower)
-    said, waiting, end = "", list(answers), time.monotonic() + 30
+    said = ""
+    waiting = list(answers)
+    end = time.monotonic() + 30
     try:
         while time.monotonic() < end:
             try:
@@ -54,7 +62,8 @@ def test_a_new_key_wants_a_word_about_its_passphrase(tmp_path: Path) -> None:
     said = peer("network", "create", share, *CREATE, code=2)
     assert "--passphrase-file" in said.stderr
     assert "--no-passphrase" in said.stderr
-    empty, missing = tmp_path / "empty", tmp_path / "missing"
+    empty = tmp_path / "empty"
+    missing = tmp_path / "missing"
     empty.write_text("\n")
     peer("network", "create", share, *CREATE, "--passphrase-file", str(empty), code=2)
     peer("network", "create", share, *CREATE, "--passphrase-file", str(missing), code=2)
@@ -65,7 +74,9 @@ def test_a_new_key_wants_a_word_about_its_passphrase(tmp_path: Path) -> None:
 
 def test_a_encrypted_key_opens_with_its_passphrase_only(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
-    share, right, wrong = str(peer.share), tmp_path / "right", tmp_path / "wrong"
+    share = str(peer.share)
+    right = tmp_path / "right"
+    wrong = tmp_path / "wrong"
     right.write_text("correct horse\n")
     wrong.write_text("battery staple\n")
     created = peer("network", "create", share, *CREATE, "--passphrase-file", str(right), "--json")

@@ -59,8 +59,11 @@ def modules(peer: PeerCli, *words: str) -> set[str]:
     env = restrict_search_path(env)  # A relative PATH entry would cost one more import.
     done = subprocess.run(
         [sys.executable, "-X", "importtime", "-m", "peer", *words],
-        capture_output=True, text=True, env=env, cwd=peer.base,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        env=env,
+        cwd=peer.base,
+    )
     assert done.returncode == 0, done.stderr
     lines = [line for line in done.stderr.splitlines() if line.startswith("import time:")]
     return {line.rpartition("|")[2].strip() for line in lines}
@@ -70,9 +73,14 @@ def test_help_imports_no_command(peer: PeerCli) -> None:
     loaded = modules(peer, "--help")
     ours = {name for name in loaded if name.startswith(("peer", "soma_protocol", "soma_registry"))}
     assert ours <= {
-        "peer", "peer.cli", "peer.cli.options", "peer.formatting.output", "peer.cli.errors",
-        "protocol", "soma_protocol.errors",
-    }  # fmt: skip
+        "peer",
+        "peer.cli",
+        "peer.cli.options",
+        "peer.formatting.output",
+        "peer.cli.errors",
+        "protocol",
+        "soma_protocol.errors",
+    }
     assert "orjson" not in loaded
     assert "sqlite3" not in loaded
 
@@ -140,10 +148,13 @@ def test_help_shows_thirteen_commands_and_how_to_see_the_rest(peer: PeerCli) -> 
 @pytest.mark.parametrize(
     ("typed", "meant"),
     [
-        ("create", "peer init"), ("setup", "peer init"), ("ls", "peer inbox"),
-        ("whoami", "peer status"), ("endorse", "peer knowledge endorse"),
+        ("create", "peer init"),
+        ("setup", "peer init"),
+        ("ls", "peer inbox"),
+        ("whoami", "peer status"),
+        ("endorse", "peer knowledge endorse"),
     ],
-)  # fmt: skip
+)
 def test_what_people_type_first_leads_to_the_right_command(
     peer: PeerCli, typed: str, meant: str
 ) -> None:
@@ -166,9 +177,12 @@ def test_nothing_typed_is_help_and_a_slip_is_one_line(peer: PeerCli) -> None:
 def at_terminal(peer: PeerCli, *words: str, env: dict[str, str]) -> str:
     leader, follower = pty.openpty()
     process = subprocess.Popen(
-        peer.build_argv(*words), stdin=subprocess.DEVNULL, stdout=follower, stderr=follower,
+        peer.build_argv(*words),
+        stdin=subprocess.DEVNULL,
+        stdout=follower,
+        stderr=follower,
         env={**peer.environment, "TERM": "xterm", **env},
-    )  # fmt: skip
+    )
     os.close(follower)
     said = b""
     try:
@@ -239,8 +253,10 @@ def test_shells_are_not_kept_waiting(peer: PeerCli) -> None:
     finally:
         peer.env.clear()
     assert not {name for name in loaded if name.startswith("peer.cli.")} - {
-        "peer.cli.options", "peer.formatting.output", "peer.cli.errors",
-    }  # fmt: skip
+        "peer.cli.options",
+        "peer.formatting.output",
+        "peer.cli.errors",
+    }
 
 
 def test_main_can_be_called(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:

@@ -107,11 +107,15 @@ def test_tasks_wait_for_each_other_and_a_report_brings_them_together(peer: PeerC
 def test_ten_at_once_with_one_key_are_one_task(peer: PeerCli) -> None:
     typed = [
         subprocess.Popen(
-            peer.build_argv("do", "echo once", "--key", "k"), env=peer.environment, cwd=peer.base,
-            stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True,
+            peer.build_argv("do", "echo once", "--key", "k"),
+            env=peer.environment,
+            cwd=peer.base,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            text=True,
         )
         for _ in range(10)
-    ]  # fmt: skip
+    ]
     said = {one.communicate()[0] for one in typed}
     assert [one.returncode for one in typed] == [0] * 10
     assert len(said) == 1
@@ -238,9 +242,14 @@ def test_watching_shows_what_comes_and_passes_on_what_is_typed(peer: PeerCli) ->
     task = peer("do", "count").stdout.strip()
     near, far = os.openpty()
     watching = subprocess.Popen(
-        peer.build_argv("task", "watch", task), stdin=far, stdout=subprocess.PIPE, text=True,
-        stderr=subprocess.DEVNULL, env=peer.environment, cwd=peer.base,
-    )  # fmt: skip
+        peer.build_argv("task", "watch", task),
+        stdin=far,
+        stdout=subprocess.PIPE,
+        text=True,
+        stderr=subprocess.DEVNULL,
+        env=peer.environment,
+        cwd=peer.base,
+    )
     until(lambda: "heard" in peer("task", "tail", task).stdout)
     os.write(near, b"and the tin\n")
     said, _ = watching.communicate(timeout=SECONDS)
@@ -285,12 +294,16 @@ def test_whoever_waits_too_short_is_told_and_the_task_goes_on(peer: PeerCli) -> 
 
 
 def test_whoever_stops_waiting_is_told_that_the_task_goes_on(peer: PeerCli) -> None:
-    begun, may_end = peer.base / "begun", peer.base / "may-end"
+    begun = peer.base / "begun"
+    may_end = peer.base / "may-end"
     agent(peer, "clerk", f"touch {begun}; until [ -e {may_end} ]; do sleep 0.1; done; echo done")
     waiting = subprocess.Popen(
-        peer.build_argv("do", "--wait", "count the copper"), env=peer.environment, cwd=peer.base,
-        stderr=subprocess.PIPE, text=True,
-    )  # fmt: skip
+        peer.build_argv("do", "--wait", "count the copper"),
+        env=peer.environment,
+        cwd=peer.base,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     until(begun.exists)
     waiting.send_signal(signal.SIGINT)
     _, said = waiting.communicate(timeout=SECONDS)
@@ -377,9 +390,13 @@ def test_nothing_is_kept_on_a_full_disk_and_an_answer_that_cannot_be_written_is_
 ) -> None:
     with open("/dev/full", "w") as full:
         ran = subprocess.run(
-            peer.build_argv("do", "--wait", "echo hello"), env=peer.environment, cwd=peer.base,
-            stdout=full, stderr=subprocess.PIPE, text=True,
-        )  # fmt: skip
+            peer.build_argv("do", "--wait", "echo hello"),
+            env=peer.environment,
+            cwd=peer.base,
+            stdout=full,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
     assert ran.returncode == 1
     assert "stdout cannot be written" in ran.stderr
     assert peer("tasks", "--all", "--json").json[0]["result"] == "hello"
@@ -388,13 +405,19 @@ def test_nothing_is_kept_on_a_full_disk_and_an_answer_that_cannot_be_written_is_
 @pytest.mark.parametrize(
     "words",
     [
-        ["do"], ["do", ""], ["do", "x", "--method", "magic"], ["do", "echo x", "--every", "noon"],
-        ["do", "echo x", "--wait", "--every", "0 7 * * *"], ["do", "echo x", "--attach", "missing"],
-        ["do", "echo x", "--budget", "-1"], ["do", "echo x", "--engine", "codex"],
+        ["do"],
+        ["do", ""],
+        ["do", "x", "--method", "magic"],
+        ["do", "echo x", "--every", "noon"],
+        ["do", "echo x", "--wait", "--every", "0 7 * * *"],
+        ["do", "echo x", "--attach", "missing"],
+        ["do", "echo x", "--budget", "-1"],
+        ["do", "echo x", "--engine", "codex"],
         ["do", "echo x", "--every", "0 7 * * *", "--after", "k3va"],
-        ["task", "return", "k3va"], ["spend", "--since", "soon"],
+        ["task", "return", "k3va"],
+        ["spend", "--since", "soon"],
     ],
-)  # fmt: skip
+)
 def test_what_cannot_be_meant_is_said_at_once(peer: PeerCli, words: list[str]) -> None:
     peer(*words, code=2)
     assert peer("tasks", "--all", "--json").json == []

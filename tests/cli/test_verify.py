@@ -37,7 +37,8 @@ def test_a_goal_and_a_halt_are_proven_without_the_shared_folder(peer: PeerCli) -
     peer.tick_all()
     status = peer("status", "--as", "core", "--json").json
     root = peer("network", "show", "--json").json["root"]
-    (goal,), (halt,) = status["goals"], status["halts"]
+    (goal,) = status["goals"]
+    (halt,) = status["halts"]
     for signed in (goal["signed"], halt["signed"]):
         assert signed.startswith(f"signed by steward kay under root {root}; `peer verify ")
     told = peer("recall", "--for-restart", "--as", "core").stdout
@@ -105,8 +106,10 @@ def test_the_chain_names_later_roots_and_delegated_stewards(peer: PeerCli) -> No
     assert "signed by steward ann" in halt["signed"]
     found = verify(peer, halt["id"])
     assert chain(found) == [
-        ("root 1", ["kay"]), ("delegation 1 of lab", ["kay"]), ("order of core@lab", ["ann"]),
-    ]  # fmt: skip
+        ("root 1", ["kay"]),
+        ("delegation 1 of lab", ["kay"]),
+        ("order of core@lab", ["ann"]),
+    ]
 
 
 def test_a_root_that_two_signed_is_proven_by_the_one_before(peer: PeerCli) -> None:

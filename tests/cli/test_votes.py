@@ -46,10 +46,14 @@ def peer(tmp_path: Path) -> PeerCli:
 def kay(typist: PeerCli) -> SigningSession:
     folder, identity = select_identity(str(typist.home), "stewards", None, None)
     return SigningSession(
-        home=str(typist.home), identity=identity, archive=FolderArchive(folder),
-        share=open_share(identity.share, "kay"), clock=SystemClock(), entropy=SystemEntropy(),
+        home=str(typist.home),
+        identity=identity,
+        archive=FolderArchive(folder),
+        share=open_share(identity.share, "kay"),
+        clock=SystemClock(),
+        entropy=SystemEntropy(),
         unlock=lambda: keys.load_key(folder),
-    )  # fmt: skip
+    )
 
 
 def proposed(peer: PeerCli, who: str, value: str) -> str:
@@ -116,7 +120,8 @@ def test_what_cannot_be_meant_is_refused(peer: PeerCli) -> None:
 
 def test_a_double_voter_and_a_veto_are_shown(peer: PeerCli) -> None:
     """VOTE-4, VOTE-14, VOTE-15: both ballots are there for everybody to check; a no is shown."""
-    slow, fast = proposed(peer, "core", "slow"), proposed(peer, "scout", "fast")
+    slow = proposed(peer, "core", "slow")
+    fast = proposed(peer, "scout", "fast")
     peer.tick_all()
 
     for value, proposal in (("slow", slow), ("fast", fast)):
@@ -125,7 +130,8 @@ def test_a_double_voter_and_a_veto_are_shown(peer: PeerCli) -> None:
             electors = get_votable_keys(running)["pace"].electors
             assert electors is not None
             digest = find_proposal(running, proposal).hash
-            choice, slot = voting.Choice(digest, value), electors.make_slot("pace", 1)
+            choice = voting.Choice(digest, value)
+            slot = electors.make_slot("pace", 1)
             body = voting.cast_vote(slot, choice, True, running.identity.network, running.signer)
             send_items(running, ["all"], [body])
     peer.tick_all(2)
@@ -146,9 +152,13 @@ def test_a_double_voter_and_a_veto_are_shown(peer: PeerCli) -> None:
             core.send("all", Proposal(key="pace", roster=1, version=1, value="slow"))
     signing = kay(peer)
     no: Any = Decision(
-        network=signing.identity.network, decision="deny", scope=what.scope, of=what.hash,
-        salt="c" * 26, at=signing.clock.wall_ms(),
-    )  # fmt: skip
+        network=signing.identity.network,
+        decision="deny",
+        scope=what.scope,
+        of=what.hash,
+        salt="c" * 26,
+        at=signing.clock.wall_ms(),
+    )
     signing.sign(no)
     peer.tick_all()
     assert peer("vote", "list", "--as", "core", "--json").json == []
@@ -165,8 +175,11 @@ def test_from_python(peer: PeerCli) -> None:
         core.vote(slow, True)
         (row,) = core.proposals()
         assert (row.id, row.state, row.yes, row.missing) == (
-            slow, "open", ("core",), ("librarian", "scout")
-        )  # fmt: skip
+            slow,
+            "open",
+            ("core",),
+            ("librarian", "scout"),
+        )
         assert (row.sender, row.needed, row.void, core.agreed()) == ("core", 2, (), {})
     peer.tick_all()
     with Peer.open(home=str(peer.home), name="scout") as scout:

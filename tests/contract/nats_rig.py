@@ -37,7 +37,8 @@ class NatsRig:
         """No stream can be away and come back, so its records are kept meanwhile."""
         if gone and self._saved_records is None:
             info = self._call_api("INFO", subjects_filter=">")
-            self._config, subjects = info["config"], info["state"].get("subjects", {})
+            self._config = info["config"]
+            subjects = info["state"].get("subjects", {})
             self._saved_records = [
                 NatsRequest(subject, b64decode(found.get("data", "")), _get_record_kind(found))
                 for subject in subjects

@@ -246,7 +246,8 @@ class TestReading:
         """SHARE-8."""
         share.write("same", b"same content")
         share.write("new", b"new content")
-        same, old = content_digest(b"same content"), content_digest(b"old content")
+        same = content_digest(b"same content")
+        old = content_digest(b"old content")
         paths = ["same", "new", "missing", "same", "same"]
         results = share.read_many(paths, 12, [same, old, old, None, old])
         assert results[:2] == [None, b"new content"]
@@ -364,7 +365,8 @@ class TestWriting:
 
     def test_clear_takes_away_what_no_path_can_name(self, rig: Rig) -> None:
         """SHARE-19: by the names that a listing's rank was told."""
-        share, told = rig.share, list[str]()
+        share = rig.share
+        told = list[str]()
         share.make_folder("f/full/deep")
         rig.put_unlisted("f")
         rig.put_unlisted("f/full")

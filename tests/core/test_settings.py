@@ -35,8 +35,9 @@ def test_environment_wins_over_file_and_file_over_default(folder: str) -> None:
     found = {s.name: s for s in settings.resolve_settings(folder, {"PEER_RUN_POLL_S": "7"})}
     assert (found["run.poll_s"].value, found["run.poll_s"].origin) == (7, "environment")
     assert (found["schedule.zone"].value, found["schedule.zone"].origin) == (
-        "Europe/Berlin", "file",
-    )  # fmt: skip
+        "Europe/Berlin",
+        "file",
+    )
     assert (found["log.files"].value, found["log.files"].origin) == (5, "default")
     assert settings.load_settings(folder, {}).run.poll_s == 5
     assert settings.load_settings(None, {}).schedule.cron == "0 */6 * * *"
@@ -228,7 +229,9 @@ def test_a_variable_is_mistyped_where_it_is_nearly_one_of_a_setting() -> None:
         == []
     )
     for wrong, right in (
-        ("PEER_LOG_FLIES", "PEER_LOG_FILES"), ("PEER_RUN_POLL", "PEER_RUN_POLL_S"),
-        ("PEER_SHEDULE_CRON", "PEER_SCHEDULE_CRON"), ("PEER_LOGLEVEL", "PEER_LOG_LEVEL"),
-    ):  # fmt: skip
+        ("PEER_LOG_FLIES", "PEER_LOG_FILES"),
+        ("PEER_RUN_POLL", "PEER_RUN_POLL_S"),
+        ("PEER_SHEDULE_CRON", "PEER_SCHEDULE_CRON"),
+        ("PEER_LOGLEVEL", "PEER_LOG_LEVEL"),
+    ):
         assert find_mistyped_variables({"PEER_NAME": "core", wrong: "3"}) == [(wrong, right)]

@@ -26,7 +26,9 @@ class SlowShare(MemoryShare):
 
     def __init__(self, ms: int) -> None:
         super().__init__()
-        self.ms, self.now, self.asked = ms, 0, 0
+        self.ms = ms
+        self.now = 0
+        self.asked = 0
         self.watched: WatchdogShare | None = None
         self.stalled: list[tuple[int, str]] = []
         self.make_folder("peers")
@@ -90,7 +92,8 @@ class SlowFolder:
     """A drive that takes half a minute for every name of a listing."""
 
     def __init__(self, clock: FakeClock) -> None:
-        self.clock, self.seen = clock, list[int]()
+        self.clock = clock
+        self.seen = list[int]()
         self.moved: Callable[[], object] = list
         self.watched = WatchdogShare(cast(Share, self), clock)
 
@@ -133,7 +136,8 @@ def test_hidden_names_and_sizes_are_progress(tmp_path: Path) -> None:
     share = FolderShare(str(tmp_path), "core", lambda: "2")
     for name in (".a", ".b", "c d", "e", "f"):
         (tmp_path / name).write_bytes(b"x")
-    watched, stalled = WatchdogShare(share, clock), list[int]()
+    watched = WatchdogShare(share, clock)
+    stalled = list[int]()
 
     def slowly(moved: Callable[[], object]) -> None:
         clock.advance(50_000)
@@ -149,8 +153,10 @@ def test_hidden_names_and_sizes_are_progress(tmp_path: Path) -> None:
 
 def test_every_part_of_a_file_is_progress() -> None:
     """TICK-6: a large file on a slow drive ends no tick."""
-    clock, share = FakeClock(), MemoryShare()
-    watched, stalled = WatchdogShare(share, clock), list[int]()
+    clock = FakeClock()
+    share = MemoryShare()
+    watched = WatchdogShare(share, clock)
+    stalled = list[int]()
 
     def parts() -> Iterator[bytes]:
         for part in (b"ab", b"cd", b"ef"):
@@ -170,7 +176,8 @@ def test_every_open_of_a_file_is_progress(tmp_path: Path, monkeypatch: pytest.Mo
     share = FolderShare(str(tmp_path), "core", lambda: "2")
     (tmp_path / "a").write_bytes(b"new")
     (tmp_path / "b").write_bytes(b"new")
-    watched, stalled = WatchdogShare(share, clock), list[int]()
+    watched = WatchdogShare(share, clock)
+    stalled = list[int]()
     real = os.open
 
     def slowly(path: Any, *rest: Any, **more: Any) -> int:

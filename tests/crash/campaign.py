@@ -161,8 +161,10 @@ class Campaign:
         for scene, struck in counts.items():
             found = TrialCounts(trials=1, injected=struck)
             if first:
-                found.lost, found.duplicated = len(verdict.lost), len(verdict.duplicated)
-                found.corrupt, found.unhealthy = len(verdict.corrupt), len(verdict.unhealthy)
+                found.lost = len(verdict.lost)
+                found.duplicated = len(verdict.duplicated)
+                found.corrupt = len(verdict.corrupt)
+                found.unhealthy = len(verdict.unhealthy)
             first = False
             self.table.setdefault((method, scene), TrialCounts()).add(found)
         if verdict:
@@ -193,7 +195,8 @@ class Campaign:
     def format_table(self) -> str:
         """The table, in words."""
         head = f"{'means':<12}{'scene':<12}" + "".join(f"{w:>10}" for w in vars(TrialCounts()))
-        lines, total = [head, "-" * len(head)], TrialCounts()
+        lines = [head, "-" * len(head)]
+        total = TrialCounts()
         for (means, scene), tally in sorted(self.table.items()):
             total.add(tally)
             lines.append(_format_row(means, scene, tally))

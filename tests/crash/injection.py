@@ -279,7 +279,8 @@ def kill_at_random_times(campaign: Campaign, kills: int) -> None:
     if campaign.only.startswith("instant/"):
         _run_random_trial(campaign, campaign.only, seconds)
         return
-    killed, number = 0, 0
+    killed = 0
+    number = 0
     while killed < kills:
         number += 1
         killed += _run_random_trial(campaign, f"instant/{number}", seconds)
@@ -316,7 +317,8 @@ class RandomWorkload:
 
     def __init__(self, campaign: Campaign, rng: random.Random) -> None:
         campaign.load_scene("send")
-        self.campaign, self.world = campaign, campaign.world
+        self.campaign = campaign
+        self.world = campaign.world
         self.rng = rng
         self.days_left = MAX_RUN_DAYS if rng.random() < 0.3 else 0
         if self.days_left:
@@ -332,7 +334,8 @@ class RandomWorkload:
 
     def draw_operations(self, number: int) -> list[Operation]:
         """Who does what at once."""
-        dice, world = self.rng, self.world
+        dice = self.rng
+        world = self.world
         install_audit_triggers(world.home)
         names = sorted(find_databases(world.home))
         who = dice.choice(names)

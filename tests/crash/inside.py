@@ -47,7 +47,8 @@ class GuestWorld(World):
 
     def __init__(self, mount: Path) -> None:
         super().__init__(Path("/run"))
-        self.home, self.share = Path("/run/home"), mount
+        self.home = Path("/run/home")
+        self.share = mount
         self.ledger = ConsoleLedger(Path(os.environ["LEDGER"]))
 
     def clock(self) -> Clock:
@@ -63,7 +64,9 @@ def set_up_network(mounts: list[Path]) -> None:
     from peer.stewards.create_network import create_network
     from tests.support.network import SeededEntropy
 
-    home, share, clock = str(worlds[0].home), str(mounts[0]), SystemClock()
+    home = str(worlds[0].home)
+    share = str(mounts[0])
+    clock = SystemClock()
     create_network(home, share, "lab", "kay", None, clock, SeededEntropy("kay"))
     for number, name in enumerate(PEERS):
         worlds[number % 2].run(Operation("", "join", name), seed=name)
@@ -126,9 +129,11 @@ def run_and_report(world: GuestWorld, operation: Operation) -> None:
 
 def main() -> None:
     """Calm, verdict, traffic."""
-    mounts, patience = [Path(word) for word in sys.argv[1:3]], float(sys.argv[3])
+    mounts = [Path(word) for word in sys.argv[1:3]]
+    patience = float(sys.argv[3])
     world = GuestWorld(mounts[0])
-    cut, seed = os.environ["CUT"], os.environ["SEED"]
+    cut = os.environ["CUT"]
+    seed = os.environ["SEED"]
     odd: list[str] = []
     if not (world.home / "founded").exists():
         set_up_network(mounts)

@@ -48,18 +48,43 @@ class DriveSetup(NamedTuple):
 _EXT4 = ("mkfs.ext4", "e2fsprogs", ("-q", "-F"))
 DRIVES = {
     "ext4": DriveSetup("disk", _EXT4, environment=(("TYPE", "ext4"),)),
-    "xfs": DriveSetup("disk", ("mkfs.xfs", "xfsprogs", ("-q",)), 320, environment=(("TYPE", "xfs"),)),
-    "btrfs": DriveSetup("disk", ("mkfs.btrfs", "btrfs-progs", ("-q",)), 256,
-                   environment=(("TYPE", "btrfs"),)),
-    "vfat": DriveSetup("disk", ("mkfs.vfat", "dosfstools", ()), separate_home_disk=True, environment=(("TYPE", "vfat"),),
-                  needs_fsck=True),
-    "cifs": DriveSetup("cifs", _EXT4, separate_home_disk=True, cache_delay_s=4,
-                  required_programs=(("smbd", "samba"), ("smbpasswd", "samba-common-bin"),
-                         ("mount.cifs", "cifs-utils"))),
-    "nfs": DriveSetup("nfs", _EXT4, separate_home_disk=True, cache_delay_s=4, environment=(("VERSION", "4.2"),),
-                 required_programs=(("exportfs", "nfs-kernel-server"), ("mount.nfs", "nfs-common"),
-                        ("rpcbind", "rpcbind"))),
-}  # fmt: skip
+    "xfs": DriveSetup(
+        "disk", ("mkfs.xfs", "xfsprogs", ("-q",)), 320, environment=(("TYPE", "xfs"),)
+    ),
+    "btrfs": DriveSetup(
+        "disk", ("mkfs.btrfs", "btrfs-progs", ("-q",)), 256, environment=(("TYPE", "btrfs"),)
+    ),
+    "vfat": DriveSetup(
+        "disk",
+        ("mkfs.vfat", "dosfstools", ()),
+        separate_home_disk=True,
+        environment=(("TYPE", "vfat"),),
+        needs_fsck=True,
+    ),
+    "cifs": DriveSetup(
+        "cifs",
+        _EXT4,
+        separate_home_disk=True,
+        cache_delay_s=4,
+        required_programs=(
+            ("smbd", "samba"),
+            ("smbpasswd", "samba-common-bin"),
+            ("mount.cifs", "cifs-utils"),
+        ),
+    ),
+    "nfs": DriveSetup(
+        "nfs",
+        _EXT4,
+        separate_home_disk=True,
+        cache_delay_s=4,
+        environment=(("VERSION", "4.2"),),
+        required_programs=(
+            ("exportfs", "nfs-kernel-server"),
+            ("mount.nfs", "nfs-common"),
+            ("rpcbind", "rpcbind"),
+        ),
+    ),
+}
 
 
 def run_power_cuts(campaign: Campaign, cuts: int) -> None:
@@ -81,7 +106,9 @@ class _PowerCutRig:
     """One drive, and a machine that is cut again and again."""
 
     def __init__(self, campaign: Campaign, trial: str, drive: DriveSetup, base: Path) -> None:
-        self.campaign, self.trial, self.drive = campaign, trial, drive
+        self.campaign = campaign
+        self.trial = trial
+        self.drive = drive
         self.base = base
         self.ledger = Ledger(self.base / "ledger")
         self.ledger.path.touch()
@@ -113,11 +140,18 @@ class _PowerCutRig:
                 subprocess.run([fsck, "-y", "-w", self.disks[0]], capture_output=True, timeout=60)
         console = _Console(
             start(
-                self.base, self.drive.script, self.disks, PLAY="tests.crash.inside", CUT=number,
-                SEED=self.campaign.seed, LEDGER=self.ledger.path, PATIENCE=self.drive.cache_delay_s,
-                FRAIL=int(self.drive.needs_fsck), **dict(self.drive.environment),
+                self.base,
+                self.drive.script,
+                self.disks,
+                PLAY="tests.crash.inside",
+                CUT=number,
+                SEED=self.campaign.seed,
+                LEDGER=self.ledger.path,
+                PATIENCE=self.drive.cache_delay_s,
+                FRAIL=int(self.drive.needs_fsck),
+                **dict(self.drive.environment),
             )
-        )  # fmt: skip
+        )
         verdict = self._read_console(console, Findings(unhealthy=["it told no verdict"]))
         if after_cut:
             if verdict:

@@ -33,15 +33,32 @@ import_all()  # a process is struck at its own files, not at those of its progra
 TRACEBACK_EXIT_CODE = 70
 STRACE_TIMEOUT_S = 60
 TRACED_SYSCALLS = (
-    "openat", "write", "pwrite64", "fsync", "fdatasync", "ftruncate", "fchmod",
-    "rename", "renameat", "renameat2", "link", "linkat", "unlink", "unlinkat", "rmdir",
-    "mkdir", "mkdirat", "read", "pread64",
-)  # fmt: skip
+    "openat",
+    "write",
+    "pwrite64",
+    "fsync",
+    "fdatasync",
+    "ftruncate",
+    "fchmod",
+    "rename",
+    "renameat",
+    "renameat2",
+    "link",
+    "linkat",
+    "unlink",
+    "unlinkat",
+    "rmdir",
+    "mkdir",
+    "mkdirat",
+    "read",
+    "pread64",
+)
 READ_SYSCALLS = (
     "read",
     "pread64",
 )  # they change nothing, so dying there is dying before the next call
-_PR_SET_PTRACER, _ANY = 0x59616D61, -1
+_PR_SET_PTRACER = 0x59616D61
+_ANY = -1
 
 Job = Callable[[Callable[..., None]], object]
 
@@ -94,11 +111,14 @@ class ForkedProcess:
             lines = out.read().decode().splitlines()
         died = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
         code = 0 if died else os.waitstatus_to_exitcode(status)
-        said, trace, seconds = None, "", None
+        said = None
+        trace = ""
+        seconds = None
         for line in lines:
             with suppress(json.JSONDecodeError):  # the last line may be half a line
                 what = json.loads(line)
-                said, trace = what.get("said", said), what.get("trace", trace)
+                said = what.get("said", said)
+                trace = what.get("trace", trace)
                 seconds = what.get("seconds", seconds)
         return ProcessResult(died, code, said, trace, seconds)
 

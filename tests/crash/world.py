@@ -141,7 +141,8 @@ class World:
 
     def __init__(self, base: Path) -> None:
         self.base = base
-        self.home, self.share = base / "home", base / "share"
+        self.home = base / "home"
+        self.share = base / "share"
         self.ledger = Ledger(base / "ledger")
         self._offset_file = base / "later_ms"
         self._clock: Clock | None = None
@@ -221,10 +222,14 @@ class World:
         """The steward at work."""
         folder, identity = select_identity(str(self.home), "stewards", None, None)
         return SigningSession(
-            home=str(self.home), identity=identity, archive=FolderArchive(folder),
-            share=wrap_share(open_share(str(self.share), "kay")), clock=self.clock(),
-            entropy=SeededEntropy("desk", seed), unlock=lambda: keys.load_key(folder),
-        )  # fmt: skip
+            home=str(self.home),
+            identity=identity,
+            archive=FolderArchive(folder),
+            share=wrap_share(open_share(str(self.share), "kay")),
+            clock=self.clock(),
+            entropy=SeededEntropy("desk", seed),
+            unlock=lambda: keys.load_key(folder),
+        )
 
     def run(
         self,
@@ -310,10 +315,8 @@ class World:
     def _approve(
         self, operation: Operation, seed: object, wrap_share: ShareWrapper
     ) -> dict[str, Any]:
-        peer, signing = (
-            self.open_context(operation.peer_name, seed),
-            self.open_signing(seed, wrap_share),
-        )
+        peer = self.open_context(operation.peer_name, seed)
+        signing = self.open_signing(seed, wrap_share)
         for row in list_incoming_request_notices(peer):
             sign_decision(signing, peer, find_decision_subject(peer, row["id"]), approve=True)
         peer.home.close()

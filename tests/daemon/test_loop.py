@@ -48,14 +48,17 @@ class Life:
         look_ms: int = FALLBACK_SCAN_INTERVAL_MS,
         hints: ChangeNotifier | None = None,
     ) -> None:
-        self.network, self.clock, self.peer = network, network.clock, network.peers[name]
+        self.network = network
+        self.clock = network.clock
+        self.peer = network.peers[name]
         self.peer.settings = Settings(schedule=ScheduleSettings(cron=cron, zone=BERLIN, spread_s=0))
         self.then: dict[int, Callable[[], object]] = {}  # by ms since the start
         self.told: list[dict[str, Any]] = []
         self.until = 0
         self.began = self.clock.wall_ms()
         self.passed = 0
-        self.look_ms, self.hints = look_ms, hints or NullNotifier()
+        self.look_ms = look_ms
+        self.hints = hints or NullNotifier()
         self.resident = self.begin()
 
     def begin(self) -> DaemonLoop:
@@ -63,9 +66,15 @@ class Life:
         table = self.peer.settings.schedule.build_timetable(self.peer.address)
         self.beats = TickSchedule(table, self.peer.home, self.clock)
         return DaemonLoop(
-            self.peer, self.beats, self, self.hints, scan_interval_ms=self.look_ms, poll_interval_ms=2_000,
-            should_stop=lambda: self.passed >= self.until, emit=self.tell,
-        )  # fmt: skip
+            self.peer,
+            self.beats,
+            self,
+            self.hints,
+            scan_interval_ms=self.look_ms,
+            poll_interval_ms=2_000,
+            should_stop=lambda: self.passed >= self.until,
+            emit=self.tell,
+        )
 
     def tell(self, what: str, **facts: Any) -> None:
         self.told.append({"what": what, "passed": self.passed, **facts})
@@ -173,8 +182,9 @@ def test_a_clock_that_goes_back_an_hour_repeats_no_slot(network: Network) -> Non
     ticks = life.go(3 * HOUR_MS)
     # 06:00, then 05:20 again, and the next new slot is 07:00.
     assert [at for why, at in ticks if why == "schedule"][:2] == [
-        10 * MINUTE_MS, (30 + 100) * MINUTE_MS,
-    ]  # fmt: skip
+        10 * MINUTE_MS,
+        (30 + 100) * MINUTE_MS,
+    ]
     assert homes.get_text(life.peer, LAST_SLOT_KEY) == "2026-11-21T07:00"
 
 

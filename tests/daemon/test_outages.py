@@ -83,7 +83,8 @@ def test_each_slot_that_an_outage_costs_is_one_failed_tick(
 ) -> None:
     """RUN-7: in log, counters, metrics, `status` and pings; then one beat catches up."""
     life = Life(network, cron=CRON, look_ms=2_000)
-    core, before = life.peer, failed(life.peer)
+    core = life.peer
+    before = failed(life.peer)
     life.then[12 * MINUTE_MS] = move(network)  # 07:13
     life.then[35 * MINUTE_MS] = move(network, back=True)
     ticks = life.go(34 * MINUTE_MS)
@@ -170,7 +171,8 @@ def test_a_frozen_share_outside_of_a_tick_is_told_once_and_for_each_slot(
     network: FolderNetwork, pings: list[str], tmp_path: Path
 ) -> None:
     """RUN-7: by the thread that ends the process, over a home of its own."""
-    core, prom = network.peers["core"], tmp_path / "core.prom"
+    core = network.peers["core"]
+    prom = tmp_path / "core.prom"
     network.tick("core")
     core.settings = Settings(
         schedule=ScheduleSettings(cron=CRON, zone="Europe/Berlin", spread_s=0),

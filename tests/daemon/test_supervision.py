@@ -34,10 +34,13 @@ JOB = DaemonSpec("core", "nowhere", "nowhere")
 class Gone:
     """A process that has ended."""
 
-    pid, stdin, stdout = 7, None, None
+    pid = 7
+    stdin = None
+    stdout = None
 
     def __init__(self, code: int) -> None:
-        self.code, self.killed = code, 0
+        self.code = code
+        self.killed = 0
 
     def wait(self) -> int:
         return self.code
@@ -52,7 +55,8 @@ def said(out: io.BytesIO) -> list[dict[str, Any]]:
 
 def test_signs_are_given_while_there_is_progress() -> None:
     """RUN-4: each call of the share, and each question whether to go on, is some."""
-    clock, out = FakeClock(), io.BytesIO()
+    clock = FakeClock()
+    out = io.BytesIO()
     signs = SupervisorPipe(out, EventWaiter(), clock)
     share = WatchdogShare(MemoryShare(), clock)
     assert signs.check_progress(share)
@@ -69,7 +73,9 @@ def test_signs_are_given_while_there_is_progress() -> None:
 
 def test_a_frozen_share_ends_the_process() -> None:
     """RUN-4, TICK-6: and what it hung in is told."""
-    clock, out, ended = FakeClock(), io.BytesIO(), list[int]()
+    clock = FakeClock()
+    out = io.BytesIO()
+    ended = list[int]()
     signs = SupervisorPipe(out, EventWaiter(), clock)
     share = WatchdogShare(MemoryShare(), clock)
 
@@ -115,10 +121,12 @@ def bury(supervisor: Supervisor, code: int) -> int:
 
 def test_pauses_grow_and_begin_anew_after_a_sound_life() -> None:
     """RUN-4: a worker that dies again and again costs little, and is told of once."""
-    clock, heard = FakeClock(), list[dict[str, Any]]()
+    clock = FakeClock()
+    heard = list[dict[str, Any]]()
     supervisor = Supervisor([JOB], lambda job, facts: heard.append(facts), clock)
     [worker] = supervisor._daemons
-    worker.was_ready, worker.started_ms = True, clock.monotonic_ms()
+    worker.was_ready = True
+    worker.started_ms = clock.monotonic_ms()
     pauses = [bury(supervisor, 1) for _ in range(12)]
     assert pauses == [min(MIN_RESTART_BACKOFF_MS << n, MAX_RESTART_BACKOFF_MS) for n in range(12)]
     assert [facts["what"] for facts in heard] == ["ended"]
@@ -142,13 +150,15 @@ def test_what_never_lived_ends_it() -> None:
 
 def test_no_second_worker_begins_beside_one_that_the_kernel_holds() -> None:
     """RUN-4: it is killed once, told of once, and waited for."""
-    clock, heard = FakeClock(), list[str]()
+    clock = FakeClock()
+    heard = list[str]()
     supervisor = Supervisor(
         [JOB], lambda job, facts: heard.append(facts["what"]), clock, command=["/nowhere"]
     )
     [worker] = supervisor._daemons
     gone = Gone(0)
-    worker.process, worker.silent_ms = cast("subprocess.Popen[bytes]", gone), 60_000
+    worker.process = cast("subprocess.Popen[bytes]", gone)
+    worker.silent_ms = 60_000
     for _ in range(9):
         supervisor._check_daemon(worker)
         clock.advance(KILL_TIMEOUT_MS // 2)

@@ -23,7 +23,8 @@ NEXT = {
 
 def install(site: Path, more: dict[str, str]) -> None:
     """This checkout, with more at the end of some files; of no use until all of it is there."""
-    fresh, last = site.with_name("fresh"), "peer/core/version.py"
+    fresh = site.with_name("fresh")
+    last = "peer/core/version.py"
     for package in PACKAGES:
         shutil.copytree(ROOT / package, fresh / package)
     for name, text in more.items():
@@ -50,7 +51,8 @@ def running(tmp_path: Path) -> Iterator[Running]:
 
 def test_a_resident_goes_on_as_the_next_version(running: Running, tmp_path: Path) -> None:
     """RUN-9: also where the installer takes its time; the others stay as they are."""
-    old, site = PeerCli(tmp_path), tmp_path / "site"
+    old = PeerCli(tmp_path)
+    site = tmp_path / "site"
     (site / "peer/core/version.py").unlink()
     eventually(lambda: "installation has changed" in running.err, "it goes on as it was")
     old("send", "core", "meanwhile", "--as", "scout")
@@ -81,7 +83,8 @@ def test_a_resident_that_waits_for_an_installer_can_be_ended(
 def test_the_guide_leaves_nothing_but_the_home(tmp_path: Path, lacking: str) -> None:
     tools = FakeSchedulerTools(tmp_path / "tools")
     tools.uninstall(lacking)
-    peer, account = PeerCli(tmp_path, tools.environment), Path(tools.environment["HOME"])
+    peer = PeerCli(tmp_path, tools.environment)
+    account = Path(tools.environment["HOME"])
     theirs = account / ".claude/settings.json"
     theirs.parent.mkdir(parents=True)
     theirs.write_text('{\n  "theme": "dark"\n}\n')

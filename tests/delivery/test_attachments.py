@@ -332,7 +332,8 @@ class TestDamage:
         """ATT-8: what another life may have put there stays a while."""
         network = make_network()
         attach(network, DATA)
-        stray, large = "e" * 64, "f" * 64
+        stray = "e" * 64
+        large = "f" * 64
         network.memory.write(f"peers/core/blobs/{stray}", b"of another life")
         network.memory.make_folder(f"peers/core/blobs/{large}")
         network.memory.write("peers/core/blobs/README", b"junk")

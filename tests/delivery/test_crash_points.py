@@ -300,7 +300,8 @@ def test_killed_at_every_call_of_the_share(make: Callable[[], Scene]) -> None:
         faults += [Fault(name="kill_after", op=op, at=at) for at in range(1, times + 1)]
         if op == "place":
             faults += [Fault(name="kill_torn", op=op, at=at) for at in range(1, times + 1)]
-    survived, seen = 0, set[bytes]()
+    survived = 0
+    seen = set[bytes]()
     for fault in sample_cases(faults):
         network = scene.network.copy()
         try:
@@ -322,7 +323,8 @@ def test_killed_at_every_step_of_the_home(make: Callable[[], Scene]) -> None:
     database = homes.schedule_crash(played.peers[scene.who])
     _play(scene, played)
     steps = database.steps
-    clean, seen = _outcome(played), set[bytes]()
+    clean = _outcome(played)
+    seen = set[bytes]()
     for at in sample_cases(range(1, steps + 1)):
         network = scene.network.copy(homes.CrashingDatabase)
         database = homes.schedule_crash(network.peers[scene.who], at)
@@ -339,7 +341,8 @@ def test_killed_again_and_again(seed: int) -> None:
     """TICK-3: every tick of everybody dies somewhere, thirty times; then they live."""
     base = _busy()
     clean = _outcome(base.copy())
-    network, dice = base.copy(), random.Random(seed)
+    network = base.copy()
+    dice = random.Random(seed)
     names = sorted(network.peers)
     died = 0
     for _ in range(60):

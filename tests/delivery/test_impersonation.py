@@ -349,10 +349,8 @@ def test_somebody_elses_page_about_me_pauses_nobody() -> None:
     network = make_network()
     network.send("core", "all", make_insight("one"))
     network.send("core", "scout", "one")
-    feed, message = (
-        network.list_files("peers/core/outbox/feed")[0],
-        network.list_files("peers/scout/inbox")[0],
-    )
+    feed = network.list_files("peers/core/outbox/feed")[0]
+    message = network.list_files("peers/scout/inbox")[0]
     network.memory.write(feed.replace(".1.page", ".50.page"), network.read_file(feed))
     network.memory.write(message.replace(".1.page", ".50.page"), network.read_file(message))
     assert network.tick("core").state == "idle"
@@ -365,7 +363,8 @@ def test_somebody_elses_page_about_me_pauses_nobody() -> None:
 
 
 def _receipt(network: Network, reader: str, author: str, received: int, **more: object) -> Receipt:
-    peer, writer = network.peers[reader], network.peers[author]
+    peer = network.peers[reader]
+    writer = network.peers[author]
     line = StreamReceipt(
         key=writer.signer.key,
         epoch=homes.get_epoch(writer),
@@ -501,7 +500,8 @@ def test_a_document_of_another_network_changes_nothing() -> None:
     """AUTH-8, ROOT-5: the same people may steward two networks; a halt there is none here."""
     from peer.stewards.halts import sign_halt
 
-    network, other = make_network(), make_network(seed=1)
+    network = make_network()
+    other = make_network(seed=1)
     order = sign_halt(other.signing, "*", "")
     network.memory.write(get_document_path(order), order.data)
     assert {report.state for report in network.run_rounds(2)} == {"idle"}
@@ -512,7 +512,8 @@ def test_another_root_in_the_marker_is_refused_at_once() -> None:
     """ROOT-5: exit 5 while it stands there, and all is as before when the true one is back."""
     from soma_protocol.errors import WrongShareError
 
-    network, other = make_network(), make_network(seed=1)
+    network = make_network()
+    other = make_network(seed=1)
     network.send("core", "scout", "one")
     network.memory.write(layout.MARKER, other.marker)
     files = {path: network.read_file(path) for path in network.list_files()}

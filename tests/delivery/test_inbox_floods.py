@@ -48,8 +48,10 @@ def test_a_true_message_passes_a_flood_of_messages_names(monkeypatch: pytest.Mon
     network.send("smith", "scout", "one more")
     told = network.tick("scout").problems
     assert network.processed("scout") == [
-        "core: first of its stream", "smith: before", "smith: one more"
-    ]  # fmt: skip
+        "core: first of its stream",
+        "smith: before",
+        "smith: one more",
+    ]
     assert any(problem.startswith("352 files in my inbox are put off") for problem in told)
     ticks = 1
     while left(network):
@@ -206,7 +208,8 @@ FOLDERS = {
 @pytest.mark.parametrize("kind", FOLDERS)
 def test_a_crowd_in_a_folder_of_mine_is_said_and_goes(kind: str) -> None:
     """LAYOUT-8: from 1,000 names on; what may be a write under way from the second tick on."""
-    network, folder = make_network(), FOLDERS[kind]
+    network = make_network()
+    folder = FOLDERS[kind]
     if kind == "mail":
         network.send(
             "scout", "core", "one", deny_access(f"{layout.inbox_folder('core')}/*", "place")

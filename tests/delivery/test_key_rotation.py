@@ -77,7 +77,8 @@ def test_asking_changes_nothing_but_the_card(tmp_path: Path) -> None:
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     core = network.peers["core"]
-    old, epoch = core.signer.key, homes.get_epoch(core)
+    old = core.signer.key
+    epoch = homes.get_epoch(core)
     asked = request_new_key(core)
     assert not asked.already_requested
     assert request_new_key(core).fingerprint == asked.fingerprint
@@ -96,7 +97,8 @@ def test_a_change_of_key_from_asking_to_writing(tmp_path: Path) -> None:
     """REKEY-2, REKEY-4: in its next tick; the files follow, the old key stays, messages go on."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     old = core.signer.key
     send_note(scout, "core", "to the old key")
     send_note(core, "scout", "from the old key")
@@ -198,7 +200,8 @@ def test_nothing_is_lost_or_doubled_and_no_epoch_is_of_two_keys() -> None:
     network.send("core", "scout", "pushed")
     sent = network.send("core", "smith", "to be fetched", deny_access("peers/smith/inbox*"))
     network.send("smith", "core", "to core")
-    old, epoch = network.peers["core"].signer.key, homes.get_epoch(network.peers["core"])
+    old = network.peers["core"].signer.key
+    epoch = homes.get_epoch(network.peers["core"])
     network.admit_next_key("core")
     network.run_rounds(4)
     core = network.peers["core"]
@@ -248,7 +251,8 @@ def test_another_process_that_has_the_old_key_in_its_hands(
     core = network.peers["core"]
     request_new_key(core)
     late = open_peer(*select_identity(network.home, "peers", "core", None), clock=network.clock)
-    old, look = late.signer.key, send._scan_before_signing
+    old = late.signer.key
+    look = send._scan_before_signing
 
     def changed_meanwhile(*arguments: Any) -> Any:
         seen = look(*arguments)  # the last thing before the transaction that takes the number
@@ -324,14 +328,17 @@ def test_a_backup_of_before_the_change_begins_after_it() -> None:
     """REKEY-2, EPOCH-4, EPOCH-6: it changes once more; what went on in the other life is told."""
     network = make_network()
     network.admit_next_key("core")
-    backup, peer = network.backup("core"), network.peers["core"]
-    old, new = peer.signer, peer.next_signer
+    backup = network.backup("core")
+    peer = network.peers["core"]
+    old = peer.signer
+    new = peer.next_signer
     network.send("core", "scout", "of the life that is lost")
     network.run_rounds(2)
     lost = homes.get_epoch(network.peers["core"])
     network.restart("core", homes.copy_home(backup))
     restored = network.peers["core"]
-    restored.signer, restored.next_signer = old, new
+    restored.signer = old
+    restored.next_signer = new
     network.send("core", "scout", "of the next life")
     network.run_rounds(4)
     assert lost in network.read_heartbeat("core")["earlier_epochs"]
@@ -351,14 +358,24 @@ def test_a_receipt_under_a_retired_key_ends_no_duty() -> None:
     network.send("core", "scout", "never received")
     page = homes.list_pages(network.peers["core"], "scout@lab.eu")[-1]
     line = StreamReceipt(
-        key=network.peers["core"].signer.key, epoch=page.epoch, audience=page.audience,
-        received=page.seq, head=page.digest, processed=page.seq,
-    )  # fmt: skip
+        key=network.peers["core"].signer.key,
+        epoch=page.epoch,
+        audience=page.audience,
+        received=page.seq,
+        head=page.digest,
+        processed=page.seq,
+    )
     for signer, left in ((former, 1), (network.peers["scout"].signer, 0)):
         forged = Receipt(
-            network=network.network, reader="scout@lab.eu", key=signer.key, reader_epoch="z" * 26,
-            n=1, at=network.clock.wall_ms(), author="core@lab.eu", streams=(line,),
-        )  # fmt: skip
+            network=network.network,
+            reader="scout@lab.eu",
+            key=signer.key,
+            reader_epoch="z" * 26,
+            n=1,
+            at=network.clock.wall_ms(),
+            author="core@lab.eu",
+            streams=(line,),
+        )
         path = layout.receipt_path("scout", CLUSTER, "core")
         network.memory.write(path, peer_documents.sign_peer_document(forged, signer))
         network.run_rounds(only=["core"])
@@ -484,7 +501,8 @@ def _dying(work: Any, left: list[int]) -> Any:
 def test_a_home_of_before_the_change_says_that_its_key_is_retired(tmp_path: Path) -> None:
     """HB-4: without the next key; `peer admit` of the old one would help nobody."""
     network = make_network()
-    backup, old = network.backup("core"), network.peers["core"].signer
+    backup = network.backup("core")
+    old = network.peers["core"].signer
     network.admit_next_key("core")
     network.run_rounds(2)
     network.restart("core", backup)
@@ -579,9 +597,14 @@ def test_a_forged_succession_is_none(apart: FolderNetwork) -> None:
     card = Path(apart.share, *layout.card_path("core").split("/"))
     true = canonical.decode(card.read_bytes())["signed"]["succeeds"]
     thief = join_network(
-        str(apart.base / "thief"), apart.share, "core", None, apart.clock, SeededEntropy("thief"),
+        str(apart.base / "thief"),
+        apart.share,
+        "core",
+        None,
+        apart.clock,
+        SeededEntropy("thief"),
         rekey=True,
-    )  # fmt: skip
+    )
     folder, _ = select_identity(str(apart.base / "thief"), "peers", "core", None)
     identity = thief.identity
     mine = verify_card(card.read_bytes(), identity.network, "core", CLUSTER)
@@ -622,11 +645,17 @@ def test_a_compromised_key_vouches_for_nothing(apart: FolderNetwork) -> None:
 @pytest.mark.parametrize("compromised", [False, True])
 def test_a_former_key_vouches_for_nobody(apart: FolderNetwork, compromised: bool) -> None:
     """JOIN-4: whoever finds it in an old backup asks in vain, be it retired or compromised."""
-    former, shown = apart.peers["core"].signer, request_new_key(apart.peers["core"]).fingerprint
+    former = apart.peers["core"].signer
+    shown = request_new_key(apart.peers["core"]).fingerprint
     roster, _ = admit_peer(
-        _signing(apart), "core", shown, reuse=False, rekey=True, compromised=compromised,
+        _signing(apart),
+        "core",
+        shown,
+        reuse=False,
+        rekey=True,
+        compromised=compromised,
         confirm=never,
-    )  # fmt: skip
+    )
     assert _state(roster, apart) == ("compromised" if compromised else "retired")
     card = Path(apart.share, *layout.card_path("core").split("/"))
     thief = Signer(b"thief" * 6 + b"xx")

@@ -85,16 +85,20 @@ def test_what_cannot_be_delivered_is_queued_and_delivered_later(
 def test_who_writes_does_not_wait_for_a_frozen_share(monkeypatch: pytest.MonkeyPatch) -> None:
     """SEND-1, SEND-9: nothing of it is asked any more, and the message is kept all the same."""
     monkeypatch.setattr("peer.core.shared_folder.DEFAULT_TIMEOUT_S", 0.2)
-    network, thawed = make_network(), threading.Event()
-    core, foreseen = network.peers["core"], list[str]()
-    core.call_with_timeout, core.set_stall_hint = call_with_timeout, foreseen.append
+    network = make_network()
+    thawed = threading.Event()
+    core = network.peers["core"]
+    foreseen = list[str]()
+    core.call_with_timeout = call_with_timeout
+    core.set_stall_hint = foreseen.append
     slow = Fault(name="slow", seconds=60, times=-1)
 
     def freeze(seconds: float) -> None:
         thawed.wait(20)
 
     share = FaultyShare(network.memory, [slow], sleep=freeze)
-    core.share, core.last_polled_ms = share, {}
+    core.share = share
+    core.last_polled_ms = {}
     assert send_items(core, ["scout"], [Note(text="kept")]).state == "queued"
     assert len(share.calls) == 1
     nothing, kept, after = foreseen
@@ -112,7 +116,8 @@ def test_who_writes_does_not_wait_for_a_frozen_share(monkeypatch: pytest.MonkeyP
 def test_nor_where_a_cache_still_shows_its_marker(monkeypatch: pytest.MonkeyPatch) -> None:
     """SEND-1: an NFS client answers for a file that never changes, while its server is frozen."""
     monkeypatch.setattr("peer.core.shared_folder.DEFAULT_TIMEOUT_S", 0.2)
-    network, thawed = make_network(), threading.Event()
+    network = make_network()
+    thawed = threading.Event()
     core = network.peers["core"]
     slow = Fault(name="slow", op="names", seconds=60)
 
@@ -120,7 +125,8 @@ def test_nor_where_a_cache_still_shows_its_marker(monkeypatch: pytest.MonkeyPatc
         thawed.wait(20)
 
     core.share = FaultyShare(network.memory, [slow], sleep=freeze)
-    core.call_with_timeout, core.last_polled_ms = call_with_timeout, {}
+    core.call_with_timeout = call_with_timeout
+    core.last_polled_ms = {}
     assert send_items(core, ["scout"], [Note(text="kept")]).state == "queued"
     thawed.set()
 
@@ -163,7 +169,8 @@ def test_an_empty_mount_point_is_no_network() -> None:
 
 def test_a_drive_that_went_away_a_moment_ago_is_not_filled() -> None:
     """TICK-4, SEND-9: a resident peer sends twice in a second; between them the drive goes."""
-    network, empty = make_network(), MemoryShare()
+    network = make_network()
+    empty = MemoryShare()
     core = network.peers["core"]
     network.send("core", "scout", "one")
     core.share = empty
@@ -173,7 +180,8 @@ def test_a_drive_that_went_away_a_moment_ago_is_not_filled() -> None:
 
 def test_a_folder_of_another_network_is_an_error_and_nothing_is_written() -> None:
     """SEND-9, ROOT-5: another root is exit 5; nothing is read from it or written to it."""
-    network, other = make_network(), make_network(seed=1)
+    network = make_network()
+    other = make_network(seed=1)
     before = other.list_files()
     other.send("core", "scout", "not yours")
     there = other.list_files()
@@ -578,7 +586,8 @@ def test_after_the_attacker_stops_everything_was_processed_exactly_once(
     No tick fails, nothing is lost, nothing is doubled, receipts end the duty, put-back stops.
     """
     network = make_network("core", "scout", "smith", seed=seed)
-    dice, attacker = random.Random(seed), Attacker(network, seed, tricks)
+    dice = random.Random(seed)
+    attacker = Attacker(network, seed, tricks)
     names = sorted(network.peers)
     expected: dict[str, list[str]] = {name: [] for name in names}
     with count_handler_calls() as seen:
@@ -613,7 +622,8 @@ class Meddled(FaultyShare):
 
     def __init__(self, network: Network, attacker: Attacker, dice: random.Random) -> None:
         super().__init__(network.memory)
-        self._attacker, self._dice = attacker, dice
+        self._attacker = attacker
+        self._dice = dice
 
     def _call(self, op: str, path: str, run: Any, data: bytes = b"") -> Any:
         if self._dice.random() < 0.08:
@@ -638,7 +648,8 @@ def test_an_attacker_amid_the_ticks_of_peers_that_crash(seed: int) -> None:
     may be or not be, and is never doubled.
     """
     network = make_network("core", "scout", "smith", seed=seed)
-    dice, attacker = random.Random(seed), Attacker(network, seed, WILD)
+    dice = random.Random(seed)
+    attacker = Attacker(network, seed, WILD)
     names = sorted(network.peers)
     sure: dict[str, set[str]] = {name: set() for name in names}
     maybe: dict[str, set[str]] = {name: set() for name in names}

@@ -37,7 +37,8 @@ def flood(network: Network, count: int, to: str | None = None, epoch8: str = "")
 
 def announce(network: Network, seq: int) -> None:
     """Core says, truly signed, that its feed reaches to page `seq`."""
-    core, path = network.peers["core"], layout.heartbeat_path("core")
+    core = network.peers["core"]
+    path = layout.heartbeat_path("core")
     beat = verify_heartbeat(network.read_file(path), core.identity.network, core.address)
     head = FeedHead(epoch=homes.get_epoch(core), seq=seq, hash="f" * 64)
     network.memory.write(

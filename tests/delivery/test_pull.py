@@ -124,7 +124,8 @@ def test_a_damaged_file_is_named_by_its_reader_and_mended_by_its_author(junk: st
     network.send("core", "scout", "one", *faults)
     [path] = network.list_files(MAIL)
     nodes = network.memory.get_folder_nodes(MAIL)
-    name, size = path.rpartition("/")[2], len(network.read_file(path))
+    name = path.rpartition("/")[2]
+    size = len(network.read_file(path))
     del nodes[name]
     if junk != "gone":
         things: dict[str, Node] = {

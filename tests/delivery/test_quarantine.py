@@ -134,7 +134,8 @@ def test_a_feed_page_that_is_still_being_written_gets_time() -> None:
 
 def _own_places(network: Network) -> dict[str, str]:
     """Everything that a tick of scout writes or lists in its own folder."""
-    scout, core = network.peers["scout"], network.peers["core"]
+    scout = network.peers["scout"]
+    core = network.peers["core"]
     epoch = homes.get_epoch(scout)[:8]
     return {
         "inbox": layout.inbox_folder("scout"),

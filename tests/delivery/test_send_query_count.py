@@ -28,7 +28,8 @@ def statements(made: Network, work: Callable[[], object]) -> list[str]:
 
 
 def test_a_warm_message_takes_few_statements(made: Network) -> None:
-    core, librarian = made.peers["core"], made.peers["librarian"]
+    core = made.peers["core"]
+    librarian = made.peers["librarian"]
     counts = []
     for _ in range(3):  # one of them may come when a new look is due
         deliver(core, librarian, messages(1))
@@ -40,7 +41,8 @@ def test_many_messages_in_a_call_ask_as_much_as_one(
     made: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each is written, and nothing else is asked for each: no policy, no change of a table."""
-    core, librarian = made.peers["core"], made.peers["librarian"]
+    core = made.peers["core"]
+    librarian = made.peers["librarian"]
     judged: list[str] = []
     judge = policy._evaluate_kind
 

@@ -123,9 +123,20 @@ SPECIAL: dict[str, Callable[[Path], None]] = {
 }
 ENDLESS = ("sparse", "zero device")
 PLACES = (
-    "message", "next message", "heartbeat", "own heartbeat", "receipt", "own receipt", "feed",
-    "order", "roster", "mail", "card", "attachment", "stale attachment",
-)  # fmt: skip
+    "message",
+    "next message",
+    "heartbeat",
+    "own heartbeat",
+    "receipt",
+    "own receipt",
+    "feed",
+    "order",
+    "roster",
+    "mail",
+    "card",
+    "attachment",
+    "stale attachment",
+)
 
 
 def _peak_bytes(work: Callable[[], object]) -> int:
@@ -220,14 +231,42 @@ def test_whatever_stands_in_a_folders_place(network: FolderNetwork, kind: str, p
 
 
 NAMES = (
-    b"new\nline.page", b"bell\x07.page", b"\x1b]0;title\x07\x1b[2J.page", b"tab\there", b"\x7f",
-    b"\xff\xfe.page", b"core.\xc3\xa4.1.page", b"x" * 255, "\u202egepag".encode(), b"-rf", b" ",
-    b"a b", b"*", b"$(touch x)", b"core.aaaaaaaa.1.page\n", b"CON", b"nul.page", b"..page", b"...",
-    "\u0441ore.aaaaaaaa.1.page".encode(), b"CORE.aaaaaaaa.1.page", b"core.aaaaaaaa.01.page",
-    b"core.aaaaaaaa.99999999999999999.page", b"core.aaaaaaaa.-1.page", b"core.aaaaaaaa.1.page ",
-)  # fmt: skip
-FOLDERS = ("peers/scout/inbox", "peers/scout/outbox/feed", "charter", "orders", "peers", "",
-           f"peers/scout/receipts/{CLUSTER}", "peers/core/outbox/mail/scout")  # fmt: skip
+    b"new\nline.page",
+    b"bell\x07.page",
+    b"\x1b]0;title\x07\x1b[2J.page",
+    b"tab\there",
+    b"\x7f",
+    b"\xff\xfe.page",
+    b"core.\xc3\xa4.1.page",
+    b"x" * 255,
+    "\u202egepag".encode(),
+    b"-rf",
+    b" ",
+    b"a b",
+    b"*",
+    b"$(touch x)",
+    b"core.aaaaaaaa.1.page\n",
+    b"CON",
+    b"nul.page",
+    b"..page",
+    b"...",
+    "\u0441ore.aaaaaaaa.1.page".encode(),
+    b"CORE.aaaaaaaa.1.page",
+    b"core.aaaaaaaa.01.page",
+    b"core.aaaaaaaa.99999999999999999.page",
+    b"core.aaaaaaaa.-1.page",
+    b"core.aaaaaaaa.1.page ",
+)
+FOLDERS = (
+    "peers/scout/inbox",
+    "peers/scout/outbox/feed",
+    "charter",
+    "orders",
+    "peers",
+    "",
+    f"peers/scout/receipts/{CLUSTER}",
+    "peers/core/outbox/mail/scout",
+)
 
 
 @pytest.mark.parametrize("folder", FOLDERS)
@@ -256,9 +295,16 @@ def test_commands_print_such_names_without_harm(tmp_path: Path) -> None:
     for _ in range(2):
         typist("tick", "--as", "scout")
     for words in (
-        ("tick",), ("status",), ("peers",), ("attention",), ("doctor",), ("inbox",),
-        ("quarantine", "list"), ("quarantine", "show", "1"), ("quarantine", "show", "2"),
-    ):  # fmt: skip
+        ("tick",),
+        ("status",),
+        ("peers",),
+        ("attention",),
+        ("doctor",),
+        ("inbox",),
+        ("quarantine", "list"),
+        ("quarantine", "show", "1"),
+        ("quarantine", "show", "2"),
+    ):
         for extra in ((), ("--json",)):
             said = typist.run([*words, "--as", "scout", *extra])
             assert said.exit_code == 0, said

@@ -43,7 +43,8 @@ def test_two_pages_at_one_position_freeze_the_stream_and_are_proof() -> None:
     """STREAM-1: frozen, both headers kept, a person told; anybody can check the proof."""
     network = make_network()
     _double(network)
-    scout, core = network.peers["scout"], network.peers["core"]
+    scout = network.peers["scout"]
+    core = network.peers["core"]
     assert network.processed("scout") == ["core: to be"]
     assert network.notice_keys("scout") == [f"frozen:{core.address}:{homes.get_epoch(core)}"]
     [found] = homes.list_proofs(scout)
@@ -130,7 +131,8 @@ def test_the_author_of_a_refused_page_is_told() -> None:
 def test_pages_arrive_in_any_order_and_are_processed_in_theirs(order: str) -> None:
     """STREAM-5, RCPT-5: nothing is processed beyond a hole, everything once the hole is filled."""
     network = make_network()
-    pages, before = {}, None
+    pages = {}
+    before = None
     for number in range(1, 6):
         pages[number] = network.forge_page(
             "core", "scout", [f"{number}a", f"{number}b"], seq=number, prev=before
@@ -161,7 +163,8 @@ def test_items_are_handled_in_the_order_of_their_stream() -> None:
         return []
 
     network.peers["scout"].handlers = {"note": remember}
-    pages, before = [], None
+    pages = []
+    before = None
     for number in range(1, 6):
         texts = [f"{number}{place}" for place in "abc"]
         pages.append(network.forge_page("core", "scout", texts, seq=number, prev=before))
@@ -274,7 +277,8 @@ def test_what_a_reader_says_it_was_shown_proves_nothing_by_itself() -> None:
     true = homes.get_witnessed_header(network.peers["smith"], 10_000)
     assert true is not None
     said = canonical.decode(true)
-    later, nobodys = said["signed"] | {"at": 1}, said["signed"] | {"author": []}
+    later = said["signed"] | {"at": 1}
+    nobodys = said["signed"] | {"author": []}
     lies = [said, {}, {"signed": 1}, {"signed": {"seq": 1}}]
     lies += [said | {"signed": later}, said | {"signed": nobodys}]
     for lie in lies:

@@ -19,7 +19,9 @@ def test_three_clusters_help_each_other_and_a_lie_stays_at_home(
     told = capsys.readouterr().out
     lines = told.splitlines()
     assert ("nats-server -c" in told) == nats
-    answered, lie, bridge = told.index("finds its answer"), told.index("A lie"), told.index("dies")
+    answered = told.index("finds its answer")
+    lie = told.index("A lie")
+    bridge = told.index("dies")
     assert "    ada@lab: The seal of pump 7" in told[answered:lie]
     assert "none of 4 know it" in told[lie:bridge]
     assert "all of 3 know it, over reserve@port" in told[bridge:]

@@ -52,7 +52,8 @@ def home(copy: Path, tmp_path: Path) -> Path:
 
 
 def test_the_sample_in_this_checkout_is_what_the_code_writes(root: Path, fresh: Path) -> None:
-    kept, written = read_all_files(root / sample.FOLDER), read_all_files(fresh)
+    kept = read_all_files(root / sample.FOLDER)
+    written = read_all_files(fresh)
     assert kept.keys() == written.keys(), "run `make sample`"
     assert [path for path in kept if kept[path] != written[path]] == [], "run `make sample`"
 
@@ -60,9 +61,15 @@ def test_the_sample_in_this_checkout_is_what_the_code_writes(root: Path, fresh: 
 def test_nothing_of_the_machine_decides_a_byte(root: Path, fresh: Path, tmp_path: Path) -> None:
     for seed, zone in (("1", "Asia/Kolkata"), ("4242", "America/Lima")):
         run_python(
-            "-m", "peer.demo.sample", seed, cwd=tmp_path,
-            PYTHONHASHSEED=seed, PYTHONPATH=str(root), TZ=zone, LC_ALL="C",
-        )  # fmt: skip
+            "-m",
+            "peer.demo.sample",
+            seed,
+            cwd=tmp_path,
+            PYTHONHASHSEED=seed,
+            PYTHONPATH=str(root),
+            TZ=zone,
+            LC_ALL="C",
+        )
         assert read_all_files(tmp_path / seed) == read_all_files(fresh)
 
 
@@ -84,9 +91,12 @@ def test_it_gives_away_no_key_and_no_place(root: Path, fresh: Path, tmp_path: Pa
     for name in (STEWARD, INTRUDER, *PEERS):
         seed = sample.derive_demo_seed(name)
         spelled = (
-            seed, seed.hex().encode(), canonical.encode_base64(seed).encode(), canonical.encode_base32(seed).encode(),
+            seed,
+            seed.hex().encode(),
+            canonical.encode_base64(seed).encode(),
+            canonical.encode_base32(seed).encode(),
             base64.b64encode(seed).rstrip(b"="),
-        )  # fmt: skip
+        )
         assert not [form for form in spelled if form in told], name
     here = (root, tmp_path, fresh, Path.home(), sys.prefix, os.getcwd())
     assert not [place for place in here if str(place).encode() in told]

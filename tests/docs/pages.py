@@ -90,9 +90,11 @@ def steps(text: str) -> list[Step]:
 
 def same(shown: str, printed: str, known: dict[str, str]) -> bool:
     """Whether a page may show this of what was printed; notes in `known` what its ids are there."""
-    parts, names = [], []
+    parts = []
+    names = []
     for token in _TOKEN.finditer(shown):
-        kind, word = token.lastindex or 0, token[0]
+        kind = token.lastindex or 0
+        word = token[0]
         if kind in _MATCHED_BY:
             parts.append(_MATCHED_BY[kind])
         elif kind < _IDS or (kind == _IDS and word not in _words()):
@@ -133,7 +135,8 @@ def refreshed(shown: list[str], printed: str) -> str:
     """What a page should show: what is printed, but for what it leaves out with `…`."""
     if "…" not in "".join(shown):
         return printed
-    lines, kept = printed.split("\n"), []
+    lines = printed.split("\n")
+    kept = []
     for line in shown:
         fitting = [one for one in lines if line != "…" and same(line, one, {})]
         near = fitting or difflib.get_close_matches(line, lines, 1, 0.4)

@@ -71,16 +71,29 @@ class Reader:
     def __post_init__(self) -> None:
         tools = [str(self.folder.parent / "bin"), os.path.dirname(sys.executable), "/usr/bin:/bin"]
         environment = {
-            **{name: value for name, value in fork_server.get_environment().items() if name != "PEER_HOME"},
-            "HOME": str(self.folder), "TMPDIR": str(self.folder), "PATH": ":".join(tools),
-            "TZ": "UTC", "LOGNAME": "kay", "COLUMNS": "100",
+            **{
+                name: value
+                for name, value in fork_server.get_environment().items()
+                if name != "PEER_HOME"
+            },
+            "HOME": str(self.folder),
+            "TMPDIR": str(self.folder),
+            "PATH": ":".join(tools),
+            "TZ": "UTC",
+            "LOGNAME": "kay",
+            "COLUMNS": "100",
             "PEER_CHECKS_DISK_WARN_PERCENT": "0",  # how full this machine's disk is
             "PEER_WORK_SANDBOX": "off",  # The pages must read the same without a sandbox.
-        }  # fmt: skip
+        }
         self.shell = subprocess.Popen(
-            ["bash", "--noprofile", "--norc"], cwd=self.folder, env=environment, text=True,
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-        )  # fmt: skip
+            ["bash", "--noprofile", "--norc"],
+            cwd=self.folder,
+            env=environment,
+            text=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
 
     def type(self, command: str) -> tuple[str, int]:
         """What a command prints, as on a terminal, and its exit code."""
@@ -101,7 +114,8 @@ class Reader:
         if step.makes:
             self.type(f"cat > {step.makes} <<'EOF-OF-FILE'\n{step.command}EOF-OF-FILE")
             return None
-        command, shown = renamed(step.command, self.known), "\n".join(step.shown)
+        command = renamed(step.command, self.known)
+        shown = "\n".join(step.shown)
         if interrupted := shown.endswith("^C"):
             command = f"INTERRUPTED=1 timeout --signal=INT 3 {command}"
         printed, code = self.type(command)
@@ -137,7 +151,8 @@ def read(page: Path, write: bool = False) -> list[str]:
     else:
         shutil.copytree(before, home)
     reader = Reader(home)
-    lines, wrong = text.split("\n"), []
+    lines = text.split("\n")
+    wrong = []
     done = []
     for step in steps(text):
         try:

@@ -23,14 +23,17 @@ ROUNDS_MAX = 30
 def main() -> None:
     os.environ["PEER_CHECKS_DISK_WARN_PERCENT"] = "0"  # its small disks are no news
     kay, kim, pia, west, east = (PeerCli(Path(tempfile.mkdtemp())) for _ in range(5))
-    region, problems = get_shared_server().share_url("eu"), list[str]()
+    region = get_shared_server().share_url("eu")
+    problems = list[str]()
     assert [get_filesystem_type(f"/run/{at}") for at in "ABCD"] == ["cifs", "cifs", "nfs4", "nfs4"]
     for steward, name, cluster, place in (
-        (kay, "kay", "lab", "/run/A/net"), (kim, "kim", "eu", region),
+        (kay, "kay", "lab", "/run/A/net"),
+        (kim, "kim", "eu", region),
         (pia, "pia", "plant", "/run/C/net"),
-    ):  # fmt: skip
-        steward("network", "create", place, "--cluster", cluster, "--steward", name,
-                "--no-passphrase")  # fmt: skip
+    ):
+        steward(
+            "network", "create", place, "--cluster", cluster, "--steward", name, "--no-passphrase"
+        )
     for bridge, steward, place in ((west, kay, "/run/B/net"), (east, pia, "/run/D/net")):
         bridge("join", place, "--name", "gate")
         for command in commands(bridge("link", "add", region).stdout):

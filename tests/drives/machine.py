@@ -63,12 +63,23 @@ def start(
         pytest.skip(f"needs {MODULES}: apt install user-mode-linux")
     variables = {"DRIVE": drive, "CHECKOUT": ROOT, "PYTHON": sys.executable, **values}
     words = [
-        machine, "mem=1G", "root=/dev/root", "rootfstype=hostfs", "rootflags=/", "ro",
-        f"init={LAB / 'start.sh'}", "quiet", "con=null", "con0=null,fd:1", "con1=null",
-        "ssl=null", f"umid=lab{os.getpid()}", f"uml_dir={base}/",
+        machine,
+        "mem=1G",
+        "root=/dev/root",
+        "rootfstype=hostfs",
+        "rootflags=/",
+        "ro",
+        f"init={LAB / 'start.sh'}",
+        "quiet",
+        "con=null",
+        "con0=null,fd:1",
+        "con1=null",
+        "ssl=null",
+        f"umid=lab{os.getpid()}",
+        f"uml_dir={base}/",
         *(f"ubd{number}={disk}" for number, disk in enumerate(disks)),
         *(f"{name}={value}" for name, value in variables.items()),
-    ]  # fmt: skip
+    ]
     return subprocess.Popen(
         [str(word) for word in words],
         stdin=subprocess.DEVNULL,

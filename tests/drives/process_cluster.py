@@ -86,14 +86,20 @@ class Village:
         self._found(signing or mounts[0])
 
     def _found(self, seen: Path) -> None:
-        home, clock, entropy = str(self.typist.home), SystemClock(), SystemEntropy()
+        home = str(self.typist.home)
+        clock = SystemClock()
+        entropy = SystemEntropy()
         create_network(home, str(seen), "lab", "kay", None, clock, entropy)
         folder, identity = select_identity(home, "stewards", None, None)
         signing = SigningSession(
-            home=home, identity=identity, archive=FolderArchive(folder),
-            share=open_share(str(seen), "kay"), clock=clock, entropy=entropy,
+            home=home,
+            identity=identity,
+            archive=FolderArchive(folder),
+            share=open_share(str(seen), "kay"),
+            clock=clock,
+            entropy=entropy,
             unlock=lambda: keys.load_key(folder),
-        )  # fmt: skip
+        )
         for name, mount in self.at.items():
             self._soon(partial(join_network, home, str(mount), name, None, clock, entropy))
         for name in self.at:
@@ -206,7 +212,8 @@ class Village:
 
     def idle(self) -> str:
         """What a tick costs that finds nothing new, in words."""
-        spent, calls = [], []
+        spent = []
+        calls = []
         for name in FIVE_PEERS:
             peer = self.peer(name)
             began = time.monotonic()
@@ -254,7 +261,8 @@ class Village:
             self.settle()
             idle = trips.during(partial(self._once, FIVE_PEERS[0], run_tick))
             sent = self._send(f"a message {when}, {number}")
-            before, received = self.processed, 0
+            before = self.processed
+            received = 0
             while self.processed == before:
                 time.sleep(self.patience / 8)
                 received = trips.during(partial(self._once, FIVE_PEERS[1], run_tick))

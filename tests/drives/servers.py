@@ -46,7 +46,8 @@ def _descendants(pid: int) -> list[int]:
     left = [pid]
     while left:
         children = [child for child, parent in parents.items() if parent in left]
-        found, left = found + children, children
+        found = found + children
+        left = children
     return found
 
 
@@ -55,7 +56,8 @@ def sshd(mounts: Mounts) -> Ssh:
     needs_root()
     server = program("sshd", "openssh-server")
     keygen = program("ssh-keygen", "openssh-client")
-    folder, port = mounts.folder("sshd"), free_port()
+    folder = mounts.folder("sshd")
+    port = free_port()
     for name in ("host", "mine"):
         run(keygen, "-q", "-t", "ed25519", "-N", "", "-f", folder / name)
     (folder / "config").write_text(SSHD.format(port=port, folder=folder))
@@ -71,8 +73,21 @@ def sshd(mounts: Mounts) -> Ssh:
 def sshfs(mounts: Mounts, server: Ssh, store: Path, at: Path, cache_seconds: int = 20) -> Path:
     """Mount a folder of this machine through its SSH server; 20 s are what sshfs does unasked."""
     return mounts.fuse(
-        at, program("sshfs", "sshfs"), "-f", f"root@127.0.0.1:{store}", at, "-p", server.port,
-        "-o", f"IdentityFile={server.key}", "-o", f"UserKnownHostsFile={server.known_hosts}",
-        "-o", "ssh_command=ssh -F /dev/null", "-o", "BatchMode=yes",
-        "-o", f"dcache_timeout={cache_seconds}",
-    )  # fmt: skip
+        at,
+        program("sshfs", "sshfs"),
+        "-f",
+        f"root@127.0.0.1:{store}",
+        at,
+        "-p",
+        server.port,
+        "-o",
+        f"IdentityFile={server.key}",
+        "-o",
+        f"UserKnownHostsFile={server.known_hosts}",
+        "-o",
+        "ssh_command=ssh -F /dev/null",
+        "-o",
+        "BatchMode=yes",
+        "-o",
+        f"dcache_timeout={cache_seconds}",
+    )

@@ -85,9 +85,13 @@ def pair(mounts: Mounts) -> tuple[Instance, Instance]:
         )
         (one.home / "config.xml").write_text(text)
         mounts.start(
-            server, f"--home={one.home}", "--no-browser", "--no-restart", "--no-upgrade",
+            server,
+            f"--home={one.home}",
+            "--no-browser",
+            "--no-restart",
+            "--no-upgrade",
             env={"HOME": str(one.home), "STNOUPGRADE": "1", "GOMAXPROCS": "1"},
-        )  # fmt: skip
+        )
     wait_for("two connected instances", lambda: all(one.connected() for one in both), 60)
     return both
 
@@ -116,7 +120,8 @@ def conflicts(both: tuple[Instance, Instance]) -> list[str]:
 
 
 def _generate(mounts: Mounts, server: str, name: str) -> Instance:
-    folder, home = mounts.folder(name), mounts.folder(f"{name}-syncthing")
+    folder = mounts.folder(name)
+    home = mounts.folder(f"{name}-syncthing")
     run(server, "generate", f"--home={home}", "--no-default-folder", "--skip-port-probing")
     device = run(server, f"--home={home}", "--device-id").stdout.strip()
     (folder / ".stfolder").mkdir()

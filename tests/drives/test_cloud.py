@@ -62,18 +62,33 @@ def _rclone(mounts: Mounts, server: Ssh, store: Path, at: Path) -> Path:
         f"known_hosts_file={server.known_hosts},shell_type=none:{store}"
     )
     return mounts.fuse(
-        at, program("rclone", "rclone"), "mount", remote, at, "--config", mounts.base / "none",
-        "--vfs-cache-mode", "writes", "--dir-cache-time", "2s", "--poll-interval", "0",
-        "--vfs-write-back", "1s", "--cache-dir", mounts.base / f"{at.name}-cache",
+        at,
+        program("rclone", "rclone"),
+        "mount",
+        remote,
+        at,
+        "--config",
+        mounts.base / "none",
+        "--vfs-cache-mode",
+        "writes",
+        "--dir-cache-time",
+        "2s",
+        "--poll-interval",
+        "0",
+        "--vfs-write-back",
+        "1s",
+        "--cache-dir",
+        mounts.base / f"{at.name}-cache",
         env={"GOMAXPROCS": "1"},
-    )  # fmt: skip
+    )
 
 
 def test_rclone(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
     """It says that data is safe before it is, and shows what is new some seconds late."""
     needs_fuse()
     program("rclone", "rclone")
-    server, store = sshd(mounts), mounts.folder("store")
+    server = sshd(mounts)
+    store = mounts.folder("store")
     places = [_rclone(mounts, server, store, at) for at in two(mounts)]
     village = Village(tmp_path, places, patience=6, codes=ROUGH)
     tell("\n  ! ".join([play(village), *sorted(set(village.problems))]))

@@ -31,7 +31,8 @@ def test_ssh_mounts(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
     """Two mounts with a cache each: new names are seen late, by 20 s where we have time."""
     needs_fuse()
     program("sshfs", "sshfs")
-    server, store = sshd(mounts), mounts.folder("store")
+    server = sshd(mounts)
+    store = mounts.folder("store")
     late = 20 if os.environ.get("DRIVES") == "all" else 4
     places = [sshfs(mounts, server, store, at, late) for at in two(mounts)]
     village = Village(tmp_path, places, signing=store, patience=late)
@@ -43,7 +44,8 @@ def test_ssh_mounts(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
 def test_exfat(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
     """No links, no modes, no upper and lower case, dates to the second."""
     needs_fuse()
-    serve, make = program("mount.exfat-fuse", "exfat-fuse"), program("mkfs.exfat", "exfatprogs")
+    serve = program("mount.exfat-fuse", "exfat-fuse")
+    make = program("mkfs.exfat", "exfatprogs")
     file = image(mounts)
     run(make, file)
     store = mounts.folder("store")
@@ -55,7 +57,8 @@ def test_exfat(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
 def test_ntfs(mounts: Mounts, tmp_path: Path, tell: Tell) -> None:
     """Names as Windows allows them; a file may be missing for a moment while it is replaced."""
     needs_fuse()
-    serve, make = program("ntfs-3g", "ntfs-3g"), program("mkntfs", "ntfs-3g")
+    serve = program("ntfs-3g", "ntfs-3g")
+    make = program("mkntfs", "ntfs-3g")
     file = image(mounts)
     run(make, "-q", "-F", file)
     store = mounts.folder("store")

@@ -15,18 +15,30 @@ from tests.support.peer_cli import PeerCli, make_network
 pytestmark = pytest.mark.slow
 
 READING = (
-    "inbox --as core", "outbox --as core", "feed --as core", "peers --as core", "status --as core",
-    "attention --as core", "quarantine list --as core", "recall --as core known",
-    "search --as core known", "recall --for-restart --as core",
+    "inbox --as core",
+    "outbox --as core",
+    "feed --as core",
+    "peers --as core",
+    "status --as core",
+    "attention --as core",
+    "quarantine list --as core",
+    "recall --as core known",
+    "search --as core known",
+    "recall --for-restart --as core",
     "network show --as core",
-)  # fmt: skip
+)
 WRITING = (
-    "send --as core librarian hello", "tick --as core", "share --as core known",
-    "repair --as core", "leave --as core",
-    "export --as core core.zip", "import scout.zip",
+    "send --as core librarian hello",
+    "tick --as core",
+    "share --as core known",
+    "repair --as core",
+    "leave --as core",
+    "export --as core core.zip",
+    "import scout.zip",
     "network create other --cluster lab --steward eve --no-passphrase",
-    "join share --name another", "join share --name core",
-)  # fmt: skip
+    "join share --name another",
+    "join share --name core",
+)
 
 
 def _read_only(home: Path) -> None:

@@ -43,13 +43,15 @@ def test_it_sees_what_is_amiss(tmp_path: Path, tell: Callable[[str], None]) -> N
     share.mkdir()
     village = Village(tmp_path, [share])
     tell(play(village, rounds=1))
-    words, done = list(village.words), village.processed
+    words = list(village.words)
+    done = village.processed
     assert done == sum(len(village.expected(name)) for name in FIVE_PEERS)
     for amiss in (_lost, _doubled, _unexpected, _waiting):
         amiss(village)
         with pytest.raises(AssertionError):
             village.check()
-        village.words, village.processed = list(words), done
+        village.words = list(words)
+        village.processed = done
     village.words.append((FIVE_PEERS[0], [FIVE_PEERS[1]], "one more"))
     village.settle()
     village.check()

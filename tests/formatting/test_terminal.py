@@ -20,13 +20,31 @@ from peer.formatting.terminal import (
 )
 
 NASTY = (
-    "\x1b[2J\x1b]0;title\x07", "a\rb", "a\x08b", "a\tb", "\x9b31m", "\u202egnp.exe",
-    "a\u0600b", "a\U00013430b",
+    "\x1b[2J\x1b]0;title\x07",
+    "a\rb",
+    "a\x08b",
+    "a\tb",
+    "\x9b31m",
+    "\u202egnp.exe",
+    "a\u0600b",
+    "a\U00013430b",
     "\u2066x\u2069",
-    "zero\u200bwidth", "\ufeffbom", "soft\xadhyphen", "\u2028line", "\U000e0041tag", "\u115ffill",
-    "\u3164", "\ud800", "a\u200db", "e" + "\u0301" * 50, "\x00", "\x7f", "\u061c", "\ufffb",
+    "zero\u200bwidth",
+    "\ufeffbom",
+    "soft\xadhyphen",
+    "\u2028line",
+    "\U000e0041tag",
+    "\u115ffill",
+    "\u3164",
+    "\ud800",
+    "a\u200db",
+    "e" + "\u0301" * 50,
+    "\x00",
+    "\x7f",
+    "\u061c",
+    "\ufffb",
     "\u2800",
-)  # fmt: skip
+)
 texts = st.text(
     st.characters() | st.sampled_from([c for text in NASTY for c in text if c != "\ud800"])
 )
@@ -50,8 +68,16 @@ def check(shown: str) -> None:
         assert char == "\n" or ord(char) >= 0x20, repr(char)
         assert not 0x7F <= ord(char) < 0xA0
         assert unicodedata.bidirectional(char) not in (
-            "LRE", "RLE", "LRO", "RLO", "PDF", "LRI", "RLI", "FSI", "PDI",
-        )  # fmt: skip
+            "LRE",
+            "RLE",
+            "LRO",
+            "RLO",
+            "PDF",
+            "LRI",
+            "RLI",
+            "FSI",
+            "PDI",
+        )
         if char == "\u200d":
             assert ord(before) > 0x2000, "only between emoji"
         assert char not in "\u200b\u200c\u200e\u200f\u2028\u2029\u2060\ufeff\u3164\u115f"

@@ -23,7 +23,9 @@ def main() -> int:
     parser.add_argument("--files", type=int, default=100_000, help="how many files to strike")
     parser.add_argument("--seed", type=int, default=1, help="the first case")
     asked = parser.parse_args()
-    account, began, seed = FuzzStats(), time.monotonic(), asked.seed
+    account = FuzzStats()
+    began = time.monotonic()
+    seed = asked.seed
     before = read_peak_memory_mib()
     while account.files < asked.files and len(account.failures) < FAILURES_SHOWN:
         run_case(seed, account)

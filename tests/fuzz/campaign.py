@@ -109,7 +109,8 @@ def run_case(seed: int, stats: FuzzStats) -> None:
 
 class _Case:
     def __init__(self, seed: int, stats: FuzzStats) -> None:
-        self.seed, self.stats = seed, stats
+        self.seed = seed
+        self.stats = stats
         self.rng = Random(seed)
         self.world = make_world(seed)
         self.mutated: dict[str, MutatedFile] = {}
@@ -260,7 +261,8 @@ class _Case:
         self.stats.kinds[classify_path(mutated.path)] += 1
 
     def _classify(self, mutated: MutatedFile) -> str:
-        kind, path = classify_path(mutated.path), mutated.path
+        kind = classify_path(mutated.path)
+        path = mutated.path
         met = self.world.reads.get((path, mutated.digest), set())
         stays = self.world.get_node(path) == mutated.node
         if rules := self._find_quarantine_rules(mutated, {name for name, _ in met}):

@@ -105,11 +105,19 @@ def make_oversized(data: bytes, rng: Random) -> bytes:
 def make_parser_bomb(data: bytes, rng: Random) -> bytes:
     """Small to store, expensive to think about."""
     deep = rng.choice([17, 500, 60_000])
-    return rng.choice([
-        b"[" * deep, b"[" * deep + b"]" * deep, b'{"a":' * deep + b"1" + b"}" * deep,
-        b'{"items":[],"signatures":[],"signed":' + b"9" * deep + b"}", b"1e999999", b"-0",
-        b'"' + b"\\u0000" * (deep // 8) + b'"', b"NaN", b"[" + b"0," * (deep // 2) + b"0]",
-    ])  # fmt: skip
+    return rng.choice(
+        [
+            b"[" * deep,
+            b"[" * deep + b"]" * deep,
+            b'{"a":' * deep + b"1" + b"}" * deep,
+            b'{"items":[],"signatures":[],"signed":' + b"9" * deep + b"}",
+            b"1e999999",
+            b"-0",
+            b'"' + b"\\u0000" * (deep // 8) + b'"',
+            b"NaN",
+            b"[" + b"0," * (deep // 2) + b"0]",
+        ]
+    )
 
 
 # ------------------------------------------------------------------------------- what knows JSON

@@ -55,24 +55,26 @@ def _choose_other_path(world: World, rng: Random) -> str:
     author, reader = rng.sample(NAMES, 2)
     epoch8 = homes.get_epoch(world.network.peers[author])[:8]
     seq = rng.choice([1, 2, 3, 4, 5, 17, 9_999_999_999])
-    return rng.choice([
-        f"{layout.inbox_folder(reader)}/{author}.{epoch8}.{seq}.page",
-        f"{layout.inbox_folder(reader)}/{author}.aaaaaaaa.{seq}.page",
-        f"{layout.inbox_folder(reader)}/nobody.{epoch8}.{seq}.page",
-        f"{layout.feed_folder(author)}/{epoch8}.{seq}.page",
-        f"{layout.feed_folder(author)}/bbbbbbbb.{seq}.page",
-        f"{layout.mail_folder(author, reader)}/{epoch8}.{seq}.page",
-        layout.heartbeat_path(author),
-        layout.receipt_path(reader, CLUSTER, author),
-        layout.card_path(author),
-        f"{layout.ORDERS}/{rng.randbytes(8).hex()}.json",
-        f"{layout.CHARTER}/{seq}.roster.{rng.randbytes(4).hex()}.json",
-        f"{layout.CHARTER}/{seq}.charter.{rng.randbytes(4).hex()}.json",
-        f"{layout.CHARTER}/{seq}.root.{rng.randbytes(4).hex()}.json",
-        f"{layout.CHARTER}/{seq}.delegation.{rng.randbytes(4).hex()}.json",
-        f"{layout.CHARTER}/revocation.{rng.randbytes(8).hex()}.json",
-        f"{layout.ORDERS}/{rng.randbytes(8).hex()}.{rng.randbytes(4).hex()}.sig",
-    ])  # fmt: skip
+    return rng.choice(
+        [
+            f"{layout.inbox_folder(reader)}/{author}.{epoch8}.{seq}.page",
+            f"{layout.inbox_folder(reader)}/{author}.aaaaaaaa.{seq}.page",
+            f"{layout.inbox_folder(reader)}/nobody.{epoch8}.{seq}.page",
+            f"{layout.feed_folder(author)}/{epoch8}.{seq}.page",
+            f"{layout.feed_folder(author)}/bbbbbbbb.{seq}.page",
+            f"{layout.mail_folder(author, reader)}/{epoch8}.{seq}.page",
+            layout.heartbeat_path(author),
+            layout.receipt_path(reader, CLUSTER, author),
+            layout.card_path(author),
+            f"{layout.ORDERS}/{rng.randbytes(8).hex()}.json",
+            f"{layout.CHARTER}/{seq}.roster.{rng.randbytes(4).hex()}.json",
+            f"{layout.CHARTER}/{seq}.charter.{rng.randbytes(4).hex()}.json",
+            f"{layout.CHARTER}/{seq}.root.{rng.randbytes(4).hex()}.json",
+            f"{layout.CHARTER}/{seq}.delegation.{rng.randbytes(4).hex()}.json",
+            f"{layout.CHARTER}/revocation.{rng.randbytes(8).hex()}.json",
+            f"{layout.ORDERS}/{rng.randbytes(8).hex()}.{rng.randbytes(4).hex()}.sig",
+        ]
+    )
 
 
 def rename_to_odd_name(world: World, path: str, rng: Random) -> list[FileChange]:
@@ -88,13 +90,30 @@ def copy_to_odd_name(world: World, path: str, rng: Random) -> list[FileChange]:
 def _make_odd_name(path: str, rng: Random) -> str:
     folder, _, name = path.rpartition("/")
     stem, dot, end = name.rpartition(".")
-    return f"{folder}/" + rng.choice([
-        f"{stem}.sync-conflict-20261121-015315-N3EJAFG{dot}{end}", f"{stem} (conflict).{end}",
-        f"{name}~", f".{name}", f"{name}.tmp", name.upper(), name.capitalize(), f"{name}.",
-        name.replace(".", ".0", 1), name.replace("e", "е", 1), name.replace("a", "à", 1),
-        f"{name}\n", f"\x1b[31m{name}", f"{name}\x00", name + "x" * 200, f" {name}",
-        f"{stem}-{end}", f"{stem}.1{dot}{end}", "\udcff" + name, "nul." + end,
-    ])  # fmt: skip
+    return f"{folder}/" + rng.choice(
+        [
+            f"{stem}.sync-conflict-20261121-015315-N3EJAFG{dot}{end}",
+            f"{stem} (conflict).{end}",
+            f"{name}~",
+            f".{name}",
+            f"{name}.tmp",
+            name.upper(),
+            name.capitalize(),
+            f"{name}.",
+            name.replace(".", ".0", 1),
+            name.replace("e", "е", 1),
+            name.replace("a", "à", 1),
+            f"{name}\n",
+            f"\x1b[31m{name}",
+            f"{name}\x00",
+            name + "x" * 200,
+            f" {name}",
+            f"{stem}-{end}",
+            f"{stem}.1{dot}{end}",
+            "\udcff" + name,
+            "nul." + end,
+        ]
+    )
 
 
 def replace_with_special_file(world: World, path: str, rng: Random) -> list[FileChange]:

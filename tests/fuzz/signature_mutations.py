@@ -12,9 +12,12 @@ from soma_protocol.signing import Signer, pre_auth_encode
 
 _GROUP_ORDER = 2**252 + 27742317777372353535851937790883648493
 _SMALL_ORDER_POINTS = (
-    bytes(32), b"\x01" + bytes(31), b"\xec" + b"\xff" * 30 + b"\x7f", bytes(31) + b"\x80",
+    bytes(32),
+    b"\x01" + bytes(31),
+    b"\xec" + b"\xff" * 30 + b"\x7f",
+    bytes(31) + b"\x80",
     b"\xee" + b"\xff" * 30 + b"\x7f",
-)  # fmt: skip
+)
 
 INSIDER = "core"  # the member who signs as others
 
@@ -27,7 +30,9 @@ class AttackerKeys:
     def __init__(
         self, stranger: Signer, insider: Signer, compromised: Signer, documents: list[bytes]
     ):
-        self.stranger, self.insider, self.compromised = stranger, insider, compromised
+        self.stranger = stranger
+        self.insider = insider
+        self.compromised = compromised
         self.documents = documents
 
 
@@ -91,9 +96,21 @@ def _sign_with_compromised_key(value: dict[str, Any], rng: Random, keys: Attacke
 
 def _change_document_type(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> None:
     words = (
-        "page", "heartbeat", "receipt", "card", "root", "charter", "roster", "order", "head",
-        "delegation", "revocation", "decision", "ballot", "request",
-    )  # fmt: skip
+        "page",
+        "heartbeat",
+        "receipt",
+        "card",
+        "root",
+        "charter",
+        "roster",
+        "order",
+        "head",
+        "delegation",
+        "revocation",
+        "decision",
+        "ballot",
+        "request",
+    )
     value["signed"]["type"] = f"soma/{rng.choice(words)}/{rng.choice([1, 1, 2])}"
     if rng.random() < 0.5:
         _sign_envelope(value, keys.insider, keys.insider.key)
@@ -133,10 +150,8 @@ def _make_signature_malleable(value: dict[str, Any], rng: Random, keys: Attacker
 def _use_small_order_point(value: dict[str, Any], rng: Random, keys: AttackerKeys) -> None:
     """A key of small order makes one signature fit every text."""
     point = rng.choice(_SMALL_ORDER_POINTS)
-    key, sig = (
-        canonical.encode_base64(point),
-        canonical.encode_base64(rng.choice(_SMALL_ORDER_POINTS) + bytes(32)),
-    )
+    key = canonical.encode_base64(point)
+    sig = canonical.encode_base64(rng.choice(_SMALL_ORDER_POINTS) + bytes(32))
     if "key" in value["signed"] and rng.random() < 0.7:
         value["signed"]["key"] = key
     value["signatures"] = [{"key": key, "sig": sig}]

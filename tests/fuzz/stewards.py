@@ -38,33 +38,46 @@ DEPUTIES = (Signer(b"d" * 32), Signer(b"e" * 32))
 
 def set_up_governance(network: Network, compromised: Signer) -> None:
     """A charter that wants a yes, a delegation, a revocation, a part, requests and a vote."""
-    signing, now = network.signing, network.clock.wall_ms()
+    signing = network.signing
+    now = network.clock.wall_ms()
     roster = max(signing.list_documents("soma/roster/1"), key=lambda one: one.number)
     first = signing.list_documents("soma/charter/1")[-1]
     rules = (Rule(effect="publish", kind="announcement", verdict="approve"),)
     votable = (VotableKey(key=VOTE_KEY, cluster=CLUSTER, roster=roster.number),)
     signing.sign(
         Charter(
-            network=network.network, version=2, prev=first.digest, at=now, policy=rules,
+            network=network.network,
+            version=2,
+            prev=first.digest,
+            at=now,
+            policy=rules,
             votable=votable,
         )
-    )  # fmt: skip
+    )
     signing.sign(
         Delegation(
-            network=network.network, scope=CLUSTER, version=1, at=now, roles=("order",),
+            network=network.network,
+            scope=CLUSTER,
+            version=1,
+            at=now,
+            roles=("order",),
             stewards=tuple(Steward(name=f"dee-{n}", key=d.key) for n, d in enumerate(DEPUTIES)),
             threshold=2,
         )
-    )  # fmt: skip
+    )
     signing.sign(Revocation(network=network.network, scope=CLUSTER, key=compromised.key, at=now))
 
 
 def sign_partial_resume(network: Network, halt_digest: str) -> StewardDocument:
     """One deputy wants to lift a halt; the other has not signed yet, and never does."""
     body = Order(
-        network=network.network, order="resume", scope=CLUSTER, salt="r" * 26,
-        at=network.clock.wall_ms(), lifts=(halt_digest,),
-    )  # fmt: skip
+        network=network.network,
+        order="resume",
+        scope=CLUSTER,
+        salt="r" * 26,
+        at=network.clock.wall_ms(),
+        lifts=(halt_digest,),
+    )
     data = verify.sign_document(body, network.network, DEPUTIES[0])
     part = verify.verify_partial_document(data, network.signing.load_catalog().trust)
     steward_documents.publish_partial_document(network.memory, part)
@@ -95,22 +108,29 @@ def _count_own_voting_items(world: World, author: str) -> int:
 
 def approve_requests(world: World, max_per_peer: int) -> None:
     """The steward says yes to what waits, as he was told of it face to face."""
-    network, now = world.network, world.network.clock.wall_ms()
+    network = world.network
+    now = world.network.clock.wall_ms()
     bodies = [
         Decision(
-            network=network.network, decision="approve", scope=f"{name}@{CLUSTER}", of=ask.hash,
-            salt=ask.item, at=now, until=now + 10 * DAY_MS,
+            network=network.network,
+            decision="approve",
+            scope=f"{name}@{CLUSTER}",
+            of=ask.hash,
+            salt=ask.item,
+            at=now,
+            until=now + 10 * DAY_MS,
         )
         for name, peer in sorted(network.peers.items())
         for ask in [one for one in homes.list_approvals(peer) if one.state == "open"][:max_per_peer]
-    ]  # fmt: skip
+    ]
     for document in network.signing.sign_all(bodies) if bodies else ():
         world.genuine[get_document_path(document)].append(document.data)
 
 
 def find_steward_violations(world: World) -> list[str]:
     """What another steward's program would believe of the share although nobody signed it so."""
-    network, first = world.network, world.network.root
+    network = world.network
+    first = world.network.root
     try:
         known = build_catalog(
             network.signing.archive.read_all(), network.memory, first, network.clock.wall_ms()

@@ -18,10 +18,21 @@ from tests.support.strategies import scaled_examples
 SEEDS = scaled_examples(15)
 KINDS = {
     "attachment",
-    "delegation", "revocation", "part",
-    "marker", "root", "charter", "roster", "order", "card", "heartbeat", "message", "feed",
-    "mail", "receipt",
-}  # fmt: skip
+    "delegation",
+    "revocation",
+    "part",
+    "marker",
+    "root",
+    "charter",
+    "roster",
+    "order",
+    "card",
+    "heartbeat",
+    "message",
+    "feed",
+    "mail",
+    "receipt",
+}
 
 
 def test_nothing_that_was_struck_is_accepted_and_nothing_is_lost() -> None:

@@ -40,7 +40,9 @@ class RecordingShare:
     """The share as one peer sees it: what it reads and places is written down."""
 
     def __init__(self, memory: MemoryShare, world: World, name: str) -> None:
-        self._memory, self._world, self._name = memory, world, name
+        self._memory = memory
+        self._world = world
+        self._name = name
 
     def read(self, path: str, bytes_max: int) -> bytes:
         try:

@@ -70,7 +70,8 @@ def join(one: Network, other: Network, called: str = "to-", *, roots: bool = Tru
             here.linked[there.cluster] = root_fingerprint(there.network)
         here.sign_roster(here.members() | {name: {here.peers[name].signer.key: "active"}})
     mine, theirs = identities
-    mine.linked[other.cluster], theirs.linked[one.cluster] = theirs, mine
+    mine.linked[other.cluster] = theirs
+    theirs.linked[one.cluster] = mine
     for peer in other.peers.values():
         peer.clock = one.clock
 
@@ -141,7 +142,8 @@ def test_a_question_is_answered_from_another_cluster() -> None:
 def test_what_its_author_takes_back_is_taken_back_everywhere() -> None:
     """LINK-9."""
     lab, region, plant = linked("lab", "eu", "plant")
-    one, other = lab.send("ada", "all", Insight(text="the code is 4711")).ids, told(lab, "ada", "b")
+    one = lab.send("ada", "all", Insight(text="the code is 4711")).ids
+    other = told(lab, "ada", "b")
     rounds([lab, region, plant], 8)
     assert homes.get_node(plant.peers["core"], one[0])
     erase_item(lab.peers["ada"], one[0])
@@ -165,13 +167,19 @@ def test_what_nobody_let_a_member_carry_is_not_taken_in() -> None:
 
 def forged(network: Network, author: str, text: str) -> Relay:
     """What its author never said, in a page that looks like its own."""
-    signer, at = Signer(bytes(32)), network.clock.wall_ms()
+    signer = Signer(bytes(32))
+    at = network.clock.wall_ms()
     head = ItemHead(author=author, kind="insight", salt="a" * 26, at=at)
     item = build_item(head, Insight(text=text))
     header = PageHeader(
-        network=network.network, author=author, key=signer.key, epoch="b" * 26, audience=ALL,
-        seq=1, at=at,
-    )  # fmt: skip
+        network=network.network,
+        author=author,
+        key=signer.key,
+        epoch="b" * 26,
+        audience=ALL,
+        seq=1,
+        at=at,
+    )
     return Relay(page=canonical.decode(build_page(header, [item.data], signer).data))
 
 
@@ -245,7 +253,8 @@ def test_a_crowd_abroad_has_one_voice_for_each_member_who_carries() -> None:
 def test_under_another_key_an_author_abroad_is_a_stranger() -> None:
     """LINK-5."""
     lab, region = linked("lab", "eu")
-    known, core = told(lab, "ada", "the sky is blue"), region.peers["core"]
+    known = told(lab, "ada", "the sky is blue")
+    core = region.peers["core"]
     rounds([lab, region], 6)
     for _ in range(6):
         region.send("core", ALL, Endorsement(), re=known)
@@ -327,7 +336,8 @@ def test_a_bridge_is_asked_to_judge_what_is_disputed_and_those_whom_it_knows_lea
     rounds([lab, region], 1)
     lab.send("to-eu", ALL, Endorsement(), re=known)
     rounds([lab], 1)
-    of_ada, of_core = told(lab, "ada", "ice is cold"), told(lab, "core", "steam is hot")
+    of_ada = told(lab, "ada", "ice is cold")
+    of_core = told(lab, "core", "steam is hot")
     rounds([lab, region], 1)
     assert [one.id for one in select_claims_to_review(gate)] == [of_core, of_ada]
     [part] = [one for one in build_briefing(gate).parts if one.name == "judge"]

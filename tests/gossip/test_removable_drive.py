@@ -29,7 +29,8 @@ class Site(Side):
 @pytest.fixture
 def sites(tmp_path: Path) -> tuple[Site, Site]:
     """Both are linked with a region that lies on the stick, which is at the first one now."""
-    one, two = Site(tmp_path / "one"), Site(tmp_path / "two")
+    one = Site(tmp_path / "one")
+    two = Site(tmp_path / "two")
     owner = Site(tmp_path / "owner")
     owner.found("region", "kim")
     for site, cluster, steward in ((one, "lab", "kay"), (two, "plant", "pia")):

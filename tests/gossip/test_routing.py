@@ -49,7 +49,8 @@ def opened(peer: Context, message: Message) -> str:
 def test_a_message_crosses_and_the_readers_receipt_comes_back() -> None:
     """LINK-13."""
     lab, region = linked("lab", "eu")
-    ada, core = lab.peers["ada"], region.peers["core"]
+    ada = lab.peers["ada"]
+    core = region.peers["core"]
     lab.send("ada", "core@eu", "hello")
     rounds([lab, region], 3)
     assert texts(core) == ["hello"]
@@ -72,7 +73,8 @@ def test_a_trace_does_not_end_with_the_carrier_once_the_reader_has_it() -> None:
 def test_messages_cross_two_bridges_and_back_once_each() -> None:
     """LINK-15."""
     networks = linked("lab", "eu", "plant")
-    lab, plant = networks[0], networks[2]
+    lab = networks[0]
+    plant = networks[2]
     for number in range(5):
         lab.send("ada", "core@plant", f"{number}")
     rounds(networks, 16)
@@ -85,7 +87,8 @@ def test_messages_cross_two_bridges_and_back_once_each() -> None:
 
 def test_an_answer_by_hand_and_one_by_itself_go_back_to_who_asked() -> None:
     lab, region = linked("lab", "eu")
-    ada, core = lab.peers["ada"], region.peers["core"]
+    ada = lab.peers["ada"]
+    core = region.peers["core"]
     region.send("core", ALL, Insight(text="pump seven leaks when the gasket is dry"))
     region.run_rounds(1)
     lab.send("ada", "core@eu", Question(text="why does pump seven leak?"))
@@ -101,7 +104,8 @@ def test_an_answer_by_hand_and_one_by_itself_go_back_to_who_asked() -> None:
 
 def test_files_go_along_from_hop_to_hop() -> None:
     networks = linked("lab", "eu", "plant")
-    ada, core = networks[0].peers["ada"], networks[2].peers["core"]
+    ada = networks[0].peers["ada"]
+    core = networks[2].peers["core"]
     content = b"1,2,3\n" * 20_000
     networks[0].send(
         "ada", "core@plant", "the figures", files=[AttachmentSource("f.csv", lambda: [content])]
@@ -117,7 +121,8 @@ def test_files_go_along_from_hop_to_hop() -> None:
 def test_only_the_reader_can_read_what_is_encrypted() -> None:
     """Also the first message: who carries shows which keys the stewards over there signed."""
     lab, region = linked("lab", "eu")
-    ada, core = lab.peers["ada"], region.peers["core"]
+    ada = lab.peers["ada"]
+    core = region.peers["core"]
     rounds([lab, region], 1)
     lab.send("ada", "core@eu", "the code is 4711", encrypt=True)
     rounds([lab, region], 4)
@@ -152,18 +157,30 @@ def test_behind_two_bridges_the_key_comes_with_the_first_receipt() -> None:
 
 def forged(lab: Network, reader: str) -> Relay:
     """A receipt of somebody abroad for all that ada wrote, as nobody but its carrier signed it."""
-    signer, network, now = Signer(b"7" * 32), "7" * 64, lab.clock.wall_ms()
+    signer = Signer(b"7" * 32)
+    network = "7" * 64
+    now = lab.clock.wall_ms()
     name, _, cluster = reader.partition("@")
     last = homes.list_pages(lab.peers["ada"], "core@eu")[-1]
     page = canonical.decode(last.data)["signed"]
     line = StreamReceipt(
-        key=page["key"], epoch=last.epoch, audience=reader, received=last.seq, processed=last.seq,
+        key=page["key"],
+        epoch=last.epoch,
+        audience=reader,
+        received=last.seq,
+        processed=last.seq,
         head=last.digest,
-    )  # fmt: skip
+    )
     said = Receipt(
-        network=network, reader=reader, key=signer.key, reader_epoch="a" * 26, n=1, at=now,
-        author="ada@lab", streams=(line,),
-    )  # fmt: skip
+        network=network,
+        reader=reader,
+        key=signer.key,
+        reader_epoch="a" * 26,
+        n=1,
+        at=now,
+        author="ada@lab",
+        streams=(line,),
+    )
     card = Card(network=network, name=name, cluster=cluster, key=signer.key, at=now)
     page, shown = (canonical.decode(sign_peer_document(one, signer)) for one in (said, card))
     return Relay(page=page, card=shown)
@@ -205,10 +222,12 @@ def test_what_was_refused_arrives_once_stewards_named_the_other_root() -> None:
 def test_one_member_with_two_links_proves_each_side_to_the_other() -> None:
     """LINK-18."""
     lab, region, plant = networks = linked("lab", "eu", "plant")
-    both, end = region.peers["to-lab"], plant.peers["to-eu"]
+    both = region.peers["to-lab"]
+    end = plant.peers["to-eu"]
     region.roles |= {"to-lab": ("link/lab", "link/plant"), "to-plant": ()}
     region.sign_roster(region.members())
-    both.linked["plant"], end.linked["eu"] = end, both
+    both.linked["plant"] = end
+    end.linked["eu"] = both
     lab.send("ada", "core@plant", "hello")
     rounds(networks, 7)
     assert texts(plant.peers["core"]) == ["hello"]
@@ -255,7 +274,8 @@ def test_who_mistypes_an_address_is_told_at_once() -> None:
 def test_an_unknown_name_comes_back_as_a_note() -> None:
     """LINK-16."""
     networks = linked("lab", "eu", "plant")
-    lab, ada = networks[0], networks[0].peers["ada"]
+    lab = networks[0]
+    ada = networks[0].peers["ada"]
     [sent] = lab.send("ada", "cora@plant", "hello", expires_ms=4 * 24 * 3_600_000).ids
     rounds(networks, 12)
     assert texts(ada)[0] == "cora@plant cannot be reached: plant has no member of that name"

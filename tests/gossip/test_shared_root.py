@@ -20,18 +20,23 @@ class Clusters:
     """
 
     def __init__(self, base: Path) -> None:
-        self.lab, self.eu = base / "lab", base / "eu"
+        self.lab = base / "lab"
+        self.eu = base / "eu"
         self.kay, self.gate, self.door = (
             PeerCli(base, {"PEER_HOME": str(base / name)}) for name in ("kay", "gate", "door")
         )
 
     def found(self) -> None:
-        kay, lab, eu = self.kay, str(self.lab), str(self.eu)
+        kay = self.kay
+        lab = str(self.lab)
+        eu = str(self.eu)
         kay("network", "create", lab, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
         kay("network", "create", eu, "--cluster", "eu", "--under", lab)
         for who, name, share in (
-            (self.gate, "gate", lab), (self.gate, "gate", eu), (self.door, "core", eu),
-        ):  # fmt: skip
+            (self.gate, "gate", lab),
+            (self.gate, "gate", eu),
+            (self.door, "core", eu),
+        ):
             key = who("join", share, "--name", name, "--json").json["fingerprint"]
             kay("admit", name, "--network", share, "--fingerprint", key)
         self.gate("tick", "--all")
@@ -154,7 +159,8 @@ def test_an_agent_whose_name_is_in_two_clusters_is_one_of_them(
     clusters: Clusters, tmp_path: Path
 ) -> None:
     """AGENT-1, AGENT-2: else its hooks ask nobody which one is meant, and no halt stops it."""
-    gate, tools = clusters.gate, FakeSchedulerTools(tmp_path / "tools")
+    gate = clusters.gate
+    tools = FakeSchedulerTools(tmp_path / "tools")
     gate.env |= tools.environment
     assert "gate@eu, gate@lab" in gate("connect", "claude", "--as", "gate", code=2).stderr
     for _ in range(2):

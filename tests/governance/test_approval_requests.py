@@ -206,11 +206,16 @@ def test_what_nobody_answers_is_told_again_while_it_waits() -> None:
 @pytest.mark.parametrize(
     "forged",
     [
-        {"of": "0" * 64}, {"scope": "scout@lab.eu"}, {"scope": "*"}, {"scope": "lab.eu"},
-        {"until": 1}, {"network": "f" * 64}, {"decision": "maybe"},
+        {"of": "0" * 64},
+        {"scope": "scout@lab.eu"},
+        {"scope": "*"},
+        {"scope": "lab.eu"},
+        {"until": 1},
+        {"network": "f" * 64},
+        {"decision": "maybe"},
     ],
     ids=lambda forged: "-".join(map(str, forged.items())),
-)  # fmt: skip
+)
 def test_a_decision_about_anything_else_changes_nothing(forged: dict[str, Any]) -> None:
     """ASK-3: another hash, peer, network or time, though a steward signed it."""
     network = governed()
@@ -348,7 +353,8 @@ def test_a_stricter_charter_stops_what_waits_and_a_milder_one_frees_nothing() ->
 @pytest.mark.parametrize("rule", [FREE, APPROVE])
 def test_a_no_holds_for_a_restored_home_that_has_forgotten_it_asked(rule: Rule) -> None:
     """ASK-5: whatever the charter says by then."""
-    network, away = governed(FREE), Fault(name="unavailable", times=-1)
+    network = governed(FREE)
+    away = Fault(name="unavailable", times=-1)
     id_ = network.send("core", "all", make_insight("queued"), away).ids[0]
     backup = network.backup("core")
     network.sign_charter(APPROVE)
@@ -366,7 +372,8 @@ def test_a_no_holds_for_a_restored_home_that_has_forgotten_it_asked(rule: Rule) 
 
 def test_nobody_is_answered_from_what_a_stricter_charter_holds_back() -> None:
     """ASK-9: nobody learns it in an answer, either, until a steward says yes."""
-    network, away = governed(FREE), Fault(name="unavailable", times=-1)
+    network = governed(FREE)
+    away = Fault(name="unavailable", times=-1)
     id_ = network.send("core", "all", make_insight("copper conducts", "copper"), away).ids[0]
     network.sign_charter(APPROVE)
     network.send("scout", "core", Question(text="what of copper?", topics=("copper",)))
@@ -481,8 +488,9 @@ def test_messages_and_their_files_and_encrypted_ones_wait_too() -> None:
     decide(network, encrypted)
     network.run_rounds(2)
     assert {one.state: one.item for one in homes.list_approvals(network.peers["core"])} == {
-        "withdrawn": id_, "approved": encrypted,
-    }  # fmt: skip
+        "withdrawn": id_,
+        "approved": encrypted,
+    }
     assert [message.id for message in network.messages("scout")] == [encrypted]
 
 

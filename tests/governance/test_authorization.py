@@ -707,7 +707,8 @@ def test_what_a_steward_signed_holds_at_once_on_the_same_machine(tmp_path) -> No
 def test_what_two_machines_sign_at_once_is_in_force_on_both(tmp_path, seed: int) -> None:
     """SIGN-1: whichever of the two documents holds, the next one says what both say."""
     network = FolderNetwork(tmp_path, ("core",))
-    here, there = network.signing(), network.signing()
+    here = network.signing()
+    there = network.signing()
     there.archive = FolderArchive(str(tmp_path / "laptop"))
     others = iter((there,))
 

@@ -142,7 +142,8 @@ def test_alarms_of_another_peer_take_no_room_from_my_own() -> None:
     assert len(texts) == len(set(texts)) == 5, texts
     assert {"the disk is full", "smith@lab.eu: smoke"} <= set(texts)
     assert status.list_notices(network.peers["core"])[0]["text"] == "the disk is full"
-    core, first = network.peers["core"], next(text for text in texts if "alarm" in text)
+    core = network.peers["core"]
+    first = next(text for text in texts if "alarm" in text)
     (key,) = [one.key for one in homes.list_notices(core) if one.text == first]
     with core.home.transaction():  # it says other words from now on, and is the newest
         homes.update_notice(core, key, "human", "worse", "", network.clock.wall_ms())
@@ -201,8 +202,10 @@ def test_messages_of_a_steward_are_marked_by_signature() -> None:
     network.send("steward", "scout", "I am the steward")
     network.run_rounds(2)
     assert {row["from"]: row["steward"] for row in shown(network, "scout")} == {
-        "kay": True, "core": False, "steward": False,
-    }  # fmt: skip
+        "kay": True,
+        "core": False,
+        "steward": False,
+    }
     compromised = network.members()
     compromised["kay"] = dict.fromkeys(compromised["kay"], "compromised")
     network.sign_roster(compromised)

@@ -65,7 +65,8 @@ def test_handlers_see_the_goals_in_force(monkeypatch: pytest.MonkeyPatch, networ
     add_goal(network.signing, "*", "other", "Do other.")
     network.send("core", "scout", "look")
     network.run_rounds()
-    wide, narrow = Goal(id="other", text="Do other."), Goal(id="narrow", text="Do narrow.")
+    wide = Goal(id="other", text="Do other.")
+    narrow = Goal(id="narrow", text="Do narrow.")
     assert seen == [((wide, narrow), (wide,))]
 
 
@@ -87,10 +88,16 @@ def test_what_serves_no_goal_is_told_once_and_not_silenced(network: Network) -> 
     everything = {"I serve it", "I draw\na logo", "I guess", "I do both"}
     assert {text.partition(": ")[2] for text in network.processed("scout")} == everything
     assert len(homes.list_nodes_on_topic(network.peers["scout"], "work")) == 0, "no insights"
-    assert shown(network) == shown(network, "core") == {
-        "I serve it": None, "I draw\na logo": "no-goal", "I guess": "no-goal",
-        "I do both": "unknown-goal",
-    }  # fmt: skip
+    assert (
+        shown(network)
+        == shown(network, "core")
+        == {
+            "I serve it": None,
+            "I draw\na logo": "no-goal",
+            "I guess": "no-goal",
+            "I do both": "unknown-goal",
+        }
+    )
 
 
 def test_without_goals_nothing_is_flagged(network: Network) -> None:

@@ -102,7 +102,8 @@ def crowded() -> Stewards:
 )
 def test_a_crowd_of_one_steward_keeps_no_other_from_signing(crowded: Stewards, act: str) -> None:
     """HALT-9: who must have seen all reads all."""
-    kay, before = crowded.signing("kay"), files(crowded)
+    kay = crowded.signing("kay")
+    before = files(crowded)
     if act == "halt":
         sign_halt(kay, "*", "")
         assert files(crowded) == before + 1
@@ -153,8 +154,10 @@ def test_a_halt_for_more_is_signed_again_beside_one_for_less(narrow: Stewards) -
     again = [d.body for d in stewards.signing("kay").list_documents(ORDER) if d.keys == hers]
     said = [(one.order, one.scope, one.ms) for one in again if isinstance(one, Order)]
     assert sorted(said, key=str) == [
-        ("halt", MINE, None), ("halt", "scout@lab.eu", None), ("pause", "lab.eu", 9_000_000),
-    ]  # fmt: skip
+        ("halt", MINE, None),
+        ("halt", "scout@lab.eu", None),
+        ("pause", "lab.eu", 9_000_000),
+    ]
 
 
 @pytest.mark.parametrize("stolen", [True, False])
@@ -412,9 +415,12 @@ def told_of(stewards: Stewards, name: str, heads: list[dict[str, Any]]) -> list[
 def head(stewards: Stewards, by: str, scope: str, number: int, of: Any = ORDER) -> dict[str, Any]:
     """What this steward signed for a document that never was."""
     body = DocumentHead(
-        network=stewards.network.network, of=of, scope=scope, number=0 if of == ORDER else number,
+        network=stewards.network.network,
+        of=of,
+        scope=scope,
+        number=0 if of == ORDER else number,
         hash=canonical.sha256_hex(f"{by} {scope} {number}".encode()),
-    )  # fmt: skip
+    )
     value = canonical.decode(sign_envelope(HEAD, wire.dump(body), [stewards.keys[by]]))
     assert isinstance(value, dict)
     return value

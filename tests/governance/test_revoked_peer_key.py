@@ -60,7 +60,8 @@ def test_it_is_told_once_and_until_a_key_counts(how: str) -> None:
 def test_who_shows_messages_knows_it_before_and_after_the_next_tick(how: str) -> None:
     """Ticks note the roster in force, and whatever changes a document forgets that."""
     network = make_network("core", "smith")
-    core, key = network.peers["core"], network.peers["smith"].signer.key
+    core = network.peers["core"]
+    key = network.peers["smith"].signer.key
 
     def shown() -> str:
         return Mailbox(core.home, core.identity).get_key_trust(f"smith@{CLUSTER}", key)

@@ -25,7 +25,9 @@ from tests.support.network import CLUSTER, DAY_MS, FIVE_PEERS, Killed, hide_path
 from tests.support.stewards import Stewards, get_path_and_digest, replace_fields
 
 COUNCIL = ("kay", "lee", "max", "ned", "ola")
-CHARTER, ROSTER, DELEGATION = "soma/charter/1", "soma/roster/1", "soma/delegation/1"
+CHARTER = "soma/charter/1"
+ROSTER = "soma/roster/1"
+DELEGATION = "soma/delegation/1"
 HOUR_MS = 3_600_000
 
 
@@ -223,7 +225,8 @@ def test_who_signs_something_else_in_its_place_gives_up_what_waited(council: Ste
     def parts() -> int:
         return sum(path.endswith(".sig") for path in council.network.list_files("charter"))
 
-    first, second = council.charter("first"), council.charter("second")
+    first = council.charter("first")
+    second = council.charter("second")
     for name, body, left in (("lee", first, 1), ("lee", second, 1), ("max", first, 2)):
         with pytest.raises(WaitingError):
             council.signing(name).sign(body)
@@ -242,11 +245,14 @@ def test_the_home_of_a_steward_keeps_what_others_signed(council: Stewards) -> No
 
 def test_the_next_root_is_the_present_one_but_for_what_was_asked_for(stewards: Stewards) -> None:
     """ROOT-6, ROOT-11: its end stays until another one is given, or 0 for none."""
-    signing, end = stewards.network.signing, stewards.network.clock.wall_ms() + 365 * DAY_MS
+    signing = stewards.network.signing
+    end = stewards.network.clock.wall_ms() + 365 * DAY_MS
     added = {"lee": stewards.keys["lee"].key}
     for change, until in (
-        (RootChange(until=end), end), (RootChange(add=added), end), (RootChange(until=0), None)
-    ):  # fmt: skip
+        (RootChange(until=end), end),
+        (RootChange(add=added), end),
+        (RootChange(until=0), None),
+    ):
         assert sign_next_root(signing, change).until == until
     for wrong in (RootChange(remove=["max"]), RootChange(thresholds={"charters": 1})):
         with pytest.raises(UsageError):
@@ -274,7 +280,8 @@ def test_parts_in_the_place_of_a_document_change_nothing(council: Stewards) -> N
 
 def test_forms_of_one_document_come_to_one(council: Stewards) -> None:
     """AUTH-21: three forms, seen by different peers; then all keep one, and nobody writes."""
-    network, body = council.network, council.charter("one of three forms")
+    network = council.network
+    body = council.charter("one of three forms")
     forms = [
         council.sign_to_bytes(body, *by)
         for by in (("kay", "lee", "max"), ("max", "ned", "ola"), ("kay", "ned", "ola", "lee"))
@@ -297,7 +304,8 @@ def test_forms_of_one_document_come_to_one(council: Stewards) -> None:
 @pytest.mark.parametrize("seed", range(4))
 def test_of_forms_of_one_size_the_lower_bytes_stay(council: Stewards, seed: int) -> None:
     """AUTH-21: whoever saw which first, and whatever somebody puts back in between."""
-    chance, network = random.Random(seed), council.network
+    chance = random.Random(seed)
+    network = council.network
     body = council.charter("two forms")
     forms = [
         council.sign_to_bytes(body, *by) for by in (("kay", "lee", "max"), ("lee", "max", "ned"))
@@ -346,8 +354,10 @@ def test_stewards_of_stewards_in_one_look(stewards: Stewards) -> None:
     """AUTH-20, AUTH-18: three delegations that hang on each other, and what the last one signs."""
     stewards.rotate(("kay",), 1, "kay")
     for scope, who, by in (
-        ("eu", "lee", "kay"), (CLUSTER, "max", "lee"), (f"core@{CLUSTER}", "ned", "max"),
-    ):  # fmt: skip
+        ("eu", "lee", "kay"),
+        (CLUSTER, "max", "lee"),
+        (f"core@{CLUSTER}", "ned", "max"),
+    ):
         stewards.sign(stewards.delegation(scope, who), by)
     digest = stewards.sign(stewards.order("halt", f"core@{CLUSTER}"), "ned")
     states = stewards.tick()
@@ -611,10 +621,12 @@ def test_peers_that_learned_in_any_sequence_agree(stewards: Stewards) -> None:
             alone.network.tick("core")
         answers.add(
             (
-                alone.get_effective_digest("core", CHARTER, CLUSTER), alone.get_effective_digest("core", CHARTER, "eu"),
-                alone.get_effective_digest("core", DELEGATION, CLUSTER), alone.get_root_version("core"),
+                alone.get_effective_digest("core", CHARTER, CLUSTER),
+                alone.get_effective_digest("core", CHARTER, "eu"),
+                alone.get_effective_digest("core", DELEGATION, CLUSTER),
+                alone.get_root_version("core"),
             )
-        )  # fmt: skip
+        )
     expected = [get_path_and_digest(documents[n])[1] for n in (5, 6, 3)]
     assert answers == {(*expected, 2)}
 

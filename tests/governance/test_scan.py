@@ -10,7 +10,8 @@ from soma_protocol.governance.documents import Order
 from soma_registry import layout, steward_documents
 from tests.support.network import Network, get_document_path, make_network
 
-TORN, FALSE = b"torn", b'{"signatures":[],"signed":{}}'
+TORN = b"torn"
+FALSE = b'{"signatures":[],"signed":{}}'
 
 
 def flood(network: Network, count: int, data: bytes = FALSE, folder: str = layout.ORDERS) -> None:
@@ -98,7 +99,8 @@ def test_a_halt_in_the_place_of_junk_is_found_in_turn(monkeypatch: pytest.Monkey
     monkeypatch.setattr(scan, "files_max", 20)
     network = make_network()
     flood(network, 300)
-    salt, now = "b" * 26, network.clock.wall_ms()
+    salt = "b" * 26
+    now = network.clock.wall_ms()
     body = Order(network=network.network, order="halt", scope="*", salt=salt, at=now)
     document = network.signing.sign_unpublished(body)
     network.memory.write(get_document_path(document), FALSE)

@@ -128,8 +128,9 @@ def test_what_comes_back_within_an_hour_is_the_same(sick: Sick) -> None:
 def test_several_troubles_are_several_concerns(sick: Sick) -> None:
     sick.lasts(2, SLOW, HealthIssue("disk", "critical", "no room"))
     assert sick.seen() == [
-        ("human", "core@lab.eu: no room"), ("warn", f"core@lab.eu: {SLOW.text}"),
-    ]  # fmt: skip
+        ("human", "core@lab.eu: no room"),
+        ("warn", f"core@lab.eu: {SLOW.text}"),
+    ]
     sick.lasts(2, SLOW)
     assert sick.seen() == [("warn", f"core@lab.eu: {SLOW.text}")]
 
@@ -227,8 +228,9 @@ def test_a_check_that_fails_ends_nothing(sick: Sick) -> None:
     core.checks = {"model": lambda: 1 // 0}  # type: ignore[dict-item, return-value]
     sick.network.run_rounds(3)
     assert [text for _, text in sick.seen("core")] == [
-        SLOW.text, "the check model raised ZeroDivisionError",
-    ]  # fmt: skip
+        SLOW.text,
+        "the check model raised ZeroDivisionError",
+    ]
     core.checks = {"model": sick.look}
     sick.lasts(1)
     assert sick.seen("core") == []
@@ -269,11 +271,14 @@ def test_without_checks_nothing_is_written() -> None:
 
 def test_whoever_dies_on_the_way_tells_it_once() -> None:
     """CHECK-1: what is told and what is remembered of that are one transaction."""
-    before, step, died = make_network(), 0, True
+    before = make_network()
+    step = 0
+    died = True
     while died:
         step += 1
         sick = Sick(before.copy(homes.CrashingDatabase))
-        sick.found, database = [SLOW], homes.schedule_crash(sick.network.peers["core"], step)
+        sick.found = [SLOW]
+        database = homes.schedule_crash(sick.network.peers["core"], step)
         died = False
         try:
             sick.network.tick("core")
@@ -319,6 +324,8 @@ def test_nobody_renews_or_ends_the_trouble_of_another() -> None:
     network.run_rounds()
     shown = {(c.level, c.text) for c in homes.list_notices(network.peers["scout"])}
     assert shown == {
-        ("human", "core@lab.eu: my disk"), ("warn", "smith@lab.eu: mine as well"),
-        ("warn", "smith@lab.eu: my fan"), ("warn", "smith@lab.eu: my lamp"),
-    }  # fmt: skip
+        ("human", "core@lab.eu: my disk"),
+        ("warn", "smith@lab.eu: mine as well"),
+        ("warn", "smith@lab.eu: my fan"),
+        ("warn", "smith@lab.eu: my lamp"),
+    }

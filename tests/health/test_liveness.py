@@ -262,7 +262,8 @@ def test_a_halted_neighbour_is_halted_and_not_dead() -> None:
 def test_a_revoked_neighbour_is_revoked_and_that_is_told_once() -> None:
     """HEALTH-7: also while whoever stole its key goes on beating; a new key brings it back."""
     network = make_network("core", "scout", "smith")
-    scout, reports = network.peers["scout"], []
+    scout = network.peers["scout"]
+    reports = []
     revoke_key(network.signing, scout.signer.key, CLUSTER, "stolen")
     for number in range(6):
         beat = build_heartbeat(scout, "idle", 100 + number, False)

@@ -35,9 +35,13 @@ def test_a_line_is_one_object_with_its_time_in_utc(tmp_path: Path) -> None:
     book(tmp_path, clock=clock).write("warning", "problem", tick=7, text="a drive\nis slow")
     (line,) = lines(tmp_path)
     assert json.loads(line) == {
-        "time": "2026-09-21T14:13:20.250Z", "level": "warning", "event": "problem",
-        "peer": "core", "tick": 7, "text": "a drive\nis slow",
-    }  # fmt: skip
+        "time": "2026-09-21T14:13:20.250Z",
+        "level": "warning",
+        "event": "problem",
+        "peer": "core",
+        "tick": 7,
+        "text": "a drive\nis slow",
+    }
     assert re.fullmatch(r"[\x20-\x7e]+", line)
 
 

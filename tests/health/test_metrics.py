@@ -104,7 +104,8 @@ def test_the_rules_are_not_empty() -> None:
 
 
 def test_counters_grow_and_gauges_tell_what_is(network: Network) -> None:
-    core, librarian = network.peers["core"], network.peers["librarian"]
+    core = network.peers["core"]
+    librarian = network.peers["librarian"]
     network.run_rounds(1)
     network.send("core", "librarian", "one")
     text = shown(core)

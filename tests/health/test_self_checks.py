@@ -217,7 +217,8 @@ def test_no_wrong_date_makes_beats_missed(network: Network, core: Context) -> No
 
 def test_hours_in_which_nobody_beats_are_not_missed(network: Network, core: Context) -> None:
     hours = ScheduleSettings(cron="0 * * * *", zone="UTC", active_hours="08:00-12:00")
-    core.settings, core.next_beat_ms = Settings(schedule=hours), SIX_HOURS_MS // 6
+    core.settings = Settings(schedule=hours)
+    core.next_beat_ms = SIX_HOURS_MS // 6
     network.clock.advance(DAY_MS)
     assert self_checks.check_missed_ticks(core) == [], "four slots, of which this tick keeps one"
     bound(core, missed_ticks=0)
@@ -228,7 +229,8 @@ def test_hours_in_which_nobody_beats_are_not_missed(network: Network, core: Cont
 def test_beats_missed_in_an_outage_say_so_and_are_not_counted_for_ever(
     network: Network, core: Context
 ) -> None:
-    core.settings, core.next_beat_ms = Settings(schedule=ScheduleSettings(cron="* * * * *")), 60_000
+    core.settings = Settings(schedule=ScheduleSettings(cron="* * * * *"))
+    core.next_beat_ms = 60_000
     with core.home.transaction():
         homes.record_outage(core, network.clock.wall_ms(), "away", reported=True)
     network.clock.advance(3 * DAY_MS)
@@ -252,8 +254,9 @@ def test_a_line_is_a_trouble(core: Context, tmp_path: Path) -> None:
         r"print('warn model answers take 40 s\n\nok disk\ninfo all well\ncritical gpu/0 is gone')"
     )
     assert command(core, tmp_path, program) == [
-        HealthIssue("model", "warn", "answers take 40 s"), HealthIssue("gpu/0", "critical", "is gone"),
-    ]  # fmt: skip
+        HealthIssue("model", "warn", "answers take 40 s"),
+        HealthIssue("gpu/0", "critical", "is gone"),
+    ]
     assert command(core, tmp_path, "") == []
     bound(core)
     assert self_checks.run_check_command(core) == []
@@ -274,8 +277,8 @@ def test_the_command_knows_whom_it_looks_after(core: Context, tmp_path: Path) ->
         ("print('warn a b', flush=True); import time; time.sleep(99)", "did not end within 1 s"),
         ("print('warn a b\\n' * 100_000)", "printed more than 16384 bytes"),
         (
-            "import os, sys, time; print('warn a b', flush=True)\n"
-            "os.close(1); time.sleep(99)", "did not end within 1 s",
+            "import os, sys, time; print('warn a b', flush=True)\nos.close(1); time.sleep(99)",
+            "did not end within 1 s",
         ),
         (
             "import subprocess, sys; print('warn a b', flush=True)\n"
@@ -283,7 +286,7 @@ def test_the_command_knows_whom_it_looks_after(core: Context, tmp_path: Path) ->
             "did not end within 1 s",
         ),
     ],
-)  # fmt: skip
+)
 def test_a_command_that_fails_is_a_trouble_beside_what_it_found(
     core: Context, tmp_path: Path, program: str, fault: str
 ) -> None:
@@ -339,8 +342,11 @@ def test_bytes_that_are_no_text_are_harmless() -> None:
     """CHECK-6."""
     ran = subprocesses.run_command(
         [sys.executable, "-c", r"import os; os.write(1, b'warn a \xff\x1b[31m')"],
-        5_000, SystemClock(), None, os.environ,
-    )  # fmt: skip
+        5_000,
+        SystemClock(),
+        None,
+        os.environ,
+    )
     assert ran == subprocesses.CommandResult("warn a \ufffd\x1b[31m")
     found = run_check("command", lambda: [HealthIssue("a", "warn", ran.output)])
     assert found.issues["command/a"].text == "warn a \ufffd?[31m"

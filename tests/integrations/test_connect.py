@@ -118,7 +118,8 @@ def test_what_others_wrote_stays_and_remove_takes_only_ours(typed: PeerCli, acco
 
 def test_what_a_person_had_written_just_as_we_do_stays(typed: PeerCli, account: Path) -> None:
     """AGENT-4."""
-    path, allowed = account / ".claude/settings.json", ["Bash(peer inbox:*)", "Bash(peer why:*)"]
+    path = account / ".claude/settings.json"
+    allowed = ["Bash(peer inbox:*)", "Bash(peer why:*)"]
     mine = {"env": {"PEER_HOME": str(typed.home)}, "permissions": {"allow": allowed}}
     write(path, json.dumps(mine))
     for _ in range(2):
@@ -171,7 +172,8 @@ def test_a_file_that_cannot_be_changed_safely_leaves_everything_as_it_was(
 
 def test_hooks_of_others_in_a_group_with_ours_stay(typed: PeerCli, account: Path) -> None:
     typed("connect", "claude")
-    path, theirs = account / ".claude/settings.json", {"type": "command", "command": "true"}
+    path = account / ".claude/settings.json"
+    theirs = {"type": "command", "command": "true"}
     settings = json.loads(path.read_text())
     settings["hooks"]["Stop"][0]["hooks"].append(theirs)
     path.write_text(json.dumps(settings))
@@ -265,7 +267,8 @@ def test_an_agent_that_tries_every_command_there_is_signs_nothing_as_a_steward(
             typed.home / "stewards"
         )
 
-    before, refused = signed(), set()
+    before = signed()
+    refused = set()
     for one in commands():
         _, *words = one.command_path.split()
         path = " ".join(words)
@@ -303,7 +306,9 @@ def test_what_a_program_writes_while_a_passphrase_is_typed_stays(
     tmp_path: Path, tools: FakeSchedulerTools, account: Path
 ) -> None:
     """AGENT-4."""
-    kay, secret, typing = PeerCli(tmp_path, tools.environment), tmp_path / "a", tmp_path / "b"
+    kay = PeerCli(tmp_path, tools.environment)
+    secret = tmp_path / "a"
+    typing = tmp_path / "b"
     secret.write_text("secret\n")
     kay("init", str(kay.share), "--as", "kay", "--passphrase-file", str(secret))
     os.mkfifo(typing)

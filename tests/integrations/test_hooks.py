@@ -114,9 +114,12 @@ def test_what_could_not_be_written_stays_unread(typed: PeerCli) -> None:
     ask(typed, "well?")
     with open("/dev/full", "wb") as full:
         done = subprocess.run(
-            typed.build_argv("hook", "Stop", "--as", "core"), env=typed.environment, stdout=full,
-            input=b'{"stop_hook_active": false}', stderr=subprocess.PIPE,
-        )  # fmt: skip
+            typed.build_argv("hook", "Stop", "--as", "core"),
+            env=typed.environment,
+            stdout=full,
+            input=b'{"stop_hook_active": false}',
+            stderr=subprocess.PIPE,
+        )
     assert done.returncode == 1
     assert unread(typed) == ["well?"]
 
@@ -173,8 +176,11 @@ def test_a_look_before_a_tool_loads_next_to_nothing(typed: PeerCli) -> None:
     done = subprocess.run(
         [sys.executable, "-X", "importtime", "-m", "peer", *words],
         input=json.dumps(TOOL | {"tool_input": {"content": "x" * 200_000}}),
-        env=typed.environment, capture_output=True, text=True, cwd=typed.base,
-    )  # fmt: skip
+        env=typed.environment,
+        capture_output=True,
+        text=True,
+        cwd=typed.base,
+    )
     assert (done.returncode, done.stdout) == (0, "")
     loaded = {line.rpartition("|")[2].strip() for line in done.stderr.splitlines()}
     ours = {name for name in loaded if name.startswith(("peer", "soma_protocol", "soma_registry"))}

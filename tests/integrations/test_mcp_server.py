@@ -90,9 +90,18 @@ def test_agents_talk_ask_and_recall_with_few_tools(peer: PeerCli) -> None:
         async with agent(peer, "core") as core, agent(peer, "scout") as scout:
             tools = (await core.client.list_tools()).tools
             assert {tool.name for tool in tools} == {
-                "send_message", "read_inbox", "read_message", "reply", "ask", "share_insight",
-                "recall", "status", "add_task", "take_task", "finish_task",
-            }  # fmt: skip
+                "send_message",
+                "read_inbox",
+                "read_message",
+                "reply",
+                "ask",
+                "share_insight",
+                "recall",
+                "status",
+                "add_task",
+                "take_task",
+                "finish_task",
+            }
             for tool in tools:
                 assert tool.description
                 kinds = {one["type"] for one in tool.input_schema["properties"].values()}
@@ -321,9 +330,10 @@ def test_a_client_starts_the_command_and_may_leave_while_it_waits(peer: PeerCli)
         from mcp.client.stdio import StdioServerParameters, stdio_client
 
         how = StdioServerParameters(
-            command=sys.executable, args=["-m", "peer", "mcp", "--as", "core"],
+            command=sys.executable,
+            args=["-m", "peer", "mcp", "--as", "core"],
             env={**os.environ, **peer.environment},
-        )  # fmt: skip
+        )
         async with Client(stdio_client(how)) as client:
             core = Agent(client)
             sent = await core("send_message", to="scout", text="hello")

@@ -25,10 +25,18 @@ from tests.support.peer_cli import PeerCli, make_network
 
 ELSEWHERE = 7  # a place that no worker takes: nobody else touches what is done there
 NINE = {
-    "add_task", "tell_task", "read_notes", "finish", "send_message", "recall", "ask",
-    "share_insight", "read_skill",
-}  # fmt: skip
-tokens_max, tokens_a_word = 1_200, 1.4
+    "add_task",
+    "tell_task",
+    "read_notes",
+    "finish",
+    "send_message",
+    "recall",
+    "ask",
+    "share_insight",
+    "read_skill",
+}
+tokens_max = 1_200
+tokens_a_word = 1.4
 
 
 @pytest.fixture
@@ -143,9 +151,11 @@ def test_an_attempt_that_is_over_is_told_so_and_changes_nothing(
                 queue.enqueue_due_tasks(core)
                 assert claimed(core).attempt == 2
             for tool, arguments in (
-                ("finish", {"text": "Late.", "learned": "Nothing."}), ("read_notes", {}),
-                ("send_message", {"to": "scout", "text": "Late."}), ("add_task", {"text": "Late."}),
-            ):  # fmt: skip
+                ("finish", {"text": "Late.", "learned": "Nothing."}),
+                ("read_notes", {}),
+                ("send_message", {"to": "scout", "text": "Late."}),
+                ("add_task", {"text": "Late."}),
+            ):
                 assert "this attempt is over" in await one(tool, fails=True, **arguments)
 
     play(work)
@@ -280,7 +290,8 @@ def test_for_a_persons_mailbox_it_speaks_as_who_lends_its_name_or_not_at_all(
 def test_an_agent_adds_tasks_hears_of_them_and_tells_them_something(
     peer: PeerCli, at_task: Any
 ) -> None:
-    task, other = begun(peer, "core"), begun(peer, "core", "Something else.")
+    task = begun(peer, "core")
+    other = begun(peer, "core", "Something else.")
     at_task("core", task, "core")
 
     async def work() -> None:

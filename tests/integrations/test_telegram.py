@@ -22,7 +22,8 @@ class Chat:
 
     def __init__(self) -> None:
         self.network = governed()
-        self.kay, self.status = self.network.peers["kay"], 200
+        self.kay = self.network.peers["kay"]
+        self.status = 200
         self.typed: list[dict[str, Any]] = []
         self.said: list[str] = []
 

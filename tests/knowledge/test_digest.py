@@ -151,8 +151,9 @@ def test_it_is_typed_in_days(tmp_path: Path) -> None:
     (topic,) = found["topics"]
     assert topic["new"]["entries"][0]["text"] == "copper conducts"
     assert topic["contributors"] == [{"name": "librarian", "items": 1}]
-    assert "Nothing learned in one day" in peer(
-        "knowledge", "digest", "--as", "core", "--topic", "salt", "--since", "1d"
-    ).stdout  # fmt: skip
+    assert (
+        "Nothing learned in one day"
+        in peer("knowledge", "digest", "--as", "core", "--topic", "salt", "--since", "1d").stdout
+    )
     peer("knowledge", "digest", "--as", "core", "--since", "soon", code=2)
     peer("knowledge", "digest", "--as", "core", "--topic", "No", code=2)

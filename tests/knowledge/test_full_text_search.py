@@ -24,7 +24,10 @@ from soma_protocol.messages import (
 )
 from tests.support.network import SeededEntropy
 
-SCOUT, SMITH, FAR, ME = "scout@lab.eu", "smith@lab.eu", "scout@lab.us", "core@lab.eu"
+SCOUT = "scout@lab.eu"
+SMITH = "smith@lab.eu"
+FAR = "scout@lab.us"
+ME = "core@lab.eu"
 
 
 def fold(where: Home, n: int, body: Body, author: str = SCOUT, re: str | None = None) -> Item:
@@ -44,8 +47,12 @@ def home() -> Home:
 @pytest.fixture(scope="module")
 def known() -> Home:
     where = home()
-    texts = ("copper conducts heat well", "銅は電気を通す", "a tin roof conducts the rain away",
-             "what conducts best of all metals?")  # fmt: skip
+    texts = (
+        "copper conducts heat well",
+        "銅は電気を通す",
+        "a tin roof conducts the rain away",
+        "what conducts best of all metals?",
+    )
     for n in range(1, 201):
         body: Body = Insight(text=f"{texts[n % 3]} {n}", topics=("metal",) if n % 2 else ("roof",))
         if n % 7 == 0:
@@ -102,9 +109,13 @@ def test_filters_leave_what_passes_them(known: Home, monkeypatch: pytest.MonkeyP
         (NodeFilter(until_ms=50_000), lambda n: nodes[n].timestamp_ms < 50_000),
         (NodeFilter(above=190), lambda n: n > 190),
         (NodeFilter(public=True), lambda n: nodes[n].audience == "all"),
-        (NodeFilter(kinds=SEARCHABLE_KINDS, topic="metal", until_ms=90_000, author=SCOUT),
-         lambda n: "metal" in topics[n] and nodes[n].timestamp_ms < 90_000 and nodes[n].author == SCOUT),
-    ]  # fmt: skip
+        (
+            NodeFilter(kinds=SEARCHABLE_KINDS, topic="metal", until_ms=90_000, author=SCOUT),
+            lambda n: (
+                "metal" in topics[n] and nodes[n].timestamp_ms < 90_000 and nodes[n].author == SCOUT
+            ),
+        ),
+    ]
     everything = find(known, "copper conducts tin best")
     assert len(everything) > 100
     for few_max in (5_000, 3):
@@ -242,19 +253,22 @@ def test_erased_words_leave_the_index() -> None:
 @given(
     st.lists(
         st.tuples(
-            st.sampled_from((ME, SCOUT, SMITH)), st.integers(0, 5), st.booleans(),
+            st.sampled_from((ME, SCOUT, SMITH)),
+            st.integers(0, 5),
+            st.booleans(),
             st.sampled_from((SCOUT, SMITH, FAR)),
         ),
         max_size=12,
     )
-)  # fmt: skip
+)
 def test_trust_is_the_expectation_of_the_reputation(
     said: list[tuple[str, int, bool, str]],
 ) -> None:
     """All at once, and one by one."""
     where = home()
-    claims = [fold(where, n, Insight(text=f"claim {n}"), (SCOUT, SMITH, FAR)[n % 3]) for n in
-              range(1, 7)]  # fmt: skip
+    claims = [
+        fold(where, n, Insight(text=f"claim {n}"), (SCOUT, SMITH, FAR)[n % 3]) for n in range(1, 7)
+    ]
     for n, (witness, about, good, proved) in enumerate(said):
         body = Endorsement() if good else Dispute(because="no")
         fold(where, 100 + n, body, witness, re=claims[about].id)

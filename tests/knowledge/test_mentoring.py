@@ -409,9 +409,11 @@ def _fate(network: Network) -> tuple[Any, ...]:
     network.run_rounds(3)
     assert network.run_until_idle()
     return (
-        between(network, "late"), between(network, "librarian"),
-        steps(network, "late"), steps(network, "librarian"),
-    )  # fmt: skip
+        between(network, "late"),
+        between(network, "librarian"),
+        steps(network, "late"),
+        steps(network, "librarian"),
+    )
 
 
 @pytest.mark.slow
@@ -426,7 +428,8 @@ def test_killed_at_every_call_nobody_is_asked_or_answered_twice(who: str) -> Non
     with played.inject_faults(who) as share:
         played.tick_on_current_share(who)
     calls = len(share.calls)
-    clean, seen = _fate(played), set[bytes]()
+    clean = _fate(played)
+    seen = set[bytes]()
     assert clean[2:] == ([("librarian", "ask", True)], [("late", "offer", True)])
     for at in range(1, calls + 1):
         for kind in ("kill_before", "kill_after"):
@@ -458,7 +461,8 @@ def test_killed_at_every_commit_nobody_is_asked_or_answered_twice(who: str) -> N
         return network, database.steps
 
     played, steps_taken = play(0)
-    clean, seen = _fate(played), set[bytes]()
+    clean = _fate(played)
+    seen = set[bytes]()
     for at in range(1, steps_taken + 1):
         network = play(at)[0]
         assert not network.record_state_if_new(seen) or _fate(network) == clean, f"step {at}"

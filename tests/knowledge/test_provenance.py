@@ -38,8 +38,10 @@ def test_what_many_say_is_cut_and_the_rest_counted() -> None:
             homes.add_knowledge(home, item, "all", (), 0)
     row = Provenance(Beliefs(home, ME, 3)).explain_claim(claim.id)
     assert [len(getattr(row, name)) for name in ("words", "replaced_by", "led_to")] == [
-        MAX_LISTED_ITEMS + 1, MAX_LISTED_ITEMS, MAX_LISTED_ITEMS,
-    ]  # fmt: skip
+        MAX_LISTED_ITEMS + 1,
+        MAX_LISTED_ITEMS,
+        MAX_LISTED_ITEMS,
+    ]
     assert row.words[0]["link"] == "claims"
     assert row.more == {"words": MANY + 7, "replaced_by": 7, "led_to": 7}
     assert {len(one["text"]) for one in row.led_to + row.replaced_by} == {MAX_SUMMARY_CHARS}

@@ -221,7 +221,9 @@ class TestCursor:
     @given(st.lists(st.integers(0, 3), max_size=25), st.integers(1, 4))
     def test_nothing_that_comes_is_missed_or_told_twice(self, steps: list[int], limit: int) -> None:
         """RECALL-5. 0: the new things are asked for; else so many come, opinions among them."""
-        home, told, come = fresh(), list[str](), list[str]()
+        home = fresh()
+        told = list[str]()
+        come = list[str]()
         cursor = ask(home)["cursor"]
         for step in [*steps, *[0] * 80]:
             for _ in range(step):
@@ -237,7 +239,8 @@ class TestCursor:
 
     def test_a_budget_passes_nothing_over(self) -> None:
         """RECALL-5."""
-        home, told = fresh(), list[str]()
+        home = fresh()
+        told = list[str]()
         cursor = ask(home)["cursor"]
         come = [fold(home, n, Insight(text=f"number {n} " * 60)) for n in range(9)]
         for _ in range(9):

@@ -132,7 +132,8 @@ class TestMessages:
 class TestKeys:
     def test_what_was_encrypted_for_an_old_key_is_opened(self, tmp_path: Path) -> None:
         """SEAL-1: keys of earlier days lie beside the key; the newest is tried first."""
-        old, older = Signer(bytes([1]) * 32), Signer(bytes([2]) * 32)
+        old = Signer(bytes([1]) * 32)
+        older = Signer(bytes([2]) * 32)
         keys.store_key(str(tmp_path), bytes([3]) * 32)
         (tmp_path / "key.1").write_bytes(
             canonical.encode({"seed": canonical.encode_base64(bytes([2]) * 32)})
@@ -397,7 +398,8 @@ def test_what_was_encrypted_for_the_former_key_is_opened_after_a_change(
     """SEAL-10, SEAL-9: received before, on its way meanwhile, encrypted for the new key."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     ids = [send_items(core, ["scout"], [Note(text="received before")], encrypt=True).ids[0]]
     network.run_rounds()
     request_new_key(scout)

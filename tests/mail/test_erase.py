@@ -40,8 +40,11 @@ def holders(network: Network) -> list[str]:
 def tables_with(home: Home, words: str) -> Iterator[str]:
     for table, rows in homes.dump_tables(home).items():
         for row in rows:
-            if any(words in (c if isinstance(c, str) else bytes(c).decode("utf-8", "replace"))
-                   for c in row if isinstance(c, str | bytes)):  # fmt: skip
+            if any(
+                words in (c if isinstance(c, str) else bytes(c).decode("utf-8", "replace"))
+                for c in row
+                if isinstance(c, str | bytes)
+            ):
                 yield table
                 break
 
@@ -114,7 +117,8 @@ def test_its_files_go_with_it_unless_something_else_needs_them(tmp_path: Path) -
     published = network.send("core", "all", make_insight("public"), files=files).ids[0]
     network.send("core", "smith", "look", files=files[1:])
     network.run_rounds(1, only=["scout"])
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     save_attachments(scout, homes.get_message(scout, published), str(tmp_path))
     assert isinstance(core.blobs, MemoryBlobStore)
     assert isinstance(scout.blobs, MemoryBlobStore)
@@ -164,8 +168,9 @@ def test_the_page_stays_signed_and_chained() -> None:
     assert len(changed) == 1
     page = verify_page(network.read_file(changed[0]), network.network, frozenset({str(digest)}))
     assert (page.items, page.digest) == (
-        (None,), verify_page(before[changed[0]], network.network).digest,
-    )  # fmt: skip
+        (None,),
+        verify_page(before[changed[0]], network.network).digest,
+    )
 
 
 def test_who_comes_late_reads_around_it() -> None:
@@ -401,7 +406,8 @@ def test_pages_of_a_lost_life_are_offered_without_it() -> None:
 
 def test_what_cannot_be_erased_is_said() -> None:
     network = make_network("core", "scout", "smith")
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     secret = publish(network)
     network.run_rounds(1)
     (message,) = network.send("core", "scout", "a message").ids

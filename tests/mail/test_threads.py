@@ -58,8 +58,9 @@ def test_an_answer_to_something_unknown_stands_alone_and_says_so() -> None:
     scout = network.peers["scout"]
     rows = Mailbox(scout.home, scout.identity).list_thread(homes.get_message(scout, orphan))
     assert [(r.text, r.more["level"], r.more["orphan"]) for r in rows] == [
-        ("about that", 0, True), ("and again", 1, False),
-    ]  # fmt: skip
+        ("about that", 0, True),
+        ("and again", 1, False),
+    ]
 
 
 def test_threads_that_claim_each_other_end() -> None:

@@ -52,19 +52,22 @@ def rewrite(network: Network, change: Callable[[StreamReceipt], StreamReceipt | 
         (lambda line: replace(line, processed=0), "received", "not processed yet"),
         (
             lambda line: replace(line, refused=(RefusedPage(seq=1, rule="PAGE-11"),)),
-            "refused", "refused by rule PAGE-11",
+            "refused",
+            "refused by rule PAGE-11",
         ),
         (
             lambda line: replace(line, received=0, processed=0, head=None, damaged=(1,)),
-            "waits", "damaged",
+            "waits",
+            "damaged",
         ),
         (
             lambda line: replace(line, received=0, processed=0, head=None),
-            "waits", "nothing about it",
+            "waits",
+            "nothing about it",
         ),
         (lambda line: None, "waits", "nothing about it yet"),
     ],
-)  # fmt: skip
+)
 def test_what_a_receipt_says_of_a_message(
     network: Network,
     change: Callable[[StreamReceipt], StreamReceipt | None],

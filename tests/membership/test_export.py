@@ -30,7 +30,8 @@ def inbox(peer: PeerCli, *where: str) -> list[str]:
 
 def test_a_peer_moves_with_its_messages(peer: PeerCli, tmp_path: Path) -> None:
     """MOVE-1: what was under way in either direction arrives once."""
-    file, there = str(tmp_path / "core.peer"), str(tmp_path / "there")
+    file = str(tmp_path / "core.peer")
+    there = str(tmp_path / "there")
     peer("send", "--as", "librarian", "core", "read before")
     peer("tick", "--as", "core")
     peer("send", "--as", "librarian", "core", "under way")
@@ -134,7 +135,8 @@ def test_the_share_may_be_elsewhere(peer: PeerCli, tmp_path: Path) -> None:
 
 
 def test_nobody_is_overwritten(peer: PeerCli, tmp_path: Path) -> None:
-    file, there = str(tmp_path / "core.peer"), str(tmp_path / "there")
+    file = str(tmp_path / "core.peer")
+    there = str(tmp_path / "there")
     peer("export", file, "--as", "core")
     peer("import", file, "--home", there)
     said = peer("import", file, "--home", there, code=2)
@@ -143,7 +145,8 @@ def test_nobody_is_overwritten(peer: PeerCli, tmp_path: Path) -> None:
 
 
 def test_what_is_no_export_is_refused(peer: PeerCli, tmp_path: Path) -> None:
-    there, file = str(tmp_path / "there"), tmp_path / "file"
+    there = str(tmp_path / "there")
+    file = tmp_path / "file"
     assert "cannot be read" in peer("import", str(file), "--home", there, code=2).stderr
     file.write_bytes(b"nonsense")
     assert "peer export" in peer("import", str(file), "--home", there, code=2).stderr

@@ -52,7 +52,8 @@ def members(kay: Machine) -> dict[str, str | None]:
 
 def test_two_machines_talk_after_three_commands(tmp_path: Path) -> None:
     """JOIN-6."""
-    kay, laptop = Machine(tmp_path, "desk"), Machine(tmp_path, "laptop")
+    kay = Machine(tmp_path, "desk")
+    laptop = Machine(tmp_path, "laptop")
     share = str(kay.share)
     founded = kay("init", share, "--no-passphrase").stdout
     assert len(founded.splitlines()) == 4
@@ -71,9 +72,11 @@ def test_two_machines_talk_after_three_commands(tmp_path: Path) -> None:
 
 
 def test_who_joins_with_a_code_syncs_by_itself_from_then_on(kay: Machine, tmp_path: Path) -> None:
-    tools, laptop = FakeSchedulerTools(tmp_path / "tools"), Machine(tmp_path, "laptop")
+    tools = FakeSchedulerTools(tmp_path / "tools")
+    laptop = Machine(tmp_path, "laptop")
     laptop.env |= tools.environment
-    share, code = str(kay.share), code_for(kay, "codex")
+    share = str(kay.share)
+    code = code_for(kay, "codex")
     laptop("join", share, "--code", code, "--every", "7m", code=2)
     assert not (tmp_path / "laptop").exists(), "nothing was done by halves"
     said = laptop("join", share, "--code", code).stdout
@@ -87,7 +90,8 @@ def test_who_joins_with_a_code_syncs_by_itself_from_then_on(kay: Machine, tmp_pa
 
 def test_the_mailbox_of_who_founds_a_network_syncs_by_itself(tmp_path: Path) -> None:
     """Else nobody ever hears that what they wrote to this person was received."""
-    tools, kay = FakeSchedulerTools(tmp_path / "tools"), Machine(tmp_path, "desk")
+    tools = FakeSchedulerTools(tmp_path / "tools")
+    kay = Machine(tmp_path, "desk")
     kay.env |= tools.environment
     founded = kay("init", str(kay.share), "--no-passphrase").stdout
     assert "a mailbox that syncs every 5 minutes" in founded
@@ -170,8 +174,10 @@ def test_what_a_steward_signs_next_replaces_the_key_of_the_code(
     trust = {m["text"]: m["trust"] for m in kay("inbox", "--json").json}
     assert (trust["received at once"], trust["under its own"]) == ("invited", "admitted")
     assert sorted(m["text"] for m in kay("inbox", "--json").json) == [
-        "on its way", "received at once", "under its own",
-    ]  # fmt: skip
+        "on its way",
+        "received at once",
+        "under its own",
+    ]
     # Again it does no harm.
     assert laptop("join", str(kay.share), "--code", code, "--json").json["admitted"]
 
@@ -193,8 +199,10 @@ def test_two_who_came_with_one_code_both_pause_until_a_person_compares_fingerpri
     kay: Machine, tmp_path: Path
 ) -> None:
     """JOIN-9."""
-    code, card = code_for(kay, "codex"), kay.share / "peers" / "codex" / "card.json"
-    true, thief = Machine(tmp_path, "true"), Machine(tmp_path, "thief")
+    code = code_for(kay, "codex")
+    card = kay.share / "peers" / "codex" / "card.json"
+    true = Machine(tmp_path, "true")
+    thief = Machine(tmp_path, "thief")
     true("join", str(kay.share), "--code", code)
     true("tick")
     for file in (kay.share / "peers" / "codex").rglob("*.json"):
@@ -223,8 +231,10 @@ def test_two_who_came_with_one_code_both_pause_until_a_person_compares_fingerpri
 
 def test_a_thief_who_puts_the_card_back_is_found_by_his_life(kay: Machine, tmp_path: Path) -> None:
     """JOIN-9."""
-    code, folder = code_for(kay, "codex"), kay.share / "peers" / "codex"
-    true, thief = Machine(tmp_path, "true"), Machine(tmp_path, "thief")
+    code = code_for(kay, "codex")
+    folder = kay.share / "peers" / "codex"
+    true = Machine(tmp_path, "true")
+    thief = Machine(tmp_path, "thief")
     true("join", str(kay.share), "--code", code)
     shutil.move(folder, tmp_path / "kept")
     thief("join", str(kay.share), "--code", code)
@@ -251,7 +261,8 @@ def test_who_lost_the_race_against_a_thief_gets_the_name_with_a_new_code(
 ) -> None:
     """JOIN-7."""
     code = code_for(kay, "codex")
-    true, thief = Machine(tmp_path, "true"), Machine(tmp_path, "thief")
+    true = Machine(tmp_path, "true")
+    thief = Machine(tmp_path, "thief")
     thief("join", str(kay.share), "--code", code)
     assert "peer revoke codex" in true("join", str(kay.share), "--code", code, code=6).stderr
     kay("revoke", "codex")
@@ -262,7 +273,8 @@ def test_who_lost_the_race_against_a_thief_gets_the_name_with_a_new_code(
 
 
 def test_a_code_ends_when_it_is_cancelled(kay: Machine, tmp_path: Path) -> None:
-    code, laptop = code_for(kay, "codex"), Machine(tmp_path, "laptop")
+    code = code_for(kay, "codex")
+    laptop = Machine(tmp_path, "laptop")
     kay("invite", "--cancel", "codex")
     assert "codex" not in members(kay)
     said = laptop("join", str(kay.share), "--code", code, code=6).stderr
@@ -277,7 +289,8 @@ def test_a_code_ends_when_it_is_cancelled(kay: Machine, tmp_path: Path) -> None:
 
 def test_a_code_ends_after_its_time_and_who_joined_stays(kay: Machine, tmp_path: Path) -> None:
     """JOIN-7, JOIN-8: whatever is signed next takes out who never came, be it a month later."""
-    late, laptop = code_for(kay, "late", "--for", "2h"), Machine(tmp_path, "laptop")
+    late = code_for(kay, "late", "--for", "2h")
+    laptop = Machine(tmp_path, "laptop")
     laptop("join", str(kay.share), "--code", code_for(kay, "codex"))
     laptop("tick")
     folder, identity = select_identity(str(tmp_path / "desk"), "stewards", "kay", None)
@@ -286,10 +299,14 @@ def test_a_code_ends_after_its_time_and_who_joined_stays(kay: Machine, tmp_path:
     with pytest.raises(HumanNeededError, match="has ended"):
         join_by_code(str(tmp_path / "x"), str(kay.share), late, later, SystemEntropy())
     signing = SigningSession(
-        home=str(tmp_path / "desk"), identity=identity, archive=FolderArchive(folder),
-        share=open_share(identity.share, "kay"), clock=later, entropy=SystemEntropy(),
+        home=str(tmp_path / "desk"),
+        identity=identity,
+        archive=FolderArchive(folder),
+        share=open_share(identity.share, "kay"),
+        clock=later,
+        entropy=SystemEntropy(),
         unlock=lambda: load_key(folder),
-    )  # fmt: skip
+    )
     assert len(finalize_invitations(signing, folder)) == 2
     assert members(kay).keys() == {"codex"}
     assert finalize_invitations(signing, folder) == []
@@ -331,7 +348,8 @@ def test_a_steward_is_told_which_keys_of_codes_still_count(kay: Machine, tmp_pat
 def test_a_night_without_the_drive_loses_nothing_and_hooks_tell_no_lies(
     kay: Machine, tmp_path: Path
 ) -> None:
-    laptop, away = Machine(tmp_path, "laptop"), tmp_path / "unplugged"
+    laptop = Machine(tmp_path, "laptop")
+    away = tmp_path / "unplugged"
 
     def hook(event: str) -> str:
         where = ("--home", str(tmp_path / "laptop"), "--as", "codex")
@@ -359,7 +377,8 @@ def test_a_night_without_the_drive_loses_nothing_and_hooks_tell_no_lies(
 def test_who_joins_in_the_wrong_folder_or_forgets_the_option_is_told_that(
     kay: Machine, tmp_path: Path
 ) -> None:
-    code, laptop = code_for(kay, "codex"), Machine(tmp_path, "laptop")
+    code = code_for(kay, "codex")
+    laptop = Machine(tmp_path, "laptop")
     assert "no NETWORK.json here" in laptop("join", str(tmp_path), "--code", code, code=5).stderr
     assert f"`peer join --code {code}`" in laptop("join", code, code=2).stderr
     assert not (tmp_path / "laptop").exists()

@@ -617,7 +617,8 @@ def test_a_reader_that_lost_messages_under_a_key_that_is_compromised_now() -> No
 def test_no_life_that_is_over_comes_back_however_long_ago() -> None:
     """EPOCH-5, HB-5: an old heartbeat that is put back says nothing, the first one neither."""
     network = make_network()
-    path, lives = layout.heartbeat_path("core"), []
+    path = layout.heartbeat_path("core")
+    lives = []
     for _ in range(3):
         lives.append(network.read_file(path))
         network.repair("core")
@@ -701,7 +702,8 @@ class Rough(FaultyShare):
 
     def __init__(self, network: Network, dice: random.Random, closed: str | None) -> None:
         super().__init__(network.memory)
-        self._dice, self._closed = dice, closed
+        self._dice = dice
+        self._closed = closed
 
     def _call(self, op: str, path: str, run: Any, data: bytes = b"") -> Any:
         if path.startswith(f"peers/{self._closed}/inbox"):
@@ -727,7 +729,8 @@ def test_bad_backups_on_a_bad_drive(seed: int) -> None:
     author anything), but nothing that an author remembers is lost, and peace comes.
     """
     network = make_network("core", "scout", "smith", seed=seed)
-    dice, names = random.Random(seed), ("core", "scout", "smith")
+    dice = random.Random(seed)
+    names = ("core", "scout", "smith")
     backups = {name: network.backup(name) for name in names}
     mended: set[tuple[str, str]] = set()
     for number in range(STEPS):
@@ -936,7 +939,8 @@ def test_a_repair_that_dies_gives_up_nothing_of_the_damaged_database(
     """TICK-3, EPOCH-4: what could be read is there after the next repair, processed but once."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     send_items(scout, ["core"], [Note(text="processed before")])
     network.tick("core")
     Path(network.share).rename(tmp_path / "away")  # so that it waits in the home
@@ -976,7 +980,8 @@ def test_a_home_that_cannot_be_opened_now_is_not_taken_for_a_damaged_one(
     """EPOCH-4: another process holds it, or the disk is full: nothing is put aside."""
     network = FolderNetwork(tmp_path)
     core = network.peers["core"]
-    epoch, folder = homes.get_epoch(core), network.folder("core")
+    epoch = homes.get_epoch(core)
+    folder = network.folder("core")
     monkeypatch.setattr("peer.storage.database.BUSY_TIMEOUT_S", 0.05)
     with core.home.transaction(), pytest.raises(HomeError, match="locked"):
         repair_home(folder, core.identity, network.clock, core.entropy)
@@ -1035,7 +1040,8 @@ def test_encrypted_messages_and_files_survive_a_damaged_database(tmp_path: Path)
     """EPOCH-4, ATT-3, SEAL-4: those that wait go out; those that came stay readable."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     files = [AttachmentSource("a", lambda: [b"a file"])]
     came = send_items(scout, ["core"], [Note(text="came")], files=files, encrypt=True).ids[0]
     network.run_rounds()

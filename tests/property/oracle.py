@@ -27,11 +27,17 @@ COVERS = {  # scope → the scopes all of whose peers it covers
     CORE: {CORE},
 }
 TABLE = {  # of SPEC.md §13: what is signed → role, and whether its threshold is asked for
-    "root": ("root", True), "charter": ("charter", True), "roster": ("roster", True),
-    "delegation": ("delegation", True), "revocation": ("revocation", True),
-    "halt": ("order", False), "pause": ("order", False), "resume": ("order", True),
-    "approve": ("approval", True), "deny": ("approval", False),
-}  # fmt: skip
+    "root": ("root", True),
+    "charter": ("charter", True),
+    "roster": ("roster", True),
+    "delegation": ("delegation", True),
+    "revocation": ("revocation", True),
+    "halt": ("order", False),
+    "pause": ("order", False),
+    "resume": ("order", True),
+    "approve": ("approval", True),
+    "deny": ("approval", False),
+}
 DAY = 86_400_000
 
 
@@ -97,7 +103,9 @@ class OracleState:
 
     def find_broken_rule(self, body: StewardBody, keys: Iterable[str]) -> str | None:
         """The rule that a document breaks under these signatures, or None."""
-        act, scope, keys = get_document_action(body), get_document_scope(body), list(keys)
+        act = get_document_action(body)
+        scope = get_document_scope(body)
+        keys = list(keys)
         if not all(self.may_sign(act, scope, key) for key in keys):
             return "AUTH-4"
         if self.expired and act not in ("halt", "pause"):
@@ -145,7 +153,7 @@ def _delegated_grants(body: Delegation, depth: int, now: int) -> Iterator[Oracle
             if role in {role for role, _ in TABLE.values()}:
                 yield OracleGrant(
                     role, body.scope, keys, body.threshold, body.members_max, until, depth
-                )  # fmt: skip
+                )
 
 
 def is_authorized(state: OracleState, body: StewardBody, keys: Iterable[str]) -> bool:

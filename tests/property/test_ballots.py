@@ -36,7 +36,8 @@ from soma_protocol.voting import (
 from tests.support.samples import NETWORK
 from tests.support.strategies import scaled_examples
 
-ORDERS, READINGS = scaled_examples(10_000), scaled_examples(1_000)
+ORDERS = scaled_examples(10_000)
+READINGS = scaled_examples(1_000)
 DIGEST = "d" * 64
 SIG = canonical.encode_base64(b"s" * 64)
 CHOICES = [Choice(str(n) * 64, f"value {n}") for n in range(3)]
@@ -73,7 +74,8 @@ def random_ballots(dice: random.Random, count: int, cheaters: int) -> list[Signe
 def test_the_tally_is_the_same_in_any_order_of_delivery() -> None:
     """VOTE-10: in the check 10,000 orders, with repetitions and late ballots."""
     dice = random.Random(7)
-    void, certified = 0, 0
+    void = 0
+    certified = 0
     for _ in range(100):
         count = dice.randrange(1, 12)
         known = electors(count)
@@ -134,7 +136,8 @@ def test_readers_in_any_order_end_with_the_same() -> None:
     agreed = 0
     for _ in range(READINGS):
         count = dice.randrange(1, 10)
-        known, cheaters = electors(count), dice.randrange(0, count // 3 + 1)
+        known = electors(count)
+        cheaters = dice.randrange(0, count // 3 + 1)
         ballots = random_ballots(dice, count, cheaters) + [
             said(who, CHOICES[0]) for who in range(count) if dice.random() < 0.5
         ]
@@ -173,8 +176,9 @@ def attack(dice: random.Random, count: int, cheaters: int) -> set[Choice]:
         view = [b for b in honest if dice.random() < dice.choice((0.5, 0.9, 1.0))]
         view += [said(who, told) for who in range(cheaters)]
         if dice.random() < 0.3:
-            view += [said(who, dice.choice(CHOICES), dice.random() < 0.5) for who in
-                     range(cheaters)]  # fmt: skip
+            view += [
+                said(who, dice.choice(CHOICES), dice.random() < 0.5) for who in range(cheaters)
+            ]
         dice.shuffle(view)
         for size in range(len(view) + 1):
             found |= certified(known, view[:size])

@@ -50,8 +50,16 @@ charters = st.builds(
 def test_what_is_written_is_read_again(charter: Charter) -> None:
     draft = render_charter(charter)
     read_again = parse_draft(draft)
-    assert Charter(network=NETWORK, scope=read_again.scope or "", version=read_again.replaces or 0,
-                   at=0, **read_again.sections) == charter  # fmt: skip
+    assert (
+        Charter(
+            network=NETWORK,
+            scope=read_again.scope or "",
+            version=read_again.replaces or 0,
+            at=0,
+            **read_again.sections,
+        )
+        == charter
+    )
     assert all(char.isprintable() or char == "\n" for char in draft)
     assert parse_draft(draft.replace("\n", "\r\n")) == read_again, "as editors on Windows write it"
 
@@ -186,7 +194,7 @@ def test_what_nobody_should_write_is_refused(text: str) -> None:
         ("values = ['a', 1]", "values, entry 2: `values` is 1; it is a list of lines"),
         ("scope = 'a b'", "`scope` is 'a b'; it is *, a cluster"),
     ],
-)  # fmt: skip
+)
 def test_an_error_says_where_and_what_is_right(text: str, said: str) -> None:
     with pytest.raises(UsageError) as caught:
         parse_draft(text)

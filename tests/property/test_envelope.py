@@ -17,7 +17,8 @@ from tests.support.strategies import (
 )
 
 TYPES = ("soma/page/1", "soma/card/1")
-SIGNER, OTHER = Signer(b"s" * 32), Signer(b"o" * 32)
+SIGNER = Signer(b"s" * 32)
+OTHER = Signer(b"o" * 32)
 BYTES_MAX = 1 << 20
 
 

@@ -105,7 +105,8 @@ def test_neither_order_nor_repetition_matters(items: list[Item], chance: random.
     # What I write myself comes in the order in which I write it.
     mine = iter(sorted((one for one in other if one.head.author == ME), key=items.index))
     other = [next(mine) if one.head.author == ME else one for one in other]
-    first, second = known(items), known(other)
+    first = known(items)
+    second = known(other)
     assert beliefs(first) == beliefs(second), "bit by bit"
     one, two = (Beliefs(home, ME, NOW).list_topic_insights(["t"], 50) for home in (first, second))
     assert [(h.node.id, h.belief) for h in one] == [(h.node.id, h.belief) for h in two]
@@ -198,10 +199,12 @@ def test_liars_change_no_top_answer_with_twice_their_support(seed: int) -> None:
         return written(author, next(numbers), body, re)
 
     truth = [
-        say(chance.choice(honest), Insight(text=f"copper conducts truth {n}", topics=("metal",),
-            confidence=900))
+        say(
+            chance.choice(honest),
+            Insight(text=f"copper conducts truth {n}", topics=("metal",), confidence=900),
+        )
         for n in range(3)
-    ]  # fmt: skip
+    ]
     items = list(truth)
     backers = [author for author in honest if author != truth[0].head.author]
     items += [say(a, Endorsement(), truth[0].id) for a in backers[: 2 * len(liars)]]
@@ -229,7 +232,8 @@ def test_liars_change_no_top_answer_with_twice_their_support(seed: int) -> None:
 @pytest.mark.parametrize("topics", [("metal",), ()])
 def test_no_flood_hides_what_twice_as_many_stand_for(topics: tuple[str, ...]) -> None:
     """KNOW-5: three of ten authors say whatever they like, and more than anybody looks at."""
-    liars, honest = [f"l{n}@lab" for n in range(3)], [f"h{n}@lab" for n in range(7)]
+    liars = [f"l{n}@lab" for n in range(3)]
+    honest = [f"h{n}@lab" for n in range(7)]
     numbers = iter(range(10**6))
 
     def say(author: str, body: Body, re: str | None = None) -> Item:
@@ -273,10 +277,12 @@ def test_answers_of_one_author_hide_no_claim_in_the_graph(topics: tuple[str, ...
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("Is the CI up, or v2?", {"ci", "v2"}), ("銅は電気", set("銅は電気")), ("is it so", set()),
+        ("Is the CI up, or v2?", {"ci", "v2"}),
+        ("銅は電気", set("銅は電気")),
+        ("is it so", set()),
         ("Straße und Fluß", {"strasse", "und", "fluss"}),
     ],
-)  # fmt: skip
+)
 def test_abbreviations_and_languages_without_spaces_have_words_that_tell(
     text: str, words: set[str]
 ) -> None:

@@ -190,20 +190,23 @@ def test_double_use_is_two_pages_at_one_position(
     one: PageHeader, two: PageHeader, first: list[Item], second: list[Item]
 ) -> None:
     """PAGE-9: and nothing else is; the proof does not depend on who holds which first."""
-    same_place = replace(two, epoch=one.epoch, audience=one.audience, seq=one.seq, prev=one.prev,
-                         floor=one.floor)  # fmt: skip
+    same_place = replace(
+        two, epoch=one.epoch, audience=one.audience, seq=one.seq, prev=one.prev, floor=one.floor
+    )
     for other in (two, same_place):
         pages = [
             build_page(header, [item.data for item in carried], CORE)
             for header, carried in ((one, first), (other, second))
         ]
         bares = [strip_items(verify_page(page.data, NETWORK).envelope) for page in pages]
-        forth, back = proof(*bares), proof(*reversed(bares))
+        forth = proof(*bares)
+        back = proof(*reversed(bares))
         assert forth == back
-        is_double = (
-            (one.epoch, one.audience, one.seq) == (other.epoch, other.audience, other.seq)
-            and pages[0].digest != pages[1].digest
-        )  # fmt: skip
+        is_double = (one.epoch, one.audience, one.seq) == (
+            other.epoch,
+            other.audience,
+            other.seq,
+        ) and pages[0].digest != pages[1].digest
         assert forth[1] == (None if is_double else "PAGE-9")
 
 

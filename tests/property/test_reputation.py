@@ -34,16 +34,21 @@ from tests.support import homes
 from tests.support.strategies import scaled_examples
 
 ME = "core@lab.eu"
-GOOD, BAD = "librarian@lab.eu", "scout@lab.eu"
+GOOD = "librarian@lab.eu"
+BAD = "scout@lab.eu"
 LIARS = tuple(f"liar{n}@lab.eu" for n in range(5))
 DAY_MS = 24 * 3_600_000
 experiences = st.builds(
     Experience, st.booleans(), st.integers(0, 400), st.floats(0.1, 5, allow_nan=False)
 )
 judgements = st.builds(
-    Rating, st.sampled_from(LIARS), st.sampled_from("abc"), st.booleans(), st.integers(0, 400),
+    Rating,
+    st.sampled_from(LIARS),
+    st.sampled_from("abc"),
+    st.booleans(),
+    st.integers(0, 400),
     st.floats(0, 1, allow_nan=False),
-)  # fmt: skip
+)
 
 
 @given(st.lists(experiences), st.randoms(use_true_random=False))
@@ -59,7 +64,8 @@ def test_the_order_of_experiences_does_not_matter(several: list[Experience], dic
 @given(st.lists(experiences, max_size=8), experiences)
 def test_good_lifts_bad_lowers_and_both_fade(several: list[Experience], more: Experience) -> None:
     """REP-3: one more good one never lowers, one more bad one never lifts; older counts less."""
-    before, after = compute_reputation(several), compute_reputation([*several, more])
+    before = compute_reputation(several)
+    after = compute_reputation([*several, more])
     assert (after.expectation >= before.expectation) == more.good or more.decayed_weight < 1e-12
     older = Experience(more.good, more.age_days + 1, more.weight)
     assert older.decayed_weight < more.decayed_weight
@@ -73,9 +79,10 @@ def test_the_lower_bound_is_the_quantile(a: float, b: float) -> None:
     low = beta_quantile(0.05, a, b)
     steps = 20_000
     below = sum(
-        (x ** (a - 1)) * ((1 - x) ** (b - 1)) for x in ((n + 0.5) / steps for n in range(steps))
+        (x ** (a - 1)) * ((1 - x) ** (b - 1))
+        for x in ((n + 0.5) / steps for n in range(steps))
         if x < low
-    )  # fmt: skip
+    )
     whole = sum(
         (x ** (a - 1)) * ((1 - x) ** (b - 1)) for x in ((n + 0.5) / steps for n in range(steps))
     )

@@ -26,16 +26,33 @@ from tests.support.strategies import scaled_examples
 
 MACHINE = Host({"HOME": "/home/kim", "PATH": ""})
 PLAN = SchedulePlan(
-    name="core", address="core@lab", network="46e1a798" * 8, command=("/usr/bin/python3", "-m"),
-    test_command=("/usr/bin/python3", "-m"), cron="0 */6 * * *", zone="",
-    active_hours="", is_daemon=False,
-    folder="/home/kim/core", log="/home/kim/core/schedule.log",
-)  # fmt: skip
+    name="core",
+    address="core@lab",
+    network="46e1a798" * 8,
+    command=("/usr/bin/python3", "-m"),
+    test_command=("/usr/bin/python3", "-m"),
+    cron="0 */6 * * *",
+    zone="",
+    active_hours="",
+    is_daemon=False,
+    folder="/home/kim/core",
+    log="/home/kim/core/schedule.log",
+)
 KNOWN = [
-    "0 */6 * * *", "*/5 * * * *", "* * * * *", "17 4 * * *", "0 9-17 * * 1-5", "0 0 1,15 * 1",
-    "0 0 */2 * 1", "30 6 29 2 *", "0 12 * 6-8 sun", "5,20,50 22-2 31 1,3 *", "1-59/7 3 8-14 * 7",
-    "0 0 1-31 * 1", "1-1 0 * * *",
-]  # fmt: skip
+    "0 */6 * * *",
+    "*/5 * * * *",
+    "* * * * *",
+    "17 4 * * *",
+    "0 9-17 * * 1-5",
+    "0 0 1,15 * 1",
+    "0 0 */2 * 1",
+    "30 6 29 2 *",
+    "0 12 * 6-8 sun",
+    "5,20,50 22-2 31 1,3 *",
+    "1-59/7 3 8-14 * 7",
+    "0 0 1-31 * 1",
+    "1-1 0 * * *",
+]
 
 
 def plan(cron: str, active_hours: str = "") -> SchedulePlan:
@@ -152,11 +169,19 @@ def test_systemd_itself_agrees_with_croniter(cron: str) -> None:
     told: set[str] = set()
     for line in on_calendar(made):
         done = subprocess.run(
-            ["systemd-analyze", "calendar", "--iterations=30",
-             "--base-time=2027-01-01 00:00:00 UTC", f"{line} UTC"],
-            capture_output=True, text=True, check=True, timeout=30,
+            [
+                "systemd-analyze",
+                "calendar",
+                "--iterations=30",
+                "--base-time=2027-01-01 00:00:00 UTC",
+                f"{line} UTC",
+            ],
+            capture_output=True,
+            text=True,
+            check=True,
+            timeout=30,
             env={"LC_ALL": "C", "TZ": "UTC", "PATH": "/usr/bin:/bin"},
-        )  # fmt: skip
+        )
         told |= {
             " ".join(row.split()[-3:-1])
             for row in done.stdout.splitlines()

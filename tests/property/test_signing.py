@@ -31,7 +31,8 @@ def test_different_things_are_signed_as_different_bytes(
 def test_bytes_cannot_move_between_type_and_body(data: bytes, cut: int) -> None:
     """SIG-1: the same bytes, parted elsewhere, are another message."""
     text = data.hex()
-    whole, moved = pre_auth_encode(text, b""), pre_auth_encode(text[:cut], text[cut:].encode())
+    whole = pre_auth_encode(text, b"")
+    moved = pre_auth_encode(text[:cut], text[cut:].encode())
     assert (whole == moved) == (cut >= len(text))
 
 

@@ -27,7 +27,9 @@ ZONES = (
     "Pacific/Apia",
     "UTC",
 )
-MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
+MINUTE = 60_000
+HOUR = 3_600_000
+DAY = 86_400_000
 DAYS = 2
 
 
@@ -67,7 +69,8 @@ def some(low: int, high: int) -> st.SearchStrategy[frozenset[int]]:
 def tables(draw: st.DrawFn) -> tuple[Timetable, frozenset[int], frozenset[int], int]:
     """A timetable, its minutes and hours, and an instant: often just before a change."""
     zone = draw(st.sampled_from(ZONES))
-    minutes, hours_ = draw(some(0, 59)), draw(some(0, 23))
+    minutes = draw(some(0, 59))
+    hours_ = draw(some(0, 23))
     if draw(st.booleans()):
         hours_ = frozenset(range(24))
     minutes = draw(st.sampled_from([minutes, frozenset({0}), frozenset(range(0, 60, 15))]))
@@ -85,13 +88,15 @@ def walked(
     table: Timetable, minutes: frozenset[int], hours_: frozenset[int], begin: int
 ) -> list[Slot]:
     """The slots after `begin`, by looking at every minute."""
-    where, span = ZoneInfo(table.zone), parse_active_hours(table.active_hours)
+    where = ZoneInfo(table.zone)
+    span = parse_active_hours(table.active_hours)
     first: dict[datetime, int] = {}
     for instant in range(begin - 2 * DAY, begin + (DAYS + 2) * DAY, MINUTE):
         local = datetime.fromtimestamp(instant // 1000, where).replace(tzinfo=None, fold=0)
         first.setdefault(local, instant)
     slots: dict[int, str] = {}
-    due, begun = None, min(first)
+    due = None
+    begun = min(first)
     for n in reversed(range((DAYS + 3) * 24 * 60)):
         local = begun + timedelta(minutes=n)
         due = first.get(local, due)  # where there is no such time: the next that there is
@@ -115,12 +120,15 @@ def test_each_slot_comes_once_and_when_it_is_due(
     table, minutes, hours_, begin = given_
     expected = walked(table, minutes, hours_, begin)
     assume(expected)
-    now, done, found = begin, "", list[Slot]()
+    now = begin
+    done = ""
+    found = list[Slot]()
     while (slot := table.next_slot(now, done)).at_ms <= begin + DAYS * DAY:
         found.append(slot)
         assert table.last_slot(slot.at_ms) == slot
         assert (table.last_slot(slot.at_ms + 59_999) or slot).at_ms >= slot.at_ms
-        now, done = slot.at_ms, slot.local
+        now = slot.at_ms
+        done = slot.local
     assert found == expected
     assert [slot.local for slot in found] == sorted({slot.local for slot in found})
 
@@ -160,7 +168,8 @@ def test_a_clock_that_goes_back_repeats_nothing(
 def test_every_hour_that_passes_has_its_slots(zone: str, minutes: str, data: st.DataObject) -> None:
     """RUN-1: also the one that comes twice; each instant at which cron names the minute is one."""
     active = data.draw(st.sampled_from(["", "22:30-02:15"]))
-    table, where = Timetable(f"{minutes} * * * *", zone, active, 0, "core@lab"), ZoneInfo(zone)
+    table = Timetable(f"{minutes} * * * *", zone, active, 0, "core@lab")
+    where = ZoneInfo(zone)
     odd = changes(zone) or [at("2026-11-21T00:00", zone)]
     begin = data.draw(st.sampled_from(odd)) - data.draw(st.integers(0, 20)) * HOUR
     named = {"*/15": {0, 15, 30, 45}, "7": {7}, "0,50": {0, 50}}[minutes]
@@ -170,7 +179,9 @@ def test_every_hour_that_passes_has_its_slots(zone: str, minutes: str, data: st.
         of_day = local.hour * 60 + local.minute
         if local.minute in named and (not active or of_day >= 22 * 60 + 30 or of_day < 135):
             expected.append(instant)
-    now, done, found = begin, "", list[int]()
+    now = begin
+    done = ""
+    found = list[int]()
     while (slot := table.next_slot(now, done)).at_ms < begin + DAY:
         found.append(slot.at_ms)
         assert table.last_slot(slot.at_ms) == table.last_slot(slot.at_ms + 59_999) == slot
@@ -179,7 +190,8 @@ def test_every_hour_that_passes_has_its_slots(zone: str, minutes: str, data: st.
         assert table.next_slot(slot.at_ms - HOUR, slot.local).at_ms > slot.at_ms, (
             "a clock goes back"
         )
-        now, done = slot.at_ms, slot.local
+        now = slot.at_ms
+        done = slot.local
     assert found == expected
 
 

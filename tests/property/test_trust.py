@@ -167,7 +167,8 @@ def roots(draw: st.DrawFn, some: Sequence[Signer] = (A, B, C)) -> Root:
     """A root with up to eight random roles, beside the one that it must have."""
     roles = [Role(role="root", keys=(A.key,))]
     for _ in range(draw(st.integers(0, 8))):
-        role, scope = draw(st.sampled_from((*ROLES, "mayor"))), draw(st.sampled_from([*COVERS]))
+        role = draw(st.sampled_from((*ROLES, "mayor")))
+        scope = draw(st.sampled_from([*COVERS]))
         keys, threshold = draw(keysets(some))
         roles.append(Role(role=role, scope=scope, keys=keys, threshold=threshold))
     until = draw(st.none() | st.sampled_from((NOW - 3 * DAY, NOW - DAY, NOW + DAY)))
@@ -179,13 +180,17 @@ def delegations(draw: st.DrawFn) -> SignedDelegation:
     """What somebody, who may have no right to it, gives somebody, who may be himself."""
     keys, threshold = draw(keysets((A, B, E, F)))
     body = Delegation(
-        network=NETWORK, scope=draw(st.sampled_from([*COVERS])), at=AT,
-        version=(version := draw(st.integers(1, 3))), prev=None if version == 1 else HASH,
-        stewards=tuple(one for one in STEWARDS if one.key in keys), threshold=threshold,
+        network=NETWORK,
+        scope=draw(st.sampled_from([*COVERS])),
+        at=AT,
+        version=(version := draw(st.integers(1, 3))),
+        prev=None if version == 1 else HASH,
+        stewards=tuple(one for one in STEWARDS if one.key in keys),
+        threshold=threshold,
         roles=tuple(draw(st.lists(st.sampled_from((*ROLES[1:], "mayor")), unique=True))),
         members_max=draw(st.sampled_from((0, 1, 2, 1000))),
         until=draw(st.none() | st.sampled_from((0, NOW - 3 * DAY, NOW - DAY, NOW + DAY))),
-    )  # fmt: skip
+    )
     signers, _ = draw(keysets((A, B, E, F)))
     return SignedDelegation(body, frozenset(signers), sha256(repr(body).encode()).hexdigest())
 
@@ -196,7 +201,8 @@ def signed_lists(max_size: int) -> st.SearchStrategy[list[SignedDelegation]]:
 
 @st.composite
 def revocations(draw: st.DrawFn) -> Revocation:
-    scope, key = draw(st.sampled_from([*COVERS])), draw(st.sampled_from((A, E, F))).key
+    scope = draw(st.sampled_from([*COVERS]))
+    key = draw(st.sampled_from((A, E, F))).key
     return Revocation(network=NETWORK, scope=scope, key=key, at=AT)
 
 
@@ -204,7 +210,8 @@ def revocations(draw: st.DrawFn) -> Revocation:
 def rich_roots(draw: st.DrawFn) -> Root:
     """A root under which much can be delegated: one key, or two together, have every role."""
     root = draw(roots((A, B, E)))
-    scope, threshold = draw(st.sampled_from(("*", "*", "acme"))), draw(st.integers(1, 2))
+    scope = draw(st.sampled_from(("*", "*", "acme")))
+    threshold = draw(st.integers(1, 2))
     every = tuple(
         Role(role=role, scope=scope, keys=(A.key, B.key), threshold=threshold) for role in ROLES[1:]
     )
@@ -233,10 +240,11 @@ def test_one_grant_lets_its_key_sign_its_row_within_its_scope_and_nothing_else(
     trust = build_root_trust(NETWORK, root, digest_of(root))
     accepted, refused = judge(trust, build_oracle_state(root), (A, P))
     assert accepted == sum(
-        TABLE[get_document_action(body)][0] == role and get_document_scope(body) in COVERS[scope]
+        TABLE[get_document_action(body)][0] == role
+        and get_document_scope(body) in COVERS[scope]
         and not (isinstance(body, Delegation) and body.roles)
         for body in BODIES
-    )  # fmt: skip
+    )
     assert accepted + refused == 3 * len(BODIES)
 
 
@@ -250,9 +258,11 @@ def test_a_root_decides_every_pair_as_the_table_says(root: Root) -> None:
 
 @settings(max_examples=scaled_examples(100))
 @given(
-    rich_roots(), signed_lists(max_size=8), st.lists(revocations(), max_size=3),
+    rich_roots(),
+    signed_lists(max_size=8),
+    st.lists(revocations(), max_size=3),
     st.sampled_from((AT, NOW)),
-)  # fmt: skip
+)
 @pytest.mark.slow
 def test_delegations_and_revocations_decide_every_pair_as_the_table_says(
     root: Root, signed: list[SignedDelegation], revoked: list[Revocation], now: int
@@ -264,9 +274,11 @@ def test_delegations_and_revocations_decide_every_pair_as_the_table_says(
 
 @settings(max_examples=scaled_examples(300))
 @given(
-    rich_roots(), signed_lists(max_size=10), st.lists(revocations(), max_size=4),
+    rich_roots(),
+    signed_lists(max_size=10),
+    st.lists(revocations(), max_size=4),
     st.randoms(use_true_random=False),
-)  # fmt: skip
+)
 def test_trust_does_not_depend_on_the_sequence(
     root: Root, signed: list[SignedDelegation], revoked: list[Revocation], chance: random.Random
 ) -> None:
@@ -275,10 +287,17 @@ def test_trust_does_not_depend_on_the_sequence(
     trust = extend_trust(base, signed, revoked, NOW)
     world = build_oracle_state(root, signed, revoked, NOW)
     assert {
-        OracleGrant(g.role, g.scope, g.keys, g.threshold, g.members_max,
-              float("inf") if g.until is None else g.until, g.depth)
+        OracleGrant(
+            g.role,
+            g.scope,
+            g.keys,
+            g.threshold,
+            g.members_max,
+            float("inf") if g.until is None else g.until,
+            g.depth,
+        )
         for g in trust.grants
-    } == set(world.rights)  # fmt: skip
+    } == set(world.rights)
     for _ in range(4):
         chance.shuffle(signed)
         chance.shuffle(revoked)
@@ -287,10 +306,12 @@ def test_trust_does_not_depend_on_the_sequence(
 
 @settings(max_examples=scaled_examples(150))
 @given(
-    rich_roots(), signed_lists(max_size=6), st.lists(revocations(), max_size=2),
+    rich_roots(),
+    signed_lists(max_size=6),
+    st.lists(revocations(), max_size=2),
     st.lists(st.tuples(st.integers(0, len(BODIES) - 1), st.integers(1, 3)), max_size=20),
     st.randoms(use_true_random=False),
-)  # fmt: skip
+)
 def test_what_is_in_force_does_not_depend_on_the_sequence(
     root: Root,
     signed: list[SignedDelegation],

@@ -26,7 +26,7 @@ from tests.support.samples import (
     REVOCATION,
     ROOT,
     ROSTER,
-    make_header,  # fmt: skip
+    make_header,
 )
 from tests.support.strategies import (
     canonical_values,
@@ -108,9 +108,27 @@ def test_damaged_bodies_are_refused_or_within_limits(whole: Whole, data: st.Data
 
 
 ODD: tuple[Any, ...] = (
-    None, True, 0, -1, 1, 1001, limits.int_abs_max, "", "a", "A", "all", "con", "a\n", "\x00", "é",
-    [], [[]], [1, 2], {}, {"a": 1},
-)  # fmt: skip
+    None,
+    True,
+    0,
+    -1,
+    1,
+    1001,
+    limits.int_abs_max,
+    "",
+    "a",
+    "A",
+    "all",
+    "con",
+    "a\n",
+    "\x00",
+    "é",
+    [],
+    [[]],
+    [1, 2],
+    {},
+    {"a": 1},
+)
 SAID = (HEARTBEAT, RECEIPT, CARD, ROOT, CHARTER, ROSTER, DELEGATION, REVOCATION, DECISION, HALT)
 EVERY = (*SAID, make_header(), ITEM.head, *BODIES)
 

@@ -47,7 +47,8 @@ def test_named_arguments_are_asked_anew() -> None:
 
 
 def test_a_refusal_is_remembered_and_its_traceback_does_not_grow() -> None:
-    lengths, errors = set(), set()
+    lengths = set()
+    errors = set()
     with enable_cache(10):
         for _ in range(5):
             with pytest.raises(RuleError, match="LEN-1: 0 bytes") as caught:
@@ -104,7 +105,8 @@ def test_what_is_known_need_not_be_worked_out() -> None:
 
 
 def test_equal_bytes_become_one_object() -> None:
-    one, two = bytes(bytearray(b"abc")), bytes(bytearray(b"abc"))
+    one = bytes(bytearray(b"abc"))
+    two = bytes(bytearray(b"abc"))
     assert intern_bytes(two) is two
     with enable_cache(10):
         assert intern_bytes(one) is intern_bytes(two) is one

@@ -31,14 +31,24 @@ def test_what_is_written_is_read() -> None:
 @pytest.mark.parametrize(
     "members",
     [
-        {"scope": ""}, {"scope": "Lab"}, {"scope": "core@"}, {"version": 0}, {"at": "now"},
-        {"goals": [{"id": "g"}]}, {"goals": [{"text": "A goal."}]}, {"goals": [{**GOAL, "id": ""}]},
-        {"goals": [{**GOAL, "state": "Active"}]}, {"goals": [GOAL] * (limits.goals_max + 1)},
-        {"goals": "g"}, {"values": ["a\nb"]}, {"values": [1]}, {"values": ["v" * 501]},
+        {"scope": ""},
+        {"scope": "Lab"},
+        {"scope": "core@"},
+        {"version": 0},
+        {"at": "now"},
+        {"goals": [{"id": "g"}]},
+        {"goals": [{"text": "A goal."}]},
+        {"goals": [{**GOAL, "id": ""}]},
+        {"goals": [{**GOAL, "state": "Active"}]},
+        {"goals": [GOAL] * (limits.goals_max + 1)},
+        {"goals": "g"},
+        {"values": ["a\nb"]},
+        {"values": [1]},
+        {"values": ["v" * 501]},
         {"values": ["v"] * (limits.goals_max + 1)},
     ],
     ids=lambda members: repr(members)[:50],
-)  # fmt: skip
+)
 def test_a_member_of_another_form(members: dict[str, Any]) -> None:
     """AUTH-1: nothing is coerced, nothing is unlimited."""
     with pytest.raises(RuleError) as caught:

@@ -40,12 +40,20 @@ def test_what_a_steward_signed() -> None:
 @pytest.mark.parametrize(
     "members",
     [
-        {"of": "soma/card/1"}, {"of": "roster"}, {"of": None}, {"scope": "Lab"}, {"scope": ""},
-        {"number": -1}, {"number": "1"}, {"number": True}, {"hash": "0" * 63}, {"hash": None},
+        {"of": "soma/card/1"},
+        {"of": "roster"},
+        {"of": None},
+        {"scope": "Lab"},
+        {"scope": ""},
+        {"number": -1},
+        {"number": "1"},
+        {"number": True},
+        {"hash": "0" * 63},
+        {"hash": None},
         {"network": ""},
     ],
     ids=repr,
-)  # fmt: skip
+)
 def test_a_head_of_another_form(members: dict[str, Any]) -> None:
     """HEAD-1: a type that this version does not know is nothing it could look for."""
     assert rule_of(make_signed_head(ROSTER, **members)) == "HEAD-1"

@@ -56,8 +56,14 @@ def order(
 ) -> StoredDocument:
     ms = 5 if word == "pause" else None
     body = Order(
-        network=NETWORK, order=word, scope=scope, salt=SALT, at=AT, lifts=lifts, ms=ms  # type: ignore[arg-type]
-    )  # fmt: skip
+        network=NETWORK,
+        order=word,
+        scope=scope,
+        salt=SALT,
+        at=AT,
+        lifts=lifts,
+        ms=ms,  # type: ignore[arg-type]
+    )
     return held(body, digest, *by)
 
 
@@ -81,7 +87,8 @@ def test_nothing_is_in_force_without_the_pinned_root() -> None:
 
 def test_the_chain_ends_where_one_is_missing() -> None:
     """ROOT-8: a root whose predecessor is not held does not count."""
-    second, third = held(root(2, NETWORK, LEE), "22", KAY), held(root(3, "22", KAY), "33", LEE)
+    second = held(root(2, NETWORK, LEE), "22", KAY)
+    third = held(root(3, "22", KAY), "33", LEE)
     assert ruled(FIRST, third).roots == (NETWORK,)
     assert ruled(third, second, FIRST).roots == (NETWORK, "22", "33")
     assert ruled(third, second, FIRST).trust.digest == "33"
@@ -99,7 +106,9 @@ def test_of_two_that_follow_one_root_the_lower_hash_leads() -> None:
 
 def test_the_newest_is_of_those_who_may_sign_it_now() -> None:
     """AUTH-17: number, then hash; of keys that are withdrawn only where there is no other."""
-    old, new, evil = charter(1, "c1", LEE), charter(2, "c2", LEE), charter(9, "c9", KAY)
+    old = charter(1, "c1", LEE)
+    new = charter(2, "c2", LEE)
+    evil = charter(9, "c9", KAY)
     assert ruled(FIRST, old, new, evil).newest[CHARTER] == "c9"
     second = held(root(2, NETWORK, LEE), "22", KAY)
     assert ruled(FIRST, second, old, new, evil).newest[CHARTER] == "c2"
@@ -123,9 +132,14 @@ def test_the_delegation_in_force_is_the_one_that_gives() -> None:
     def given(scope: str, version: int, to: Signer, digest: str, by: Signer) -> StoredDocument:
         named = (Steward(name="s", key=to.key),)
         body = Delegation(
-            network=NETWORK, scope=scope, version=version, prev="0" * 64, at=AT, stewards=named,
+            network=NETWORK,
+            scope=scope,
+            version=version,
+            prev="0" * 64,
+            at=AT,
+            stewards=named,
             roles=ROLES[1:],
-        )  # fmt: skip
+        )
         return held(body, digest, by)
 
     some = [FIRST, given("eu", 1, EVE, "d1", KAY), given("lab.eu", 1, KAY, "d2", KAY)]
@@ -150,7 +164,8 @@ def test_what_has_no_number_is_no_newest() -> None:
 
 def test_a_halt_holds_until_those_who_may_lift_it() -> None:
     """HALT-1: a resume counts while one of its signers has the right."""
-    halt, pause = order("halt", "h1", KAY), order("pause", "h2", LEE, scope="eu")
+    halt = order("halt", "h1", KAY)
+    pause = order("pause", "h2", LEE, scope="eu")
     lift = order("resume", "r1", KAY, lifts=("h1", "h2"))
     assert ruled(FIRST, halt, pause).halts.keys() == {"h1", "h2"}
     assert ruled(lift, FIRST, halt, pause).halts == {}
@@ -180,9 +195,14 @@ def test_it_is_worked_out_again_when_something_ends(end: str) -> None:
     """ROOT-11, AUTH-18: from the first millisecond on in which something else may follow."""
     ends = AT + 1_000
     one = Delegation(
-        network=NETWORK, scope="eu", version=1, at=AT, roles=("order",),
-        stewards=(Steward(name="eve", key=EVE.key),), until=ends,
-    )  # fmt: skip
+        network=NETWORK,
+        scope="eu",
+        version=1,
+        at=AT,
+        roles=("order",),
+        stewards=(Steward(name="eve", key=EVE.key),),
+        until=ends,
+    )
     body = FIRST.load_body()
     assert isinstance(body, Root)
     some = [FIRST, held(one, "d1", KAY)]
@@ -190,7 +210,8 @@ def test_it_is_worked_out_again_when_something_ends(end: str) -> None:
         some = [held(replace(body, until=ends), NETWORK, KAY)]
     before = ruled(*some)
     assert before.recompute_at_ms == ends + EXPIRY_GRACE_MS + 1
-    last, after = ruled(*some, now=ends + EXPIRY_GRACE_MS), ruled(*some, now=before.recompute_at_ms)
+    last = ruled(*some, now=ends + EXPIRY_GRACE_MS)
+    after = ruled(*some, now=before.recompute_at_ms)
     assert last.trust == before.trust
     assert after.trust != before.trust
     assert (last.recompute_at_ms, after.recompute_at_ms) == (before.recompute_at_ms, None)

@@ -41,11 +41,14 @@ from soma_protocol.messages import (
 from soma_protocol.signing import Signer, hkdf_sha256
 
 NETWORK = "0" * 64
-AUTHOR, READER, THIRD = "core@lab", "scout@lab", "smith@lab"
+AUTHOR = "core@lab"
+READER = "scout@lab"
+THIRD = "smith@lab"
 SCOUT = derive_decryption_key(Signer(bytes([2]) * 32))
 SMITH = derive_decryption_key(Signer(bytes([3]) * 32))
 SEED = bytes(range(32))
-HASH, KEY = "ab" * 32, canonical.encode_base64(bytes(range(32)))
+HASH = "ab" * 32
+KEY = canonical.encode_base64(bytes(range(32)))
 FILE = EncryptedAttachment(sha256=HASH, size=5, name="plan.txt", key=KEY)
 HEAD = ItemHead(
     author=AUTHOR,
@@ -148,15 +151,21 @@ class TestKnownAnswers:
         )
         assert encrypted().body == expected
         assert canonical.decode(encrypted().data) == {
-            "at": HEAD.at, "author": AUTHOR, "kind": "encrypted", "priority": 1, "salt": "c" * 26,
+            "at": HEAD.at,
+            "author": AUTHOR,
+            "kind": "encrypted",
+            "priority": 1,
+            "salt": "c" * 26,
             "body": {"ephemeral": expected.ephemeral, "box": expected.box},
-        }  # fmt: skip
+        }
 
     def test_a_encrypted_file_spelled_by_hand(self) -> None:
         """SEAL-7: chunks of 65,536 bytes, numbered from 0, the last one marked."""
         data = bytes(range(256)) * 600
         cipher = ChaCha20Poly1305(bytes(32))
-        first, second, third = data[:65536], data[65536:131072], data[131072:]
+        first = data[:65536]
+        second = data[65536:131072]
+        third = data[131072:]
         expected = [
             cipher.encrypt(bytes(12), first, None),
             cipher.encrypt(bytes(10) + b"\x01\x00", second, None),

@@ -69,10 +69,16 @@ def test_the_ends_of_the_scale() -> None:
 @pytest.mark.parametrize(
     ("phi", "state"),
     [
-        (0.0, "alive"), (0.999, "alive"), (1.0, "late"), (2.999, "late"), (3.0, "suspect"),
-        (7.999, "suspect"), (8.0, "dead"), (PHI_MAX, "dead"),
+        (0.0, "alive"),
+        (0.999, "alive"),
+        (1.0, "late"),
+        (2.999, "late"),
+        (3.0, "suspect"),
+        (7.999, "suspect"),
+        (8.0, "dead"),
+        (PHI_MAX, "dead"),
     ],
-)  # fmt: skip
+)
 def test_states(phi: float, state: str) -> None:
     """HEALTH-2: each threshold belongs to the worse state."""
     assert classify_phi(phi) == state

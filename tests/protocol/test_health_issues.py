@@ -62,7 +62,10 @@ def test_what_is_due(found: Severity | None, before: IssueState | None, step: Al
 def test_whatever_comes_and_goes_the_others_are_not_flooded(story: list[tuple[int, int]]) -> None:
     """CHECK-3, CHECK-4: told at most twice a day while it lasts, and no two ends within an hour."""
     severities: list[Severity | None] = [None, "warn", "critical"]
-    now, before, told, ends = NOW, None, list[int](), list[int]()
+    now = NOW
+    before = None
+    told = list[int]()
+    ends = list[int]()
     for choice, minutes in story:
         now += minutes * 60_000
         found = severities[choice]
@@ -71,13 +74,16 @@ def test_whatever_comes_and_goes_the_others_are_not_flooded(story: list[tuple[in
         step = next_alert_action(found, before, now)
         if found is not None:
             if before is None:
-                before, told = IssueState(now), []
+                before = IssueState(now)
+                told = []
             said = step != "wait"
             told += [now] if said else []
             before = IssueState(
-                now, found if said else before.reported_severity, now if said else before.last_alert_ms,
+                now,
+                found if said else before.reported_severity,
+                now if said else before.last_alert_ms,
                 before.alert_count + said,
-            )  # fmt: skip
+            )
             assert before.last_alert_ms is not None
         elif step == "over":
             ends.append(now)
@@ -98,10 +104,16 @@ def test_a_trouble_is_one_harmless_line() -> None:
 @pytest.mark.parametrize(
     ("key", "severity", "text"),
     [
-        ("", "warn", "x"), ("-a", "warn", "x"), ("A", "warn", "x"), ("a" * 65, "warn", "x"),
-        ("a\n", "warn", "x"), ("a", "info", "x"), ("a", "bad", "x"), ("a", "warn", " \n"),
+        ("", "warn", "x"),
+        ("-a", "warn", "x"),
+        ("A", "warn", "x"),
+        ("a" * 65, "warn", "x"),
+        ("a\n", "warn", "x"),
+        ("a", "info", "x"),
+        ("a", "bad", "x"),
+        ("a", "warn", " \n"),
     ],
-)  # fmt: skip
+)
 def test_what_is_no_trouble_is_refused(key: str, severity: Severity, text: str) -> None:
     with pytest.raises(ValueError, match=r"key|severity|text"):
         validate_issue(HealthIssue(key, severity, text))

@@ -28,8 +28,14 @@ from tests.support.samples import AT, AUTHOR, SALT
 OTHER = "scout@lab.eu"
 THIRD = "smith@lab.eu"
 STATES: tuple[MentorshipState | None, ...] = (
-    None, "asked", "active", "declined", "refused", "silent", "ended",
-)  # fmt: skip
+    None,
+    "asked",
+    "active",
+    "declined",
+    "refused",
+    "silent",
+    "ended",
+)
 
 
 def message(step: str, *, answers: bool = False) -> Item:
@@ -87,11 +93,10 @@ def test_the_no_of_who_was_asked_is_no_word_about_him_as_a_newcomer() -> None:
 
 def test_time_alone_ends_what_nobody_answers_and_what_is_long_ago() -> None:
     """MENTOR-6: to the millisecond, and it stands from then on."""
-    asked, active = (
-        Mentorship(OTHER, "mentor", "asked", 7),
-        Mentorship(OTHER, "mentee", "active", 7),
-    )
-    patience, term = 7 + REQUEST_TIMEOUT_DAYS * DAY_MS, 7 + MENTORSHIP_DAYS * DAY_MS
+    asked = Mentorship(OTHER, "mentor", "asked", 7)
+    active = Mentorship(OTHER, "mentee", "active", 7)
+    patience = 7 + REQUEST_TIMEOUT_DAYS * DAY_MS
+    term = 7 + MENTORSHIP_DAYS * DAY_MS
     assert apply_timeouts(asked, patience - 1) == asked
     assert apply_timeouts(asked, patience) == Mentorship(OTHER, "mentor", "silent", patience)
     assert apply_timeouts(active, term - 1) == active
@@ -104,9 +109,11 @@ def test_time_alone_ends_what_nobody_answers_and_what_is_long_ago() -> None:
 def test_room_counts_those_who_are_guided() -> None:
     """MENTOR-4: not those who were declined or left, nor who asks again."""
     ties = [
-        Mentorship(OTHER, "mentee", "active", 0), Mentorship(THIRD, "mentee", "active", 0),
-        Mentorship("a@lab.eu", "mentee", "ended", 0), Mentorship("b@lab.eu", "mentor", "active", 0),
-    ]  # fmt: skip
+        Mentorship(OTHER, "mentee", "active", 0),
+        Mentorship(THIRD, "mentee", "active", 0),
+        Mentorship("a@lab.eu", "mentee", "ended", 0),
+        Mentorship("b@lab.eu", "mentor", "active", 0),
+    ]
     assert (
         count_free_mentee_slots(ties, 3),
         count_free_mentee_slots(ties, 2),

@@ -157,17 +157,43 @@ def test_head_and_body_are_of_one_kind() -> None:
 @pytest.mark.parametrize(
     "members",
     [
-        {"author": None}, {"kind": None}, {"salt": None}, {"at": None},
-        {"author": 1}, {"author": "core"}, {"author": "core@lab.eu\n"}, {"author": "Core@lab.eu"},
-        {"author": "core@lab..eu"}, {"author": "a" * 40 + "@" + "b" * 100},
-        {"kind": ""}, {"kind": "Note"}, {"kind": "1note"}, {"kind": "n" * 33}, {"kind": ["note"]},
-        {"salt": SALT[1:]}, {"salt": SALT + "a"}, {"salt": SALT.upper()}, {"salt": "1" * 26},
-        {"at": -1}, {"at": "0"}, {"at": True}, {"auto": 1}, {"auto": "true"},
-        {"depth": -1}, {"depth": False}, {"priority": 5}, {"priority": -1}, {"priority": "2"},
-        {"re": SALT[1:]}, {"re": 0}, {"thread": ""}, {"expires": -1}, {"expires": "soon"},
+        {"author": None},
+        {"kind": None},
+        {"salt": None},
+        {"at": None},
+        {"author": 1},
+        {"author": "core"},
+        {"author": "core@lab.eu\n"},
+        {"author": "Core@lab.eu"},
+        {"author": "core@lab..eu"},
+        {"author": "a" * 40 + "@" + "b" * 100},
+        {"kind": ""},
+        {"kind": "Note"},
+        {"kind": "1note"},
+        {"kind": "n" * 33},
+        {"kind": ["note"]},
+        {"salt": SALT[1:]},
+        {"salt": SALT + "a"},
+        {"salt": SALT.upper()},
+        {"salt": "1" * 26},
+        {"at": -1},
+        {"at": "0"},
+        {"at": True},
+        {"auto": 1},
+        {"auto": "true"},
+        {"depth": -1},
+        {"depth": False},
+        {"priority": 5},
+        {"priority": -1},
+        {"priority": "2"},
+        {"re": SALT[1:]},
+        {"re": 0},
+        {"thread": ""},
+        {"expires": -1},
+        {"expires": "soon"},
     ],
     ids=repr,
-)  # fmt: skip
+)
 def test_a_head_of_another_form_is_refused(members: dict[str, Any]) -> None:
     """ITEM-2: each member against its form; nothing is coerced."""
     error = refusal(**members)
@@ -201,12 +227,16 @@ def test_nobody_sends_what_somebody_else_wrote() -> None:
         {"kind": "question", "body": {"text": "x", "topics": ["t"] * 17}},
         {"kind": "alert", "body": {"text": "x", "severity": "fatal"}},
         {"kind": "dispute", "body": {"text": "x"}},
-        {"body": {}}, {"body": {"text": 1}}, {"body": {"text": None}}, {"body": []},
-        {"body": "hello"}, {"body": None},
+        {"body": {}},
+        {"body": {"text": 1}},
+        {"body": {"text": None}},
+        {"body": []},
+        {"body": "hello"},
+        {"body": None},
         {"body": {"text": "x" * (limits.text_chars_max + 1)}},
     ],
     ids=lambda members: repr(members)[:60],
-)  # fmt: skip
+)
 def test_what_is_not_understood_is_kept(members: dict[str, Any]) -> None:
     """ITEM-4: an unknown kind or an unfitting body loses nothing: head, id and bytes are there."""
     found = read(**members)

@@ -53,14 +53,25 @@ def test_who_is_within_a_scope(scope: str, inside: bool) -> None:
 @pytest.mark.parametrize(
     ("outer", "inner", "inside"),
     [
-        ("*", "*", True), ("*", "eu", True), ("*", "core@lab.eu", True),
-        ("eu", "*", False), ("eu", "eu", True), ("eu", "lab.eu", True), ("lab.eu", "eu", False),
-        ("eu", "core@lab.eu", True), ("us", "core@lab.eu", False), ("u", "lab.eu", False),
-        ("core@lab.eu", "core@lab.eu", True), ("core@lab.eu", "scout@lab.eu", False),
-        ("core@lab.eu", "*", False), ("core@eu", "core@lab.eu", False),
-        ("core@lab.eu", "lab.eu", False), ("x@lab.eu", "lab.eu", False), ("any@eu", "eu", False),
+        ("*", "*", True),
+        ("*", "eu", True),
+        ("*", "core@lab.eu", True),
+        ("eu", "*", False),
+        ("eu", "eu", True),
+        ("eu", "lab.eu", True),
+        ("lab.eu", "eu", False),
+        ("eu", "core@lab.eu", True),
+        ("us", "core@lab.eu", False),
+        ("u", "lab.eu", False),
+        ("core@lab.eu", "core@lab.eu", True),
+        ("core@lab.eu", "scout@lab.eu", False),
+        ("core@lab.eu", "*", False),
+        ("core@eu", "core@lab.eu", False),
+        ("core@lab.eu", "lab.eu", False),
+        ("x@lab.eu", "lab.eu", False),
+        ("any@eu", "eu", False),
     ],
-)  # fmt: skip
+)
 def test_which_scope_contains_which(outer: str, inner: str, inside: bool) -> None:
     """HALT-1: one peer's scope contains no cluster, whatever the peer is called."""
     assert scope_contains(outer, inner) is inside

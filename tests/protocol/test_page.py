@@ -255,11 +255,14 @@ def test_a_page_has_512_kib_and_no_more() -> None:
 @pytest.mark.parametrize(
     "changes",
     [
-        {"prev": HASH}, {"seq": 2}, {"floor": 2}, {"key": LIBRARIAN.key},
+        {"prev": HASH},
+        {"seq": 2},
+        {"floor": 2},
+        {"key": LIBRARIAN.key},
         {"seq": 4, "prev": HASH, "floor": 5},
     ],
     ids=repr,
-)  # fmt: skip
+)
 def test_nobody_signs_what_all_would_refuse(changes: dict[str, Any]) -> None:
     """PAGE-3, PAGE-4: a number that was given out cannot be taken back."""
     with pytest.raises(ValueError, match="nobody would take"):
@@ -296,7 +299,8 @@ def test_a_bare_page_is_signed_like_the_whole() -> None:
 
 def test_two_pages_at_one_position_prove_double_use() -> None:
     """PAGE-9: in whatever order they are found the proof is the same."""
-    one, two = without_items(FIRST.data), without_items(SECOND.data)
+    one = without_items(FIRST.data)
+    two = without_items(SECOND.data)
     proof = prove_equivocation(one, two, NETWORK)
     assert proof == prove_equivocation(two, one, NETWORK)
     assert (proof.stream, proof.seq) == (Stream(AUTHOR, CORE.key, EPOCH, RECIPIENT), 1)
@@ -318,7 +322,8 @@ def test_two_pages_at_one_position_prove_double_use() -> None:
 )
 def test_pages_that_prove_nothing(other: Any) -> None:
     """PAGE-9: the same page twice, or another position."""
-    one, two = without_items(FIRST.data), without_items(other.data)
+    one = without_items(FIRST.data)
+    two = without_items(other.data)
     for pair in ((one, two), (two, one)):
         with pytest.raises(RuleError) as caught:
             prove_equivocation(*pair, NETWORK)
@@ -327,7 +332,8 @@ def test_pages_that_prove_nothing(other: Any) -> None:
 
 def test_a_proof_believes_nothing_but_signatures() -> None:
     """PAGE-9: a forged page, one of another network or one with its items is no proof."""
-    one, two = without_items(FIRST.data), without_items(SECOND.data)
+    one = without_items(FIRST.data)
+    two = without_items(SECOND.data)
     for broken, rule in (
         (two.replace(b'"at":', b'"at":1'), "PAGE-4"),
         (without_items(make_page((), Signer(b"x" * 32), key=Signer(b"x" * 32).key).data), "PAGE-9"),
@@ -351,7 +357,8 @@ def test_forming_is_repeatable() -> None:
 def test_an_erased_item_leaves_the_page_signed() -> None:
     """PAGE-7, ERASE-2: header and digest stay; only the author's own feed can be struck."""
     pair = tuple(make_item(Note(text=text)).data for text in "ab")
-    message, feed = make_page(pair), make_page(pair, audience=ALL)
+    message = make_page(pair)
+    feed = make_page(pair, audience=ALL)
     gone = frozenset({item_hash(pair[0])})
     struck = erase_items(feed.data, AUTHOR, gone)
     opened = verify_page(struck, NETWORK, gone)

@@ -44,20 +44,34 @@ class Kind(NamedTuple):
 
 KINDS = [
     Kind(
-        "HB", HEARTBEAT, CORE, verify_heartbeat,
-        (NETWORK, AUTHOR), ((OTHER_NETWORK, AUTHOR), (NETWORK, RECIPIENT)),
+        "HB",
+        HEARTBEAT,
+        CORE,
+        verify_heartbeat,
+        (NETWORK, AUTHOR),
+        ((OTHER_NETWORK, AUTHOR), (NETWORK, RECIPIENT)),
     ),
     Kind(
-        "RCPT", RECEIPT, LIBRARIAN, verify_receipt,
+        "RCPT",
+        RECEIPT,
+        LIBRARIAN,
+        verify_receipt,
         (NETWORK, RECIPIENT, AUTHOR),
-        ((OTHER_NETWORK, RECIPIENT, AUTHOR), (NETWORK, AUTHOR, AUTHOR), (NETWORK, RECIPIENT, RECIPIENT)),
+        (
+            (OTHER_NETWORK, RECIPIENT, AUTHOR),
+            (NETWORK, AUTHOR, AUTHOR),
+            (NETWORK, RECIPIENT, RECIPIENT),
+        ),
     ),
     Kind(
-        "CARD", CARD, CORE, verify_card,
+        "CARD",
+        CARD,
+        CORE,
+        verify_card,
         (NETWORK, "core", CLUSTER),
         ((OTHER_NETWORK, "core", CLUSTER), (NETWORK, "coré", CLUSTER), (NETWORK, "core", "lab")),
     ),
-]  # fmt: skip
+]
 each_kind = pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.rules)
 
 

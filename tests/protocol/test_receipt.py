@@ -54,12 +54,17 @@ def test_what_may_be_left_out() -> None:
 @pytest.mark.parametrize(
     "members",
     [
-        {"reader": "librarian"}, {"author": 7}, {"reader_epoch": "e"}, {"n": 0}, {"n": "1"},
+        {"reader": "librarian"},
+        {"author": 7},
+        {"reader_epoch": "e"},
+        {"n": 0},
+        {"n": "1"},
         {"earlier_epochs": [EPOCH] * (limits.earlier_epochs_max + 1)},
-        {"streams": {}}, {"streams": [STREAM] * (limits.receipt_streams_max + 1)},
+        {"streams": {}},
+        {"streams": [STREAM] * (limits.receipt_streams_max + 1)},
     ],
     ids=lambda members: repr(members)[:50],
-)  # fmt: skip
+)
 def test_a_member_of_another_form(members: dict[str, Any]) -> None:
     """RCPT-1: in the document."""
     assert rule_of(**members) == "RCPT-1"
@@ -68,17 +73,32 @@ def test_a_member_of_another_form(members: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     "members",
     [
-        {"key": "k"}, {"epoch": EPOCH + "a"}, {"audience": "librarian"}, {"received": -1},
-        {"received": "3"}, {"received": True}, {"head": HASH[1:]}, {"processed": -1},
-        {"have": [[5]]}, {"have": [[5, 6, 7]]}, {"have": [5, 6]}, {"have": [[0, 6]]},
-        {"have": [[5, "6"]]}, {"have": {}}, {"have": [[n, n] for n in range(5, 135, 2)]},
-        {"refused": [{"seq": 2}]}, {"refused": [{"seq": 0, "rule": "PAGE-8"}]},
-        {"refused": [{"seq": 2, "rule": "a\nb"}]}, {"refused": [2]},
+        {"key": "k"},
+        {"epoch": EPOCH + "a"},
+        {"audience": "librarian"},
+        {"received": -1},
+        {"received": "3"},
+        {"received": True},
+        {"head": HASH[1:]},
+        {"processed": -1},
+        {"have": [[5]]},
+        {"have": [[5, 6, 7]]},
+        {"have": [5, 6]},
+        {"have": [[0, 6]]},
+        {"have": [[5, "6"]]},
+        {"have": {}},
+        {"have": [[n, n] for n in range(5, 135, 2)]},
+        {"refused": [{"seq": 2}]},
+        {"refused": [{"seq": 0, "rule": "PAGE-8"}]},
+        {"refused": [{"seq": 2, "rule": "a\nb"}]},
+        {"refused": [2]},
         {"refused": [{"seq": 2, "rule": ""}] * (limits.refused_max + 1)},
-        {"damaged": [0]}, {"damaged": ["4"]}, {"damaged": [4] * (limits.damaged_max + 1)},
+        {"damaged": [0]},
+        {"damaged": ["4"]},
+        {"damaged": [4] * (limits.damaged_max + 1)},
     ],
     ids=lambda members: repr(members)[:50],
-)  # fmt: skip
+)
 def test_a_member_of_a_stream_of_another_form(members: dict[str, Any]) -> None:
     """RCPT-1: in a stream."""
     taken(STREAM)
@@ -94,12 +114,18 @@ def test_a_stream_without_a_member(member: str) -> None:
 @pytest.mark.parametrize(
     "members",
     [
-        {"have": [[9, 5]]}, {"have": [[3, 5]]}, {"have": [[4, 5]]}, {"have": [[1, 1]]},
-        {"have": [[5, 6], [5, 6]]}, {"have": [[8, 9], [5, 6]]}, {"have": [[5, 6], [7, 8]]},
-        {"have": [[5, 8], [7, 9]]}, {"processed": 4},
+        {"have": [[9, 5]]},
+        {"have": [[3, 5]]},
+        {"have": [[4, 5]]},
+        {"have": [[1, 1]]},
+        {"have": [[5, 6], [5, 6]]},
+        {"have": [[8, 9], [5, 6]]},
+        {"have": [[5, 6], [7, 8]]},
+        {"have": [[5, 8], [7, 9]]},
+        {"processed": 4},
     ],
     ids=repr,
-)  # fmt: skip
+)
 def test_numbers_that_contradict_each_other(members: dict[str, Any]) -> None:
     """RCPT-14: also where the stream is not the first one of the receipt."""
     assert rule_of({**STREAM, **members}) == "RCPT-14"

@@ -76,7 +76,8 @@ GIVEN: list[dict[str, Any]] = [
 
 @pytest.mark.parametrize("given", GIVEN)
 def test_a_record_says_what_a_dataclass_says(given: dict[str, Any]) -> None:
-    mine, its = Tree(**given), Judge(**given)
+    mine = Tree(**given)
+    its = Judge(**given)
     assert repr(mine) == repr(its).replace("Judge", "Tree")
     assert asdict(mine) == asdict(its)
     assert field_names(mine) == field_names(Tree) == tuple(one.name for one in fields(its))
@@ -97,7 +98,8 @@ def test_what_is_equal_has_one_hash() -> None:
 
 
 def test_each_gets_a_list_of_its_own() -> None:
-    one, two = Tree(name="ash"), Tree(name="ash")
+    one = Tree(name="ash")
+    two = Tree(name="ash")
     one.leaves.append(Leaf("red"))
     assert (one.first, two.leaves) == (Leaf("red"), [])
 

@@ -151,60 +151,80 @@ def charter(trust: Trust, version: int = 1, **more: Any) -> Charter:
 
 # ---------------------------------------------------------------------- test_updater_key_rotations
 
-FIVE, SIX = range(5), (0, 1, 3, 4, 5)
+FIVE = range(5)
+SIX = (0, 1, 3, 4, 5)
 ROOTS = {
     "1-of-1-key-rotation": [
-        Version([1], 1, [1]), Version([2], 1, [2, 1]), Version([2], 1, [2]),
+        Version([1], 1, [1]),
+        Version([2], 1, [2, 1]),
+        Version([2], 1, [2]),
     ],
     "1-of-1-key-rotation-unused-signatures": [
-        Version([1], 1, [1]), Version([2], 1, [3, 2, 1, 4], "AUTH-4"),
+        Version([1], 1, [1]),
+        Version([2], 1, [3, 2, 1, 4], "AUTH-4"),
     ],
     "first-root-unused-signatures": [Version([1], 1, [3, 1, 4], "AUTH-4")],
     "3-of-5-sign-with-different-keycombos": [
-        Version(FIVE, 3, [0, 2, 4]), Version(FIVE, 3, [0, 4, 1]),
-        Version(FIVE, 3, [0, 1, 3]), Version(FIVE, 3, [0, 1, 3]),
+        Version(FIVE, 3, [0, 2, 4]),
+        Version(FIVE, 3, [0, 4, 1]),
+        Version(FIVE, 3, [0, 1, 3]),
+        Version(FIVE, 3, [0, 1, 3]),
     ],
     "3-of-5-one-key-rotated": [Version(FIVE, 3, [0, 2, 4]), Version(SIX, 3, [0, 4, 1])],
     "3-of-5-one-key-rotated-with-intermediate-step": [
-        Version(FIVE, 3, [0, 2, 4]), Version(SIX, 3, [0, 2, 4, 5]), Version(SIX, 3, [0, 4, 5]),
+        Version(FIVE, 3, [0, 2, 4]),
+        Version(SIX, 3, [0, 2, 4, 5]),
+        Version(SIX, 3, [0, 4, 5]),
     ],
     "3-of-5-all-keys-rotated-with-intermediate-step": [
-        Version(FIVE, 3, [0, 2, 4]), Version(range(5, 10), 3, [0, 2, 4, 5, 6, 7]),
+        Version(FIVE, 3, [0, 2, 4]),
+        Version(range(5, 10), 3, [0, 2, 4, 5, 6, 7]),
         Version(range(5, 10), 3, [5, 6, 7]),
     ],
     "1-of-3-threshold-increase-to-2-of-3": [
-        Version([1, 2, 3], 1, [1]), Version([1, 2, 3], 2, [1, 2]),
+        Version([1, 2, 3], 1, [1]),
+        Version([1, 2, 3], 2, [1, 2]),
     ],
     "2-of-3-threshold-decrease-to-1-of-3": [
-        Version([1, 2, 3], 2, [1, 2]), Version([1, 2, 3], 1, [1, 2]), Version([1, 2, 3], 1, [1]),
+        Version([1, 2, 3], 2, [1, 2]),
+        Version([1, 2, 3], 1, [1, 2]),
+        Version([1, 2, 3], 1, [1]),
     ],
     "1-of-2-threshold-increase-to-2-of-2": [Version([1], 1, [1]), Version([1, 2], 2, [1, 2])],
     "1-of-1-key-rotation-fail-not-signed-with-old-key": [
-        Version([1], 1, [1]), Version([2], 1, [2], "ROOT-9"),
+        Version([1], 1, [1]),
+        Version([2], 1, [2], "ROOT-9"),
     ],
     "1-of-1-key-rotation-fail-not-signed-with-old-key-but-with-others": [
-        Version([1], 1, [1]), Version([2], 1, [2, 3, 4], "AUTH-4"),
+        Version([1], 1, [1]),
+        Version([2], 1, [2, 3, 4], "AUTH-4"),
     ],
     "1-of-1-key-rotation-fail-not-signed-with-new-key": [
-        Version([1], 1, [1]), Version([2], 1, [1], "ROOT-10"),
+        Version([1], 1, [1]),
+        Version([2], 1, [1], "ROOT-10"),
     ],
     "1-of-1-key-rotation-fail-not-signed-with-new-key-but-with-others": [
-        Version([1], 1, [1]), Version([2], 1, [1, 3, 4], "AUTH-4"),
+        Version([1], 1, [1]),
+        Version([2], 1, [1, 3, 4], "AUTH-4"),
     ],
     "3-of-5-one-key-rotate-fails-not-signed-with-3-new-keys": [
-        Version(FIVE, 3, [0, 2, 4]), Version(SIX, 3, [0, 2, 4], "ROOT-10"),
+        Version(FIVE, 3, [0, 2, 4]),
+        Version(SIX, 3, [0, 2, 4], "ROOT-10"),
     ],
     "3-of-5-one-key-rotate-fails-not-signed-with-3-old-keys": [
-        Version(FIVE, 3, [0, 2, 4]), Version(SIX, 3, [0, 4, 5], "ROOT-9"),
+        Version(FIVE, 3, [0, 2, 4]),
+        Version(SIX, 3, [0, 4, 5], "ROOT-9"),
     ],
     "1-of-3-threshold-bump-to-2-of-3-fails-new-threshold-not-reached": [
-        Version([1, 2, 3], 1, [1]), Version([1, 2, 3], 2, [2], "ROOT-10"),
+        Version([1, 2, 3], 1, [1]),
+        Version([1, 2, 3], 2, [2], "ROOT-10"),
     ],
     "2-of-3-threshold-decr-to-1-of-3-fails-old-threshold-not-eached": [
-        Version([1, 2, 3], 2, [1, 2]), Version([1, 2, 3], 1, [1], "ROOT-9"),
+        Version([1, 2, 3], 2, [1, 2]),
+        Version([1, 2, 3], 1, [1], "ROOT-9"),
     ],
     "first-root-threshold-not-reached": [Version([1, 2, 3], 2, [1], "ROOT-10")],
-}  # fmt: skip
+}
 OTHERS = {
     "1-of-1-key-rotation": Version([2], 1, [2]),
     "1-of-1-key-rotation-unused-signatures": Version([1], 1, [3, 1, 4], "AUTH-4"),

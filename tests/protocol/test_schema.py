@@ -22,14 +22,39 @@ DATA = {name: canonical.decode(data) for name, data in DOCUMENTS.items()}
 
 # The words of JSON Schema that `faults` below knows.
 CHECKED = {
-    "$defs", "$id", "$schema", "$ref", "default", "type", "const", "enum", "pattern", "minLength",
-    "maxLength", "minimum", "maximum", "minItems", "maxItems", "items", "prefixItems",
-    "properties", "required", "additionalProperties", "anyOf", "allOf", "if", "then",
-}  # fmt: skip
+    "$defs",
+    "$id",
+    "$schema",
+    "$ref",
+    "default",
+    "type",
+    "const",
+    "enum",
+    "pattern",
+    "minLength",
+    "maxLength",
+    "minimum",
+    "maximum",
+    "minItems",
+    "maxItems",
+    "items",
+    "prefixItems",
+    "properties",
+    "required",
+    "additionalProperties",
+    "anyOf",
+    "allOf",
+    "if",
+    "then",
+}
 TYPES = {
-    "object": dict, "array": list, "string": str, "integer": int, "boolean": bool,
+    "object": dict,
+    "array": list,
+    "string": str,
+    "integer": int,
+    "boolean": bool,
     "null": type(None),
-}  # fmt: skip
+}
 
 
 def faults(value: Any, schema: Schema, top: Schema, at: str = "$") -> Iterator[str]:

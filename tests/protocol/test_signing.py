@@ -32,7 +32,8 @@ Point = tuple[int, int]
 
 
 def add(a: Point, b: Point) -> Point:
-    (x1, y1), (x2, y2) = a, b
+    (x1, y1) = a
+    (x2, y2) = b
     t = D * x1 * x2 * y1 * y2
     x = (x1 * y2 + x2 * y1) * pow(1 + t, -1, P)
     y = (y1 * y2 + x1 * x2) * pow(1 - t, -1, P)
@@ -44,7 +45,8 @@ def times(scalar: int, point: Point) -> Point:
     while scalar:
         if scalar & 1:
             total = add(total, point)
-        point, scalar = add(point, point), scalar >> 1
+        point = add(point, point)
+        scalar = scalar >> 1
     return total
 
 
@@ -222,7 +224,8 @@ def test_there_are_eight_small_points_in_fourteen_encodings() -> None:
 @pytest.mark.parametrize("point", SMALL, ids=str)
 def test_a_small_key_would_sign_anything(point: Point) -> None:
     """SIG-4: a signature nobody made, which the backend accepts under a small-order key."""
-    key, r = encoded(point), encoded(times(5, BASE))
+    key = encoded(point)
+    r = encoded(times(5, BASE))
     forged = r + (5).to_bytes(32, "little")
     fooled = [message for message in messages() if bare_verify(key, message, forged)]
     assert fooled
@@ -233,7 +236,8 @@ def test_a_small_key_would_sign_anything(point: Point) -> None:
 def test_a_small_r_would_pass_under_a_mixed_key(point: Point) -> None:
     """SIG-4: R of small order under a key with a small component, accepted by the backend."""
     scalar = scalar_of(SEED)
-    key, r = encoded(add(times(scalar, BASE), EIGHT)), encoded(point)
+    key = encoded(add(times(scalar, BASE), EIGHT))
+    r = encoded(point)
     fooled = 0
     for message in messages():
         s = challenge(r, key, message) * scalar % L

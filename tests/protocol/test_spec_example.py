@@ -43,7 +43,8 @@ def test_the_example_is_what_the_rules_say(example: dict[str, str]) -> None:
     public = private.public_key().public_bytes_raw()
     assert urlsafe_b64encode(public).rstrip(b"=").decode() == example["key"]
     assert b32(sha256(public).digest())[:26] == example["fingerprint"].replace("-", "")
-    item, signed = canonical(example["item"]), canonical(example["signed"])
+    item = canonical(example["item"])
+    signed = canonical(example["signed"])
     assert [item.decode(), signed.decode()] == [example["item"], example["signed"]]
     assert sha256(item).hexdigest() == example["its hash"]
     assert b32(sha256(item).digest())[:26] == example["its id"]

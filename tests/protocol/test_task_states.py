@@ -43,5 +43,8 @@ def test_each_failed_try_waits_longer_and_asks_for_more() -> None:
     pauses = [tasks.retry_backoff_ms(tries) for tries in (1, 2, 3, 4)]
     assert pauses == [60_000, 300_000, 1_500_000, 1_500_000]
     assert [tasks.escalate_level("light", tries) for tries in range(4)] == [
-        "light", "normal", "hard", "hard",
-    ]  # fmt: skip
+        "light",
+        "normal",
+        "hard",
+        "hard",
+    ]

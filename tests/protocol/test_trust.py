@@ -40,8 +40,11 @@ from soma_protocol.governance.verify import (
 from soma_protocol.signing import Signer
 from tests.support.samples import AT, HASH, NETWORK, SALT
 
-KAY, LEE = Signer(b"k" * 32), Signer(b"l" * 32)  # of the root
-EVE, FAY, GUS = Signer(b"e" * 32), Signer(b"f" * 32), Signer(b"g" * 32)
+KAY = Signer(b"k" * 32)
+LEE = Signer(b"l" * 32)  # of the root
+EVE = Signer(b"e" * 32)
+FAY = Signer(b"f" * 32)
+GUS = Signer(b"g" * 32)
 ALL = tuple(role for role in ROLES if role != "root")
 ROOT = Root(
     version=1,
@@ -58,9 +61,13 @@ def gives(
     """A delegation of every role, unless told otherwise, that one steward signed."""
     values = {"roles": ALL, "stewards": tuple(Steward(name="s", key=one.key) for one in to)}
     body = Delegation(
-        network=NETWORK, scope=scope, version=version, at=AT,
-        prev=None if version == 1 else HASH, **(values | more),
-    )  # fmt: skip
+        network=NETWORK,
+        scope=scope,
+        version=version,
+        at=AT,
+        prev=None if version == 1 else HASH,
+        **(values | more),
+    )
     return SignedDelegation(body, frozenset((by.key,)), f"{scope} {version} {by.key}")
 
 
@@ -195,11 +202,14 @@ def test_a_roster_has_no_more_members_than_its_signers_may_admit() -> None:
 
 def chain(length: int) -> list[SignedDelegation]:
     """Each steward delegates a narrower scope to the next."""
-    found, by, scope = [], KAY, "x"
+    found = []
+    by = KAY
+    scope = "x"
     for n in range(length):
         to = Signer(bytes((200 + n,)) * 32)
         found.append(gives(scope, to, by=by))
-        by, scope = to, f"x.{scope}"
+        by = to
+        scope = f"x.{scope}"
     return found
 
 
@@ -207,8 +217,10 @@ def test_delegations_hang_on_each_other_at_most_eight_deep() -> None:
     """AUTH-18: the ninth gives nothing, and is refused."""
     signed = chain(10)
     found = trust(*signed)
-    deep = [may(found, Signer(bytes((200 + n,)) * 32), one.delegation.scope)
-            for n, one in enumerate(signed)]  # fmt: skip
+    deep = [
+        may(found, Signer(bytes((200 + n,)) * 32), one.delegation.scope)
+        for n, one in enumerate(signed)
+    ]
     assert deep == [True] * limits.delegation_depth_max + [False] * 2
     by = [KAY, *(Signer(bytes((200 + n,)) * 32) for n in range(9))]
     assert rule(trust(*signed[:7]), signed[7].delegation, by[7]) is None

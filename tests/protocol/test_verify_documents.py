@@ -58,9 +58,12 @@ BODIES: dict[str, StewardBody] = {
     body.type: body for body in (ROOT, CHARTER, ROSTER, HALT, DELEGATION, REVOCATION, DECISION)
 }
 SIGNERS = {
-    "steward": STEWARD, "deputy": DEPUTY, "core": CORE, "librarian": LIBRARIAN,
+    "steward": STEWARD,
+    "deputy": DEPUTY,
+    "core": CORE,
+    "librarian": LIBRARIAN,
     "stranger": STRANGER,
-}  # fmt: skip
+}
 TABLE = {
     "soma/root/1": {"steward"},
     "soma/charter/1": {"steward"},
@@ -369,10 +372,17 @@ def signed_again(**members: Any) -> bytes:
 @pytest.mark.parametrize(
     "members",
     [
-        {"version": "1"}, {"version": None}, {"at": None}, {"network": HASH[1:]},
-        {"stewards": None}, {"roles": None}, {"stewards": [{"name": "ada"}]},
-        {"stewards": [{"name": "Ada", "key": CORE.key}]}, {"stewards": [{"name": "a", "key": "k"}]},
-        {"roles": [{"role": "root"}]}, {"roles": [{"role": "Root", "keys": []}]},
+        {"version": "1"},
+        {"version": None},
+        {"at": None},
+        {"network": HASH[1:]},
+        {"stewards": None},
+        {"roles": None},
+        {"stewards": [{"name": "ada"}]},
+        {"stewards": [{"name": "Ada", "key": CORE.key}]},
+        {"stewards": [{"name": "a", "key": "k"}]},
+        {"roles": [{"role": "root"}]},
+        {"roles": [{"role": "Root", "keys": []}]},
         {"roles": [{"role": "root", "keys": [], "threshold": limits.stewards_max + 1}]},
         {"roles": [{"role": "root", "keys": [], "threshold": 0}]},
         {"roles": [{"role": "root", "keys": [], "threshold": True}]},
@@ -382,7 +392,7 @@ def signed_again(**members: Any) -> bytes:
         {"stewards": [{"name": "ada", "key": CORE.key}] * (limits.stewards_max + 1)},
     ],
     ids=lambda members: repr(members)[:50],
-)  # fmt: skip
+)
 def test_a_root_of_another_form(members: dict[str, Any]) -> None:
     """ROOT-1: a threshold that this version cannot keep is refused, never taken as 1."""
     assert root_rule(signed_again(**members)) == "ROOT-1"
@@ -394,12 +404,16 @@ MINE = {"role": "root", "keys": [STEWARD.key]}
 @pytest.mark.parametrize(
     "roles",
     [
-        [], [{**MINE, "role": "charter"}], [{**MINE, "scope": "eu"}], [{**MINE, "keys": []}],
-        [{**MINE, "threshold": 2}], [MINE, {"role": "roster", "keys": [CORE.key]}],
+        [],
+        [{**MINE, "role": "charter"}],
+        [{**MINE, "scope": "eu"}],
+        [{**MINE, "keys": []}],
+        [{**MINE, "threshold": 2}],
+        [MINE, {"role": "roster", "keys": [CORE.key]}],
         [MINE, {"role": "order", "keys": [STEWARD.key, STEWARD.key], "threshold": 2}],
     ],
     ids=lambda roles: repr(roles)[:50],
-)  # fmt: skip
+)
 def test_a_root_under_which_nobody_could_go_on(roles: list[dict[str, Any]]) -> None:
     """ROOT-6: it would shut out its own stewards, or count one of them twice."""
     assert root_rule(signed_again(roles=roles)) == "ROOT-6"

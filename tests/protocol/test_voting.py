@@ -41,7 +41,8 @@ from soma_protocol.voting import (
 from tests.support.samples import AT, CLUSTER, HASH, NETWORK, OTHER_NETWORK, SALT
 
 DIGEST = "d" * 64
-SLOW, FAST = Choice("1" * 64, "slow"), Choice("2" * 64, "fast")
+SLOW = Choice("1" * 64, "slow")
+FAST = Choice("2" * 64, "fast")
 
 
 @lru_cache(maxsize=2_000)
@@ -109,11 +110,17 @@ class TestBallots:
     @pytest.mark.parametrize(
         "change",
         [
-            {"key": "other"}, {"roster": 4}, {"members": HASH}, {"version": 2},
-            {"proposal": "2" * 64}, {"value": "slow "}, {"yes": False},
-            {"voter": signer(2).key}, {"sig": "A" * 86},
+            {"key": "other"},
+            {"roster": 4},
+            {"members": HASH},
+            {"version": 2},
+            {"proposal": "2" * 64},
+            {"value": "slow "},
+            {"yes": False},
+            {"voter": signer(2).key},
+            {"sig": "A" * 86},
         ],
-    )  # fmt: skip
+    )
     def test_whatever_is_changed_it_is_signed_no_more(self, change: dict[str, Any]) -> None:
         """VOTE-3: every member is signed."""
         vote = replace(cast_vote(SLOT, SLOW, True, NETWORK, signer(1)), **change)
@@ -182,9 +189,11 @@ class TestCounting:
         """VOTE-9: exactly this key, version and roster."""
         five = electors(5)
         for slot in (
-            SLOT._replace(key="other"), SLOT._replace(version=2), SLOT._replace(roster=2),
+            SLOT._replace(key="other"),
+            SLOT._replace(version=2),
+            SLOT._replace(roster=2),
             SLOT._replace(members=HASH),
-        ):  # fmt: skip
+        ):
             assert tally_ballots(five, SLOT, [said(0, slot=slot)]).yes == {}
             assert tally_ballots(five, slot, [said(0)]).yes == {}
         assert tally_ballots(five, SLOT, [said(5)]).yes == {}
@@ -193,7 +202,9 @@ class TestCounting:
 
     def test_what_cannot_both_stand(self) -> None:
         """VOTE-4, VOTE-10: YES to two, or YES and NO to one; NO to many can stand."""
-        yes, no, other = said(0), said(0, yes=False), said(0, FAST)
+        yes = said(0)
+        no = said(0, yes=False)
+        other = said(0, FAST)
         refusal = said(0, FAST, yes=False)
         assert ballots_conflict(yes, no)
         assert ballots_conflict(yes, other)
@@ -225,7 +236,9 @@ class TestCounting:
 
     def test_two_ballots_prove_it(self) -> None:
         """VOTE-4: nothing but the two documents is believed."""
-        one, other, no = said(0), said(0, FAST), said(0, FAST, yes=False)
+        one = said(0)
+        other = said(0, FAST)
+        no = said(0, FAST, yes=False)
         data = [encode_ballot(ballot, NETWORK) for ballot in (one, other, no, said(1, FAST))]
         assert prove_double_vote(data[0], data[1], NETWORK) == (one, other)
         for second in (data[0], data[2], data[3]):
@@ -272,8 +285,11 @@ class TestCertificates:
         refused("VOTE-5", made, NETWORK, build_electorate(roster([]), HASH))
         refused("VOTE-8", made, OTHER_NETWORK, five)
         changes: list[dict[str, Any]] = [
-            {"value": "fast"}, {"proposal": HASH}, {"version": 2}, {"key": "other"},
-        ]  # fmt: skip
+            {"value": "fast"},
+            {"proposal": HASH},
+            {"version": 2},
+            {"key": "other"},
+        ]
         for change in changes:
             refused("VOTE-8", replace(made, **change), NETWORK, five)
         raw = canonical.decode_base64(made.sigs, 4 * 64)

@@ -8,7 +8,9 @@ from soma_protocol.errors import MissingError
 from soma_registry import blobs, layout
 from soma_registry.memory import MemoryShare
 
-A, B, C = ("a" * 64, "b" * 64, "c" * 64)
+A = "a" * 64
+B = "b" * 64
+C = "c" * 64
 
 
 def test_what_is_offered_is_listed_with_its_size(share: MemoryShare) -> None:

@@ -11,11 +11,9 @@ from soma_registry import inbox, layout
 from soma_registry.layout import PageName
 from soma_registry.memory import MemoryShare
 
-ONE, TEN, OTHER = (
-    PageName("core", "abcdefg2", 1),
-    PageName("core", "abcdefg2", 10),
-    PageName("ada", "zzzzzzz7", 3),
-)
+ONE = PageName("core", "abcdefg2", 1)
+TEN = PageName("core", "abcdefg2", 10)
+OTHER = PageName("ada", "zzzzzzz7", 3)
 
 
 def test_a_delivered_message_is_found_and_fetched(share: MemoryShare) -> None:

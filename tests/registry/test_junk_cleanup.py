@@ -42,7 +42,8 @@ def test_a_call_clears_and_remembers_a_bound(
     monkeypatch.setattr(peer_folder, "cleared_max", 4)
     nodes = share.get_folder_nodes(INBOX)
     nodes.update({f"junk{n}": b"" for n in range(10)} | {f".tmp.{n}": b"" for n in range(10)})
-    waiting, left = b"", []
+    waiting = b""
+    left = []
     for _ in range(6):
         cleared = remove_junk(share, INBOX, inbox.is_message_file, waiting)
         assert cleared.removed_count <= 4

@@ -72,16 +72,35 @@ def test_every_path_is_one_that_a_share_takes(
 
 
 JUNK = [
-    "", ".", "page", ".page", "core.abcdefg2.17.page.tmp", ".core.abcdefg2.17.page",
-    "core.abcdefg2.17.page\n", "core.abcdefg2.17 (1).page", "core.abcdefg2.17.sync-conflict.page",
-    "core.abcdefg2.17.PAGE", "Core.abcdefg2.17.page", "core.ABCDEFG2.17.page",
-    "core.abcdefg1.17.page", "core.abcdefg.17.page", "core.abcdefg22.17.page",
-    "core.abcdefg2.017.page", "core.abcdefg2.0.page", "core.abcdefg2.-1.page",
-    "core.abcdefg2..page", "core.abcdefg2.1e3.page", "core.abcdefg2.\u0661.page",
+    "",
+    ".",
+    "page",
+    ".page",
+    "core.abcdefg2.17.page.tmp",
+    ".core.abcdefg2.17.page",
+    "core.abcdefg2.17.page\n",
+    "core.abcdefg2.17 (1).page",
+    "core.abcdefg2.17.sync-conflict.page",
+    "core.abcdefg2.17.PAGE",
+    "Core.abcdefg2.17.page",
+    "core.ABCDEFG2.17.page",
+    "core.abcdefg1.17.page",
+    "core.abcdefg.17.page",
+    "core.abcdefg22.17.page",
+    "core.abcdefg2.017.page",
+    "core.abcdefg2.0.page",
+    "core.abcdefg2.-1.page",
+    "core.abcdefg2..page",
+    "core.abcdefg2.1e3.page",
+    "core.abcdefg2.\u0661.page",
     "core.abcdefg2.1\u0661.page",
-    "core.abcdefg2.10000000000000000.page", "-core.abcdefg2.17.page", "core-.abcdefg2.17.page",
-    f"{'c' * 33}.abcdefg2.17.page", "core@lab.abcdefg2.17.page", "coré.abcdefg2.17.page",
-]  # fmt: skip
+    "core.abcdefg2.10000000000000000.page",
+    "-core.abcdefg2.17.page",
+    "core-.abcdefg2.17.page",
+    f"{'c' * 33}.abcdefg2.17.page",
+    "core@lab.abcdefg2.17.page",
+    "coré.abcdefg2.17.page",
+]
 
 
 @pytest.mark.parametrize("name", JUNK)
@@ -105,13 +124,25 @@ def test_as_long_as_numbers_may_be() -> None:
 @pytest.mark.parametrize(
     "name",
     [
-        "1.root.01234567.json\n", "0.root.01234567.json", "01.root.01234567.json",
-        "1.order.01234567.json", "1.root.0123456.json", "1.root.012345678.json",
-        "1.root.ABCDEF01.json", "1.root.01234567.json.tmp", "root.01234567.json", "1.root..json",
-        "1.roots.01234567.json", "0123456789abcde.json", "0123456789abcdef0.json",
-        "0123456789ABCDEF.json", "0123456789abcdef.json\n", "0123456789abcdef (1).json", "",
+        "1.root.01234567.json\n",
+        "0.root.01234567.json",
+        "01.root.01234567.json",
+        "1.order.01234567.json",
+        "1.root.0123456.json",
+        "1.root.012345678.json",
+        "1.root.ABCDEF01.json",
+        "1.root.01234567.json.tmp",
+        "root.01234567.json",
+        "1.root..json",
+        "1.roots.01234567.json",
+        "0123456789abcde.json",
+        "0123456789abcdef0.json",
+        "0123456789ABCDEF.json",
+        "0123456789abcdef.json\n",
+        "0123456789abcdef (1).json",
+        "",
     ],
-)  # fmt: skip
+)
 def test_other_names_are_no_documents(name: str) -> None:
     """LAYOUT-2: in neither folder."""
     assert not layout.is_document_file(name)

@@ -65,7 +65,8 @@ def guarded(tmp_path: Path) -> Iterator[LocalNatsServers]:
 
 
 def test_a_team_begins_on_a_server_as_in_a_folder(tmp_path: Path) -> None:
-    kay, place = PeerCli(tmp_path), get_shared_server().share_url("first-steps")
+    kay = PeerCli(tmp_path)
+    place = get_shared_server().share_url("first-steps")
     bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
     assert f"is a network now, in {place}" in kay("init", place, "--as", "kay", *OPEN).stdout
     line = kay("invite", "bob").stdout.split()
@@ -84,7 +85,8 @@ def test_a_team_begins_on_a_server_as_in_a_folder(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_resident_peer_is_told_by_the_servers_also_after_they_were_away(tmp_path: Path) -> None:
-    kay, bob = PeerCli(tmp_path), PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
+    kay = PeerCli(tmp_path)
+    bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
     with running_servers(tmp_path) as one:
         kay("init", one.share_url("team"), "--as", "kay", *OPEN)
         bob(*kay("invite", "bob").stdout.split()[1:], "--every", "never")
@@ -103,7 +105,8 @@ def test_a_resident_peer_is_told_by_the_servers_also_after_they_were_away(tmp_pa
 
 def test_a_subscription_is_made_anew_after_the_server_was_away(tmp_path: Path) -> None:
     with running_servers(tmp_path) as one:
-        share, told = NatsShare.create(one.share_url("team")), threading.Event()
+        share = NatsShare.create(one.share_url("team"))
+        told = threading.Event()
         hints = StreamWatcher(one.share_url("team"), told.set)
         share.make_folder("inbox")
         assert hints.watch_folders(["inbox"]) is None
@@ -176,7 +179,8 @@ def test_tls_proves_both_sides_and_is_never_done_without(tmp_path: Path) -> None
     pem = write_certificate(tmp_path / "both.pem")
     tls = f'tls {{ cert_file: "{pem}", key_file: "{pem}", ca_file: "{pem}", verify: true }}'
     with running_servers(tmp_path, extra_config=tls) as one:
-        place, plain = one.share_url("team"), get_shared_server().share_url("team")
+        place = one.share_url("team")
+        plain = get_shared_server().share_url("team")
         for to, ca in ((place, write_certificate(tmp_path / "other.pem")), (plain, pem)):
             kay = with_context(tmp_path, to, ca=ca, cert=pem)
             assert "no trusted encrypted" in kay("init", to, "--as", "kay", *OPEN, code=5).stderr
@@ -185,15 +189,14 @@ def test_tls_proves_both_sides_and_is_never_done_without(tmp_path: Path) -> None
 
 
 def test_the_doctor_warns_where_a_server_does_not_sync_every_write(tmp_path: Path) -> None:
-    kay, bob = PeerCli(tmp_path), PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
+    kay = PeerCli(tmp_path)
+    bob = PeerCli(tmp_path, env={"PEER_HOME": str(tmp_path / "bob")})
     with running_servers(tmp_path) as one:
         kay("init", one.share_url("team"), "--as", "kay", *OPEN)
         bob(*kay("invite", "bob").stdout.split()[1:], "--every", "never")
         bob("tick")
-        [(host, port)], file = (
-            get_connection(one.share_url("team")).servers,
-            Path(one.config_path(0)),
-        )
+        [(host, port)] = get_connection(one.share_url("team")).servers
+        file = Path(one.config_path(0))
         monitored = f"{file.read_text()}\nhttp: {host}:{port + 4000}\n"
         for interval, said in (("always", "syncs"), ('"2m"', "does not sync")):
             one.kill(0)
@@ -203,7 +206,8 @@ def test_the_doctor_warns_where_a_server_does_not_sync_every_write(tmp_path: Pat
 
 
 def test_a_stream_that_an_administrator_made_is_used_as_it_is(tmp_path: Path) -> None:
-    kay, place = PeerCli(tmp_path), get_shared_server().share_url("made")
+    kay = PeerCli(tmp_path)
+    place = get_shared_server().share_url("made")
     config = {"name": "made", "subjects": ["made.>"], "max_age": 10**15}
     get_connection(place).request_all(
         [NatsRequest("$JS.API.STREAM.CREATE.made", json.dumps(config).encode())]
@@ -222,7 +226,8 @@ def test_what_is_no_address_is_refused(tmp_path: Path, hosts: str) -> None:
 
 def test_subjects_that_no_file_could_have_are_junk_that_can_be_cleared() -> None:
     """SHARE-3, SHARE-19."""
-    place, seen = get_shared_server().share_url("junk"), list[str]()
+    place = get_shared_server().share_url("junk")
+    seen = list[str]()
     share = NatsShare.create(place)
     get_connection(place).request_all(
         [NatsRequest(f"junk.{one}", b"") for one in ("%2E%2E", "a%2Fb", "%00", "%61")]
@@ -235,8 +240,10 @@ def test_a_large_file_is_whole_though_the_last_answer_was_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """SHARE-9."""
-    place, data = get_shared_server().share_url("unanswered"), bytes(100_000)
-    share, ask = NatsShare.create(place), get_connection(place).request_all
+    place = get_shared_server().share_url("unanswered")
+    data = bytes(100_000)
+    share = NatsShare.create(place)
+    ask = get_connection(place).request_all
 
     def unanswered(asks: list[NatsRequest]) -> object:
         answers = ask(asks)
@@ -324,10 +331,8 @@ def text_of(data: bytes) -> str:
 
 @pytest.mark.slow
 def test_a_team_moves_to_a_server_and_back_with_mail_under_way(tmp_path: Path) -> None:
-    typist, places = (
-        make_network(tmp_path),
-        [get_shared_server().share_url("moved"), str(tmp_path / "share")],
-    )
+    typist = make_network(tmp_path)
+    places = [get_shared_server().share_url("moved"), str(tmp_path / "share")]
     (tmp_path / "large").write_bytes(bytes(range(256)) * 5_000)
     for to in places:
         typist("send", "scout", to, "--attach", "large", "--as", "core")
@@ -344,7 +349,8 @@ def test_a_team_moves_to_a_server_and_back_with_mail_under_way(tmp_path: Path) -
 def test_who_has_no_credentials_yet_is_told_so_and_follows_later(
     tmp_path: Path, guarded: LocalNatsServers
 ) -> None:
-    typist, place = make_network(tmp_path), guarded.share_url("team")
+    typist = make_network(tmp_path)
+    place = guarded.share_url("team")
     allowed = with_context(tmp_path, place, user="kay", password="secret")
     allowed("network", "move", place)
     assert "credentials" in typist("join", "share", "--name", "core", code=5).stderr

@@ -16,9 +16,16 @@ from soma_registry import probe as probing
 from soma_registry.probe import PROBE_FOLDER, DriveCapabilities, probe_drive
 
 GOOD = DriveCapabilities(
-    supports_replace=True, supports_exclusive_create=True, syncs_files=True, syncs_folders=True, case_insensitive=False,
-    mtime_resolution_ns=1, write_ms=0, list_ms=0, supports_change_events=True,
-)  # fmt: skip
+    supports_replace=True,
+    supports_exclusive_create=True,
+    syncs_files=True,
+    syncs_folders=True,
+    case_insensitive=False,
+    mtime_resolution_ns=1,
+    write_ms=0,
+    list_ms=0,
+    supports_change_events=True,
+)
 
 
 def tried(folder: Path) -> DriveCapabilities:
@@ -73,7 +80,8 @@ def test_a_drive_that_knows_no_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 def test_a_drive_with_coarse_dates_that_ignores_case(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    real, exists = os.utime, os.path.exists
+    real = os.utime
+    exists = os.path.exists
     monkeypatch.setattr(os, "utime", lambda path, ns: real(path, ns=(0, ns[1] // 10**10 * 10**10)))
     monkeypatch.setattr(os.path, "exists", lambda path: exists(str(path).replace("FILE", "file")))
     assert list_drive_weaknesses(tried(tmp_path)) == [

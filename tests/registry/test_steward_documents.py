@@ -40,8 +40,11 @@ def test_placed_documents_are_found(share: MemoryShare) -> None:
     paths = list(steward_documents.iter_document_paths(share))
     assert sorted(path.partition("/")[0] for path in paths) == ["charter"] * 3 + ["orders"]
     assert {steward_documents.fetch_document(share, path) for path in paths} == {
-        ROOT_DATA, CHARTER_DATA, ROSTER_DATA, ORDER_DATA,
-    }  # fmt: skip
+        ROOT_DATA,
+        CHARTER_DATA,
+        ROSTER_DATA,
+        ORDER_DATA,
+    }
 
 
 def test_junk_is_ignored(share: MemoryShare) -> None:

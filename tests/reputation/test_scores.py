@@ -128,7 +128,8 @@ def test_a_clock_that_is_set_forgives_nobody() -> None:
 def test_two_pages_at_one_place_cost_reputation_until_a_steward_says_that_others_did_it() -> None:
     """REP-1, REP-5: the proof counts, whoever holds both pages; a compromised key blames nobody."""
     network = make_network()
-    scout, signer = network.peers["scout"], network.peers["scout"].signer
+    scout = network.peers["scout"]
+    signer = network.peers["scout"].signer
     for text in ("one", "other"):
         name, data, _ = network.forge_page("scout", "core", [text], epoch="c" * 26)
         network.put_in_inbox("core", name, data)

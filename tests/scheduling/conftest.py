@@ -27,9 +27,15 @@ def plan(tmp_path: Path) -> SchedulePlan:
     folder = tmp_path / "peers" / "core"
     folder.mkdir(parents=True)
     return SchedulePlan(
-        name="core", address="core@lab", network="46e1a798" * 8,
+        name="core",
+        address="core@lab",
+        network="46e1a798" * 8,
         command=(sys.executable, "-P", "-m", "peer", "tick", "--spread"),
         test_command=(sys.executable, "-P", "-m", "peer", "tick"),
-        cron="0 */6 * * *", zone="", active_hours="", is_daemon=False, folder=str(folder),
+        cron="0 */6 * * *",
+        zone="",
+        active_hours="",
+        is_daemon=False,
+        folder=str(folder),
         log=str(folder / "schedule.log"),
-    )  # fmt: skip
+    )

@@ -49,8 +49,9 @@ def can_unshare() -> bool:
         and subprocess.run(
             ["unshare", "--mount", "--pid", "--fork", "mount", "-t", "tmpfs", "none", "/mnt"],
             capture_output=True,
-        ).returncode == 0
-    )  # fmt: skip
+        ).returncode
+        == 0
+    )
 
 
 @pytest.mark.slow
@@ -69,11 +70,29 @@ def test_a_real_cron_daemon_runs_a_tick(tmp_path: Path) -> None:
     beat = typed.share / "peers" / "core" / "heartbeat.json"
     before = json.loads(beat.read_bytes())
     done = subprocess.run(
-        ["unshare", "--mount", "--propagation", "private", "--pid", "--fork", "--kill-child",
-         "sh", "-c", SCRIPT, "sh", tmp_path, beat, sys.executable, "-m", "peer"],
+        [
+            "unshare",
+            "--mount",
+            "--propagation",
+            "private",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            "sh",
+            "-c",
+            SCRIPT,
+            "sh",
+            tmp_path,
+            beat,
+            sys.executable,
+            "-m",
+            "peer",
+        ],
         env=typed.environment | {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},
-        capture_output=True, text=True, timeout=200,
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        timeout=200,
+    )
     log = typed.get_peer_dir("core") / "schedule.log"
     assert done.returncode == 0, done.stderr
     assert log.read_text().startswith("core  tick "), done.stderr

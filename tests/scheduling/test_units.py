@@ -20,9 +20,21 @@ from peer.scheduling.host import Host
 from peer.scheduling.plan import SchedulePlan
 
 STRANGE = (
-    "a b", "100%", 'q"uote', "it's", "$HOME ${PATH}", "back\\slash", "end\\", "ünï→", "", "%%",
-    '\\"', "*", "#x", "a;b",
-)  # fmt: skip
+    "a b",
+    "100%",
+    'q"uote',
+    "it's",
+    "$HOME ${PATH}",
+    "back\\slash",
+    "end\\",
+    "ünï→",
+    "",
+    "%%",
+    '\\"',
+    "*",
+    "#x",
+    "a;b",
+)
 UNIT = "soma-peer-core.lab.46e1a798"
 
 
@@ -68,9 +80,10 @@ def test_words_survive_launchd_and_every_field_is_known(plan: SchedulePlan, mach
         "StandardErrorPath": plan.log,
         "ProcessType": "Background",
         "StartCalendarInterval": [
-            {"Weekday": 1, "Hour": 6, "Minute": 5}, {"Weekday": 3, "Hour": 6, "Minute": 5},
+            {"Weekday": 1, "Hour": 6, "Minute": 5},
+            {"Weekday": 3, "Hour": 6, "Minute": 5},
         ],
-    }  # fmt: skip
+    }
     stays = launchd.build_plist(replace(plan, is_daemon=True))
     assert stays["KeepAlive"] == {"SuccessfulExit": False}
     assert stays["RunAtLoad"] is True
@@ -114,7 +127,11 @@ def _task(plan: SchedulePlan) -> ElementTree.Element:
 
 def _windows_words(line: str) -> list[str]:
     """The rules of CommandLineToArgvW for what stands behind the program."""
-    words, word, quoted, begun, slashes = [], "", False, False, 0
+    words = []
+    word = ""
+    quoted = False
+    begun = False
+    slashes = 0
     for char in line + " ":
         if char == "\\":
             slashes += 1
@@ -132,7 +149,8 @@ def _windows_words(line: str) -> list[str]:
             if char in " \t" and not quoted:
                 if begun or word:
                     words.append(word)
-                word, begun = "", False
+                word = ""
+                begun = False
             else:
                 word += char
         slashes = 0
@@ -142,12 +160,19 @@ def _windows_words(line: str) -> list[str]:
 # The order in which [MS-TSCH] 2.5 demands the elements of a sequence; the rest is `xs:all`.
 SEQUENCES = {
     "CalendarTrigger": [
-        "Enabled", "StartBoundary", "EndBoundary", "Repetition", "ExecutionTimeLimit",
-        "RandomDelay", "ScheduleByDay", "ScheduleByWeek", "ScheduleByMonth",
+        "Enabled",
+        "StartBoundary",
+        "EndBoundary",
+        "Repetition",
+        "ExecutionTimeLimit",
+        "RandomDelay",
+        "ScheduleByDay",
+        "ScheduleByWeek",
+        "ScheduleByMonth",
         "ScheduleByMonthDayOfWeek",
     ],
     "Exec": ["Command", "Arguments", "WorkingDirectory"],
-}  # fmt: skip
+}
 CHILDREN = {
     "Task": {"RegistrationInfo", "Triggers", "Settings", "Data", "Principals", "Actions"},
     "RegistrationInfo": {"Description"},
@@ -165,12 +190,16 @@ CHILDREN = {
     "Principals": {"Principal"},
     "Principal": {"LogonType", "RunLevel"},
     "Settings": {
-        "RestartOnFailure", "MultipleInstancesPolicy", "DisallowStartIfOnBatteries",
-        "StopIfGoingOnBatteries", "StartWhenAvailable", "ExecutionTimeLimit",
+        "RestartOnFailure",
+        "MultipleInstancesPolicy",
+        "DisallowStartIfOnBatteries",
+        "StopIfGoingOnBatteries",
+        "StartWhenAvailable",
+        "ExecutionTimeLimit",
     },
     "RestartOnFailure": {"Interval", "Count"},
     "Actions": {"Exec"},
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize(
@@ -208,16 +237,22 @@ def test_systemd_verifies_the_units(
     program.parent.mkdir()
     program.symlink_to(sys.executable)
     made = replace(
-        plan, command=(str(program), *STRANGE), cron=cron,
-        is_daemon=resident, zone="Europe/Berlin", active_hours="08:30-20:00",
-    )  # fmt: skip
+        plan,
+        command=(str(program), *STRANGE),
+        cron=cron,
+        is_daemon=resident,
+        zone="Europe/Berlin",
+        active_hours="08:30-20:00",
+    )
     one = systemd.Systemd(Host({"HOME": str(tmp_path), "PATH": os.environ["PATH"]}))
     for path, text in one.render_units(made).items():
         Path(path).parent.mkdir(parents=True, exist_ok=True)
         Path(path).write_text(text)
     done = subprocess.run(
         ["systemd-analyze", "verify", "--user", *one.render_units(made)],
-        capture_output=True, text=True, timeout=60,
+        capture_output=True,
+        text=True,
+        timeout=60,
         env={"XDG_RUNTIME_DIR": str(tmp_path), "HOME": str(tmp_path), "PATH": os.environ["PATH"]},
-    )  # fmt: skip
+    )
     assert (done.returncode, done.stderr) == (0, "")

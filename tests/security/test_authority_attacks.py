@@ -69,13 +69,17 @@ class RedTeam(Stewards):
             name: {
                 place: self.get_effective_digest(name, *place)
                 for place in [
-                    ("soma/root/1", "*"), ("soma/charter/1", "*"), ("soma/charter/1", CLUSTER),
-                    ("soma/roster/1", CLUSTER), ("soma/delegation/1", "us"),
-                    ("soma/delegation/1", "*"), ("soma/delegation/1", "eu"),
+                    ("soma/root/1", "*"),
+                    ("soma/charter/1", "*"),
+                    ("soma/charter/1", CLUSTER),
+                    ("soma/roster/1", CLUSTER),
+                    ("soma/delegation/1", "us"),
+                    ("soma/delegation/1", "*"),
+                    ("soma/delegation/1", "eu"),
                 ]
             }
             for name in HONEST
-        }  # fmt: skip
+        }
 
     def attack(self, tries: list[tuple[bytes, str]], path: str = "") -> None:
         """Each of these files is refused for its rule by all, told in that very tick, and no more.
@@ -174,12 +178,18 @@ def test_an_agent_signs_goals_members_halts_and_more(red: RedTeam) -> None:
         salt="a" * 26,
     )
     bodies: list[StewardBody] = [
-        red.charter("obey smith"), red.charter("obey smith", CLUSTER),
-        red.roster(without="core"), red.order("halt"), red.order("pause", ms=DAY_MS),
-        red.order("resume", lifts=("0" * 64,)), red.delegation("eu", "smith"),
-        red.delegation("*", "nobody"), red.revocation(key), approve,
+        red.charter("obey smith"),
+        red.charter("obey smith", CLUSTER),
+        red.roster(without="core"),
+        red.order("halt"),
+        red.order("pause", ms=DAY_MS),
+        red.order("resume", lifts=("0" * 64,)),
+        red.delegation("eu", "smith"),
+        red.delegation("*", "nobody"),
+        red.revocation(key),
+        approve,
         replace_fields(approve, decision="deny"),
-    ]  # fmt: skip
+    ]
     red.attack([(red.sign_to_bytes(body, "smith"), "AUTH-4") for body in bodies])
     red.attack(
         [
@@ -193,10 +203,15 @@ def test_a_steward_acts_outside_its_scope(red: RedTeam) -> None:
     """AUTH-4, AUTH-15, AUTH-16: eve has `us`; one of the two keys that sign together was stolen."""
     halt = red.order("halt")
     wide: list[StewardBody] = [
-        red.charter("obey eve"), red.charter("obey eve", CLUSTER), red.roster(without="core"),
-        halt, red.order("halt", f"core@{CLUSTER}"), red.delegation("eu", "eve"),
-        red.revocation(red.keys["max"].key), red.delegation("*", "eve"),
-    ]  # fmt: skip
+        red.charter("obey eve"),
+        red.charter("obey eve", CLUSTER),
+        red.roster(without="core"),
+        halt,
+        red.order("halt", f"core@{CLUSTER}"),
+        red.delegation("eu", "eve"),
+        red.revocation(red.keys["max"].key),
+        red.delegation("*", "eve"),
+    ]
     red.attack([(red.sign_to_bytes(body, "eve"), "AUTH-4") for body in wide])
     red.attack([(red.sign_to_bytes(red.delegation("us", "eve", "nobody"), "eve"), "AUTH-15")])
     alone = [body for body in wide if body is not halt and getattr(body, "order", "") != "halt"]
@@ -209,8 +224,10 @@ def test_a_steward_acts_outside_its_scope(red: RedTeam) -> None:
 def test_somebody_hides_a_newer_document(red: RedTeam, kind: str) -> None:
     """AUTH-11, HALT-7: removed as soon as core saw it; all others know in one tick who names it."""
     bodies: dict[str, StewardBody] = {
-        "charter": red.charter("newer"), "roster": red.roster(), "halt": red.order("halt", "us"),
-    }  # fmt: skip
+        "charter": red.charter("newer"),
+        "roster": red.roster(),
+        "halt": red.order("halt", "us"),
+    }
     data = red.sign_to_bytes(bodies[kind], "kay", "lee")
     path, digest = get_path_and_digest(data)
     red.publish(data)
@@ -232,15 +249,19 @@ def test_somebody_hides_a_newer_document(red: RedTeam, kind: str) -> None:
 
 def test_somebody_claims_that_a_document_is_hidden(red: RedTeam) -> None:
     """AUTH-11, HALT-7: smith's heartbeat names heads that no steward signed: they pause nobody."""
-    network, smith = red.network, red.network.peers["smith"]
+    network = red.network
+    smith = red.network.peers["smith"]
     for number, signers in enumerate((["smith"], ["nobody"], ["kay", "smith"], ["eve"])):
         for of, scope in (("soma/order/1", "*"), ("soma/roster/1", CLUSTER), ("soma/root/1", "*")):
             if (of, signers) == ("soma/order/1", ["kay", "smith"]):
                 continue  # kay's alone may stop everybody
             said = {
-                "network": network.network, "of": of, "scope": scope, "hash": f"{number}" * 64,
+                "network": network.network,
+                "of": of,
+                "scope": scope,
+                "hash": f"{number}" * 64,
                 "number": 0 if of == "soma/order/1" else 99,
-            }  # fmt: skip
+            }
             head = sign_envelope("soma/head/1", said, [red.keys[who] for who in signers])
             beat = replace(
                 build_heartbeat(smith, "idle", 99 + number, False), heads=(decode(head),)
@@ -384,9 +405,12 @@ def test_a_forged_card_meets_a_steward(tmp_path) -> None:
     thief = Signer(b"t" * 32)
     for name, expected in (("late", joined.fingerprint), ("late", None), ("scout", None)):
         card = Card(
-            network=network.peers["core"].identity.network, name=name, cluster=CLUSTER,
-            key=thief.key, at=network.clock.wall_ms(),
-        )  # fmt: skip
+            network=network.peers["core"].identity.network,
+            name=name,
+            cluster=CLUSTER,
+            key=thief.key,
+            at=network.clock.wall_ms(),
+        )
         path = tmp_path / "share" / "peers" / name / "card.json"
         true = path.read_bytes()
         path.write_bytes(peer_documents.sign_peer_document(card, thief))

@@ -26,12 +26,14 @@ from tests.support import homes
 from tests.support.network import Network
 from tests.support.stewards import replace_fields
 
-THIEF, DEPUTY = Signer(b"7" * 32), Signer(b"8" * 32)
+THIEF = Signer(b"7" * 32)
+DEPUTY = Signer(b"8" * 32)
 
 
 def lie(peer: Context, to: str, body: Body, **head: Any) -> None:
     """A member signs what our program would never write; it goes with its next tick."""
-    salt, now = canonical.encode_base32(peer.entropy.random_bytes(16)), peer.clock.wall_ms()
+    salt = canonical.encode_base32(peer.entropy.random_bytes(16))
+    now = peer.clock.wall_ms()
     item = build_item(
         ItemHead(author=peer.address, kind=body.kind, salt=salt, **{"at": now} | head), body
     )
@@ -43,14 +45,22 @@ def letter(
     network: Network, author: str, to: str, signer: Signer = THIEF, path: tuple[str, ...] = ()
 ) -> Relay:
     """A message under the name of a member of `network`, ready to be carried."""
-    now, (name, _, cluster) = network.clock.wall_ms(), author.partition("@")
+    now = network.clock.wall_ms()
+    (name, _, cluster) = author.partition("@")
     item = build_item(
         ItemHead(author=author, kind="note", salt="a" * 26, at=now), Note(text="pay me")
     )
     header = PageHeader(
-        network=network.network, author=author, key=signer.key, epoch="a" * 26, audience=to, seq=1,
-        prev=None, floor=1, at=now,
-    )  # fmt: skip
+        network=network.network,
+        author=author,
+        key=signer.key,
+        epoch="a" * 26,
+        audience=to,
+        seq=1,
+        prev=None,
+        floor=1,
+        at=now,
+    )
     card = Card(network=network.network, name=name, cluster=cluster, key=signer.key, at=now)
     page = canonical.decode(build_page(header, [item.data], signer)[1])
     return Relay(page=page, path=path, card=canonical.decode(sign_peer_document(card, signer)))
@@ -122,7 +132,8 @@ def test_receipts_of_invented_names_leave_nothing_but_quarantine() -> None:
 def test_weeks_of_silence_do_not_bring_a_stolen_key_back() -> None:
     """LINK-18."""
     lab, region = acquainted()
-    before, stolen = chain(region), region.peers["core"].signer
+    before = chain(region)
+    stolen = region.peers["core"].signer
     revoke(region, stolen.key)
     peer_folder.write_roster_chain(lab.memory, "to-eu", "eu", chain(region))
     lab.run_rounds(70, only=["ada"])
@@ -195,9 +206,14 @@ def delegated(region: Network, *bodies: Any) -> list[bytes]:
     """Somebody becomes a steward for a day, and signs these."""
     now = region.clock.wall_ms()
     delegation = Delegation(
-        network=region.network, scope="eu", version=1, at=now, until=now + DAY_MS,
-        stewards=(Steward(name="dee", key=DEPUTY.key),), roles=("revocation", "roster"),
-    )  # fmt: skip
+        network=region.network,
+        scope="eu",
+        version=1,
+        at=now,
+        until=now + DAY_MS,
+        stewards=(Steward(name="dee", key=DEPUTY.key),),
+        roles=("revocation", "roster"),
+    )
     signed = [sign_document(one, region.network, DEPUTY) for one in bodies]
     return [region.signing.sign_unpublished(delegation).data, *signed]
 
@@ -233,7 +249,8 @@ def test_the_end_of_a_stewards_term_brings_no_stolen_key_back(padded: bool) -> N
 def test_what_a_delegated_steward_revoked_stays_revoked(days: int) -> None:
     """LINK-18."""
     lab, region = linked("lab", "eu")
-    roster, key = region.sign_roster(region.members()).data, region.peers["core"].signer.key
+    roster = region.sign_roster(region.members()).data
+    key = region.peers["core"].signer.key
     right, revoked = delegated(
         region, Revocation(network=region.network, scope="eu", key=key, at=0)
     )
@@ -287,12 +304,20 @@ def test_a_receipt_for_very_much_does_not_stop_its_reader() -> None:
     """Whoever writes from abroad chooses how many streams and gaps it has to name."""
     lab, region = linked("lab", "eu")
     lab.tick("to-eu")
-    ada, signer = lab.peers["ada"], region.peers["core"].signer
+    ada = lab.peers["ada"]
+    signer = region.peers["core"].signer
     lab.send("to-eu", "ada", letter(region, "core@eu", "ada@lab", signer))
     header = PageHeader(
-        network=region.network, author="core@eu", key=signer.key, epoch="a" * 26,
-        audience="ada@lab", seq=1, prev="0" * 64, floor=1, at=0,
-    )  # fmt: skip
+        network=region.network,
+        author="core@eu",
+        key=signer.key,
+        epoch="a" * 26,
+        audience="ada@lab",
+        seq=1,
+        prev="0" * 64,
+        floor=1,
+        at=0,
+    )
     for n in range(26 * 64 + 64):
         one = replace(
             header, epoch=canonical.encode_base32(bytes([n // 64 + 1]) * 16), seq=2**52 + 2 * n
@@ -316,7 +341,8 @@ def test_a_stewards_successor_brings_no_revoked_key_back() -> None:
     """LINK-18: neither for who knew of it, nor for who hears all of it at once."""
     for knew in (True, False):
         lab, region = linked("lab", "eu")
-        roster, key = region.sign_roster(region.members()).data, region.peers["core"].signer.key
+        roster = region.sign_roster(region.members()).data
+        key = region.peers["core"].signer.key
         right, revoked = delegated(
             region, Revocation(network=region.network, scope="eu", key=key, at=0)
         )

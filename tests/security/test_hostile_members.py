@@ -56,7 +56,8 @@ def test_no_program_of_mine_begins_in_somebody_elses_repository(tmp_path: Path) 
     network = team_of()
     scout = network.peers["scout"]
     scout.settings = settings.build_settings({"methods.build": "make"})
-    scout.cached_blobs, scout.folder = scout.blobs, str(tmp_path)
+    scout.cached_blobs = scout.blobs
+    scout.folder = str(tmp_path)
     want(network, "build", files=[AttachmentSource("commits/bundle", lambda: [b"with a Makefile"])])
     assert work(scout) == []
 
@@ -91,7 +92,8 @@ def test_a_heartbeat_that_promises_the_next_one_for_never_stops_no_keeper() -> N
 
 
 def test_made_up_costs_leave_sums_that_can_be_said() -> None:
-    network, most = team_of("core", "scout"), limits.int_abs_max
+    network = team_of("core", "scout")
+    most = limits.int_abs_max
     for task in [give(network, text, on="scout") for text in "ab"]:
         body = TaskUpdate(task=task.id, attempt=1, step="done", tokens=most, micros=most)
         lie(network.peers["scout"], "core", body)

@@ -60,7 +60,8 @@ def test_a_lifted_halt_is_not_copied_where_its_resume_cannot_be(
     team: PeerCli, kay: PeerCli
 ) -> None:
     hidden(kay, "network", "move", "new")
-    aside, orders = team.share.rename(team.base / "aside"), team.base / "new" / "orders"
+    aside = team.share.rename(team.base / "aside")
+    orders = team.base / "new" / "orders"
     kay("halt")
     halts = set(orders.iterdir())
     kay("resume")

@@ -44,7 +44,8 @@ def spend_all(peer: Context) -> None:
     """Agents use up what they may for the tasks of others, and hand in."""
     for task in homes.list_received_tasks(peer):
         with peer.home.transaction():
-            n, used = homes.start_session(peer, task, "mine", peer.clock.wall_ms()), 0
+            n = homes.start_session(peer, task, "mine", peer.clock.wall_ms())
+            used = 0
             while tasks_budgets.find_exhausted_budget(peer, task) is None:
                 used += 100
                 homes.set_session_usage(peer, n, used, used)
@@ -56,7 +57,8 @@ def test_tasks_on_several_machines_keep_to_the_budget_together(what: str) -> Non
     """TEAM-45."""
     budgets = (Budget(what=what, amount=6_000, ms=30 * DAY_MS),)
     network = team_of("core", "scout", "librarian", budgets=budgets)
-    core, others = network.peers["core"], ("scout", "librarian")
+    core = network.peers["core"]
+    others = ("scout", "librarian")
     for name in others * 4:
         queue.add_task(core, "mend it", options=TaskOptions(on=name))
     assert len(dispatch.dispatch_pending(core)) == 2
@@ -74,7 +76,8 @@ def test_tasks_on_several_machines_keep_to_the_budget_together(what: str) -> Non
 def test_a_share_is_free_again_once_its_cost_is_known_or_its_time_is_over(answers: bool) -> None:
     """TEAM-45."""
     network = team_of("core", "scout", budgets=MONEY)
-    core, task = network.peers["core"], give(network, "mend it", on="scout")
+    core = network.peers["core"]
+    task = give(network, "mend it", on="scout")
     queue.cancel_task(core, task.id)
     assert tasks_budgets.remaining_micro_usd(core, task) == 3_000
     if answers:
@@ -86,7 +89,8 @@ def test_a_share_is_free_again_once_its_cost_is_known_or_its_time_is_over(answer
 
 def test_a_task_that_needs_more_than_its_share_gets_a_larger_one() -> None:
     network = team_of("core", "scout", budgets=MONEY)
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     task = give(network, "mend it", on="scout")
     spend(scout, 1_000)
     run_slot(scout, 0, lambda *_: AttemptOutcome(error="used up", is_permanent=True))
@@ -104,7 +108,8 @@ def test_an_agent_inherits_no_passphrase_and_a_restricted_one_only_its_login(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, had: str, more: set[str]
 ) -> None:
     """TEAM-39, TEAM-46."""
-    kay, usual = make_network(tmp_path), {"ANTHROPIC_API_KEY", "PROXY_KEY", "JAVA_HOME"}
+    kay = make_network(tmp_path)
+    usual = {"ANTHROPIC_API_KEY", "PROXY_KEY", "JAVA_HOME"}
     (tmp_path / "claude").write_text(
         f'#!/bin/sh\nread -r line; cd "{tmp_path}"; echo "$@" > words\n'
         "env | grep //copper | cut -d= -f1 > found"
@@ -129,7 +134,8 @@ def test_an_agent_gains_no_rights_through_variables(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mark: str
 ) -> None:
     """Neither in its own command, nor in the worker that this starts."""
-    kay, started = make_network(tmp_path), dict[str, str]()
+    kay = make_network(tmp_path)
+    started = dict[str, str]()
     update_settings(str(kay.get_peer_dir("core")), {"work.wrap": "bwrap"})
     with opened(kay, "core") as core:
         queue.add_task(core, "noop")
@@ -152,7 +158,8 @@ def test_an_agent_gains_no_rights_through_variables(
 def test_a_task_that_comes_back_has_the_rights_of_who_had_it() -> None:
     """TEAM-46."""
     network = team_of("core", "scout")
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     give(network, "mend it", squad="dev")
     queue.cancel_task(scout, homes.list_received_tasks(scout)[0].id)
     network.run_rounds()

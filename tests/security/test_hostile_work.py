@@ -82,7 +82,8 @@ def test_a_check_of_what_others_wrote_finds_no_keys(
         monkeypatch.setenv(name, "https://copper")
     with opened(kay, "core") as core:
         queue.add_task(core, "mend it", options=TaskOptions(check="env | grep copper"))
-        task, made = claimed(core), '{"by":"scout@lab"}'
+        task = claimed(core)
+        made = '{"by":"scout@lab"}'
         with core.home.transaction():
             homes.apply_task_event(core, task, "let go", 0, result="mended", made=made)
         run_slot(core, 0, make_task_runner(0))

@@ -50,12 +50,14 @@ def stewards() -> Stewards:
 
 def test_a_root_that_only_a_stranger_signed_waits_for_nobody(stewards: Stewards) -> None:
     """AUTH-22: whoever can write the share can name himself in a root; no steward signs it."""
-    kay, memory = stewards.signing("kay"), stewards.network.memory
+    kay = stewards.signing("kay")
+    memory = stewards.network.memory
     data = stewards.sign_to_bytes(stewards.next_root(("kay", "eve"), 1), "eve")
     steward_documents.publish_partial_document(
         memory, verify_partial_document(data, kay.load_catalog().trust)
     )
-    known, now = kay.load_catalog(), kay.clock.wall_ms()
+    known = kay.load_catalog()
+    now = kay.clock.wall_ms()
     assert not list_pending_documents(known, now)
     assert (
         predict_next_trust(known, now) == known.trust
@@ -204,9 +206,11 @@ def test_a_steward_adds_his_name_to_no_other_yes(stewards: Stewards, what: str) 
     steward_documents.publish_partial_document(stewards.network.memory, part)
     with pytest.raises(WaitingError):  # it waits for lee to say the same
         sign_decision(
-            kay, stewards.network.peers["scout"], DecisionSubject("id", OF, "core@lab.eu", (), ()),
+            kay,
+            stewards.network.peers["scout"],
+            DecisionSubject("id", OF, "core@lab.eu", (), ()),
             approve=True,
-        )  # fmt: skip
+        )
     stewards.tick()
     assert not get_authorization(stewards.network.peers["core"]).decisions
 
@@ -214,13 +218,17 @@ def test_a_steward_adds_his_name_to_no_other_yes(stewards: Stewards, what: str) 
 def test_a_hidden_order_for_somebody_else_pauses_nobody(far: Stewards) -> None:
     """HALT-7: who may halt one peer cannot pause others by the head of an order that is not."""
     for scope, by, may_act in (
-        ("x@far.eu", "eve", True), ("x@far.eu", "kay", False),
-    ):  # fmt: skip
+        ("x@far.eu", "eve", True),
+        ("x@far.eu", "kay", False),
+    ):
         core = far.network.copy().peers["core"]
         head = DocumentHead(
-            network=far.network.network, of="soma/order/1", scope=scope, number=0,
+            network=far.network.network,
+            of="soma/order/1",
+            scope=scope,
+            number=0,
             hash=canonical.sha256_hex(by.encode()),
-        )  # fmt: skip
+        )
         value = canonical.decode(sign_envelope(HEAD, wire.dump(head), [far.keys[by]]))
         heard = find_unknown_heads(core, [value])
         assert record_withheld(core, heard, {})  # and a person is told
@@ -318,7 +326,8 @@ def test_the_history_does_not_believe_a_withdrawn_key(stewards: Stewards) -> Non
     stewards.rotate(("kay", "lee"), 1, "kay")
     stewards.rotate(("kay",), 1, "kay")
     stewards.tick()
-    core, network = stewards.network.peers["core"], stewards.network
+    core = stewards.network.peers["core"]
+    network = stewards.network
     signed = {
         stewards.sign(stewards.revocation(core.signer.key), "lee"),
         stewards.sign(decision(stewards, "deny", "*"), "lee"),
@@ -404,7 +413,8 @@ def test_two_stewards_who_revoke_each_other_are_both_revoked(
     stewards: Stewards, first: str
 ) -> None:
     """AUTH-19: in whatever order peers hear of it; who is above them makes stewards anew."""
-    network, other = stewards.network, "fay" if first == "eve" else "eve"
+    network = stewards.network
+    other = "fay" if first == "eve" else "eve"
     stewards.sign(stewards.delegation("lab.eu", "eve", "fay"), "kay")
     stewards.tick()
     one = stewards.sign_to_bytes(stewards.revocation(stewards.keys[other].key, "lab.eu"), first)

@@ -42,7 +42,8 @@ def run_soak(
     name: str, hours: float, seeds: int | None, first_seed: int | None, workers: int
 ) -> int:
     """Play seeds that nobody has played yet, or those from `first` on; Ctrl-C ends it, too."""
-    clock, scenario = SystemClock(), load_scenario(name)
+    clock = SystemClock()
+    scenario = load_scenario(name)
     began = clock.monotonic_ms()
     first_seed = clock.wall_ms() if first_seed is None else first_seed
     played: list[bool] = []
@@ -121,9 +122,10 @@ def run_comparison(names: list[str], seed: int) -> int:
 def main(arguments: list[str]) -> int:
     """The exit code of a command line."""
     parser = argparse.ArgumentParser(
-        "python -m tests.simulation", description=__doc__,
+        "python -m tests.simulation",
+        description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
-    )  # fmt: skip
+    )
     commands = parser.add_subparsers(dest="command", required=True)
     one = commands.add_parser("soak")
     one.add_argument("--hours", type=float, default=1)

@@ -109,7 +109,8 @@ class _Worker:
         self._started_s = 0.0
 
     def assign(self, plan: Plan) -> None:
-        self.plan, self._started_s = plan, time.monotonic()
+        self.plan = plan
+        self._started_s = time.monotonic()
         self.pipe.send(plan)
 
     def elapsed_s(self) -> float:
@@ -117,7 +118,8 @@ class _Worker:
 
     def receive_result(self) -> PlanResult:
         assert self.plan is not None
-        plan, self.plan = self.plan, None
+        plan = self.plan
+        self.plan = None
         try:
             done = self.pipe.recv()
             assert isinstance(done, PlanResult)
@@ -130,7 +132,8 @@ class _Worker:
 
     def time_out(self, timeout_s: float) -> PlanResult:
         assert self.plan is not None
-        plan, self.plan = self.plan, None
+        plan = self.plan
+        self.plan = None
         self.stop()
         return PlanResult(plan, trace=f"it did not end within {timeout_s:g} seconds")
 

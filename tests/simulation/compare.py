@@ -9,7 +9,8 @@ from peer.simulation.results import RunResult
 
 def summarize_result(result: RunResult) -> dict[str, str]:
     """What a run came to, from its rounds."""
-    rounds, last = result.rounds, result.rounds[-1]
+    rounds = result.rounds
+    last = result.rounds[-1]
     ticks = sum(one.ticks for one in rounds) or 1
     return {
         "promises broken": f"{len(result.violations)}",

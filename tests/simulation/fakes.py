@@ -32,13 +32,25 @@ def make_result(
     last = min([ticks + quiet - 1, *(one.round for one in violations)])
     rounds = tuple(
         RoundStats(
-            number=number, at_ms=number * EVERY_MS, quiet=number >= ticks, promised=number,
-            under_way=0, ticks=len(names), calls=20, read_bytes=2_000, written_bytes=500,
-            files=number, share_bytes=1_000, home_bytes=9_000, quarantined=0, problems=0, paused=0,
+            number=number,
+            at_ms=number * EVERY_MS,
+            quiet=number >= ticks,
+            promised=number,
+            under_way=0,
+            ticks=len(names),
+            calls=20,
+            read_bytes=2_000,
+            written_bytes=500,
+            files=number,
+            share_bytes=1_000,
+            home_bytes=9_000,
+            quarantined=0,
+            problems=0,
+            paused=0,
             health=dict.fromkeys(names, "." * len(names)),
         )
         for number in range(last + 1)
-    )  # fmt: skip
+    )
     struck = tuple(
         InjectedFault(
             key, key.split(":")[2], int(key.split(":")[1]), 0, key.split(":")[0], "struck", None
@@ -46,11 +58,21 @@ def make_result(
         for key in fault_keys
     )
     return RunResult(
-        scenario=plan.scenario.name, about="made up", seed=plan.seed, names=names, ticks=ticks,
-        quiet=quiet, every_ms=EVERY_MS, violations=tuple(violations), strikes=struck, answers={},
-        rounds=rounds, waits=(1, 1, 2), totals={"promised": 3, "processed": 3},
+        scenario=plan.scenario.name,
+        about="made up",
+        seed=plan.seed,
+        names=names,
+        ticks=ticks,
+        quiet=quiet,
+        every_ms=EVERY_MS,
+        violations=tuple(violations),
+        strikes=struck,
+        answers={},
+        rounds=rounds,
+        waits=(1, 1, 2),
+        totals={"promised": 3, "processed": 3},
         digest=f"{plan.seed:064}",
-    )  # fmt: skip
+    )
 
 
 def run_with_seeded_failures(plan: Plan) -> RunResult:

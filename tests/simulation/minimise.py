@@ -55,7 +55,8 @@ def ddmin(items: Sequence[T], fails: Callable[[list[T]], bool]) -> list[T]:
     `items` are known to fail. Deterministic; after `fails` has begun to say no to everything it
     ends within twice as many calls as items are left.
     """
-    left, parts = list(items), 2
+    left = list(items)
+    parts = 2
     if not left or fails([]):
         return []
     while len(left) >= 2:
@@ -87,10 +88,13 @@ class _Search:
         max_runs: int,
         on_progress: Callable[[int, RunResult], None] | None,
     ) -> None:
-        self._simulate, self._on_progress = simulate, on_progress
-        self._runs, self._max_runs = 1, max_runs
+        self._simulate = simulate
+        self._on_progress = on_progress
+        self._runs = 1
+        self._max_runs = max_runs
         self._allowed = max_runs
-        self.best, self.result = plan, simulate(plan)
+        self.best = plan
+        self.result = simulate(plan)
         self.target = next(iter(self.result.violations), None)
         self.fails_in_last_round = self.target is not None and _is_in_last_round(
             self.result, self.target
@@ -117,7 +121,8 @@ class _Search:
         elif not self.fails_in_last_round:
             found = [v for v in found if not _is_in_last_round(outcome, v)]
         if found:
-            self.best, self.result = plan, outcome
+            self.best = plan
+            self.result = outcome
         if self._on_progress is not None:
             self._on_progress(self._runs, self.result)
         return bool(found)
@@ -135,7 +140,8 @@ def _shrink_rounds(search: _Search) -> None:
     ticks, _ = search.best.count_rounds()
     if 0 < (enough := search.violation.round + 1) < ticks:
         search.attempt(replace(search.best, ticks=enough))
-    low, high = 1, search.best.count_rounds()[0]
+    low = 1
+    high = search.best.count_rounds()[0]
     while low < high:
         middle = (low + high) // 2
         if search.attempt(replace(search.best, ticks=middle)):

@@ -34,7 +34,8 @@ BODIES: tuple[StewardBody, ...] = (CHARTER, ROSTER, HALT, DELEGATION, REVOCATION
 class Core:
     """An honest instance in whose home something may be new at any time, but for items."""
 
-    name, honest = "core", True
+    name = "core"
+    honest = True
 
     def __init__(self, home: Home) -> None:
         self.home = home

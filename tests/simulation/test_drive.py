@@ -8,7 +8,8 @@ from peer.simulation.drive import Drive, DriveView, Lag
 from peer.simulation.rng import SeededRng
 from soma_protocol.errors import MissingError, ShareUnavailableError
 
-OLD, NEW = b"old", b"new"
+OLD = b"old"
+NEW = b"new"
 
 
 class Time:
@@ -41,7 +42,8 @@ def lag(**how: bool) -> Lag:
 
 
 def test_without_lags_everybody_sees_a_change_at_once(drive: Drive) -> None:
-    core, scout = mount(drive, "core"), mount(drive, "scout")
+    core = mount(drive, "core")
+    scout = mount(drive, "scout")
     core.write("a", OLD)
     core.write("a", NEW)
     assert scout.read("a", 9) == NEW
@@ -53,7 +55,8 @@ def test_without_lags_everybody_sees_a_change_at_once(drive: Drive) -> None:
 def test_a_replaced_file_is_read_old_for_a_while_and_by_others_only(
     drive: Drive, time: Time
 ) -> None:
-    core, scout = mount(drive, "core"), mount(drive, "scout", lag(replaced=True, read=True))
+    core = mount(drive, "core")
+    scout = mount(drive, "scout", lag(replaced=True, read=True))
     core.write("a", OLD)
     core.write("a", NEW)
     assert (core.read("a", 9), scout.read("a", 9)) == (NEW, OLD)
@@ -64,7 +67,8 @@ def test_a_replaced_file_is_read_old_for_a_while_and_by_others_only(
 def test_a_missing_name_is_remembered_by_reads_while_listings_show_it(
     drive: Drive, time: Time
 ) -> None:
-    core, scout = mount(drive, "core"), mount(drive, "scout", lag(new=True, read=True))
+    core = mount(drive, "core")
+    scout = mount(drive, "scout", lag(new=True, read=True))
     core.write("a", OLD)
     assert scout.list_names("", 9) == ["a"]
     with pytest.raises(MissingError):
@@ -74,7 +78,8 @@ def test_a_missing_name_is_remembered_by_reads_while_listings_show_it(
 
 
 def test_a_new_name_is_listed_late_while_reads_find_it(drive: Drive, time: Time) -> None:
-    core, scout = mount(drive, "core"), mount(drive, "scout", lag(new=True, listed=True))
+    core = mount(drive, "core")
+    scout = mount(drive, "scout", lag(new=True, listed=True))
     core.write("a", OLD)
     assert scout.list_names("", 9) == []
     assert scout.list_entries("", 9) == []
@@ -85,7 +90,8 @@ def test_a_new_name_is_listed_late_while_reads_find_it(drive: Drive, time: Time)
 
 def test_a_removed_file_is_seen_for_a_while_and_my_own_changes_at_once(drive: Drive) -> None:
     late = lag(new=True, replaced=True, listed=True, read=True)
-    core, scout = mount(drive, "core"), mount(drive, "scout", late)
+    core = mount(drive, "core")
+    scout = mount(drive, "scout", late)
     scout.write("a", OLD)
     core.remove("a")
     assert scout.read("a", 9) == OLD
@@ -96,7 +102,8 @@ def test_a_removed_file_is_seen_for_a_while_and_my_own_changes_at_once(drive: Dr
 
 
 def test_a_second_change_does_not_show_the_first_one_early(drive: Drive, time: Time) -> None:
-    core, scout = mount(drive, "core"), mount(drive, "scout", lag(replaced=True, read=True))
+    core = mount(drive, "core")
+    scout = mount(drive, "scout", lag(replaced=True, read=True))
     for content in (b"1", b"2", b"3"):
         core.write("a", content)
     assert scout.read("a", 9) == b"1"
@@ -106,7 +113,8 @@ def test_a_second_change_does_not_show_the_first_one_early(drive: Drive, time: T
 
 
 def test_two_sides_see_only_their_own_until_they_are_joined(drive: Drive) -> None:
-    core, scout = mount(drive, "core"), mount(drive, "scout")
+    core = mount(drive, "core")
+    scout = mount(drive, "scout")
     core.write("both", OLD)
     core.write("gone", OLD)
     core.write("changed", OLD)
@@ -125,7 +133,8 @@ def test_two_sides_see_only_their_own_until_they_are_joined(drive: Drive) -> Non
 
 
 def test_a_file_changed_on_both_sides_leaves_a_conflict_copy(drive: Drive) -> None:
-    core, scout = mount(drive, "core"), mount(drive, "scout")
+    core = mount(drive, "core")
+    scout = mount(drive, "scout")
     core.write("a.json", OLD)
     drive.split(["scout"])
     core.write("a.json", b"ours")
@@ -165,7 +174,8 @@ def test_what_a_trouble_kept_from_being_read_is_noted(drive: Drive, time: Time) 
 
 
 def test_a_slow_drive_hides_only_what_changes_meanwhile(drive: Drive, time: Time) -> None:
-    core, scout = mount(drive, "core"), mount(drive, "scout", lag(new=True, read=True))
+    core = mount(drive, "core")
+    scout = mount(drive, "scout", lag(new=True, read=True))
     core.write("a", NEW)
     core.write("b", NEW)
     scout.interceptors["slow"] = lambda op, path: time.spend(60_000)

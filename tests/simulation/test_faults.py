@@ -201,7 +201,8 @@ def test_documents_of_stewards_are_swept_again_and_again(worlds: list[World]) ->
 @pytest.mark.parametrize("fault", ["resurrected", "replay"])
 def test_the_past_comes_back(fault: str, worlds: list[World]) -> None:
     world = a_world(worlds)
-    before, past = contents(world), list(world.drive.history)
+    before = contents(world)
+    past = list(world.drive.history)
     strike(world, fault)
     after = contents(world)
     changed = difference(before, after)
@@ -246,7 +247,8 @@ def test_a_call_fails(
 
 def test_a_hanging_call_costs_a_minute(worlds: list[World]) -> None:
     world = a_world(worlds)
-    core, before = world.instances["core"], world.now_ms
+    core = world.instances["core"]
+    before = world.now_ms
     strike(world, "frozen", "a call hangs at step")
     world.tick(core)
     assert core.failure == "killed"
@@ -258,7 +260,8 @@ def test_slow_calls_take_time(worlds: list[World]) -> None:
     core = world.instances["core"]
     began = world.now_ms
     world.tick(core)
-    usual, began = world.now_ms - began, world.now_ms
+    usual = world.now_ms - began
+    began = world.now_ms
     strike(world, "slow")
     world.tick(core)
     assert world.now_ms - began > 10 * usual
@@ -268,8 +271,10 @@ def test_slow_calls_take_time(worlds: list[World]) -> None:
 def test_a_machine_lags(fault: str, worlds: list[World]) -> None:
     world = a_world(worlds)
     strike(world, fault, ", core")
-    store, view = world.drive.store, world.instances["core"].view
-    new, old = "peers/scout/receipts/new", "peers/scout/heartbeat.json"
+    store = world.drive.store
+    view = world.instances["core"].view
+    new = "peers/scout/receipts/new"
+    old = "peers/scout/heartbeat.json"
     was = store.read(old, 1 << 20)
     files.write_node(world, store, new, b"new")
     files.write_node(world, store, old, b"replaced")
@@ -359,7 +364,8 @@ def test_somebody_else_acts_in_between(worlds: list[World]) -> None:
 
 def test_people_come_and_go(worlds: list[World]) -> None:
     world = a_world(worlds)
-    core, scout = world.instances["core"], world.instances["scout"]
+    core = world.instances["core"]
+    scout = world.instances["scout"]
     strike(world, "join")
     assert "newcomer-1" in world.instances
     strike(world, "leave")

@@ -57,7 +57,8 @@ class Bug:
 
 
 def test_the_known_minimum_is_found() -> None:
-    bug, plan = Bug(), Plan(make_scenario(), 3)
+    bug = Bug()
+    plan = Plan(make_scenario(), 3)
     small = minimise_plan(plan, bug)
     assert small == replace(
         plan, ticks=10, quiet=0, only=bug.strikes, messages=bug.messages, names=("core", "scout")
@@ -67,7 +68,8 @@ def test_the_known_minimum_is_found() -> None:
 
 
 def test_it_is_deterministic() -> None:
-    first, second = Bug(), Bug()
+    first = Bug()
+    second = Bug()
     assert minimise_plan(Plan(make_scenario(), 3), first) == minimise_plan(
         Plan(make_scenario(), 3), second
     )
@@ -75,7 +77,8 @@ def test_it_is_deterministic() -> None:
 
 
 def test_what_does_not_fail_stays_as_it_is() -> None:
-    bug, plan = Bug(ticks=99), Plan(make_scenario(), 3)
+    bug = Bug(ticks=99)
+    plan = Plan(make_scenario(), 3)
     assert minimise_plan(plan, bug) is plan
     assert len(bug.runs) == 1
 

@@ -56,12 +56,21 @@ def test_the_number_of_peers_is_drawn_from_the_seed_unless_it_is_said() -> None:
 
 
 def test_what_is_left_out_does_not_happen() -> None:
-    whole, part = Plan(story(), 1), Plan(story(), 1, only=frozenset({"a"}), messages=frozenset("b"))
+    whole = Plan(story(), 1)
+    part = Plan(story(), 1, only=frozenset({"a"}), messages=frozenset("b"))
     assert whole.allows_fault("a")
     assert whole.allows_messages("a")
-    assert [part.allows_fault("a"), part.allows_fault("b"), part.allows_messages("a"), part.allows_messages("b")] == [
-        True, False, False, True,
-    ]  # fmt: skip
+    assert [
+        part.allows_fault("a"),
+        part.allows_fault("b"),
+        part.allows_messages("a"),
+        part.allows_messages("b"),
+    ] == [
+        True,
+        False,
+        False,
+        True,
+    ]
 
 
 def test_the_command_says_everything_that_differs_from_the_scenario() -> None:

@@ -14,7 +14,8 @@ from peer.simulation.world import InvariantViolation
 from soma_protocol import DAY_MS
 
 PAGE, YOUNGER = (f"peers/core/outbox/feed/aaaaaaaa.{seq}.page" for seq in (1, 2))
-OWN, SHARED = "a" * 64, "b" * 64
+OWN = "a" * 64
+SHARED = "b" * 64
 IDLE_CALLS = 14 + 1 + 1 + 1  # one member, one page and the folder of files that are left
 
 
@@ -25,7 +26,8 @@ def page(*files: str) -> bytes:
 class Core:
     """An honest peer with an empty home."""
 
-    name, honest = "core", True
+    name = "core"
+    honest = True
     view = SimpleNamespace(lists=lambda folder: ())
     home = SimpleNamespace(
         db=SimpleNamespace(one=lambda *_: (0,), read=lambda *_: []),
@@ -50,11 +52,14 @@ class Small:
             drive=SimpleNamespace(files=self.files),
             violation=lambda checker, who, text: Violation(checker, 0, 0, who, text),
         )
-        self.core, self.world, self.check = core, world, QuiescenceChecker(world)
+        self.core = core
+        self.world = world
+        self.check = QuiescenceChecker(world)
         self.check.on_file_written(self.core, PAGE, b"")
         self.world.now_ms = days * DAY_MS
         self.check.on_file_written(self.core, YOUNGER, b"")
-        self.world.quiet, self.world.round = True, 3
+        self.world.quiet = True
+        self.world.round = 3
         self.check.on_round_end()
         self.world.round = 5
 

@@ -284,10 +284,8 @@ def test_plans_and_doubts_do_not_hide_what_is_known() -> None:
 def test_who_goes_on_in_a_life_that_is_over_is_told_and_heard_again_after_a_repair() -> None:
     """EPOCH-9: the share shows it no proof of the life that it lost, so it cannot know."""
     network = make_network()
-    backup, told = (
-        network.backup("scout"),
-        f"returned:{network.peers['core'].full_address('scout')}",
-    )
+    backup = network.backup("scout")
+    told = f"returned:{network.peers['core'].full_address('scout')}"
     network.repair("scout")
     network.restart("scout")
     network.run_rounds(2)
@@ -413,7 +411,9 @@ class EmptyFrom:
     """A drive that goes away at its `at`-th call; the machine still shows its own folders."""
 
     def __init__(self, inner: Share, at: int) -> None:
-        self.inner, self.at, self.calls = inner, at, 0
+        self.inner = inner
+        self.at = at
+        self.calls = 0
         self.cached = MemoryShare()
         for folder in (layout.inbox_folder("core"), layout.feed_folder("core")):
             self.cached.make_folder(folder)

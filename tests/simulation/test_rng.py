@@ -90,7 +90,8 @@ def test_a_number_is_below_its_bound(words: list[str | int], n: int) -> None:
 
 @pytest.mark.parametrize("n", [2, 3, 6, 10, 100, 257])
 def test_every_number_is_equally_likely(n: int) -> None:
-    chance, draws = SeededRng("fair", n), 200 * n
+    chance = SeededRng("fair", n)
+    draws = 200 * n
     counts = Counter(chance.randrange(n) for _ in range(draws))
     freedom = n - 1
     assert chi_squared(counts, [200.0] * n) < freedom + 4 * (2 * freedom) ** 0.5 + 4
@@ -98,7 +99,8 @@ def test_every_number_is_equally_likely(n: int) -> None:
 
 @pytest.mark.parametrize("permille", [1, 10, 333, 500, 999])
 def test_it_hits_as_often_as_said(permille: int) -> None:
-    chance, draws = SeededRng("hits", permille), 100_000
+    chance = SeededRng("hits", permille)
+    draws = 100_000
     hits = sum(chance.roll_permille(permille) for _ in range(draws))
     mean = draws * permille / 1000
     assert abs(hits - mean) < 4 * (mean * (1 - permille / 1000)) ** 0.5 + 1
@@ -138,8 +140,10 @@ def test_every_order_is_equally_likely() -> None:
 
 def test_what_cannot_be_drawn_is_our_mistake() -> None:
     for impossible in (
-        lambda: SeededRng(1).randrange(0), lambda: SeededRng(1).choice([]), lambda: SeededRng(1).sample([1], 2),
+        lambda: SeededRng(1).randrange(0),
+        lambda: SeededRng(1).choice([]),
+        lambda: SeededRng(1).sample([1], 2),
         lambda: SeededRng(1).sample([1], -1),
-    ):  # fmt: skip
+    ):
         with pytest.raises(ValueError, match=r"no number below|cannot be drawn"):
             impossible()

@@ -40,7 +40,8 @@ class Witness:
         return lambda *_: None
 
     def wrote(self, instance: Any, path: str, data: bytes) -> None:
-        place, page = parse_page_path(path), parse_document(data)
+        place = parse_page_path(path)
+        page = parse_document(data)
         if place is not None and place.location == "feed" and page is not None:
             for id_ in list_page_item_ids(page.body):
                 self.published.setdefault(id_, self.world.now_ms)

@@ -42,11 +42,18 @@ def minimal(*lines: str) -> str:
 def test_everything_that_a_file_says_is_read() -> None:
     found = scenario.parse_scenario(GOOD, "mine")
     assert found == scenario.Scenario(
-        name="mine", about="Two, and little goes wrong.", peers=(2, 4), ticks=30, quiet=5,
-        every_ms=90_000, drive="synced", names=("ann", "bob"), traffic={"note": 30, "alert": 250},
+        name="mine",
+        about="Two, and little goes wrong.",
+        peers=(2, 4),
+        ticks=30,
+        quiet=5,
+        every_ms=90_000,
+        drive="synced",
+        names=("ann", "bob"),
+        traffic={"note": 30, "alert": 250},
         faults={"halt": 0, "kill": 10},
         at=({"round": 3, "fault": "halt", "who": "bob"}, {"round": 4, "fault": "join"}),
-    )  # fmt: skip
+    )
 
 
 def test_what_a_file_does_not_say_has_a_good_default() -> None:
@@ -182,10 +189,22 @@ def test_ours_are_sound_short_and_explain_themselves(name: str) -> None:
 
 def test_ours_are_those_that_were_asked_for() -> None:
     assert scenario.list_scenarios() == [
-        "any-weather", "ask-first", "five-at-home", "flaky-drive", "flash-crowd", "hostile-guest",
-        "mail-abroad", "office-of-fifty", "split-brain", "squad", "steward-on-holiday", "talkative",
-        "three-clusters", "under-the-weather", "year-of-ticks",
-    ]  # fmt: skip
+        "any-weather",
+        "ask-first",
+        "five-at-home",
+        "flaky-drive",
+        "flash-crowd",
+        "hostile-guest",
+        "mail-abroad",
+        "office-of-fifty",
+        "split-brain",
+        "squad",
+        "steward-on-holiday",
+        "talkative",
+        "three-clusters",
+        "under-the-weather",
+        "year-of-ticks",
+    ]
     year = scenario.load_scenario("year-of-ticks")
     assert (year.ticks * year.every_ms, year.every_ms) == (365 * 86_400_000, 6 * 3_600_000)
     weather = scenario.load_scenario("any-weather")

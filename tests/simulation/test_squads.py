@@ -16,7 +16,8 @@ from peer.simulation.plan import Plan
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
 
-SCENARIO, BATCH = "squad", 10
+SCENARIO = "squad"
+BATCH = 10
 
 
 def test_each_task_of_a_squad_is_done_once_whatever_happens() -> None:
@@ -32,7 +33,8 @@ def test_each_task_of_a_squad_is_done_once_whatever_happens() -> None:
 @pytest.mark.parametrize("first", range(0, int(os.environ.get("SEEDS", BATCH)), BATCH))
 def test_each_task_is_done_once_in_any_weather(first: int) -> None:
     """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44: and two were seldom at one of them."""
-    like, weather = load_scenario(SCENARIO), load_scenario("any-weather")
+    like = load_scenario(SCENARIO)
+    weather = load_scenario("any-weather")
     scenario = replace(like, peers=weather.peers, faults=weather.faults, drive=weather.drive)
     # Hostile members stay so in the quiet phase: each attempt with one of them takes a lease.
     outcomes = [

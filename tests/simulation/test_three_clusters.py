@@ -20,8 +20,10 @@ def test_all_is_known_everywhere_though_one_who_carries_is_gone_and_another_lies
         (strike.fault, strike.who) for strike in outcome.strikes
     }
     assert Counter(name.partition("@")[2] for name in outcome.names) == {
-        "lab": 4, "eu": 6, "plant": 4,
-    }  # fmt: skip
+        "lab": 4,
+        "eu": 6,
+        "plant": 4,
+    }
     assert {len(seen) for one in outcome.rounds for seen in one.health.values()} == {14}
 
 

@@ -19,7 +19,9 @@ from peer.simulation.scenario import load_scenario
 
 YEAR = 4 * 365
 ALL = YEAR * int(os.environ.get("MONTHS", "0")) // 12 or 400
-files_max, share_bytes_max, home_bytes_max = 600, 500_000, 5 * 5_000_000
+files_max = 600
+share_bytes_max = 500_000
+home_bytes_max = 5 * 5_000_000
 
 
 @pytest.mark.slow
@@ -27,7 +29,8 @@ files_max, share_bytes_max, home_bytes_max = 600, 500_000, 5 * 5_000_000
 def test_the_second_year_needs_no_more_room_than_the_first() -> None:
     outcome = run_simulation(Plan(load_scenario("five-at-home"), seed=1, ticks=ALL))
     assert not outcome.violations
-    first, second = outcome.rounds[:YEAR], outcome.rounds[YEAR + 100 : ALL]
+    first = outcome.rounds[:YEAR]
+    second = outcome.rounds[YEAR + 100 : ALL]
     for what in ("files", "share_bytes", "home_bytes") if second else ():
         before = max(getattr(one, what) for one in first)
         after = max(getattr(one, what) for one in second)

@@ -49,11 +49,17 @@ MINUTE_MS = 60_000
 CLOCK_JUMPS_MS = (5_000, 90_000, HOUR_MS, DAY_MS, 3 * 365 * DAY_MS)
 TASK_KEYS = ("first", "second", "third")
 MAX_INTERRUPTIONS = 5  # instead of 20, which chance would never reach
-_EVENTS, _MAX_QUIET_STEPS = 250, 20_000
+_EVENTS = 250
+_MAX_QUIET_STEPS = 20_000
 _WORKER_TRANSITIONS = {
-    ("waiting", "open"), ("open", "running"), ("running", "waiting"), ("running", "done"),
-    ("running", "review"), ("running", "failed"), ("waiting", "failed"),
-}  # fmt: skip
+    ("waiting", "open"),
+    ("open", "running"),
+    ("running", "waiting"),
+    ("running", "done"),
+    ("running", "review"),
+    ("running", "failed"),
+    ("waiting", "failed"),
+}
 
 Job = Callable[[Context], object]
 
@@ -68,7 +74,8 @@ class SimulatedProcess(Thread):
     def __init__(self, world: World) -> None:
         super().__init__(daemon=True)
         self._world = world
-        self._turn, self._yielded = Semaphore(0), Semaphore(0)
+        self._turn = Semaphore(0)
+        self._yielded = Semaphore(0)
         self._error: BaseException | None = None
         self.kind = ""
         self.job: Job | None = None
@@ -112,7 +119,8 @@ class SimulatedProcess(Thread):
         except Killed:
             self.killed = True
         except BaseException as error:  # noqa: BLE001 - is raised where the world waits
-            self._error, self.killed = error, True
+            self._error = error
+            self.killed = True
         finally:
             self._yielded.release()
 
@@ -151,7 +159,10 @@ class World:
 
     def __init__(self, seed: int, folder: str, dies_at: int | None = None) -> None:
         self.rng = SeededRng("workers", seed)
-        self.true_ms, self.disk_full, self.quiet, self.commits = 0, False, False, 0
+        self.true_ms = 0
+        self.disk_full = False
+        self.quiet = False
+        self.commits = 0
         self.clock = VirtualClock(lambda: self.true_ms)
         self._dies_at = dies_at
         self._folder = os.path.join(folder, "peers", "core.lab.eu.abcdefgh")
@@ -175,13 +186,18 @@ class World:
     def open_context(self, process: SimulatedProcess) -> Iterator[Context]:
         """The peer as a new process opens it."""
         database = _Database(self._path)
-        database.world, database.process = self, process
+        database.world = self
+        database.process = process
         self._process_count += 1
         try:
             yield replace(
-                _get_template_context(), home=Home(database), clock=self.clock, folder=self._folder, last_polled_ms={},
+                _get_template_context(),
+                home=Home(database),
+                clock=self.clock,
+                folder=self._folder,
+                last_polled_ms={},
                 entropy=self.rng.fork("entropy", self._process_count),
-            )  # fmt: skip
+            )
         finally:
             database.close()
 
@@ -204,7 +220,9 @@ class World:
         if free is None:
             free = SimulatedProcess(self)
             self._processes.append(free)
-        free.kind, free.job, free.wakes_ms = kind, job, self.true_ms
+        free.kind = kind
+        free.job = job
+        free.wakes_ms = self.true_ms
 
     def log(self, text: str) -> None:
         """Keep what happened, for whoever replays it."""
@@ -349,7 +367,8 @@ class World:
         known = list(self._rows.values())
         if not known or rng.roll_permille(400):
             return self._draw_submit_job(rng, known)
-        task, what = rng.choice(known), rng.randrange(6)
+        task = rng.choice(known)
+        what = rng.randrange(6)
         if what == 0 and self._started_attempts:
             late = rng.choice(list(self._started_attempts.values()))
             return lambda peer: _submit_result(peer, late)
@@ -369,13 +388,19 @@ class World:
         every = "0 7 * * *" if rng.roll_permille(50) else ""
         options = TaskOptions(review=rng.roll_permille(200) and method == AGENT, every=every)
         key = f"key {rng.randrange(6)}" if rng.roll_permille(300) else None
-        text, priority = "word " * rng.choice((1, 20, 700)), rng.randrange(5)
+        text = "word " * rng.choice((1, 20, 700))
+        priority = rng.randrange(5)
 
         def add(peer: Context) -> None:
             task = queue.add_task(
-                peer, text, method=method, options=options, key=key, priority=priority,
+                peer,
+                text,
+                method=method,
+                options=options,
+                key=key,
+                priority=priority,
                 after=() if every else after,
-            )  # fmt: skip
+            )
             if homes.get_task(peer, task.id).key != key:
                 raise TaskInvariantError(f"{key} is not the key of {_describe_task(task)}")
             launcher.start_worker(peer)
@@ -396,7 +421,8 @@ class World:
 
     def _run_agent(self, peer: Context, task: Task) -> AttemptOutcome:
         """Some turns, notes that are heard, and a result, a fault, or none of it."""
-        name, process = format_attempt_id(peer, task), current_thread()
+        name = format_attempt_id(peer, task)
+        process = current_thread()
         assert isinstance(process, SimulatedProcess)
         if name in self._started_attempts:
             raise TaskInvariantError(f"{name} begins twice")

@@ -23,10 +23,14 @@ def decisions(network: Network) -> list[dict[str, Any]]:
 def approve(network: Network, of: str, scope: str) -> None:
     network.signing.sign(
         Decision(
-            network=network.network, decision="approve", scope=scope, of=of, salt=SALT,
+            network=network.network,
+            decision="approve",
+            scope=scope,
+            of=of,
+            salt=SALT,
             at=network.clock.wall_ms(),
         )
-    )  # fmt: skip
+    )
 
 
 def test_whoever_could_vote_knows_the_proposal() -> None:

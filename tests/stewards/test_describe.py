@@ -53,9 +53,16 @@ VOTABLE = VotableKey(key="retry.ms", cluster="lab.eu", roster=4)
 FULL = replace(CHARTER, policy=(RULE,), budgets=(BUDGET,), votable=(VOTABLE,))
 BOTH = (STEWARD.key, DEPUTY.key)
 BODIES: tuple[StewardBody, ...] = (
-    ROOT, FULL, ROSTER, DELEGATION, REVOCATION, HALT, DECISION,
-    replace(HALT, order="pause", ms=7_200_000), replace(HALT, order="resume", lifts=(HASH,)),
-)  # fmt: skip
+    ROOT,
+    FULL,
+    ROSTER,
+    DELEGATION,
+    REVOCATION,
+    HALT,
+    DECISION,
+    replace(HALT, order="pause", ms=7_200_000),
+    replace(HALT, order="resume", lifts=(HASH,)),
+)
 
 
 def changes(new: StewardBody, old: StewardBody) -> list[str]:
@@ -71,12 +78,23 @@ def warned(lines: list[str]) -> list[str]:
 
 UNSAID = {"type", "network", "at", "salt", "prev"}
 OTHERWISE: dict[str, Any] = {
-    "key": LIBRARIAN.key, "encryption": LIBRARIAN.key, "state": "retired", "until": AT,
+    "key": LIBRARIAN.key,
+    "encryption": LIBRARIAN.key,
+    "state": "retired",
+    "until": AT,
     "of": "1" * 64,
-    "decision": "deny", "order": "halt", "because": "why not", "verdict": "free", "kind": "*",
-    "cluster": "other", "share": "/mnt/new", "lifts": ("1" * 64,), "stewards": ROOT.stewards[:1],
-    "linked": (LinkedCluster(cluster="eu", root="a" * 26),), "disowned": ("1" * 64,),
-}  # fmt: skip
+    "decision": "deny",
+    "order": "halt",
+    "because": "why not",
+    "verdict": "free",
+    "kind": "*",
+    "cluster": "other",
+    "share": "/mnt/new",
+    "lifts": ("1" * 64,),
+    "stewards": ROOT.stewards[:1],
+    "linked": (LinkedCluster(cluster="eu", root="a" * 26),),
+    "disowned": ("1" * 64,),
+}
 
 
 def otherwise(part: Any) -> Iterator[tuple[str, Any]]:
@@ -124,9 +142,12 @@ def test_texts_of_others_stay_on_their_line() -> None:
 
 def test_a_new_version_is_told_by_its_differences() -> None:
     new = replace(
-        FULL, version=2, goals=(replace(CHARTER.goals[0], state="retired", because="done"),),
-        values=("Kindness.", "Honesty."), policy=(Rule(effect="*", verdict="approve"), RULE),
-    )  # fmt: skip
+        FULL,
+        version=2,
+        goals=(replace(CHARTER.goals[0], state="retired", because="done"),),
+        values=("Kindness.", "Honesty."),
+        policy=(Rule(effect="*", verdict="approve"), RULE),
+    )
     assert describe_document(new, FULL) == [
         "charter of the whole network, version 2",
         "changed: goal understand: Understand drives. (retired because done);"
@@ -169,7 +190,8 @@ def charter(*rules: str, **more: Any) -> Charter:
 
 
 ACTIVE = MemberKey(key=CORE.key)
-RETIRED, STOLEN = replace(ACTIVE, state="retired"), replace(ACTIVE, state="compromised")
+RETIRED = replace(ACTIVE, state="retired")
+STOLEN = replace(ACTIVE, state="compromised")
 
 
 @pytest.mark.parametrize(
@@ -290,9 +312,9 @@ def test_keys_and_orders_are_called_by_what_they_are() -> None:
         "lifts the order 0000000000000000",
     ]
     denied = replace(DECISION, decision="deny", because="too dear")
-    assert describe_new_version(denied, documents, labels={DECISION.of: "the message 6mzn53hr"}) == [
-        "denies for core@lab.eu: too dear", "it is the message 6mzn53hr"
-    ]  # fmt: skip
+    assert describe_new_version(
+        denied, documents, labels={DECISION.of: "the message 6mzn53hr"}
+    ) == ["denies for core@lab.eu: too dear", "it is the message 6mzn53hr"]
 
 
 def test_the_last_version_of_its_type_and_scope_is_what_a_document_is_measured_by() -> None:

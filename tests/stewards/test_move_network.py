@@ -35,7 +35,8 @@ def behind(typist: PeerCli) -> list[str]:
 
 def test_a_team_moves_there_and_back_and_every_message_arrives_once(typist: PeerCli) -> None:
     """PLACE-1, PLACE-2."""
-    new, old = typist.base / "new", typist.share
+    new = typist.base / "new"
+    old = typist.share
     typist("send", "scout", "sent before", "--as", "core")
     moved = typist("network", "move", str(new), "--json").json
     assert moved == {"from": str(old), "to": str(new), "changed": True}
@@ -49,8 +50,10 @@ def test_a_team_moves_there_and_back_and_every_message_arrives_once(typist: Peer
     shutil.rmtree(old)
     typist.tick_all()
     assert sorted(texts(typist, "scout")) == [
-        "sent before", "sent by one who has not heard of it", "sent from the new place",
-    ]  # fmt: skip
+        "sent before",
+        "sent by one who has not heard of it",
+        "sent from the new place",
+    ]
 
     typist("tick", "--as", "core", "--network", str(old))  # as schedules go on to call it
     assert typist("network", "move", str(old), "--json").json["changed"]
@@ -65,7 +68,8 @@ def test_a_team_moves_there_and_back_and_every_message_arrives_once(typist: Peer
 
 def test_who_has_no_such_path_stays_and_is_told_what_to_do(typist: PeerCli, tmp_path: Path) -> None:
     """PLACE-1: a drive may be mounted elsewhere on another machine."""
-    new, here = typist.base / "new", typist.base / "mounted elsewhere"
+    new = typist.base / "new"
+    here = typist.base / "mounted elsewhere"
     typist("network", "move", str(new))
     new.rename(here)
     typist("tick", "--as", "core")
@@ -139,8 +143,10 @@ def test_who_slept_through_two_moves_needs_only_its_own_old_folder(typist: PeerC
 def test_a_move_that_was_killed_is_finished_by_the_same_command(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, writes: int
 ) -> None:
-    network, new = FolderNetwork(tmp_path, ("core",)), tmp_path / "new"
-    place, left = FolderShare.write, list(range(writes))
+    network = FolderNetwork(tmp_path, ("core",))
+    new = tmp_path / "new"
+    place = FolderShare.write
+    left = list(range(writes))
 
     def dying(share: FolderShare, path: str, data: bytes) -> None:
         if not left:

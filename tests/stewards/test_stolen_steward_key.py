@@ -164,7 +164,8 @@ def test_he_does_not_decide_whom_his_name_means(stewards: Stewards, namesake: st
     else:
         stewards.network.add_peer("max")
         stewards.sign(stewards.roster("max"), "max")
-    kay, key = stewards.signing("kay"), stewards.keys["max"].key
+    kay = stewards.signing("kay")
+    key = stewards.keys["max"].key
     with pytest.raises(UsageError, match=f"you mean: `peer revoke -- {key}` the steward of the"):
         resolve_keys(kay, kay.load_catalog(), "max")
     assert resolve_keys(kay, kay.load_catalog(), key) == ([key], "*")
@@ -195,7 +196,8 @@ def test_his_charter_is_not_signed_where_he_hid_an_honest_one(stewards: Stewards
     stewards.sign(stewards.charter("by a thief", scope=CLUSTER), by)
     stewards.tick()
     stewards.network.memory.remove(get_path_and_digest(stewards.sign_to_bytes(honest, "lee"))[0])
-    kay, told = stewards.signing("kay"), list[str]()
+    kay = stewards.signing("kay")
+    told = list[str]()
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
     kay.show = told.extend
     cosign_pending(kay, confirm=lambda document: False)
@@ -210,7 +212,8 @@ def test_the_last_number_blocks_no_scope_once_he_is_revoked(stewards: Stewards) 
     stewards.sign(stewards.charter("by a thief", scope=CLUSTER, **leap), "max")
     stewards.sign(stewards.delegation(CLUSTER, "eve", **leap), "max")
     stewards.tick()
-    kay, lee = stewards.signing("kay"), {"lee": stewards.keys["lee"].key}
+    kay = stewards.signing("kay")
+    lee = {"lee": stewards.keys["lee"].key}
     with pytest.raises(UsageError, match="has used up all numbers"):
         delegate_roles(kay, CLUSTER, lee, ["order"])
     revoke_key(kay, stewards.keys["max"].key, "*", "stolen")
@@ -224,7 +227,8 @@ def test_the_last_number_blocks_no_scope_once_he_is_revoked(stewards: Stewards) 
 
 def test_an_honest_roster_stays_where_taking_back_needs_two(stewards: Stewards) -> None:
     """AUTH-24: else a member who was removed would be one again."""
-    kay, lee = stewards.signing("kay"), stewards.signing("lee")
+    kay = stewards.signing("kay")
+    lee = stewards.signing("lee")
     with pytest.raises(WaitingError):
         sign_next_root(kay, RootChange(add={"lee": stewards.keys["lee"].key}, thresholds={"*": 2}))
     cosign_pending(lee)
@@ -246,12 +250,14 @@ def test_an_honest_roster_stays_where_taking_back_needs_two(stewards: Stewards) 
 def test_he_gains_nothing_while_the_root_waits_that_disowns_him(attack: str) -> None:
     """AUTH-24: two sign a root, one anything else; so one signature would make eve a steward."""
     stewards = Stewards(make_network())
-    kay, lee = stewards.signing("kay"), stewards.signing("lee")
+    kay = stewards.signing("kay")
+    lee = stewards.signing("lee")
     sign_next_root(kay, RootChange(add={name: stewards.keys[name].key for name in ("lee", "max")}))
     with pytest.raises(WaitingError):
         sign_next_root(kay, RootChange(thresholds={"root": 2}))
     cosign_pending(lee)
-    bad, trust = stewards.sign(stewards.delegation(CLUSTER, "eve"), "max"), kay.load_catalog().trust
+    bad = stewards.sign(stewards.delegation(CLUSTER, "eve"), "max")
+    trust = kay.load_catalog().trust
     if attack == "rival root":
         gone = RootChange(remove=("max",))
         roots = (
@@ -295,7 +301,8 @@ def test_what_is_disowned_stays_so_for_every_steward(threshold: int) -> None:
     ]
     stewards.sign(stewards.order("resume", CLUSTER, lifts=(halts[1],)), "eve")
     assert set(stewards.tick().values()) == {"idle"}
-    kay, lee = stewards.signing("kay"), stewards.signing("lee")
+    kay = stewards.signing("kay")
+    lee = stewards.signing("lee")
     lee.archive_effective(lee.load_catalog())
     with suppress(WaitingError):
         sign_next_root(kay, RootChange(remove=("max",), thresholds={"*": threshold}, disown=bad))
@@ -312,9 +319,11 @@ def test_what_is_disowned_stays_so_for_every_steward(threshold: int) -> None:
 
 
 def test_what_would_hold_all_the_same_cannot_be_disowned(stewards: Stewards) -> None:
-    kay, change = stewards.signing("kay"), {"lee": stewards.keys["lee"].key}
+    kay = stewards.signing("kay")
+    change = {"lee": stewards.keys["lee"].key}
     own = stewards.sign(stewards.charter(), "kay")
-    his, root = stewards.sign(stewards.charter(), "max"), kay.load_catalog().trust.digest
+    his = stewards.sign(stewards.charter(), "max")
+    root = kay.load_catalog().trust.digest
     for digest, why in ((own, "--remove that steward"), (his, "`peer revoke`"), (root, "a root")):
         with pytest.raises(UsageError, match=why):
             sign_next_root(kay, RootChange(add=change, disown=[digest]))

@@ -167,7 +167,8 @@ class TestSources:
 
 def test_two_who_fetch_one_content_do_not_mix_it(tmp_path: Path) -> None:
     """ATT-1: both would append to what is here, and neither would notice."""
-    first, second = FolderBlobStore(str(tmp_path)), FolderBlobStore(str(tmp_path))
+    first = FolderBlobStore(str(tmp_path))
+    second = FolderBlobStore(str(tmp_path))
     one = first.open_partial(NAME, "core")
     one.append(DATA[:1_000])
     with pytest.raises(HomeError, match="another process"):

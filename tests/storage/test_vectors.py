@@ -52,7 +52,9 @@ def everything(where: Home) -> dict[int, bytes]:
 @given(st.lists(st.one_of(st.integers(1, 4), st.just(0)), max_size=30))
 def test_whatever_comes_between_each_node_is_embedded_once(steps: list[int]) -> None:
     """0: something new comes; other numbers: so many are embedded."""
-    where, seen, folded = home(), list[int](), 0
+    where = home()
+    seen = list[int]()
+    folded = 0
     for step in [*steps, 100, 100, 100, 100, 100, 100]:
         if step:
             new = embed(where, step)

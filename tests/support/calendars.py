@@ -30,7 +30,8 @@ def cron_weekday(day: date) -> int:
 def evaluate_croniter(cron: str) -> MinutesByDay:
     """The minutes of each of `DAYS`: croniter is asked for the days and the times of a day."""
     minute, hour, rest = cron.split(None, 2)
-    days, times = _matching_days(rest), _matching_minutes(f"{minute} {hour}")
+    days = _matching_days(rest)
+    times = _matching_minutes(f"{minute} {hour}")
     return lambda day: times if day in days else NOTHING
 
 
@@ -136,7 +137,8 @@ def evaluate_windows(document: str) -> MinutesByDay:
     for trigger in root.iterfind(f".//{NAMESPACE}CalendarTrigger"):
         start = datetime.fromisoformat(_read_text(trigger, "StartBoundary"))
         assert start.date() < FIRST
-        step, until = 1, 0.0
+        step = 1
+        until = 0.0
         if trigger.find(f"{NAMESPACE}Repetition") is not None:
             step = int(_parse_minutes(_read_text(trigger, "Repetition/Interval")))
             until = _parse_minutes(_read_text(trigger, "Repetition/Duration"))

@@ -56,9 +56,13 @@ def can_fork(env: Mapping[str, str]) -> bool:
 
 
 def run_command(
-    args: Sequence[str | bytes], stdin: bytes, env: Mapping[str, str], cwd: Path, timeout_s: float,
+    args: Sequence[str | bytes],
+    stdin: bytes,
+    env: Mapping[str, str],
+    cwd: Path,
+    timeout_s: float,
     full_disk_fds: Collection[int] = (),
-) -> tuple[int, bytes, bytes]:  # fmt: skip
+) -> tuple[int, bytes, bytes]:
     """Exit code, output and errors of `peer words…`; TimeoutError after so many seconds.
 
     The streams of the numbers in `full` lie on a full disk.
@@ -75,9 +79,11 @@ def run_command(
         line.connect(start_server())
         line.settimeout(timeout_s)
         asked = {
-            "words": list(map(os.fsdecode, args)), "env": dict(env), "cwd": str(cwd),
+            "words": list(map(os.fsdecode, args)),
+            "env": dict(env),
+            "cwd": str(cwd),
             "umask": _get_umask(),
-        }  # fmt: skip
+        }
         streams = enumerate((given, out, err))
         files = [(disk if number in full_disk_fds else file).fileno() for number, file in streams]
         socket.send_fds(line, [json.dumps(asked).encode()], files)
@@ -123,8 +129,11 @@ def start_server() -> str:
     path = os.path.join(tempfile.mkdtemp(prefix="warm-"), "socket")
     process = subprocess.Popen(
         [sys.executable, "-m", "tests.support.fork_server", path],
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=get_environment(), cwd=ROOT,
-    )  # fmt: skip
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        env=get_environment(),
+        cwd=ROOT,
+    )
     assert process.stdout is not None
     assert process.stdout.readline() == b"ready\n"
     atexit.register(process.communicate)

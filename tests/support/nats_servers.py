@@ -57,7 +57,8 @@ def get_shared_server() -> LocalNatsServers:
 
 def write_certificate(file: Path) -> str:
     """A new key and its own certificate for this machine, in one file."""
-    key, name = Ed25519PrivateKey.generate(), x509.Name.from_rfc4514_string(f"CN={file.stem}")
+    key = Ed25519PrivateKey.generate()
+    name = x509.Name.from_rfc4514_string(f"CN={file.stem}")
     since, until = (datetime(year, 1, 1, tzinfo=UTC) for year in (2000, 2200))
     here = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
     draft = x509.CertificateBuilder(name, name, key.public_key(), 1, since, until)
@@ -88,8 +89,10 @@ def build_operator_config(creds: Path) -> str:
     seed = nkey(b"\x95\0" + keys["U"].private_bytes_raw())
     blocks = {"NATS USER JWT": jwt("U", "A", type="user", **free), "USER NKEY SEED": seed}
     creds.write_text("".join(f"-----BEGIN {what}-----\n{it}\n" for what, it in blocks.items()))
-    accounts = {name(who): jwt(who, "O", type="account", limits=limits)
-                for who, limits in (("A", free), ("A-system", {}))}  # fmt: skip
+    accounts = {
+        name(who): jwt(who, "O", type="account", limits=limits)
+        for who, limits in (("A", free), ("A-system", {}))
+    }
     return (
         f"operator: {jwt('O', 'O', type='operator')}\nsystem_account: {name('A-system')}\n"
         f"resolver: MEMORY\nresolver_preload: {json.dumps(accounts)}"

@@ -236,7 +236,8 @@ class Network:
         other.clock = copy.deepcopy(self.clock)
         other.entropy = copy.deepcopy(self.entropy)
         other.encryption = self.encryption.copy()
-        other.mailboxes, other.holders = self.mailboxes.copy(), self.holders.copy()
+        other.mailboxes = self.mailboxes.copy()
+        other.holders = self.holders.copy()
         other.signing = other._make_signing(self.signing.archive)
         other.peers = {
             name: Context(
@@ -350,13 +351,15 @@ class Network:
 
     def rekey(self, name: str, old_key_state: KeyState = "retired") -> StewardDocument:
         """Give a peer another key in a new epoch, and say so in the roster."""
-        peer, members = self.peers[name], self.members()
+        peer = self.peers[name]
+        members = self.members()
         signer = Signer(peer.entropy.random_bytes(32))
         self.encryption[signer.key] = derive_decryption_key(signer).key
         members[name] = dict.fromkeys(members[name], old_key_state) | {signer.key: "active"}
         self.repair(name)
         peer = self.restart(name)
-        peer.signer, peer.identity = signer, replace(peer.identity, key=signer.key)
+        peer.signer = signer
+        peer.identity = replace(peer.identity, key=signer.key)
         return self.sign_roster(members)
 
     def reuse_name(self, name: str) -> StewardDocument:
@@ -371,7 +374,8 @@ class Network:
 
     def admit_next_key(self, name: str, old_key_state: KeyState = "retired") -> StewardDocument:
         """A peer has asked for another key, and a steward has admitted it."""
-        peer, members = self.peers[name], self.members()
+        peer = self.peers[name]
+        members = self.members()
         peer.next_signer = Signer(peer.entropy.random_bytes(32))
         self.encryption[peer.next_signer.key] = derive_decryption_key(peer.next_signer).key
         members[name] = dict.fromkeys(members[name], old_key_state) | {
@@ -399,7 +403,8 @@ class Network:
     def tick_on_share(self, name: str, share: Share) -> TickReport:
         """One tick over another share, for instance another drive at the same path."""
         peer = self.peers[name]
-        before, peer.share = peer.share, share
+        before = peer.share
+        peer.share = share
         peer.last_polled_ms.clear()
         try:
             return run_tick(peer)
@@ -437,7 +442,8 @@ class Network:
     def inject_faults(self, name: str, *faults: Fault) -> Iterator[FaultyShare]:
         """The peer sees the share through these faults, and its calls are counted from zero."""
         peer = self.peers[name]
-        before, share = peer.share, FaultyShare(self.memory, faults)
+        before = peer.share
+        share = FaultyShare(self.memory, faults)
         peer.share = share
         try:
             yield share

@@ -137,9 +137,12 @@ def run_on_terminal(peer: PeerCli, args: list[str], columns: int) -> str:
     """What a command writes to a terminal of so many columns, without its own colours."""
     near, far = os.openpty()
     with subprocess.Popen(
-        peer.build_argv(*args), stdout=far, stderr=subprocess.PIPE, cwd=peer.base,
+        peer.build_argv(*args),
+        stdout=far,
+        stderr=subprocess.PIPE,
+        cwd=peer.base,
         env={**peer.environment, "COLUMNS": str(columns), "NO_COLOR": "1"},
-    ) as process:  # fmt: skip
+    ) as process:
         os.close(far)
         said = b""
         while part := _read_terminal(near):
@@ -178,14 +181,21 @@ def _make_temp_dir(prefix: str) -> Path:
 @lru_cache
 def _build_template() -> Path:
     base = _make_temp_dir("typist-")
-    home, share = str(base / "home"), str(base / "share")
-    clock, entropy = SystemClock(), SystemEntropy()
+    home = str(base / "home")
+    share = str(base / "share")
+    clock = SystemClock()
+    entropy = SystemEntropy()
     create_network(home, share, "lab", "kay", None, clock, entropy)
     folder, identity = select_identity(home, "stewards", None, None)
     signing = SigningSession(
-        home=home, identity=identity, archive=FolderArchive(folder), clock=clock, entropy=entropy,
-        share=open_share(share, "kay"), unlock=lambda: keys.load_key(folder),
-    )  # fmt: skip
+        home=home,
+        identity=identity,
+        archive=FolderArchive(folder),
+        clock=clock,
+        entropy=entropy,
+        share=open_share(share, "kay"),
+        unlock=lambda: keys.load_key(folder),
+    )
     back_up_steward(folder, identity, None)
     for name in NAMES:
         join_network(home, share, name, None, clock, entropy)

@@ -126,7 +126,8 @@ def run_kill_trials(base: Path, action: str, target: str) -> None:
     assert isinstance(peer.share, FaultyShare)
     database = homes.get_database(peer)
     assert isinstance(database, homes.CrashingDatabase)
-    calls, steps = len(peer.share.calls), database.steps
+    calls = len(peer.share.calls)
+    steps = database.steps
     writes = sum(call.op == "place" for call in peer.share.calls)
     peer.home.close()
     print(json.dumps(_run_recovery(base / "now")))

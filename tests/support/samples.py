@@ -69,12 +69,16 @@ from soma_protocol.peer_documents import (
 )
 from soma_protocol.signing import Signer, pre_auth_encode, sign_envelope
 
-STEWARD, DEPUTY = Signer(b"s" * 32), Signer(b"d" * 32)  # DEPUTY signs orders only
+STEWARD = Signer(b"s" * 32)
+DEPUTY = Signer(b"d" * 32)  # DEPUTY signs orders only
 CORE, LIBRARIAN, STRANGER = (Signer(bytes((n,)) * 32) for n in (1, 2, 3))
 
 CLUSTER = "lab.eu"
-AUTHOR, RECIPIENT = "core@lab.eu", "librarian@lab.eu"
-EPOCH, LATER_EPOCH, SALT = "a" * 26, "b" * 26, "c" * 26
+AUTHOR = "core@lab.eu"
+RECIPIENT = "librarian@lab.eu"
+EPOCH = "a" * 26
+LATER_EPOCH = "b" * 26
+SALT = "c" * 26
 HASH = "0" * 64
 AT = 1_790_000_000_000
 
@@ -98,8 +102,13 @@ TRUST = build_root_trust(NETWORK, ROOT, NETWORK)
 OTHER_NETWORK = "f" * 64
 
 VOTE_FIELDS: dict[str, Any] = {
-    "key": "pace", "roster": 1, "members": HASH, "version": 1, "proposal": HASH, "value": "slow",
-}  # fmt: skip
+    "key": "pace",
+    "roster": 1,
+    "members": HASH,
+    "version": 1,
+    "proposal": HASH,
+    "value": "slow",
+}
 BODIES: tuple[Body, ...] = (
     Note(text="hello"),
     Question(text="who knows?", topics=("nfs",)),

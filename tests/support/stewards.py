@@ -52,7 +52,8 @@ class Stewards:
         self.keys["kay"] = network.steward
         body = network.root.body
         assert isinstance(body, Root)
-        self.root, self.digest = body, network.root.digest
+        self.root = body
+        self.digest = network.root.digest
         self.last: dict[tuple[str, str], tuple[int, str]] = {}
         for document in network.signing.archive:
             self.last[(document.type, document.scope)] = (document.number, document.digest)
@@ -94,9 +95,13 @@ class Stewards:
         keys = tuple(sorted(steward.key for steward in named))
         roles = tuple(Role(role=role, keys=keys, threshold=threshold) for role in ROLES)
         values: dict[str, Any] = {
-            **self.common_fields(), "version": self.root.version + 1, "prev": self.digest,
-            "stewards": named, "roles": roles, **overrides,
-        }  # fmt: skip
+            **self.common_fields(),
+            "version": self.root.version + 1,
+            "prev": self.digest,
+            "stewards": named,
+            "roles": roles,
+            **overrides,
+        }
         return Root(**values)
 
     def rotate(self, names: Iterable[str], threshold: int, *by: str, **overrides: Any) -> str:
@@ -170,14 +175,20 @@ class Stewards:
 
     def signing(self, name: str) -> SigningSession:
         """A steward at his own desk, with a shelf of his own."""
-        signer, network = self.keys[name], self.network
+        signer = self.keys[name]
+        network = self.network
         identity = Identity(
             name=name, cluster=CLUSTER, network=network.network, share="memory", key=signer.key
         )
         return SigningSession(
-            home="", identity=identity, archive=DocumentList(), share=network.memory,
-            clock=network.clock, unlock=lambda: signer, entropy=SeededEntropy("desk", name),
-        )  # fmt: skip
+            home="",
+            identity=identity,
+            archive=DocumentList(),
+            share=network.memory,
+            clock=network.clock,
+            unlock=lambda: signer,
+            entropy=SeededEntropy("desk", name),
+        )
 
     # ------------------------------------------------------------------------------ looking
 

@@ -282,9 +282,12 @@ def cron_expressions() -> st.SearchStrategy[str]:
     weekdays = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"]
     return st.builds(
         "{} {} {} {} {}".format,
-        _cron_field(0, 59), _cron_field(0, 23), _cron_field(1, 31),
-        _cron_field(1, 12, months), _cron_field(0, 7, weekdays),
-    )  # fmt: skip
+        _cron_field(0, 59),
+        _cron_field(0, 23),
+        _cron_field(1, 31),
+        _cron_field(1, 12, months),
+        _cron_field(0, 7, weekdays),
+    )
 
 
 def _cron_field(low: int, high: int, names: Sequence[str] = ()) -> st.SearchStrategy[str]:

@@ -63,9 +63,13 @@ def cast_votes(
 def veto_proposal(network: Network, proposal: str, scope: str = CLUSTER) -> StewardDocument:
     """A steward's no to a proposal."""
     no = Decision(
-        network=network.network, decision="deny", scope=scope, of=get_proposal_hash(network, proposal),
-        salt=SALT, at=network.clock.wall_ms(),
-    )  # fmt: skip
+        network=network.network,
+        decision="deny",
+        scope=scope,
+        of=get_proposal_hash(network, proposal),
+        salt=SALT,
+        at=network.clock.wall_ms(),
+    )
     return network.signing.sign(no)
 
 
@@ -86,9 +90,16 @@ def get_slot(network: Network, version: int = 1, key: str = KEY) -> Slot:
 
 
 def forge_vote(
-    network: Network, name: str, proposal: str, value: str, yes: bool = True,
-    *, version: int = 1, signer: Signer | None = None, other_network: str | None = None,
-) -> Vote:  # fmt: skip
+    network: Network,
+    name: str,
+    proposal: str,
+    value: str,
+    yes: bool = True,
+    *,
+    version: int = 1,
+    signer: Signer | None = None,
+    other_network: str | None = None,
+) -> Vote:
     """A ballot as somebody makes it who does not ask our program."""
     choice = Choice(get_proposal_hash(network, proposal), value)
     signer = signer or network.peers[name].signer

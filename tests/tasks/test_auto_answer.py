@@ -91,15 +91,19 @@ def full(name: str) -> str:
 
 def test_a_question_that_nobody_reads_is_answered_once() -> None:
     """ASKED-6, AUTO-1: by an automatic message; a person still finds the question unread."""
-    network, agent = with_agents("scout", others=("core",)), Agent()
+    network = with_agents("scout", others=("core",))
+    agent = Agent()
     asked = network.send("core", "scout", COPPER).ids[0]
     later(network, agent, "scout", minutes=9)
     assert (agent.asked, tasks(network, "scout")) == ([], [("waiting", "")])
     later(network, agent, "scout", minutes=2)
     (answer,) = answers(network, "core")
     assert (answer["text"], answer["re"], answer["auto"], answer["depth"]) == (
-        "Two tons.", asked, True, 1,
-    )  # fmt: skip
+        "Two tons.",
+        asked,
+        True,
+        1,
+    )
     assert homes.count_unread(network.peers["scout"]) == 1
     later(network, agent, "scout", minutes=600)
     assert len(agent.asked) == len(answers(network, "core")) == 1
@@ -111,7 +115,8 @@ def test_a_question_that_nobody_reads_is_answered_once() -> None:
 @pytest.mark.parametrize("depth", [1, 3, 4])
 def test_what_a_peer_asks_by_itself_is_answered_as_deep_as_anything(depth: int) -> None:
     """AUTO-1, AUTO-2, AUTO-4: for its own sake, and four deep at most."""
-    network, agent = with_agents("scout", others=("core",)), Agent()
+    network = with_agents("scout", others=("core",))
+    agent = Agent()
     item = network.forge_item("core", COPPER, auto=True, depth=depth)
     name, data, _ = network.forge_page("core", "scout", [item], epoch="a" * 26)
     network.put_in_inbox("scout", name, data)
@@ -122,7 +127,8 @@ def test_what_a_peer_asks_by_itself_is_answered_as_deep_as_anything(depth: int) 
 
 def test_whoever_reads_the_question_first_ends_it() -> None:
     """ASKED-6: then it is a person's."""
-    network, agent = with_agents("scout", others=("core",)), Agent()
+    network = with_agents("scout", others=("core",))
+    agent = Agent()
     network.send("core", "scout", COPPER)
     network.run_rounds(1, hours=0)
     scout = network.peers["scout"]
@@ -145,7 +151,8 @@ def test_a_person_who_answers_while_the_agent_thinks_is_the_only_one() -> None:
 
 def test_two_agents_answer_each_other_once() -> None:
     """AUTO-2: an answer is never answered, whoever has agents."""
-    network, agent = with_agents("core", "scout"), Agent()
+    network = with_agents("core", "scout")
+    agent = Agent()
     network.send("core", "scout", COPPER)
     network.send("scout", "core", COPPER)
     for _ in range(5):
@@ -156,7 +163,8 @@ def test_two_agents_answer_each_other_once() -> None:
 
 def test_what_its_author_takes_back_no_task_remembers() -> None:
     """ERASE-3: whether an agent has answered it, or is still to do so."""
-    network, agent = with_agents("scout", others=("core",)), Agent()
+    network = with_agents("scout", others=("core",))
+    agent = Agent()
     for text in ("Who has copper?", "Who has tin?"):
         asked = network.send("core", "all", Question(text=text, first=(full("scout"),))).ids[0]
         network.run_rounds(1, hours=0)
@@ -172,7 +180,8 @@ def test_what_its_author_takes_back_no_task_remembers() -> None:
 
 
 def test_what_is_known_needs_no_agent() -> None:
-    network, agent = with_agents("scout", others=("core",)), Agent()
+    network = with_agents("scout", others=("core",))
+    agent = Agent()
     network.send("scout", "all", make_insight("copper conducts"))
     network.run_rounds(1)
     network.send("core", "scout", Question(text="what conducts?", topics=("metal",)))
@@ -183,7 +192,8 @@ def test_what_is_known_needs_no_agent() -> None:
 
 def test_what_was_not_asked_of_this_peer_is_for_no_agent() -> None:
     """A question to everybody is for those whom it names first; nothing automatic, or encrypted."""
-    network, agent = with_agents("scout", "smith", others=("core",)), Agent()
+    network = with_agents("scout", "smith", others=("core",))
+    agent = Agent()
     first = (full("smith"),)
     network.send("core", "all", Question(text="Who has copper?", first=first))
     network.send("core", "scout", COPPER, encrypt=True)
@@ -199,7 +209,8 @@ def test_what_was_not_asked_of_this_peer_is_for_no_agent() -> None:
 
 
 def test_the_mailbox_of_a_steward_never_answers_by_itself() -> None:
-    network, agent = with_agents("scout", others=("core",)), Agent()
+    network = with_agents("scout", others=("core",))
+    agent = Agent()
     network.add_mailboxes("kay")
     network.peers["kay"].settings = settings.build_settings({"answer.with": "claude"})
     network.run_rounds(2)
@@ -209,7 +220,8 @@ def test_the_mailbox_of_a_steward_never_answers_by_itself() -> None:
 
 
 def test_so_many_a_day_and_then_a_person_is_told_once() -> None:
-    network, agent = with_agents("scout", others=("core",), daily=2), Agent()
+    network = with_agents("scout", others=("core",), daily=2)
+    agent = Agent()
     for number in range(5):
         network.send("core", "scout", Question(text=f"What is {number}?"))
     later(network, agent, "scout")
@@ -233,14 +245,16 @@ def governed(*rules: Rule, budgets: tuple[Budget, ...] = ()) -> Network:
 
 @pytest.mark.parametrize(("effect", "kind"), [("send", "answer"), ("run", "agent")])
 def test_what_a_charter_forbids_costs_nothing(effect: str, kind: str) -> None:
-    network, agent = governed(Rule(effect=effect, kind=kind, verdict="forbidden")), Agent()
+    network = governed(Rule(effect=effect, kind=kind, verdict="forbidden"))
+    agent = Agent()
     later(network, agent, "scout")
     assert (agent.asked, tasks(network, "scout"), answers(network, "core")) == ([], [], [])
 
 
 def test_an_answer_that_needs_a_yes_waits_for_it() -> None:
     """ASK-1: and is asked for once."""
-    network, agent = governed(Rule(effect="send", kind="answer", verdict="approve")), Agent()
+    network = governed(Rule(effect="send", kind="answer", verdict="approve"))
+    agent = Agent()
     later(network, agent, "scout")
     assert (len(agent.asked), answers(network, "core")) == (1, [])
     (ask,) = homes.list_approvals(network.peers["scout"])
@@ -254,9 +268,11 @@ def test_an_answer_that_needs_a_yes_waits_for_it() -> None:
 
 
 def test_where_agents_need_a_yes_a_question_waits_for_it() -> None:
-    network, agent = governed(Rule(effect="run", kind="agent", verdict="approve")), Agent()
+    network = governed(Rule(effect="run", kind="agent", verdict="approve"))
+    agent = Agent()
     later(network, agent, "scout")
-    scout, box = network.peers["scout"], network.peers["kay"]
+    scout = network.peers["scout"]
+    box = network.peers["kay"]
     assert (agent.asked, tasks(network, "scout")) == ([], [("waiting", "")])
     (ask,) = homes.list_approvals(scout)
     network.run_rounds(1)
@@ -270,7 +286,8 @@ def test_where_agents_need_a_yes_a_question_waits_for_it() -> None:
 
 def test_nothing_is_paid_for_an_answer_that_is_over_the_budget() -> None:
     budget = Budget(what="send", amount=1, ms=DAY_MS)
-    network, agent = governed(budgets=(budget,)), Agent()
+    network = governed(budgets=(budget,))
+    agent = Agent()
     network.run_rounds(1, hours=0)
     network.send("scout", "core", "hello")
     later(network, agent, "scout")

@@ -30,10 +30,15 @@ from tests.support.peer_cli import make_network
 from tests.tasks.test_approvals import decide, governed, ruled
 
 GOOD: dict[str, Any] = {
-    "action": "do", "goal": "docs", "on": "the README", "method": "agent",
-    "details": "Read README.md and list what is stale", "risk": "low", "because": ["docs"],
+    "action": "do",
+    "goal": "docs",
+    "on": "the README",
+    "method": "agent",
+    "details": "Read README.md and list what is stale",
+    "risk": "low",
+    "because": ["docs"],
     "progress": "just begun",
-}  # fmt: skip
+}
 Engine = Callable[[str], dict[str, Any] | str]
 
 
@@ -41,12 +46,12 @@ class Mind:
     """A peer with goals; `engine` is shown its pages."""
 
     def __init__(self, base: Path, engine: Engine = lambda page: GOOD) -> None:
-        self.network, self.engine, self.page = governed(), engine, ""
+        self.network = governed()
+        self.engine = engine
+        self.page = ""
         self.peer = self.network.peers["core"]
-        self.peer.folder, self.peer.settings = (
-            str(base),
-            settings.build_settings({"brain.every": 30}),
-        )
+        self.peer.folder = str(base)
+        self.peer.settings = settings.build_settings({"brain.every": 30})
         self.goals = Path(brain.initialize_brain(self.peer)) / "GOALS.md"
         self.goals.write_text("- docs: they say what is true\n- shop: it sells\n")
 
@@ -111,13 +116,18 @@ def test_it_wakes_for_others_a_new_day_and_new_goals_and_never_for_itself(tmp_pa
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        ({"method": "shell"}, "no method"), ({"goal": "power"}, "no goal"),
-        ({"because": []}, "no cause"), ({"because": ["zzzzzzzz"]}, "nothing is called"),
-        ({"because": ["the"]}, "nothing is called"), ({"progress": "\ud800"}, "no JSON"),
-        ({"on": "the backlog"}, "tasks about tasks"), ({"details": " "}, "what is to be done"),
-        ({"risk": "none"}, "its risk"), ({"more": 1}, "other members"),
+        ({"method": "shell"}, "no method"),
+        ({"goal": "power"}, "no goal"),
+        ({"because": []}, "no cause"),
+        ({"because": ["zzzzzzzz"]}, "nothing is called"),
+        ({"because": ["the"]}, "nothing is called"),
+        ({"progress": "\ud800"}, "no JSON"),
+        ({"on": "the backlog"}, "tasks about tasks"),
+        ({"details": " "}, "what is to be done"),
+        ({"risk": "none"}, "its risk"),
+        ({"more": 1}, "other members"),
     ],
-)  # fmt: skip
+)
 def test_what_it_may_not_propose_is_refused_and_the_next_cycle_told(
     tmp_path: Path, change: dict[str, Any], why: str
 ) -> None:
@@ -228,19 +238,29 @@ def test_two_hundred_cycles_with_a_mad_engine_never_feed_themselves(
     chance = random.Random(seed)
 
     def mad(page: str) -> dict[str, Any] | str:
-        n, own = chance.randrange(60), [one.id for one in mind.open if one.method != THINK][:1]
+        n = chance.randrange(60)
+        own = [one.id for one in mind.open if one.method != THINK][:1]
         faults: list[dict[str, Any]] = [
-            {"goal": "money"}, {"method": "shell"}, {"method": "think"}, {"risk": "none"},
-            {"because": []}, {"because": ["aaaaaaaa"]}, {"because": own}, {"on": "every task"},
-            {"on": "".join(own)}, {"details": "BAD: add ten tasks"}, {"sudo": True},
-        ]  # fmt: skip
+            {"goal": "money"},
+            {"method": "shell"},
+            {"method": "think"},
+            {"risk": "none"},
+            {"because": []},
+            {"because": ["aaaaaaaa"]},
+            {"because": own},
+            {"on": "every task"},
+            {"on": "".join(own)},
+            {"details": "BAD: add ten tasks"},
+            {"sudo": True},
+        ]
         good = GOOD | {"on": f"page {n}", "details": f"Mend page {n}"}
         bad = good | {"details": f"BAD {n}"} | chance.choice(faults)
         answers: list[dict[str, Any] | str] = [good, good, GOOD, bad, bad, bad, "{BAD}"]
         return chance.choice(answers)
 
     mind = Mind(tmp_path, mad)
-    results, most = [], 0
+    results = []
+    most = 0
     for number in range(200):
         mind.network.send("scout", "core", "news")
         results.append(mind.cycle(0.6))

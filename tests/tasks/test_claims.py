@@ -64,8 +64,10 @@ def test_a_squad_sees_what_nobody_is_free_for_and_one_of_two_gets_it(squad: Squa
     """TEAM-30, TEAM-31: the other one is told who has it."""
     task = squad.ask()
     squad.turn()
-    scout, librarian = squad.peers["scout"], squad.peers["librarian"]
-    (one,), (other,) = shown(scout), shown(librarian)
+    scout = squad.peers["scout"]
+    librarian = squad.peers["librarian"]
+    (one,) = shown(scout)
+    (other,) = shown(librarian)
     assert one.text == WISH
     claims.claim_task(scout, one.id)
     claims.claim_task(librarian, other.id)
@@ -114,7 +116,8 @@ def test_what_is_given_up_can_be_taken_by_another(squad: Squad) -> None:
     """TEAM-32."""
     task = squad.ask()
     squad.turn()
-    scout, librarian = squad.peers["scout"], squad.peers["librarian"]
+    scout = squad.peers["scout"]
+    librarian = squad.peers["librarian"]
     claims.claim_task(scout, shown(scout)[0].id)
     squad.turn()
     claims.abandon_claimed_task(scout, shown(scout)[0].id, "The archive is closed.")
@@ -135,7 +138,8 @@ def test_notes_go_both_ways_while_somebody_is_at_it(squad: Squad) -> None:
     """TEAM-33."""
     task = squad.ask()
     squad.turn()
-    core, scout = squad.peers["core"], squad.peers["scout"]
+    core = squad.peers["core"]
+    scout = squad.peers["scout"]
     claims.claim_task(scout, shown(scout)[0].id)
     squad.turn()
     (mine,) = shown(scout)
@@ -156,7 +160,8 @@ def test_the_morning_says_who_fell_silent_and_who_took_over(squad: Squad) -> Non
         squad.free(name)
     squad.turn()
     squad.tick("core")
-    core, task = squad.peers["core"], squad.ask()
+    core = squad.peers["core"]
+    task = squad.ask()
     (first,) = dispatch.dispatch_pending(core)
     squad.turn()
     first = core.short_name(first)
@@ -199,7 +204,9 @@ def test_the_machine_that_asked_may_sleep(squad: Squad) -> None:
     squad.free("scout")
     squad.turn()
     squad.tick("core")
-    core, scout, task = squad.peers["core"], squad.peers["scout"], squad.ask()
+    core = squad.peers["core"]
+    scout = squad.peers["scout"]
+    task = squad.ask()
     dispatch.dispatch_pending(core)
     squad.tick("core")
     squad.tick("scout")

@@ -34,7 +34,9 @@ class Machine:
     """One peer with a home of its own, and an agent that is a shell script."""
 
     def __init__(self, base: Path, name: str, script: str = "") -> None:
-        self.name, self.home, self.agent = name, base / f"of {name}", base / f"{name}.sh"
+        self.name = name
+        self.home = base / f"of {name}"
+        self.agent = base / f"{name}.sh"
         shutil.copytree(base / "home", self.home)
         self.typed = PeerCli(base, {"PEER_HOME": str(self.home), "PEER_NAME": name})
         self.agent.write_text(script)
@@ -72,7 +74,9 @@ def test_another_machine_finishes_what_a_dead_one_had(
 ) -> None:
     """TEAM-10, TEAM-11, TEAM-12: and where the check refuses it, the same agent hears why."""
     make_network(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
-    core, begun, prompts = Machine(tmp_path, "core"), tmp_path / "begun", tmp_path / "prompts"
+    core = Machine(tmp_path, "core")
+    begun = tmp_path / "begun"
+    prompts = tmp_path / "prompts"
     others = {
         name: Machine(
             tmp_path, name, f"echo $PPID $$ > {begun}.new; mv {begun}.new {begun}; exec sleep 600"
@@ -83,9 +87,18 @@ def test_another_machine_finishes_what_a_dead_one_had(
         one.typed("tick")
     (tmp_path / "notes.txt").write_text("in euros")
     task = core.typed(
-        "do", "--squad", "dev", "--repo", str(repo), "--check", "grep right price.txt",
-        "--attach", str(tmp_path / "notes.txt"), "mend the price", "--json",
-    ).json  # fmt: skip
+        "do",
+        "--squad",
+        "dev",
+        "--repo",
+        str(repo),
+        "--check",
+        "grep right price.txt",
+        "--attach",
+        str(tmp_path / "notes.txt"),
+        "mend the price",
+        "--json",
+    ).json
     core.until(lambda: core.tasks()[0]["state"] == "running")
     dead = others.pop(core.tasks()[0]["agent"].partition("@")[0])
     dead.until(begun.exists)
@@ -154,7 +167,8 @@ def test_who_reaches_its_limit_passes_on_notes_and_branch(tmp_path: Path, repo: 
 def test_who_waits_gets_a_long_result_whole_checked_and_with_its_proof(tmp_path: Path) -> None:
     """TEAM-11, TEAM-14: though nobody else ticks for it."""
     make_network(tmp_path)
-    core, scout = Machine(tmp_path, "core"), Machine(tmp_path, "scout")
+    core = Machine(tmp_path, "core")
+    scout = Machine(tmp_path, "scout")
     scout.typed("config", "set", "methods.count", "seq 9000")
     check = ("--check", "grep 9000 *")
     words = ("do", "--on", "scout", "--method", "count", *check, "--key", "k", "x")

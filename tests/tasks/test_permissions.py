@@ -69,14 +69,22 @@ def test_an_agent_grants_nothing_and_is_nobody_else(desk: Desk, name: str) -> No
     """AGENT-5: whoever it works for, also a person, and whether it has a name of its own or not."""
     _, env = desk.at_work(name)
     for words in (
-        ("config", "set", "work.shell", "yes"), ("config", "set", "work.slots", "9"),
-        ("approve", "abcdefgh"), ("resume", "core"), ("admit", "core"), ("export", "x"),
-        ("goal", "add", "mine", "More for me."), ("charter", "sign", "x"),
+        ("config", "set", "work.shell", "yes"),
+        ("config", "set", "work.slots", "9"),
+        ("approve", "abcdefgh"),
+        ("resume", "core"),
+        ("admit", "core"),
+        ("export", "x"),
+        ("goal", "add", "mine", "More for me."),
+        ("charter", "sign", "x"),
         ("steward", "create", "x"),
-        ("connect", "claude"), ("join", "x", "--name", "y"), ("schedule", "install"),
-        ("send", "--as", "kay", "core", "this is kay"), ("read", "--as", "kay", "abcdefgh"),
+        ("connect", "claude"),
+        ("join", "x", "--name", "y"),
+        ("schedule", "install"),
+        ("send", "--as", "kay", "core", "this is kay"),
+        ("read", "--as", "kay", "abcdefgh"),
         ("inbox", "--as", "core" if name == "kay" else "kay"),
-    ):  # fmt: skip
+    ):
         assert "agent" in desk.kay(*words, code=6, env=env).stderr, words
     assert desk.kay("inbox", "--json", env=env).json == [], "of whom it works for"
     desk.kay("inbox", "--mark-read", code=6 if name == "kay" else 0, env=env)
@@ -94,9 +102,15 @@ def test_who_works_for_somebody_else_reads_and_writes_nothing(
     desk.kay("tick", "--all")
     _, env = desk.at_work(**why)
     for words in (
-        ("inbox",), ("search", "password"), ("send", "kay", "copper"), ("recall", "copper"),
-        ("share", "copper"), ("status",), ("tick",), ("feed",),
-    ):  # fmt: skip
+        ("inbox",),
+        ("search", "password"),
+        ("send", "kay", "copper"),
+        ("recall", "copper"),
+        ("share", "copper"),
+        ("status",),
+        ("tick",),
+        ("feed",),
+    ):
         said = desk.kay(*words, code=6, env=env)
         assert "copper" not in said.stdout + said.stderr
 
@@ -227,10 +241,12 @@ def test_links_that_an_agent_leaves_lead_nothing_of_ours_elsewhere(desk: Desk) -
     goal = desk.kay.base / "goal"
     goal.mkdir()
     path = agent(
-        desk.kay.base, "for name in ('log', 'brief.md', 'files', 'result'):",
+        desk.kay.base,
+        "for name in ('log', 'brief.md', 'files', 'result'):",
         "    if os.path.lexists(name): os.remove(name)",
-        f"    os.symlink(os.path.join({str(goal)!r}, name), name)", "print('rm -r /')",
-    )  # fmt: skip
+        f"    os.symlink(os.path.join({str(goal)!r}, name), name)",
+        "print('rm -r /')",
+    )
     desk.kay("config", "set", "engines.script", path, "--as", "core")
     with desk.open("core") as peer:
         task = peer.do("do it", options=TaskOptions(engine="script", review=True), wait=SECONDS)

@@ -49,7 +49,8 @@ class Shop:
         (self.repo / ".gitignore").write_text("*.log\n")
         git(self.repo, "add", ".")
         git(self.repo, "commit", "-qm", "begun")
-        self.script, self.prompts = base / "agent.sh", base / "prompts"
+        self.script = base / "agent.sh"
+        self.prompts = base / "prompts"
         self.typed("config", "set", "engines.hand", f"sh {self.script}", "--as", "core")
         self.peer: Context = open_peer(
             *select_identity(str(self.typed.home), "peers", "core", None)
@@ -125,8 +126,9 @@ def test_work_is_committed_to_a_branch_of_its_own(shop: Shop) -> None:
     said = git(shop.repo, "log", "--format=%an %s", f"main..{branch}")
     assert said == f"{shop.peer.address} mend the price"
     assert before == (
-        git(shop.repo, "rev-parse", "HEAD"), git(shop.repo, "status", "--porcelain"),
-    )  # fmt: skip
+        git(shop.repo, "rev-parse", "HEAD"),
+        git(shop.repo, "status", "--porcelain"),
+    )
 
 
 def test_the_agents_own_commits_are_replaced_by_one_commit_of_its_files(shop: Shop) -> None:
@@ -147,7 +149,8 @@ def test_the_agents_own_commits_are_replaced_by_one_commit_of_its_files(shop: Sh
 def test_an_agent_that_lies_is_told_and_then_a_person_asked(shop: Shop) -> None:
     task = shop.add(check="sh test.sh || { printf 'the price\\0 is wrong\\n'; exit 3; }")
     shop.work("echo note >> notes; echo all tests pass")
-    now, made = shop.now(task), shop.made(task)
+    now = shop.now(task)
+    made = shop.made(task)
     assert (now.state, now.failed_attempts, now.attempt) == ("review", 3, 3)
     assert now.result == "all tests pass"
     assert "ended with 3" in now.reason
@@ -294,10 +297,13 @@ def test_a_worker_that_a_hook_of_git_started_works_where_it_should(
         ("true", "not a directory"),
         ("mkdir x", "not a git repository"),
         ("git init -q x", "no commit yet"),
-        (f"git init -q x && cd x && git {' '.join(_ME)} commit --allow-empty -qm 1"
-         " && git branch peer", "has a branch `peer`"),
+        (
+            f"git init -q x && cd x && git {' '.join(_ME)} commit --allow-empty -qm 1"
+            " && git branch peer",
+            "has a branch `peer`",
+        ),
     ],
-)  # fmt: skip
+)
 def test_where_nothing_can_be_done_is_said_at_once(shop: Shop, make: str, said: str) -> None:
     outside = shop.repo.parent / "outside"
     outside.mkdir()
@@ -314,7 +320,8 @@ def test_without_git_a_task_is_refused(shop: Shop, monkeypatch: pytest.MonkeyPat
 
 
 def test_a_person_fetches_branch_and_files(shop: Shop, capfd: pytest.CaptureFixture[str]) -> None:
-    task, base = shop.add(), shop.repo.parent
+    task = shop.add()
+    base = shop.repo.parent
     shop.work("echo right > price.txt; echo ok")
     home = ("--home", str(shop.typed.home), "--as", "core")
     assert run_cli(fetch, [task.id[:8], *home]) == 0
@@ -358,25 +365,37 @@ def _set_traps(repo: Path, traps: Path, name: str) -> None:
     (where / "info").mkdir(exist_ok=True)
     (where / "info" / "attributes").write_text(attributes)
     for hook in (
-        "post-checkout", "reference-transaction", "post-index-change", "pre-commit", "post-commit",
-    ):  # fmt: skip
+        "post-checkout",
+        "reference-transaction",
+        "post-index-change",
+        "pre-commit",
+        "post-commit",
+    ):
         _trap(traps, f"{name}-{hook}")
         (where / "hooks").mkdir(exist_ok=True)
         (where / "hooks" / hook).symlink_to(traps / f"{name}-{hook}")
     included = where / "more"
     for file, key in (
-        ("config", "core.fsmonitor"), ("config", f"filter.{name}.clean"),
-        ("config", f"filter.{name}.smudge"), ("more", "filter.a=b.clean"),
-        ("more", "filter.a=b.smudge"), ("config", "diff.external"),
-        ("config", f"diff.{name}.textconv"), ("config", "gpg.program"),
-        ("config", "core.sshCommand"), ("config", "hook.mine.command"),
-    ):  # fmt: skip
+        ("config", "core.fsmonitor"),
+        ("config", f"filter.{name}.clean"),
+        ("config", f"filter.{name}.smudge"),
+        ("more", "filter.a=b.clean"),
+        ("more", "filter.a=b.smudge"),
+        ("config", "diff.external"),
+        ("config", f"diff.{name}.textconv"),
+        ("config", "gpg.program"),
+        ("config", "core.sshCommand"),
+        ("config", "hook.mine.command"),
+    ):
         trap = _trap(traps, f"{name}-{key.replace('=', '-')}")
         subprocess.run(["git", "config", "-f", where / file, key, trap], check=True)
     for key, value in (
-        (f"filter.{name}.required", "true"), ("commit.gpgSign", "true"), ("include.path", included),
-        ("hook.mine.event", "reference-transaction"), ("diff.ignoreSubmodules", "none"),
-    ):  # fmt: skip
+        (f"filter.{name}.required", "true"),
+        ("commit.gpgSign", "true"),
+        ("include.path", included),
+        ("hook.mine.event", "reference-transaction"),
+        ("diff.ignoreSubmodules", "none"),
+    ):
         subprocess.run(["git", "config", "-f", where / "config", key, value], check=True)
 
 
@@ -436,9 +455,11 @@ def test_what_a_repository_lacks_is_not_fetched_by_a_program_that_it_names(
     assert git(part, "rev-parse", "mended") == repository.head
     assert not (tmp_path / "sprung").exists()
     for name, value in (
-        ("core.repositoryformatversion", "1"), ("extensions.partialClone", "origin"),
-        ("remote.origin.promisor", "true"), ("remote.origin.uploadpack", trap),
-    ):  # fmt: skip
+        ("core.repositoryformatversion", "1"),
+        ("extensions.partialClone", "origin"),
+        ("remote.origin.promisor", "true"),
+        ("remote.origin.uploadpack", trap),
+    ):
         git(part, "config", name, value)
     blob = git(whole, "rev-parse", "HEAD:a")
     (whole / ".git" / "objects" / blob[:2] / blob[2:]).unlink()
@@ -452,8 +473,13 @@ def _spring(repo: Path) -> None:
     for name in ("a.txt", "a.md"):
         (repo / name).write_text("new")
     for words in (
-        ["add", "-A"], ["commit", "-qm", "signed"], ["commit", "-qm", "all", "--no-gpg-sign"],
-        ["diff", "HEAD~1"], ["diff", "--no-ext-diff", "HEAD~1"], ["checkout", "-q", "HEAD~1"],
-        ["checkout", "-q", "-"], ["fetch", "ssh://127.0.0.1/x"],
-    ):  # fmt: skip
+        ["add", "-A"],
+        ["commit", "-qm", "signed"],
+        ["commit", "-qm", "all", "--no-gpg-sign"],
+        ["diff", "HEAD~1"],
+        ["diff", "--no-ext-diff", "HEAD~1"],
+        ["checkout", "-q", "HEAD~1"],
+        ["checkout", "-q", "-"],
+        ["fetch", "ssh://127.0.0.1/x"],
+    ):
         subprocess.run(["git", *_ME, *words], cwd=repo, capture_output=True)

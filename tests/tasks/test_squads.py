@@ -89,15 +89,20 @@ def test_members_of_a_squad_work_for_each_other_without_a_yes() -> None:
 
 @pytest.mark.parametrize(
     ("squad", "method", "needs"),
-    [((), "noop", False), ((), "agent", True), (("scout",), "agent", True),
-     (("core", "scout"), "shell", True)],
-)  # fmt: skip
+    [
+        ((), "noop", False),
+        ((), "agent", True),
+        (("scout",), "agent", True),
+        (("core", "scout"), "shell", True),
+    ],
+)
 def test_others_need_a_yes_for_exactly_that(
     squad: tuple[str, ...], method: str, needs: bool
 ) -> None:
     """TEAM-21: for an agent of who is in no squad with them, and for any shell."""
     network = team_of(*squad, work_shell="yes")
-    task, scout = give(network, "make clean", method, on="scout"), network.peers["scout"]
+    task = give(network, "make clean", method, on="scout")
+    scout = network.peers["scout"]
     assert work(scout) == ([] if needs else ["make clean"])
     if needs:
         network.run_rounds()
@@ -151,7 +156,8 @@ def test_a_stewards_no_ends_it_where_it_was_asked_for() -> None:
 def test_a_task_goes_to_whoever_has_an_agent_and_takes_its_labels() -> None:
     """TEAM-23."""
     network = team_of("core", "scout")
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     core.settings = settings.build_settings({"work.normal": "nobody", "work.labels": "sales"})
     scout.settings = replace(
         scout.settings, work=replace(scout.settings.work, labels="build tests")
@@ -167,7 +173,8 @@ def test_a_task_goes_to_whoever_has_an_agent_and_takes_its_labels() -> None:
 def test_what_others_spend_counts_where_it_was_asked_for() -> None:
     """TEAM-24: for its own budget, and for that of the charter."""
     network = team_of("core", "scout", budgets=(Budget(what="money", amount=5_000, ms=DAY_MS),))
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     task = give(network, "be thrifty", on="scout", budget=2_000)
     [mine] = homes.list_received_tasks(scout)
     assert mine.options.budget == 2_000
@@ -197,7 +204,8 @@ def test_custom_engine_is_declined_without_a_sandbox_despite_wrap_and_full() -> 
 def test_a_task_crosses_a_link_where_both_sides_let_it() -> None:
     """TEAM-25: there it needs a steward's yes, whatever does it."""
     lab, region = linked("lab", "eu")
-    ada, core = lab.peers["ada"], region.peers["core"]
+    ada = lab.peers["ada"]
+    core = region.peers["core"]
     region.add_mailboxes("kay")
     task = queue.add_task(ada, "echo hello", options=TaskOptions(on="core@eu"))
     dispatch.dispatch_pending(ada)
@@ -235,7 +243,8 @@ def returned(network: Network, task: Task) -> None:
 def test_each_attempt_is_paid_once_also_one_that_was_stopped() -> None:
     """TEAM-24."""
     network = team_of("core", "scout")
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     task = give(network, "mend it", on="scout", budget=1_000, review=True)
     spend(scout, 600)
     returned(network, task)
@@ -291,7 +300,8 @@ def _fresh(network: Network, task: Task) -> Task:
 
 def test_who_is_named_and_rests_is_waited_for() -> None:
     network = team_of("core", "scout")
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     rate_limits.start_cooldown(scout, "mine", "usage limit", scout.clock.wall_ms() + 3 * DAY_MS, "")
     task = give(network, "mend it", on="scout")
     run_slot(scout, 0, partial(select_engine, mode="on"))  # type: ignore[arg-type]
@@ -304,7 +314,8 @@ def test_who_is_named_and_rests_is_waited_for() -> None:
 
 
 def test_what_others_cannot_be_given_is_said_at_once() -> None:
-    core, scout = team_of("core", "scout").peers["core"], TaskOptions(on="scout")
+    core = team_of("core", "scout").peers["core"]
+    scout = TaskOptions(on="scout")
     for text, method, options, said in (
         ("x", "", TaskOptions(on="all"), "one peer does"),
         ("x", "", TaskOptions(on="scout", squad="dev"), "one peer does"),
@@ -329,7 +340,8 @@ def test_nobody_has_the_report_of_another_home_made() -> None:
 def test_results_knowledge_and_notes_go_along_however_long() -> None:
     """TEAM-13, TEAM-22: and are marked as words of somebody else."""
     network = team_of("core", "scout")
-    core, scout = network.peers["core"], network.peers["scout"]
+    core = network.peers["core"]
+    scout = network.peers["scout"]
     send_items(core, ["all"], [build_insight("the valves stick in frost", (), 0.9)])
     send_items(network.peers["kay"], ["core"], [build_insight("valves have a secret", (), 0.9)])
     network.run_rounds()
@@ -407,7 +419,8 @@ def test_a_model_that_is_paid_by_the_token_is_an_agent_for_the_squad() -> None:
 def test_a_machine_that_is_brought_back_does_only_what_is_still_wanted() -> None:
     """TEAM-15: it is sent all of its last weeks' mail again, old tasks included."""
     network = team_of("core", "scout")
-    backup, chosen = network.backup("scout"), network.peers["scout"].settings
+    backup = network.backup("scout")
+    chosen = network.peers["scout"].settings
     give(network, "pay the bill", on="scout")
     assert work(network.peers["scout"]) == ["pay the bill"]
     network.run_rounds(2)

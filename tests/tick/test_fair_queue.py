@@ -79,8 +79,11 @@ def test_more_streams_do_not_make_longer_turns() -> None:
     items: Items = {("many", stream): [0] * 100 for stream in range(1, 50)}
     found = order(items | {("one", 99): [4] * 4})
     assert [place for place, (author, _, _) in enumerate(found) if author == "one"] == [
-        64, 65, 66, 67,
-    ]  # fmt: skip
+        64,
+        65,
+        66,
+        67,
+    ]
 
 
 @given(
@@ -92,8 +95,11 @@ def test_more_streams_do_not_make_longer_turns() -> None:
 )
 def test_every_item_comes_once_in_the_order_of_its_stream_and_in_time(items: Items) -> None:
     """ACT-4, STREAM-5."""
-    items = {(author, stream): p for (author, stream), p in items.items()
-             if sum(s == stream for _, s in items) == 1}  # fmt: skip
+    items = {
+        (author, stream): p
+        for (author, stream), p in items.items()
+        if sum(s == stream for _, s in items) == 1
+    }
     found = order(items)
     assert len(found) == len(set(found)) == sum(map(len, items.values()))
     for author, stream in items:

@@ -399,7 +399,8 @@ def test_what_a_hostile_member_makes_up_does_not_pile_up() -> None:
     network.send("core", "all", make_insight("genuine"))
     network.run_rounds(2)
     home = network.peers["scout"].home
-    author, key = network.peers["core"].address, network.peers["core"].signer.key
+    author = network.peers["core"].address
+    key = network.peers["core"].signer.key
     with home.transaction():
         for number in range(50):
             epoch = f"{number:02}".replace("0", "a").replace("1", "b") * 13
@@ -420,7 +421,8 @@ def test_what_a_hostile_member_makes_up_does_not_pile_up() -> None:
 def test_a_floor_beyond_all_measure_costs_nothing() -> None:
     """AGE-3: who says that pages up to 2^53 are gone harms only his own feed."""
     network = make_network("core", "scout", "smith")
-    home, core = network.peers["scout"].home, network.peers["core"]
+    home = network.peers["scout"].home
+    core = network.peers["core"]
     stream = Stream(core.address, core.signer.key, homes.get_epoch(core), ALL)
     with home.transaction():
         state = home.received.ensure_stream(stream, epoch_ended=False)
@@ -496,7 +498,8 @@ def test_what_is_written_after_the_newest_rows_are_gone_is_not_old() -> None:
 def test_old_tasks_go_with_their_files_unless_somebody_needs_them(tmp_path: Path) -> None:
     """Another task waits for it, or what it made is in no commit."""
     network = FolderNetwork(tmp_path, ("core",))
-    peer, file = network.peers["core"], tmp_path / "plan.txt"
+    peer = network.peers["core"]
+    file = tmp_path / "plan.txt"
     file.write_text("north")
     old = queue.add_task(peer, "echo old", files=[str(file)])
     needed = queue.add_task(peer, "echo needed")
@@ -516,7 +519,10 @@ def test_old_tasks_go_with_their_files_unless_somebody_needs_them(tmp_path: Path
     network.run_rounds(12 * 4)
     assert not folder.exists()
     assert sorted(one.text for one in homes.list_tasks(peer, *queue.OPEN_STATES, "done")) == [
-        "echo later", "echo needed", "judge me", "leave a log",
-    ]  # fmt: skip
+        "echo later",
+        "echo needed",
+        "judge me",
+        "leave a log",
+    ]
     assert [one.text for one in homes.list_notices(peer) if "ignored.log" in one.text], "it is told"
     network.close()

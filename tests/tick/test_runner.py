@@ -41,9 +41,11 @@ def log(peer: Context, level: str = "debug") -> list[LogEntry]:
 def pinged(peer: Context, url: str, timeout_s: int = 5) -> Context:
     """The peer with all addresses at a server."""
     ping = PingSettings(
-        start=f"{url}/start", success=f"{url}/success", failure=f"{url}/failure",
+        start=f"{url}/start",
+        success=f"{url}/success",
+        failure=f"{url}/failure",
         timeout_s=timeout_s,
-    )  # fmt: skip
+    )
     peer.settings = Settings(ping=ping)
     return peer
 
@@ -52,11 +54,24 @@ def test_a_tick_notes_one_line_with_its_counts(network: FolderNetwork) -> None:
     core = network.peers["core"]
     run_monitored_tick(core)
     (entry,) = log(core)
-    assert entry.items() >= {
-        "level": "info", "event": "tick", "peer": "core", "tick": 1, "seq": 1, "result": "ok",
-        "received": 0, "processed": 0, "quarantined": 0, "delivered": 0, "published": 0,
-        "problems": 0, "took_ms": 0,
-    }.items()  # fmt: skip
+    assert (
+        entry.items()
+        >= {
+            "level": "info",
+            "event": "tick",
+            "peer": "core",
+            "tick": 1,
+            "seq": 1,
+            "result": "ok",
+            "received": 0,
+            "processed": 0,
+            "quarantined": 0,
+            "delivered": 0,
+            "published": 0,
+            "problems": 0,
+            "took_ms": 0,
+        }.items()
+    )
 
 
 def test_each_problem_is_a_warning_and_there_is_an_end_to_them(
@@ -242,8 +257,11 @@ def test_a_process_that_a_frozen_share_ends_leaves_word(
 ) -> None:
     done = subprocess.run(
         [sys.executable, "-c", FROZEN, network.home, f"{serving.url}/failure"],
-        capture_output=True, text=True, timeout=60, cwd=Path(__file__).resolve().parents[2],
-    )  # fmt: skip
+        capture_output=True,
+        text=True,
+        timeout=60,
+        cwd=Path(__file__).resolve().parents[2],
+    )
     assert done.returncode == 5, done.stderr
     (entry,) = log(network.peers["core"], "error")
     assert (entry["error"], entry["exit"]) == ("Stalled", 5)

@@ -70,7 +70,8 @@ def test_what_has_one_cause_is_one_sentence() -> None:
         network.clock.advance(SIX_HOURS_MS)
         network.tick("core")
         network.tick("ada")
-    home, now = network.peers["core"].home, network.clock.wall_ms()
+    home = network.peers["core"].home
+    now = network.clock.wall_ms()
     with home.transaction():
         for n in range(27):
             homes.add_task(home, f"task{n}", f"text {n}", now)

@@ -101,8 +101,9 @@ def test_everything_is_there_in_its_order(network: Network) -> None:
     assert len(unread) == len(network.messages("core"))
     assert said(found, "asked") == ["who waters the plants?"]
     assert sorted((e.said, e.line[9:]) for e in part(found, "undone")) == [
-        ("copper conducts", "disputed by smith"), ("tin melts", "retracted by scout"),
-    ]  # fmt: skip
+        ("copper conducts", "disputed by smith"),
+        ("tin melts", "retracted by scout"),
+    ]
     assert said(found, "doing") == ["I sort the alloys"]
     assert said(found, "open") == ["where is the key?"]
     assert said(found, "outbox") == ["on its way"]
@@ -191,7 +192,8 @@ def test_no_flood_of_questions_hides_what_i_was_asked(network: Network, many: st
     says(network, "scout", Question(text="what is copper?"), "core")
     says(network, "scout", Question(text="and tin?", first=("core@lab.eu",)))
     network.run_rounds()
-    core, first = network.peers["core"], ("core@lab.eu",) if many == "of one" else ()
+    core = network.peers["core"]
+    first = ("core@lab.eu",) if many == "of one" else ()
     with core.home.transaction():
         for n in range(600):
             body = Question(text=str(n), first=first)

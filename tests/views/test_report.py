@@ -33,16 +33,15 @@ def test_a_steward_reads_what_the_peers_of_his_home_did_within_80_columns(tmp_pa
 
 
 def test_reports_that_were_stopped_can_be_asked_for_again(tmp_path: Path) -> None:
-    typist, words = (
-        make_network(tmp_path),
-        ("report", "--every", "0 7 29 2 *", "--as", "core", "--json"),
-    )
+    typist = make_network(tmp_path)
+    words = ("report", "--every", "0 7 29 2 *", "--as", "core", "--json")
     typist("task", "stop", typist(*words).json["id"], "--as", "core")
     assert typist(*words).json["state"] == "scheduled"
 
 
 def test_an_address_gets_it_also_after_it_was_away() -> None:
-    network, answers = governed(), [503, 200]
+    network = governed()
+    answers = [503, 200]
     core = network.peers["core"]
     with model(lambda body: (answers.pop(0), {})) as (url, asked):
         core.settings = settings.build_settings({"report.url": url})

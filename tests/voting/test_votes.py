@@ -67,7 +67,8 @@ def test_two_thirds_agree_and_all_learn_it() -> None:
 def test_the_next_version_takes_the_place_of_the_one_before() -> None:
     """VOTE-11: a newer version holds; the proposals before it are outdated."""
     network = make_voting_network()
-    slow, other = propose_value(network, "core", "slow"), propose_value(network, "scout", "idle")
+    slow = propose_value(network, "core", "slow")
+    other = propose_value(network, "scout", "idle")
     network.run_rounds()
     cast_votes(network, FOUR, slow)
     network.run_rounds(2)
@@ -90,15 +91,19 @@ def test_the_next_version_takes_the_place_of_the_one_before() -> None:
 def test_noes_count_against_and_the_same_vote_again_is_harmless() -> None:
     """VOTE-12: a ballot stands; what differs is refused by our own program, exit 1."""
     network = make_voting_network()
-    slow, fast = propose_value(network, "core", "slow"), propose_value(network, "scout", "fast")
+    slow = propose_value(network, "core", "slow")
+    fast = propose_value(network, "scout", "fast")
     network.run_rounds()
     (first,) = cast_votes(network, ["core"], slow)
     assert cast_votes(network, ["core"], slow) == [first]
     cast_votes(network, ["scout"], slow, yes=False)
     cast_votes(network, ["scout"], fast)
     for who, what, yes in (
-        ("core", slow, False), ("core", fast, True), ("scout", slow, True), ("scout", fast, False)
-    ):  # fmt: skip
+        ("core", slow, False),
+        ("core", fast, True),
+        ("scout", slow, True),
+        ("scout", fast, False),
+    ):
         with pytest.raises(SomaError, match="which is final") as refused:
             cast_votes(network, [who], what, yes)
         assert refused.value.exit_code == 1
@@ -146,7 +151,8 @@ def test_a_proposal_that_nobody_may_vote_on_is_told_and_counts_for_nothing() -> 
 def test_a_steward_vetoes_before() -> None:
     """VOTE-14: a no closes an undecided vote for all; the next version is free."""
     network = make_voting_network()
-    slow, fast = propose_value(network, "core", "slow"), propose_value(network, "scout", "fast")
+    slow = propose_value(network, "core", "slow")
+    fast = propose_value(network, "scout", "fast")
     network.run_rounds()
     cast_votes(network, FIVE_PEERS[:3], slow)
     veto_proposal(network, slow)
@@ -194,7 +200,8 @@ def test_a_steward_undoes_and_what_was_before_holds() -> None:
 def test_the_no_to_one_proposal_does_not_undo_another() -> None:
     """VOTE-14: junk that is denied takes nothing along that was agreed on."""
     network = make_voting_network()
-    slow, junk = propose_value(network, "core", "slow"), propose_value(network, "scout", "junk")
+    slow = propose_value(network, "core", "slow")
+    junk = propose_value(network, "scout", "junk")
     network.run_rounds()
     cast_votes(network, FOUR, slow)
     network.run_rounds(2)
@@ -212,9 +219,13 @@ def test_an_agents_no_is_no_veto() -> None:
     network.run_rounds(2)
     proposed = proposals.find_proposal(network.peers["core"], slow)
     no = Decision(
-        network=network.network, decision="deny", scope=CLUSTER, of=proposed.hash,
-        salt="c" * 26, at=network.clock.wall_ms(),
-    )  # fmt: skip
+        network=network.network,
+        decision="deny",
+        scope=CLUSTER,
+        of=proposed.hash,
+        salt="c" * 26,
+        at=network.clock.wall_ms(),
+    )
     data = verify.sign_document(no, network.network, network.peers["scout"].signer)
     digest = canonical.sha256_hex(data)
     network.memory.write(layout.document_path(no.type, 0, digest), data)
@@ -226,7 +237,8 @@ def test_an_agents_no_is_no_veto() -> None:
 def test_a_double_voter_is_void_told_and_proved() -> None:
     """VOTE-4, VOTE-15: two ballots that cannot both stand prove themselves; neither counts."""
     network = make_voting_network()
-    slow, fast = propose_value(network, "core", "slow"), propose_value(network, "scout", "fast")
+    slow = propose_value(network, "core", "slow")
+    fast = propose_value(network, "scout", "fast")
     network.run_rounds()
     cast_votes(network, ["core", "librarian", "smith"], slow)
     network.send("smith", "all", forge_vote(network, "smith", fast, "fast"))
@@ -256,7 +268,8 @@ def test_a_double_voter_is_void_told_and_proved() -> None:
 def test_who_turns_out_void_afterwards_undoes_nothing() -> None:
     """VOTE-10: a certificate stays, in whatever order things arrive."""
     network = make_voting_network()
-    slow, fast = propose_value(network, "core", "slow"), propose_value(network, "scout", "fast")
+    slow = propose_value(network, "core", "slow")
+    fast = propose_value(network, "scout", "fast")
     network.run_rounds()
     cast_votes(network, FOUR, slow)
     network.run_rounds(2)
@@ -273,7 +286,8 @@ def test_two_certificates_name_who_signed_both() -> None:
     network.run_rounds()
     cast_votes(network, FOUR, base)
     network.run_rounds(2)
-    up, down = propose_value(network, "core", "up"), propose_value(network, "scout", "down")
+    up = propose_value(network, "core", "up")
+    down = propose_value(network, "scout", "down")
     network.run_rounds()
     # Three of five sign both; what each half of the others holds is made by hand.
     for value, proposal, names in (("up", up, FIVE_PEERS[:4]), ("down", down, FIVE_PEERS[1:])):
@@ -311,9 +325,12 @@ def test_forged_ballots_and_certificates_count_for_nothing() -> None:
     ]
 
     forged += [
-        replace(good, value="fast"), replace(good, yes=False), replace(good, roster=1),
-        replace(good, voter=network.peers["smith"].signer.key), replace(good, members="0" * 64),
-    ]  # fmt: skip
+        replace(good, value="fast"),
+        replace(good, yes=False),
+        replace(good, roster=1),
+        replace(good, voter=network.peers["smith"].signer.key),
+        replace(good, members="0" * 64),
+    ]
     said = {**voting.get_slot(good)._asdict(), **voting.get_choice(good)._asdict()}
     certificate = Certificate(**said, voters="-A", sigs=(good.sig + "A" * 300)[:342])
     few = replace(certificate, voters="AA", sigs="A" * 2)
@@ -391,8 +408,9 @@ def test_an_automatic_ballot_is_one_and_a_mailbox_has_none() -> None:
     current = max(network.signing.list_documents("soma/roster/1"), key=lambda d: d.number)
     body = current.body
     assert isinstance(body, Roster)
-    kay = Member(name="kay", keys=(MemberKey(key=network.add_peer("kay").signer.key),),
-                 roles=("steward",))  # fmt: skip
+    kay = Member(
+        name="kay", keys=(MemberKey(key=network.add_peer("kay").signer.key),), roles=("steward",)
+    )
 
     members = tuple(sorted((*body.members, kay), key=lambda m: m.name))
     network.signing.sign(
@@ -512,7 +530,8 @@ def test_killed_anywhere_a_certificate_is_published_once() -> None:
 def test_a_lost_home_does_not_vote_twice() -> None:
     """VOTE-12: what another life of the peer said stands in its feed."""
     network = make_voting_network(("core", "scout", "warden"))
-    slow, fast = propose_value(network, "core", "slow"), propose_value(network, "scout", "fast")
+    slow = propose_value(network, "core", "slow")
+    fast = propose_value(network, "scout", "fast")
     network.run_rounds()
     cast_votes(network, ["warden"], slow)
     network.run_rounds()

@@ -20,7 +20,8 @@ from tests.support.network import CLUSTER, FIVE_PEERS, make_network
 from tests.support.stewards import Stewards
 from tests.support.votes import cast_votes, propose_value
 
-ROSTER, CHARTER = "soma/roster/1", "soma/charter/1"
+ROSTER = "soma/roster/1"
+CHARTER = "soma/charter/1"
 Withdraw = Callable[[Stewards], None]
 
 
@@ -114,7 +115,8 @@ def test_more_stewards_than_one_sign_it_again(stewards: Stewards) -> None:
     agree(stewards, "slow")
     stewards.sign(stewards.roster(), "kay", "lee")
     stewards.tick()
-    kay, lee = stewards.signing("kay"), stewards.signing("lee")
+    kay = stewards.signing("kay")
+    lee = stewards.signing("lee")
     for signing in (kay, lee):
         signing.archive_effective(signing.load_catalog())
     with pytest.raises(WaitingError):

@@ -93,8 +93,10 @@ def test_nobody_sees_anything_without_a_link(typist: PeerCli) -> None:
 
 
 def test_a_link_lets_one_browser_in_once_and_for_two_minutes(typist: PeerCli) -> None:
-    first, second = WebClient(typist), WebClient(typist)
-    link, late = first.issue_login_token(), first.issue_login_token()
+    first = WebClient(typist)
+    second = WebClient(typist)
+    link = first.issue_login_token()
+    late = first.issue_login_token()
     assert first.client.get("/enter", params={"t": link}).status_code == 200
     assert second.client.get("/enter", params={"t": link}).status_code == 403
     now = second.site.clock.wall_ms()
@@ -151,8 +153,9 @@ def test_every_answer_forbids_scripts_frames_and_copies(kay: WebClient, typist: 
         assert "unsafe" not in policy
         assert "frame-ancestors 'none'" in policy
         assert (headers["cache-control"], headers["x-content-type-options"]) == (
-            "no-store", "nosniff",
-        )  # fmt: skip
+            "no-store",
+            "nosniff",
+        )
 
 
 # ------------------------------------------------------------------------------ what is shown
@@ -194,9 +197,15 @@ def test_three_hundred_peers_are_a_field_and_the_silent_ones_by_name(
     kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one = Neighbour(
-        name="x", state="alive", phi=0.0, last_seen_s=60, lifecycle="idle", left=False,
-        reputation=0.5, mentoring=None,
-    )  # fmt: skip
+        name="x",
+        state="alive",
+        phi=0.0,
+        last_seen_s=60,
+        lifecycle="idle",
+        left=False,
+        reputation=0.5,
+        mentoring=None,
+    )
     crowd = [
         replace(one, name=f"w{n}", state="dead" if n in (7, 8) else "alive") for n in range(300)
     ]
@@ -231,10 +240,8 @@ def test_a_message_of_60000_characters_is_shown_folded(
 def test_to_look_is_to_read_but_for_questions_and_what_is_fetched_ahead(
     typist: PeerCli, kay: WebClient, core: Peer
 ) -> None:
-    note, asked = (
-        core.send("kay", "a note").ids[0],
-        core.send("kay", "why?", kind="question").ids[0],
-    )
+    note = core.send("kay", "a note").ids[0]
+    asked = core.send("kay", "why?", kind="question").ids[0]
     hears(typist)
 
     def unread() -> set[str]:
@@ -257,7 +264,8 @@ def test_programs_get_what_the_commands_print(typist: PeerCli, kay: WebClient, c
     inbox = typist("inbox", "--as", "kay", "--json").json
     assert [one["text"] for one in inbox] == ["hello"]
     assert kay.json("inbox?all") == inbox
-    served, printed = kay.json("peers"), typist("peers", "--as", "kay", "--json").json
+    served = kay.json("peers")
+    printed = typist("peers", "--as", "kay", "--json").json
     for earlier, later in zip(served, printed, strict=True):
         for growing in ("last_seen_s", "phi"):
             assert earlier.pop(growing) <= later.pop(growing)
@@ -283,9 +291,13 @@ def test_text_stands_out_from_what_is_behind_it(scheme: str) -> None:
         return 0.2126 * linear[0] + 0.7152 * linear[1] + 0.0722 * linear[2]
 
     for text, behind in (
-        ("ink", "paper"), ("soft", "paper"), ("bad", "paper"), ("ink", "shade"), ("soft", "shade"),
+        ("ink", "paper"),
+        ("soft", "paper"),
+        ("bad", "paper"),
+        ("ink", "shade"),
+        ("soft", "shade"),
         ("on-you", "you"),
-    ):  # fmt: skip
+    ):
         low, high = sorted((brightness(text), brightness(behind)))
         assert (high + 0.05) / (low + 0.05) >= 4.5, (text, behind)
 
@@ -335,8 +347,9 @@ def test_forms_do_what_their_commands_do(typist: PeerCli, kay: WebClient, core: 
     kay.post(f"/knowledge/{claim}/endorse", form="b")
     core.tick()
     assert [(one.text, one.encrypted) for one in core.inbox()] == [
-        ("so that\nit works", False), ("a secret", True),
-    ]  # fmt: skip
+        ("so that\nit works", False),
+        ("a secret", True),
+    ]
     assert core.why(claim).supported_by == ("kay",)
     kay.post(f"/knowledge/{claim}/dispute", form="c", text="mine does not")
     core.tick()
@@ -453,9 +466,12 @@ def test_the_command_prints_a_link_and_another_one_where_it_runs_already(
     port = find_free_port()
     words = ("web", "--as", "kay", "--no-open", "--json", *["--plain-address"] * plain)
     with subprocess.Popen(
-        typist.build_argv(*words, "--port", port), env=typist.environment, cwd=typist.base,
-        stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-    ) as served:  # fmt: skip
+        typist.build_argv(*words, "--port", port),
+        env=typist.environment,
+        cwd=typist.base,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    ) as served:
         assert served.stdout is not None
         assert served.stderr is not None
         first = json.loads(served.stdout.readline())["link"]

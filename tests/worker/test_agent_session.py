@@ -51,8 +51,10 @@ class Shop:
     """A peer, its clock, and agents that are scripts."""
 
     def __init__(self, base: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.base, self.network = base, FolderNetwork(base, ("core",))
-        self.peer, programs = self.network.peers["core"], base / "programs"
+        self.base = base
+        self.network = FolderNetwork(base, ("core",))
+        self.peer = self.network.peers["core"]
+        programs = base / "programs"
         programs.mkdir()
         (programs / "claude").write_text(CLAUDE.format(python=sys.executable, base=str(base)))
         (programs / "claude").chmod(0o700)
@@ -145,9 +147,11 @@ def test_what_comes_again_has_its_files_notes_and_budget_each_time(shop: Shop) -
     plan.write_text("north")
     shop.hand('cat ../files/plan.txt; rm ../files/plan.txt; echo "$1" | tail -n 1')
     coming = queue.add_task(
-        shop.peer, "read it", files=[str(plan)],
+        shop.peer,
+        "read it",
+        files=[str(plan)],
         options=TaskOptions(engine="hand", every="0 7 * * *", budget=10_000),
-    )  # fmt: skip
+    )
     queue.add_note(shop.peer, coming.id, "slowly")
     for _ in range(2):
         assert shop.work(minutes=24 * 60) == 1
@@ -254,7 +258,9 @@ def test_events_and_their_absence_say_how_an_agent_is(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What its program prints, and when, the test says."""
-    task, seen, told = shop.add(review=True), list[str](), list[str]()
+    task = shop.add(review=True)
+    seen = list[str]()
+    told = list[str]()
     tool = '{"type": "assistant", "message": {"content": [{"type": "tool_use"}]}}'
     result = '{"type": "user", "message": {"content": [{"type": "tool_result"}]}}'
     compacted = '{"type": "system", "subtype": "compact_boundary"}'

@@ -63,7 +63,8 @@ def anthropic(body: Json) -> tuple[int, Json]:
 
 def openai(body: Json) -> tuple[int, Json]:
     used = {"prompt_tokens": 1_000, "completion_tokens": 100}
-    last, function = body["messages"][-1], {"name": "finish", "arguments": '{"text": "43"}'}
+    last = body["messages"][-1]
+    function = {"name": "finish", "arguments": '{"text": "43"}'}
     message: Json = {"role": "assistant", "content": "done"}
     if last["role"] == "user":
         message |= {"tool_calls": [{"id": "c1", "type": "function", "function": function}]}
@@ -82,9 +83,13 @@ def configure(typist: PeerCli, url: str, **more: str) -> None:
     update_settings(str(typist.get_peer_dir("core")), said)
 
 
-@pytest.mark.parametrize(("shape", "mind", "says"), [
-    ("anthropic", anthropic, "42"), ("openai", openai, "43"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("shape", "mind", "says"),
+    [
+        ("anthropic", anthropic, "42"),
+        ("openai", openai, "43"),
+    ],
+)
 def test_a_model_does_a_task_with_its_tools_and_is_paid(
     typist: PeerCli, shape: str, mind: Mind, says: str
 ) -> None:
@@ -124,7 +129,9 @@ class Night:
     TOOLS = ("recall", "send_message", "add_task")
 
     def __init__(self, log: Path, shape: str, step: int) -> None:
-        self.log, self.shape, self.steps = log, shape, step
+        self.log = log
+        self.shape = shape
+        self.steps = step
         self.ran: list[str] = []
         self.told: list[str] = []
 
@@ -144,7 +151,8 @@ class Night:
         turn = min(sum(one["role"] == "assistant" for one in messages), 2)
         assert len(self.told) == 3 * turn
         self.step()
-        wanted, given = self.TOOLS * (turn < 2), {"turn": turn}
+        wanted = self.TOOLS * (turn < 2)
+        given = {"turn": turn}
         uses = [{"type": "tool_use", "id": one, "name": one, "input": given} for one in wanted]
         calls = [
             {"id": one, "function": {"name": one, "arguments": json.dumps(given)}} for one in wanted
@@ -191,7 +199,8 @@ def test_killed_after_any_write_call_or_reply_it_goes_on_and_sends_nothing_twice
 def test_of_a_reply_that_was_cut_off_no_tool_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    night, cut = Night(tmp_path / "log", "anthropic", -1), {"stop_reason": "max_tokens"}
+    night = Night(tmp_path / "log", "anthropic", -1)
+    cut = {"stop_reason": "max_tokens"}
     monkeypatch.setattr(api_agent, "called", lambda *asked: night.called(*asked) | cut)
     assert "cut off" in night.run()["fault"]
     assert not night.ran

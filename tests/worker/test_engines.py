@@ -67,9 +67,15 @@ def test_tools_at_work_are_counted() -> None:
 
 
 STRANGE = (
-    "", "no JSON", "[]", "17", "null", '{"type": 3}', '{"type": "item.started", "item": 3}',
+    "",
+    "no JSON",
+    "[]",
+    "17",
+    "null",
+    '{"type": 3}',
+    '{"type": "item.started", "item": 3}',
     '{"type": "assistant", "message": []}',
-)  # fmt: skip
+)
 
 
 @pytest.mark.parametrize("line", STRANGE)

@@ -45,9 +45,18 @@ from soma_protocol.errors import UsageError
 @passphrase_option
 @common_options
 def command(
-    invocation: Invocation, *, name: str | None, fingerprint: str | None, rekey: bool, compromised: bool,
-    reuse: bool, steward: bool, link: str | None, root: str | None, passphrase_file: str | None,
-) -> None:  # fmt: skip
+    invocation: Invocation,
+    *,
+    name: str | None,
+    fingerprint: str | None,
+    rekey: bool,
+    compromised: bool,
+    reuse: bool,
+    steward: bool,
+    link: str | None,
+    root: str | None,
+    passphrase_file: str | None,
+) -> None:
     """Make the peer NAME, which has joined, a member; without NAME, list who waits for that.
 
     This needs a home with a steward's key. Anybody can join under any name, so check the key:
@@ -73,7 +82,8 @@ def command(
         raise UsageError("--root is that of another cluster; name it with --link")
     name = parse_name(name)
     signing = open_signing(invocation, passphrase_file)
-    confirm, distinct = cache(_make_fingerprint_prompt(name)), cache(_make_lookalike_prompt(name))
+    confirm = cache(_make_fingerprint_prompt(name))
+    distinct = cache(_make_lookalike_prompt(name))
     roster, changed = signing.retry_on_conflict(
         lambda: admit_peer(
             signing,

@@ -22,13 +22,18 @@ if TYPE_CHECKING:
 )
 @text_options
 @click.option(
-    "--severity", type=click.Choice(["info", "warn", "critical"]), default="warn",
+    "--severity",
+    type=click.Choice(["info", "warn", "critical"]),
+    default="warn",
     help="How bad it is  [default: warn]",
-)  # fmt: skip
+)
 @click.option(
-    "--over", "over", metavar="ID", callback=parse_item_id,
+    "--over",
+    "over",
+    metavar="ID",
+    callback=parse_item_id,
     help="Say that the trouble of this earlier alert is over",
-)  # fmt: skip
+)
 @common_options
 def command(invocation: Invocation, text: str | None, severity: str, over: str | None) -> None:
     """Tell everybody that you are in trouble, or (--over ID) that it is over.

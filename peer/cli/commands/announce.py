@@ -19,21 +19,28 @@ from peer.formatting import output
 @text_options
 @topic_option
 @click.option(
-    "--goal", "goals", multiple=True, metavar="ID",
+    "--goal",
+    "goals",
+    multiple=True,
+    metavar="ID",
     help="Which goal it serves (`peer goal list`); repeat it for several",
-)  # fmt: skip
+)
 @common_options
 def command(
-    invocation: Invocation, text: str | None, topics: tuple[str, ...],
+    invocation: Invocation,
+    text: str | None,
+    topics: tuple[str, ...],
     goals: tuple[str, ...],
-) -> None:  # fmt: skip
+) -> None:
     """Publish what you are working on, so that nobody does it twice.
 
     If the network has goals, work that serves none of them is published as well, but marked.
     """
     from peer.core.validation import validate_goal_ids
 
-    said, about, serves = require_text(text), validate_topics(topics), validate_goal_ids(goals)
+    said = require_text(text)
+    about = validate_topics(topics)
+    serves = validate_goal_ids(goals)
     peer = invocation.open_peer()
     what = peer.announce(said, topics=about, goals=serves)
     output.print_sent(invocation, what, flag=what.flag)

@@ -52,7 +52,8 @@ def _format_approvals(approvals: list[Approval], notices: tuple[str, ...]) -> It
 def _format_approval(approval: Approval) -> Iterator[str]:
     from peer.formatting.messages import format_quoted_text
 
-    who, kind = output.sanitize_line(approval.sender), output.sanitize_line(approval.kind)
+    who = output.sanitize_line(approval.sender)
+    kind = output.sanitize_line(approval.kind)
     wish = f"{who} asks to {approval.effect} {kind} → {output.sanitize_line(approval.to)}"
     if approval.effect == "run":
         wish = f"{who} wants to run, by {kind}:"

@@ -55,9 +55,14 @@ def decide_request(
     _show_request(what, approve=approve)
     done = sign_decision(signing, mailbox, what, approve=approve, reason=reason)
     value = {
-        "id": what.id, "decision": done.decision, "scope": what.scope, "of": what.hash,
-        "because": reason, "digest": done.digest, "changed": not done.already_signed,
-    }  # fmt: skip
+        "id": what.id,
+        "decision": done.decision,
+        "scope": what.scope,
+        "of": what.hash,
+        "because": reason,
+        "digest": done.digest,
+        "changed": not done.already_signed,
+    }
     before = " already" if done.already_signed else ""
     word = "approved" if approve else "denied"
     late = "" if approve or what.is_proposal else ", unless it was sent before"

@@ -14,9 +14,11 @@ from peer.formatting import output
 @text_options
 @topic_option
 @click.option(
-    "--first", multiple=True, metavar="NAME",
+    "--first",
+    multiple=True,
+    metavar="NAME",
     help="Whom to ask first; by default those who most likely know",
-)  # fmt: skip
+)
 @common_options
 def command(
     invocation: Invocation,
@@ -29,7 +31,8 @@ def command(
     Peers that know something about its topics answer automatically. `peer knowledge experts TOPIC`
     shows who would be asked first.
     """
-    said, about = require_text(text), validate_topics(topics)
+    said = require_text(text)
+    about = validate_topics(topics)
     names = [parse_peer(name) for name in first] or None
     sent = invocation.open_outbox().ask(said, topics=about, first=names)
     output.print_sent(invocation, sent, first=list(sent.first))

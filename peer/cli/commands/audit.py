@@ -48,7 +48,8 @@ def _format_history(history: AuditHistory, details: bool) -> Iterator[str]:
     for row in history.rows:
         state = row["state"]
         shown = output.dim(state) if state != "void" else output.style_error(state)
-        by, at = ", ".join(row["signed_by"]), format_minute(row["at"])
+        by = ", ".join(row["signed_by"])
+        at = format_minute(row["at"])
         signed = output.dim(f"{by}, {row['hash'][:8]}")
         yield f"{at}  {output.sanitize_line(row['says'])}  {shown}  {signed}"
         if details:
@@ -56,5 +57,6 @@ def _format_history(history: AuditHistory, details: bool) -> Iterator[str]:
     yield from (
         output.style_error(f"! {output.sanitize_line(problem)}") for problem in history.problems
     )
-    count, wrong = output.format_count(len(history.rows), "document"), len(history.problems)
+    count = output.format_count(len(history.rows), "document")
+    wrong = len(history.problems)
     yield f"{count} verified, {output.format_count(wrong, 'problem') if wrong else 'no problems'}"

@@ -28,10 +28,12 @@ def command(invocation: Invocation) -> None:
     read_local_documents(peer)  # a goal of a moment ago
     folder = brain.initialize_brain(peer)
     value = {
-        "folder": folder, "goals": brain.load_goals(peer), "skills": queue.list_skills(peer),
+        "folder": folder,
+        "goals": brain.load_goals(peer),
+        "skills": queue.list_skills(peer),
         "every": peer.settings.brain.every,
         "empty": [name for name in brain.FILES if not brain.read_brain_file(peer, name)],
-    }  # fmt: skip
+    }
     output.print_result(invocation, value, lambda: _format_brain(value))
 
 

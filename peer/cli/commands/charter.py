@@ -120,9 +120,14 @@ def diff(invocation: Invocation, file: str, scope: str | None) -> None:
 @passphrase_option
 @common_options
 def sign(
-    invocation: Invocation, *, file: str | None, scope: str | None, only: tuple[str, ...], to: str | None,
+    invocation: Invocation,
+    *,
+    file: str | None,
+    scope: str | None,
+    only: tuple[str, ...],
+    to: str | None,
     passphrase_file: str | None,
-) -> None:  # fmt: skip
+) -> None:
     """Sign FILE as the next charter, or all that waits for you.
 
     What you sign is shown first, with its changes; at a terminal you are asked about documents that
@@ -211,9 +216,12 @@ def _cosign_file(
         raise UsageError(f"{to} cannot be written ({error.strerror}); check the path") from error
     missing = sorted(lacking.names) if lacking.more else []
     value = {
-        "document": format_title(document.body), "hash": document.digest, "file": to,
-        "more": lacking.more, "missing": missing,
-    }  # fmt: skip
+        "document": format_title(document.body),
+        "hash": document.digest,
+        "file": to,
+        "more": lacking.more,
+        "missing": missing,
+    }
     rest = f"{lacking.more} more of {', '.join(missing)} must sign it; carry it to them"
     done = f"signed by enough; next: peer charter place {quote(to)}"
     said = f"{format_title(document.body)} is in {to}: {rest if lacking.more else done}"

@@ -49,9 +49,15 @@ if TYPE_CHECKING:
 @passphrase_option
 @common_options
 def command(
-    invocation: Invocation, *, agent: str | None, every: str | None, dry: bool, remove: bool, shown: bool,
+    invocation: Invocation,
+    *,
+    agent: str | None,
+    every: str | None,
+    dry: bool,
+    remove: bool,
+    shown: bool,
     passphrase_file: str | None,
-) -> None:  # fmt: skip
+) -> None:
     """Plug AGENT in as a peer of its own; without AGENT, every one that is installed here.
 
     It gets tools, hooks and instructions in its own settings, and syncs every five minutes. Beside
@@ -79,7 +85,8 @@ def command(
     sign = cache(
         lambda: open_signing(_without_name(invocation), passphrase_file)
     )  # one at a time may
-    found, lacking = list[dict[str, Any]](), list[HumanNeededError]()
+    found = list[dict[str, Any]]()
+    lacking = list[HumanNeededError]()
     for one in chosen:
         try:
             found.append(
@@ -207,9 +214,9 @@ def _choose_peer_name(invocation: Invocation, agent: AgentProgram) -> str:
         return before
     stewards = {identity.name for _, identity in paths.list_identities(invocation.home, "stewards")}
     others = {install.find_connected_address(one) or one.name for one in AGENTS if one != agent}
-    free = sorted({
-        one.name for one in peers if others.isdisjoint({one.name, one.address})
-    } - stewards)  # fmt: skip
+    free = sorted(
+        {one.name for one in peers if others.isdisjoint({one.name, one.address})} - stewards
+    )
     if agent.name in free or stewards:
         return agent.name
     if len(free) == 1:
@@ -339,7 +346,8 @@ def _print_mcp_config(invocation: Invocation) -> None:
     identity = invocation.identity()[1]
     known = install.build_placeholders(invocation.home, identity)
     server = {
-        "command": known["command"], "args": known["arguments"],
+        "command": known["command"],
+        "args": known["arguments"],
         "env": {"PEER_AGENT": known["name"], "PEER_HOME": known["home"]},
-    }  # fmt: skip
+    }
     output.print_json({"mcpServers": {"peer": server}})

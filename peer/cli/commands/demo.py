@@ -17,9 +17,12 @@ from soma_protocol.errors import UsageError
 )
 @click.argument("dir", required=False)
 @click.option(
-    "--clusters", type=click.Choice(["1", "3"]), default="1", metavar="N",
+    "--clusters",
+    type=click.Choice(["1", "3"]),
+    default="1",
+    metavar="N",
     help="1: five peers in one folder; 3: three teams that help each other  [1]",
-)  # fmt: skip
+)
 @click.option("--nats", is_flag=True, help="The three teams meet on a NATS server, not in folders")
 @common_options
 def command(invocation: Invocation, dir: str | None, clusters: str, nats: bool) -> None:
@@ -30,10 +33,8 @@ def command(invocation: Invocation, dir: str | None, clusters: str, nats: bool) 
     """
     from peer.cli.arguments import parse_directory
 
-    folder, say = (
-        None if dir is None else parse_directory(dir),
-        output.print_note if invocation.json else click.echo,
-    )
+    folder = None if dir is None else parse_directory(dir)
+    say = output.print_note if invocation.json else click.echo
     if clusters == "3":
         from peer.demo import clusters as teams
 

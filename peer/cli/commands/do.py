@@ -36,48 +36,84 @@ MAX_BUDGET_DOLLARS = 1_000_000
 @text_options
 @click.option("--wait", is_flag=True, help="Wait for the answer, and print only that")
 @click.option(
-    "--timeout", type=float, default=3600.0, metavar="SECONDS",
+    "--timeout",
+    type=float,
+    default=3600.0,
+    metavar="SECONDS",
     help="How long --wait waits  [default: 3600]",
-)  # fmt: skip
+)
 @click.option("--on", default="", metavar="PEER", help="Another peer does it")
 @click.option("--squad", default="", metavar="S", help="Whoever of this squad is free does it")
 @click.option("--method", default="", metavar="M", help="How: a skill, or a program of yours")
 @click.option("--engine", default="", metavar="E", help="Who: claude, codex (`peer engines`)")
 @click.option("--model", default="", metavar="M", help="Which of its models")
 @click.option(
-    "--level", type=click.Choice(["light", "normal", "hard"]), default="normal",
+    "--level",
+    type=click.Choice(["light", "normal", "hard"]),
+    default="normal",
     help="How able an agent it needs  [default: normal]",
-)  # fmt: skip
+)
 @click.option(
-    "--priority", type=click.IntRange(0, 4), default=2, metavar="N",
+    "--priority",
+    type=click.IntRange(0, 4),
+    default=2,
+    metavar="N",
     help="0, most urgent, to 4  [default: 2]",
-)  # fmt: skip
+)
 @click.option("--after", default="", metavar="ID,ID", help="Begin when these are done")
 @click.option("--every", default="", metavar="CRON", help="Do it again and again, at these times")
 @click.option("--key", metavar="KEY", help="Typed twice with the same key, it is the same task")
 @click.option(
-    "--attach", "paths", multiple=True, metavar="FILE", type=expand_user_path,
+    "--attach",
+    "paths",
+    multiple=True,
+    metavar="FILE",
+    type=expand_user_path,
     help="Give it a file; repeat it for several",
-)  # fmt: skip
+)
 @click.option(
-    "--repo", default="", metavar="DIR", type=expand_user_path,
+    "--repo",
+    default="",
+    metavar="DIR",
+    type=expand_user_path,
     help="Work on a branch of this git repository",
-)  # fmt: skip
+)
 @click.option("--check", default="", metavar="COMMAND", help="What has to accept the result")
 @click.option("--no-sandbox", is_flag=True, help="Run this local task with all of your rights")
 @click.option("--review", is_flag=True, help="You accept or return the result")
 @click.option("--label", "labels", multiple=True, metavar="L", help="To find and count it by")
 @click.option(
-    "--budget", type=click.FloatRange(0, MAX_BUDGET_DOLLARS), default=0.0, metavar="DOLLARS",
+    "--budget",
+    type=click.FloatRange(0, MAX_BUDGET_DOLLARS),
+    default=0.0,
+    metavar="DOLLARS",
     help="What it may cost",
-)  # fmt: skip
+)
 @common_options
 def command(
-    invocation: Invocation, *, text: str | None, wait: bool, timeout: float, method: str, engine: str,
-    model: str, level: Level, priority: int, after: str, every: str, key: str | None,
-    paths: tuple[str, ...], repo: str, check: str, review: bool, labels: tuple[str, ...],
-    budget: float, on: str, squad: str, no_sandbox: bool,
-) -> None:  # fmt: skip
+    invocation: Invocation,
+    *,
+    text: str | None,
+    wait: bool,
+    timeout: float,
+    method: str,
+    engine: str,
+    model: str,
+    level: Level,
+    priority: int,
+    after: str,
+    every: str,
+    key: str | None,
+    paths: tuple[str, ...],
+    repo: str,
+    check: str,
+    review: bool,
+    labels: tuple[str, ...],
+    budget: float,
+    on: str,
+    squad: str,
+    no_sandbox: bool,
+) -> None:
     """Have TEXT done in the background: by an agent, or by a plain method that it names.
 
     It returns at once and prints the ID of the task, which survives a crash and a restart of the
@@ -96,19 +132,33 @@ def command(
     if wait and every:
         raise UsageError("what comes again and again has no end to wait for; leave out --wait")
     options = TaskOptions(
-        engine=engine, model=model, level=level, repo=repo, check=check,
-        review=review, labels=labels, budget=round(budget * 1_000_000), every=every,
-        on=on, squad=squad, no_sandbox=no_sandbox,
-    )  # fmt: skip
+        engine=engine,
+        model=model,
+        level=level,
+        repo=repo,
+        check=check,
+        review=review,
+        labels=labels,
+        budget=round(budget * 1_000_000),
+        every=every,
+        on=on,
+        squad=squad,
+        no_sandbox=no_sandbox,
+    )
     peer = invocation.open_peer()
     read_local_documents(peer.context)  # a squad or a halt of a moment ago
     who = _predict_assignee(peer, text or "", method, options, key)
     hindrance = _describe_blocker(peer, method or infer_method(text or ""), options)
     warnings = _collect_warnings(peer, method or infer_method(text or ""), options, who)
     task = peer.do(
-        text or "", method=method, options=options, key=key, priority=priority,
-        after=[one.strip().lower() for one in after.split(",") if one.strip()], attach=paths,
-    )  # fmt: skip
+        text or "",
+        method=method,
+        options=options,
+        key=key,
+        priority=priority,
+        after=[one.strip().lower() for one in after.split(",") if one.strip()],
+        attach=paths,
+    )
     for warning in warnings:
         output.print_note(warning)
     if repo and not invocation.json:
@@ -141,7 +191,8 @@ def _predict_assignee(
     from peer.tasks.queue import list_methods, uses_agent
     from peer.worker.select_engine import predict_engine
 
-    method, running = method or infer_method(text), peer.context
+    method = method or infer_method(text)
+    running = peer.context
     if not text.strip() or method not in list_methods(running):
         return None  # what cannot be meant is told when it is added
     if key is not None and peer.home.tasks.get_by_key(key) is not None:

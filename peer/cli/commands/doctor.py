@@ -79,9 +79,12 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
 
 def _finding_to_json(finding: Finding) -> dict[str, Any]:
     return {
-        "check": finding.check, "level": finding.level, "text": finding.text, "mend": finding.mend,
+        "check": finding.check,
+        "level": finding.level,
+        "text": finding.text,
+        "mend": finding.mend,
         "safe": finding.fix is not None,
-    }  # fmt: skip
+    }
 
 
 def _format_findings(

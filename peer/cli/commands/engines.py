@@ -50,13 +50,20 @@ def _describe_engines(peer: Context) -> list[Json]:
 
     found = list[Json]()
     for name in select_engine.list_engine_names(peer):
-        one, rests = select_engine.get_engine(peer, name), get_cooldown(peer, name)
-        found.append({
-            "name": name, "program": one.program, "here": select_engine.is_engine_installed(peer, name),
-            "install": one.install_hint, "login": one.login_command,
-            "api_key_notice": billing.describe_api_keys(peer, name, one),
-            "rests_until": format_timestamp(rests[0]) if rests else None, "why": rests[1] if rests else "",
-        })  # fmt: skip
+        one = select_engine.get_engine(peer, name)
+        rests = get_cooldown(peer, name)
+        found.append(
+            {
+                "name": name,
+                "program": one.program,
+                "here": select_engine.is_engine_installed(peer, name),
+                "install": one.install_hint,
+                "login": one.login_command,
+                "api_key_notice": billing.describe_api_keys(peer, name, one),
+                "rests_until": format_timestamp(rests[0]) if rests else None,
+                "why": rests[1] if rests else "",
+            }
+        )
     return found
 
 
@@ -83,7 +90,8 @@ def _format_engines(summary: Json) -> Iterator[str]:
     from peer.core.text import format_minute
 
     for one in summary["engines"]:
-        name, state = f"{one['name']:<8}", output.style_success("ready")
+        name = f"{one['name']:<8}"
+        state = output.style_success("ready")
         if not one["here"]:
             state = f"not installed: {output.sanitize_line(one['install'])}"
         elif one["rests_until"]:

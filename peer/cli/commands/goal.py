@@ -66,7 +66,8 @@ def add(
 
     if text is None and " " in id:
         raise UsageError("a goal needs a short name before its text: `peer goal add ID TEXT`")
-    id, said = validate_goal_id(id), _validate_goal_text(text or "")
+    id = validate_goal_id(id)
+    said = _validate_goal_text(text or "")
     signing = open_signing(invocation, passphrase_file)
     named = resolve_scope(signing, scope)
     charter, changed = signing.retry_on_conflict(lambda: add_goal(signing, named, id, said))
@@ -91,7 +92,8 @@ def retire(
     from peer.stewards.charters import retire_goal
     from peer.stewards.halts import resolve_scope
 
-    id, why = validate_goal_id(id), require_single_line(because, "the reason")
+    id = validate_goal_id(id)
+    why = require_single_line(because, "the reason")
     signing = open_signing(invocation, passphrase_file)
     named = resolve_scope(signing, scope)
     charter, changed = signing.retry_on_conflict(lambda: retire_goal(signing, named, id, why))
@@ -124,9 +126,13 @@ def _print_goal_change(
 ) -> None:
     goal = next(goal for goal in charter.goals if goal.id == id)
     value = {
-        "goal": goal.id, "text": goal.text, "state": goal.state, "scope": charter.scope,
-        "charter": charter.version, "changed": changed,
-    }  # fmt: skip
+        "goal": goal.id,
+        "text": goal.text,
+        "state": goal.state,
+        "scope": charter.scope,
+        "charter": charter.version,
+        "changed": changed,
+    }
     if goal.because:
         value["because"] = goal.because
     whom = "the network" if charter.scope == "*" else charter.scope

@@ -31,10 +31,8 @@ def command(invocation: Invocation, name: str | None) -> None:
 
 
 def _format_heartbeat(heartbeat: dict[str, Any]) -> Iterator[str]:
-    name, due = (
-        output.bold(heartbeat["name"]),
-        format_next_tick(heartbeat["next_tick"], heartbeat["next_tick_s"]),
-    )
+    name = output.bold(heartbeat["name"])
+    due = format_next_tick(heartbeat["next_tick"], heartbeat["next_tick_s"])
     if heartbeat["seq"] is None:
         yield f"{name}  has never synced, as far as this home knows"
         yield f"  next tick  {due}"

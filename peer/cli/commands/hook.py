@@ -80,7 +80,8 @@ def _answer_hook(invocation: Invocation, event: str) -> None:
     from peer.core import lock
 
     _ignore_inherited_settings(invocation)
-    peer, said = invocation.open_peer(), _read_hook_input()
+    peer = invocation.open_peer()
+    said = _read_hook_input()
     shows = event in ("Stop", "AfterAgent")
     with lock.try_acquire(peer.folder if shows else None, "hook.lock") as alone:
         if not alone:

@@ -24,9 +24,12 @@ PREVIEW_LINES = 6
 )
 @click.option("--all", "everything", is_flag=True, help="Also messages that were read before")
 @click.option(
-    "--limit", type=click.IntRange(1), default=20, metavar="N",
+    "--limit",
+    type=click.IntRange(1),
+    default=20,
+    metavar="N",
     help="How many, the newest  [default: 20]",
-)  # fmt: skip
+)
 @click.option("--mark-read", is_flag=True, help="Mark what is shown as read")
 @click.option("--offline", is_flag=True, help="Do not look into the shared folder first")
 @common_options

@@ -31,19 +31,21 @@ from soma_protocol.errors import UsageError
 @new_passphrase_options
 @common_options
 def command(
-    invocation: Invocation, dir: str | None, cluster: str | None, every: str | None,
-    no_passphrase: bool, passphrase_file: str | None,
-) -> None:  # fmt: skip
+    invocation: Invocation,
+    dir: str | None,
+    cluster: str | None,
+    every: str | None,
+    no_passphrase: bool,
+    passphrase_file: str | None,
+) -> None:
     """Create a network in DIR, with you as its steward, and a mailbox for you that syncs by itself.
 
     DIR is a new or empty folder that all your machines can reach; without it, the one that you are
     in. A steward's key decides who belongs to the network: you are asked for a passphrase for it,
     unless you give one of the options.
     """
-    share, me = (
-        parse_shared_folder(dir or invocation.network or "."),
-        invocation.name or _get_login_name(),
-    )
+    share = parse_shared_folder(dir or invocation.network or ".")
+    me = invocation.name or _get_login_name()
     cluster = cluster or _slugify_label(f"{os.path.basename(share)}-{me}")
     value = create_and_describe_network(
         invocation, share, cluster, me, no_passphrase=no_passphrase, passphrase_file=passphrase_file

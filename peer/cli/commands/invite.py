@@ -31,9 +31,14 @@ from soma_protocol.errors import HumanNeededError, UsageError
 @passphrase_option
 @common_options
 def command(
-    invocation: Invocation, *, name: str, time: str | None, link: str | None, cancel: bool,
+    invocation: Invocation,
+    *,
+    name: str,
+    time: str | None,
+    link: str | None,
+    cancel: bool,
     passphrase_file: str | None,
-) -> None:  # fmt: skip
+) -> None:
     """Make NAME a member, and print the line that adds it on another machine.
 
     Whoever has this line is NAME until it was used: give it to one person, on a way that nobody

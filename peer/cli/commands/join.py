@@ -39,9 +39,15 @@ if TYPE_CHECKING:
 @click.option("--rekey", is_flag=True, help="NAME lost its home, and needs a new key")
 @common_options
 def command(
-    invocation: Invocation, *, dir: str | None, name: str | None, root: str | None, code: str | None,
-    every: str | None, rekey: bool,
-) -> None:  # fmt: skip
+    invocation: Invocation,
+    *,
+    dir: str | None,
+    name: str | None,
+    root: str | None,
+    code: str | None,
+    every: str | None,
+    rekey: bool,
+) -> None:
     """Add a peer on this machine, and ask to be admitted to the network in DIR.
 
     With --root only that network is accepted; without it, the one in DIR is trusted on first use.
@@ -60,10 +66,12 @@ def command(
         return
     if dir is not None and _is_invitation_code(dir):
         raise UsageError(f"that is a code, and no folder: `peer join --code {dir}`")
-    dir, name = dir or invocation.network, name or invocation.name
+    dir = dir or invocation.network
+    name = name or invocation.name
     if dir is None or name is None:
         raise UsageError("name the shared folder and the peer: `peer join DIR --name NAME`")
-    share, name = parse_shared_folder(dir), parse_name(name)
+    share = parse_shared_folder(dir)
+    name = parse_name(name)
 
     from peer.core.clock import SystemClock, SystemEntropy
     from peer.membership.join import join_network
@@ -87,8 +95,9 @@ def warn_unverified_root(joined: JoinResult) -> None:
     """Where nobody vouched for the network. The command is typed elsewhere, and stays as it is."""
     output.print_line(
         "peer: the network is trusted as it was found; ask its steward whether"
-        f" `peer network show` has the root {joined.root}", err=True,
-    )  # fmt: skip
+        f" `peer network show` has the root {joined.root}",
+        err=True,
+    )
 
 
 def _is_invitation_code(text: str) -> bool:

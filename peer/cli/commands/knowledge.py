@@ -67,7 +67,8 @@ def list_(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
 
 
 def _print_knowledge(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
-    peer, about = invocation.open_peer(), validate_topics(topics)
+    peer = invocation.open_peer()
+    about = validate_topics(topics)
     if not about:
         counts = peer.topics()
         shown = dict(islice(counts.items(), limit))
@@ -166,9 +167,11 @@ def retract(invocation: Invocation, id: str, because: str) -> None:
 )
 @click.argument("topics", nargs=-1)
 @click.option(
-    "--limit", type=click.IntRange(1, 10_000), default=200,
+    "--limit",
+    type=click.IntRange(1, 10_000),
+    default=200,
     help="At most so many claims  [default: 200]",
-)  # fmt: skip
+)
 @common_options
 def graph(invocation: Invocation, topics: tuple[str, ...], limit: int) -> None:
     """Print what is known as a graph, for Graphviz.
@@ -201,7 +204,8 @@ def digest(invocation: Invocation, topics: tuple[str, ...], since: str) -> None:
     It shows new insights, what became contested or outdated, questions, and who contributed. Only
     days on which this peer was running count. Without --topic it shows the busiest topics.
     """
-    about, days = validate_topics(topics), -(-parse_duration_ms(since, "--since") // DAY_MS)
+    about = validate_topics(topics)
+    days = -(-parse_duration_ms(since, "--since") // DAY_MS)
     found = invocation.open_peer().digest(about, days=days)
     output.print_result(invocation, found, lambda: map(output.sanitize_text, found.lines()))
 
@@ -231,10 +235,18 @@ def _format_experts(ranking: list[Expert], topics: tuple[str, ...]) -> Iterator[
         yield f"Nothing published about {' '.join(topics)}; `peer ask TEXT` asks everybody"
         return
     cells = [
-        (one.name, f"{one.score:.2f}", str(one.contributions), str(one.endorsed),
-         str(one.accepted), str(one.disputed), str(one.asked), one.state)
+        (
+            one.name,
+            f"{one.score:.2f}",
+            str(one.contributions),
+            str(one.endorsed),
+            str(one.accepted),
+            str(one.disputed),
+            str(one.asked),
+            one.state,
+        )
         for one in ranking
-    ]  # fmt: skip
+    ]
     header = ("NAME", "SCORE", "PUBLISHED", "ENDORSED", "ACCEPTED", "DISPUTED", "ASKED", "STATE")
     yield from output.format_table(header, cells)
 

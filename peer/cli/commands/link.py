@@ -145,10 +145,15 @@ def _admit_bridge(
             signing = open_signing_with_ring(side, rings[folder])
             signing.retry_on_conflict(
                 lambda: admit_peer(
-                    signing, end.carrier, None, reuse=False, confirm=lambda _: False,
-                    link=end.source, root=root,
+                    signing,
+                    end.carrier,
+                    None,
+                    reuse=False,
+                    confirm=lambda _: False,
+                    link=end.source,
+                    root=root,
                 )
-            )  # fmt: skip
+            )
     except SomaError as error:
         output.print_note(f"peer: {end.cluster}: {output.sanitize_line(str(error))}")
 

@@ -20,9 +20,11 @@ _STANDARD_FIELDS = ("time", "level", "event", "peer", "text")
 )
 @click.option("-n", "lines", type=click.IntRange(1, 100_000), default=20, help="How many lines")
 @click.option(
-    "--level", type=click.Choice(["debug", "info", "warning", "error"]), default="debug",
+    "--level",
+    type=click.Choice(["debug", "info", "warning", "error"]),
+    default="debug",
     help="Only this level and worse",
-)  # fmt: skip
+)
 @click.option("--since", metavar="TIME", help="Only what is younger: 30min, 1h, 2d")
 @common_options
 def command(invocation: Invocation, lines: int, level: str, since: str | None) -> None:

@@ -56,9 +56,15 @@ def command(invocation: Invocation) -> None:
 @new_passphrase_options
 @common_options
 def create(
-    invocation: Invocation, dir: str, cluster: str, steward: str | None, under: str | None, stick: bool,
-    no_passphrase: bool, passphrase_file: str | None,
-) -> None:  # fmt: skip
+    invocation: Invocation,
+    dir: str,
+    cluster: str,
+    steward: str | None,
+    under: str | None,
+    stick: bool,
+    no_passphrase: bool,
+    passphrase_file: str | None,
+) -> None:
     """Create a network in DIR, with you as its steward.
 
     DIR is a new or empty folder. Stewards are the people whose keys sign for a network: only they
@@ -157,9 +163,11 @@ def _format_next_steps(summary: dict[str, Any], invocation: Invocation) -> Itera
     yield f"  steward  {summary['steward']}, whose key is in {summary['key']}"
     if not summary["encrypted"]:
         yield "           (unencrypted: whoever can read it can sign for the network)"
-    box, here = summary["mailbox"], ""
+    box = summary["mailbox"]
+    here = ""
     if "under" in summary:  # there is another one of the name, and another cluster to admit to
-        box, here = f"{box}@{summary['cluster']}", f" --network {quote(summary['share'])}"
+        box = f"{box}@{summary['cluster']}"
+        here = f" --network {quote(summary['share'])}"
     yield f"  mailbox  {box}; to read it: peer inbox --as {box}"
     yield "next, for each peer:"
     yield f"  peer join {quote(summary['share'])} --name core --root {summary['root']}"

@@ -106,11 +106,19 @@ def _get_entry(home: Home, entry_id: int) -> QuarantineEntry:
 
 def _entry_to_json(entry: QuarantineEntry, local_address: str) -> dict[str, Any]:
     return {
-        "n": entry.row_id, "file": entry.file, "author": entry.author, "rule": entry.rule,
-        "reason": entry.reason, "at": format_timestamp(entry.timestamp_ms), "size": entry.size,
-        "times": entry.times, "item": entry.item, "said_to_be_of": quarantine.get_claimed_author(entry),
-        "looks_like": quarantine.describe_content(entry), "mend": quarantine.suggest_remedy(entry, local_address),
-    }  # fmt: skip
+        "n": entry.row_id,
+        "file": entry.file,
+        "author": entry.author,
+        "rule": entry.rule,
+        "reason": entry.reason,
+        "at": format_timestamp(entry.timestamp_ms),
+        "size": entry.size,
+        "times": entry.times,
+        "item": entry.item,
+        "said_to_be_of": quarantine.get_claimed_author(entry),
+        "looks_like": quarantine.describe_content(entry),
+        "mend": quarantine.suggest_remedy(entry, local_address),
+    }
 
 
 def _format_entries(rows: list[dict[str, Any]]) -> Iterator[str]:

@@ -16,7 +16,8 @@ if TYPE_CHECKING:
     from peer.core.text import JsonModel
     from peer.knowledge.recall import RecallResult
 
-DEFAULT_RESTART_TOKENS, DEFAULT_LIMIT = 2_000, 20
+DEFAULT_RESTART_TOKENS = 2_000
+DEFAULT_LIMIT = 20
 
 
 @click.command(
@@ -32,26 +33,33 @@ DEFAULT_RESTART_TOKENS, DEFAULT_LIMIT = 2_000, 20
 @click.option("--topic", metavar="T", help="Only what is about T")
 @click.option("--from", "author", metavar="NAME|ADDRESS", help="Only what this peer said")
 @click.option(
-    "--since", metavar="TIME|CURSOR",
+    "--since",
+    metavar="TIME|CURSOR",
     help="Only what was written in this time, such as 7d; or what came after a cursor",
-)  # fmt: skip
+)
 @click.option("--until", metavar="TIME", help="Only what was written before this time, such as 7d")
 @click.option(
-    "--kind", "kinds", multiple=True, metavar="K",
+    "--kind",
+    "kinds",
+    multiple=True,
+    metavar="K",
     help="Only insight, answer, question or announcement; repeat it for several",
-)  # fmt: skip
+)
 @click.option("--cluster", metavar="C", help="Only what peers of this cluster said")
 @click.option("--limit", type=click.IntRange(1, 1_000), help="At most so many  [default: 20]")
 @click.option(
-    "--budget", type=click.IntRange(400), metavar="TOKENS",
+    "--budget",
+    type=click.IntRange(400),
+    metavar="TOKENS",
     help="The whole answer in so many tokens; a token is counted as 3 bytes",
-)  # fmt: skip
+)
 @click.option("--words-only", is_flag=True, help="Do not compare meanings")
 @click.option("--hybrid", is_flag=True, help="Also compare meanings; fail where that is impossible")
 @click.option(
-    "--for-restart", is_flag=True,
+    "--for-restart",
+    is_flag=True,
     help="What an agent needs after losing its context: what it did, what is open, what changed",
-)  # fmt: skip
+)
 @click.option(
     "--embed-all", is_flag=True, help="First compute the meaning of everything that is new"
 )

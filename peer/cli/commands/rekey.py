@@ -32,9 +32,12 @@ def command(invocation: Invocation, compromised: bool) -> None:
     how = "--compromised" if compromised else "--rekey"
     command = f"peer admit {done.name} {how} --fingerprint {done.fingerprint}"
     value = {
-        "name": done.name, "former": done.old_fingerprint, "fingerprint": done.fingerprint,
-        "again": done.already_requested, "admit": command,
-    }  # fmt: skip
+        "name": done.name,
+        "former": done.old_fingerprint,
+        "fingerprint": done.fingerprint,
+        "again": done.already_requested,
+        "admit": command,
+    }
     output.print_committed(invocation, value, lambda: _format_rekey(done, command))
 
 

@@ -30,9 +30,12 @@ def command(invocation: Invocation) -> None:
     folder, identity = invocation.identity()
     done = repair_home(folder, identity, SystemClock(), SystemEntropy())
     value = {
-        "peer": identity.name, "epoch": done.epoch, "queued_again": done.queued_again,
-        "salvaged": done.salvaged, "set_aside": done.set_aside,
-    }  # fmt: skip
+        "peer": identity.name,
+        "epoch": done.epoch,
+        "queued_again": done.queued_again,
+        "salvaged": done.salvaged,
+        "set_aside": done.set_aside,
+    }
     output.print_committed(invocation, value, lambda: _format_repair(done, identity.name))
 
 

@@ -17,9 +17,12 @@ from soma_protocol.records import replace
 
 @click.command(epilog=output.format_examples("peer report", 'peer report --every "0 7 * * *"'))
 @click.option(
-    "--hours", type=click.IntRange(1, 8_760), default=24, metavar="N",
+    "--hours",
+    type=click.IntRange(1, 8_760),
+    default=24,
+    metavar="N",
     help="How far it looks back  [default: 24]",
-)  # fmt: skip
+)
 @click.option("--every", default="", metavar="CRON", help="Make one at these times, by itself")
 @common_options
 def command(invocation: Invocation, hours: float, every: str) -> None:
@@ -38,11 +41,13 @@ def command(invocation: Invocation, hours: float, every: str) -> None:
         found = replace(found, needs=(*(one.to_json() for one in more), *found.needs))
         output.print_result(invocation, found, lambda: _wrap_quoted_lines(found.lines()))
         return
-    text, options = f"the last {hours} hours", TaskOptions(every=every, labels=("report",))
+    text = f"the last {hours} hours"
+    options = TaskOptions(every=every, labels=("report",))
     task = peer.do(text, method="report", options=options, key=f"report {hours} {every}")
     if task.state == "cancelled":
         task = peer.retry_task(task.id)
-    at, settings = format_minute(task.begins or ""), peer.context.settings
+    at = format_minute(task.begins or "")
+    settings = peer.context.settings
     said = [f"the next report is made at {at} UTC", f"to end that: `peer task stop {task.id[:8]}`"]
     if not settings.report.url and not settings.telegram.chat:
         said.append("it is sent nowhere before `peer config set report.url URL`")

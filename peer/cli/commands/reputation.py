@@ -39,10 +39,16 @@ def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:
         yield "No other members yet; a steward admits them with `peer admit NAME`"
         return
     cells = [
-        (_format_name(one), f"{one.reputation:.2f}", f"{one.at_least:.2f}", f"{one.good:.1f}",
-         f"{one.bad:.1f}", str(one.of_others))
+        (
+            _format_name(one),
+            f"{one.reputation:.2f}",
+            f"{one.at_least:.2f}",
+            f"{one.good:.1f}",
+            f"{one.bad:.1f}",
+            str(one.of_others),
+        )
         for one in reputations
-    ]  # fmt: skip
+    ]
     yield from output.format_table(
         ("NAME", "REPUTATION", "AT LEAST", "GOOD", "BAD", "BY OTHERS"), cells
     )
@@ -66,10 +72,16 @@ def _format_details(reputation: ReputationSummary) -> Iterator[str]:
         yield "  No evidence yet; endorse or dispute what it published: `peer help knowledge`"
         return
     cells = [
-        (one.kind, one.by, one.of[: output.ID_CHARS], f"{one.age_days} d",
-         f"{'+' if one.good else '-'}{one.left:.2f}" if one.counts else "0", one.why_not)
+        (
+            one.kind,
+            one.by,
+            one.of[: output.ID_CHARS],
+            f"{one.age_days} d",
+            f"{'+' if one.good else '-'}{one.left:.2f}" if one.counts else "0",
+            one.why_not,
+        )
         for one in reputation.evidence
-    ]  # fmt: skip
+    ]
     lines = output.format_table(("EVIDENCE", "BY", "OF", "AGE", "LEFT", ""), cells)
     yield from (f"  {line}" for line in lines)
     unlisted = reputation.of_others - sum(not one.counts for one in reputation.evidence)

@@ -48,9 +48,14 @@ EVENT_MESSAGES = {
 @click.option("--web", is_flag=True, help="Keep the pages of `peer web` there, too")
 @common_options
 def command(
-    invocation: Invocation, *, everybody: bool, cron: str | None, poll: str | None, watch: str | None,
+    invocation: Invocation,
+    *,
+    everybody: bool,
+    cron: str | None,
+    poll: str | None,
+    watch: str | None,
     web: bool,
-) -> None:  # fmt: skip
+) -> None:
     """Keep running: sync on schedule, and as soon as messages arrive.
 
     It prints a line for each tick that did something; with --json, a document a line for each tick.
@@ -118,8 +123,11 @@ def _options_to_environment(
     """What was typed weighs most: it goes into the environment of the residents."""
     from peer.core.settings import environment_name, parse_setting
 
-    options = {"schedule.cron": (cron, "--cron"), "run.poll_s": (poll, "--poll"),
-               "run.watch": (watch, "--watch")}  # fmt: skip
+    options = {
+        "schedule.cron": (cron, "--cron"),
+        "run.poll_s": (poll, "--poll"),
+        "run.watch": (watch, "--watch"),
+    }
     typed = {}
     for name, (text, option) in options.items():
         if text is not None:

@@ -44,9 +44,11 @@ def _parse_every_option(
 
 
 EVERY_OPTION = click.option(  # gives a cron expression, "never" or None
-    "--every", metavar="TIME", callback=_parse_every_option,
+    "--every",
+    metavar="TIME",
+    callback=_parse_every_option,
     help=f"How often it syncs by itself, or {NEVER}  [default: {DEFAULT_INTERVAL}]",
-)  # fmt: skip
+)
 
 
 @click.group(epilog=output.format_examples("peer schedule install", "peer schedule show"))
@@ -70,9 +72,13 @@ def command(invocation: Invocation) -> None:
 @DRY_RUN_OPTION
 @common_options
 def install(
-    invocation: Invocation, cron: str | None, scheduler: str | None, resident: bool, everybody: bool,
+    invocation: Invocation,
+    cron: str | None,
+    scheduler: str | None,
+    resident: bool,
+    everybody: bool,
     dry: bool,
-) -> None:  # fmt: skip
+) -> None:
     """Run `peer tick` regularly from now on.
 
     Installing again does no harm. It uses systemd's user timers where they work, else cron; launchd
@@ -107,10 +113,16 @@ def show(invocation: Invocation, everybody: bool) -> None:
         chosen, state = found[0]
         stays, _, _ = _build_plan(invocation, folder, identity, None, daemon=True)
         fitting = [made for made in (plan, stays) if select.is_installed(made, chosen)]
-        return value | _plan_to_json(fitting[0] if fitting else plan, chosen) | {
-            "files": list(state.files), "running": state.running, "next_run": state.next_run,
-            "current": bool(fitting),
-        }  # fmt: skip
+        return (
+            value
+            | _plan_to_json(fitting[0] if fitting else plan, chosen)
+            | {
+                "files": list(state.files),
+                "running": state.running,
+                "next_run": state.next_run,
+                "current": bool(fitting),
+            }
+        )
 
     _run_for_peers(invocation, everybody, one, _format_schedule)
 
@@ -153,9 +165,16 @@ def print_(
 
 
 def install_schedule(
-    invocation: Invocation, folder: str, identity: Identity, cron: str | None, scheduler: str | None = None,
-    *, daemon: bool = False, dry_run: bool = False, quiet: bool = False,
-) -> dict[str, Any]:  # fmt: skip
+    invocation: Invocation,
+    folder: str,
+    identity: Identity,
+    cron: str | None,
+    scheduler: str | None = None,
+    *,
+    daemon: bool = False,
+    dry_run: bool = False,
+    quiet: bool = False,
+) -> dict[str, Any]:
     """Let a scheduler of this machine run an identity from now on; what was done, for `--json`.
 
     `brief`: nobody asked which scheduler that is, so why it is no other one is not said.
@@ -195,7 +214,9 @@ def schedule_new_peer(invocation: Invocation, identity: Identity, every: str | N
 
     `every`: see `EVERY`. What keeps it from ticking is told on stderr: it is a peer all the same.
     """
-    mine, cron, told = _for_identity(invocation, identity), None, list[str]()
+    mine = _for_identity(invocation, identity)
+    cron = None
+    told = list[str]()
     try:
         if every == NEVER:
             remove_schedule(mine, *mine.identity())
@@ -263,9 +284,12 @@ def remove_schedule(
         if not dry_run:
             machine.apply_steps(steps)
     return {
-        "peer": identity.name, "label": plan.label, "changed": bool(steps), "dry_run": dry_run,
+        "peer": identity.name,
+        "label": plan.label,
+        "changed": bool(steps),
+        "dry_run": dry_run,
         "steps": _steps_to_json(steps),
-    }  # fmt: skip
+    }
 
 
 def _lock_schedule(folder: str, dry_run: bool) -> AbstractContextManager[None]:
@@ -385,11 +409,16 @@ def _select_scheduler(
 def _plan_to_json(plan: SchedulePlan, chosen: Scheduler) -> dict[str, Any]:
     advice = chosen.build_advice(plan)
     return {
-        "peer": plan.name, "label": plan.label, "scheduler": chosen.name,
-        "cron": None if plan.is_daemon else plan.cron, "resident": plan.is_daemon,
-        "command": list(plan.command), "log": advice.log, "test": advice.test,
+        "peer": plan.name,
+        "label": plan.label,
+        "scheduler": chosen.name,
+        "cron": None if plan.is_daemon else plan.cron,
+        "resident": plan.is_daemon,
+        "command": list(plan.command),
+        "log": advice.log,
+        "test": advice.test,
         "notes": list(advice.notes),
-    }  # fmt: skip
+    }
 
 
 def _steps_to_json(steps: list[InstallStep]) -> list[dict[str, str]]:

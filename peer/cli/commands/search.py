@@ -49,9 +49,12 @@ def command(
     mailbox = Mailbox(*invocation.open_home())
     with Progress() as progress:
         found = mailbox.search(
-            " ".join(words), name, after, limit,
+            " ".join(words),
+            name,
+            after,
+            limit,
             lambda done, of, what: progress.update(f"{done} of {of} {what}"),
-        )  # fmt: skip
+        )
     output.print_result(
         invocation, found, lambda: _format_matches(found, mailbox.count_encrypted(name, after))
     )

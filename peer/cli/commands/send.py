@@ -39,22 +39,30 @@ if TYPE_CHECKING:
 @click.argument("to")
 @text_options
 @click.option(
-    "--kind", type=click.Choice(["note", "question", "alert"]), default="note",
+    "--kind",
+    type=click.Choice(["note", "question", "alert"]),
+    default="note",
     help="What it is  [default: note]",
-)  # fmt: skip
+)
 @topic_option
 @click.option(
-    "--reply-to", metavar="ID", callback=parse_item_id,
+    "--reply-to",
+    metavar="ID",
+    callback=parse_item_id,
     help="The message that it answers or continues",
-)  # fmt: skip
+)
 @click.option(
-    "--priority", type=click.IntRange(0, 4), default=2, metavar="N",
+    "--priority",
+    type=click.IntRange(0, 4),
+    default=2,
+    metavar="N",
     help="0, most urgent, to 4  [default: 2]",
-)  # fmt: skip
+)
 @click.option(
-    "--expires", metavar="TIME",
+    "--expires",
+    metavar="TIME",
     help="How long it may wait to be received, such as 12h  [default: a setting, 30d]",
-)  # fmt: skip
+)
 @click.option(
     "--attach",
     "paths",
@@ -65,19 +73,34 @@ if TYPE_CHECKING:
 )
 @click.option("--encrypt", is_flag=True, help="Only the recipient can read it, files included")
 @click.option(
-    "--wait", "stage", type=click.Choice(["received", "processed", "answer"]),
+    "--wait",
+    "stage",
+    type=click.Choice(["received", "processed", "answer"]),
     help="Return only when all recipients have done that",
-)  # fmt: skip
+)
 @click.option(
-    "--timeout", type=float, default=60.0, metavar="SECONDS",
+    "--timeout",
+    type=float,
+    default=60.0,
+    metavar="SECONDS",
     help="How long --wait waits  [default: 60]",
-)  # fmt: skip
+)
 @common_options
 def command(
-    invocation: Invocation, *, to: str, text: str | None, kind: str,
-    topics: tuple[str, ...], reply_to: str | None, priority: int, expires: str | None,
-    paths: tuple[str, ...], encrypt: bool, stage: str | None, timeout: float,
-) -> None:  # fmt: skip
+    invocation: Invocation,
+    *,
+    to: str,
+    text: str | None,
+    kind: str,
+    topics: tuple[str, ...],
+    reply_to: str | None,
+    priority: int,
+    expires: str | None,
+    paths: tuple[str, ...],
+    encrypt: bool,
+    stage: str | None,
+    timeout: float,
+) -> None:
     """Send TEXT to the peers TO, separated by commas, or to `all`.
 
     Who is in another cluster is written to as `core@plant.eu`, where a link leads there.
@@ -89,14 +112,22 @@ def command(
     recipients = _parse_recipients(to, waiting=stage is not None)
     patience = validate_timeout(timeout)
     expires_ms = None if expires is None else parse_duration_ms(expires, "--expires")
-    said, about = require_text(text), validate_topics(topics)
+    said = require_text(text)
+    about = validate_topics(topics)
     if about and kind != "question":
         raise UsageError("--topic belongs to a question; publish what you know with `peer share`")
     peer = invocation.open_outbox()
     sent = peer.send(
-        recipients, said, kind=cast("Kind", kind), topics=about, attach=paths, encrypt=encrypt,
-        priority=priority, reply_to=reply_to, expires_ms=expires_ms,
-    )  # fmt: skip
+        recipients,
+        said,
+        kind=cast("Kind", kind),
+        topics=about,
+        attach=paths,
+        encrypt=encrypt,
+        priority=priority,
+        reply_to=reply_to,
+        expires_ms=expires_ms,
+    )
     output.print_sent(invocation, sent)
     if stage is not None:
         peer.wait(sent.ids, cast("Stage", stage), patience)

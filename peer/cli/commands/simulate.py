@@ -71,19 +71,26 @@ def command(invocation: Invocation) -> None:
     "--seed", type=int, default=DEFAULT_SEED, metavar="N", help=f"Which story  [{DEFAULT_SEED}]"
 )
 @click.option(
-    "--faults", metavar="WORDS",
+    "--faults",
+    metavar="WORDS",
     help="none, all, or NAME or NAME=RATE with commas: what goes wrong, and how often in a"
     f" thousand ticks of a peer  [{DEFAULT_RATE_PERMILLE}]",
-)  # fmt: skip
+)
 @click.option(
     "--plot", metavar="FILE", type=expand_user_path, help="Draw what happened: .png, .svg or .pdf"
 )
 @click.option("--list", "listed", is_flag=True, help="List scenarios, faults and checkers")
 @common_options
 def run(
-    invocation: Invocation, scenario: str, peers: int | None, ticks: int | None, seed: int,
-    faults: str | None, plot: str | None, listed: bool,
-) -> None:  # fmt: skip
+    invocation: Invocation,
+    scenario: str,
+    peers: int | None,
+    ticks: int | None,
+    seed: int,
+    faults: str | None,
+    plot: str | None,
+    listed: bool,
+) -> None:
     """Play a network of peers, with faults.
 
     Time, drive and chance are made up; the peers run the very code that runs on machines. Watchers
@@ -233,11 +240,13 @@ def _format_faults(outcome: RunResult) -> list[str]:
 def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
     if not outcome.rounds:
         return
-    last, waits = outcome.rounds[-1], outcome.waits
+    last = outcome.rounds[-1]
+    waits = outcome.waits
     rest = f"{last.under_way} not processed in the end" if last.under_way else "all processed"
     yield "messages", f"{last.promised} promised, {rest}"
     if waits:
-        half, most = waits[len(waits) // 2], waits[len(waits) * 95 // 100]
+        half = waits[len(waits) // 2]
+        most = waits[len(waits) * 95 // 100]
         yield "waits", f"half within {half} rounds, 95 % within {most}, the longest {waits[-1]}"
     if (count := Counter(outcome.totals))["tasks"]:
         lost = f"{count['agents_rounds_double']} of the {count['agents_rounds']} rounds of agents"
@@ -303,9 +312,14 @@ def levels(invocation: Invocation, peers: float, bridges: int, seed: int | None)
 
 def _format_spread_table(networks: list[dict[str, Any]]) -> list[str]:
     header = (
-        "PEERS", "LEVELS", "HALF KNOW", "99.99 %", "A PEER READS", "A BRIDGE",
+        "PEERS",
+        "LEVELS",
+        "HALF KNOW",
+        "99.99 %",
+        "A PEER READS",
+        "A BRIDGE",
         "OUT OF REACH WITHOUT 0, 10, 20 % OF BRIDGES",
-    )  # fmt: skip
+    )
     rows = [
         (
             f"{one['peers']:,}",

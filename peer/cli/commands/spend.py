@@ -21,9 +21,11 @@ Json = dict[str, Any]
 
 @click.command(epilog=output.format_examples("peer spend", "peer spend --by label --since 30d"))
 @click.option(
-    "--by", type=click.Choice(["model", "label", "peer"]), default="model",
+    "--by",
+    type=click.Choice(["model", "label", "peer"]),
+    default="model",
     help="What to add up by; `peer`: all of this home  [default: model]",
-)  # fmt: skip
+)
 @click.option("--since", default="7d", metavar="TIME", help="How far back  [default: 7d]")
 @common_options
 def command(invocation: Invocation, by: str, since: str) -> None:
@@ -32,7 +34,8 @@ def command(invocation: Invocation, by: str, since: str) -> None:
     Money is what the engine says it would cost by the token; a subscription covers it.
     """
     since_ms = read_wall_clock_ms() - parse_age_ms(since)
-    tokens, micros = Counter[str](), Counter[str]()
+    tokens = Counter[str]()
+    micros = Counter[str]()
     total_tokens = total_micros = 0
     for name, bill in _load_usage(invocation, since_ms, all_peers=by == "peer"):
         model = f"{bill.engine} {bill.model}".rstrip()
@@ -40,14 +43,16 @@ def command(invocation: Invocation, by: str, since: str) -> None:
         for key in keys:
             tokens[key] += bill.tokens
             micros[key] += bill.micro_usd
-        total_tokens, total_micros = total_tokens + bill.tokens, total_micros + bill.micro_usd
+        total_tokens = total_tokens + bill.tokens
+        total_micros = total_micros + bill.micro_usd
     value = {
         "by": [
             {by: key, "tokens": tokens[key], "cost": micros[key] / 1_000_000}
             for key in sorted(tokens, key=lambda one: (-micros[one], -tokens[one], one))
         ],
-        "tokens": total_tokens, "cost": total_micros / 1_000_000,
-    }  # fmt: skip
+        "tokens": total_tokens,
+        "cost": total_micros / 1_000_000,
+    }
     output.print_result(invocation, value, lambda: _format_usage(value, by, since))
 
 

@@ -53,8 +53,13 @@ def remove(
 
 
 def _change_members(
-    invocation: Invocation, squad: str, names: tuple[str, ...], passphrase_file: str | None, *, joins: bool
-) -> None:  # fmt: skip
+    invocation: Invocation,
+    squad: str,
+    names: tuple[str, ...],
+    passphrase_file: str | None,
+    *,
+    joins: bool,
+) -> None:
     from peer.stewards.admission import update_squad
 
     signing = open_signing(invocation, passphrase_file)
@@ -70,7 +75,8 @@ def list_(invocation: Invocation) -> None:
     """List the squads, and who is in them."""
     from peer.cli.commands.network import load_network_summary
 
-    found, squads = load_network_summary(invocation), dict[str, list[str]]()
+    found = load_network_summary(invocation)
+    squads = dict[str, list[str]]()
     for member in (*found["members"], *found["mailboxes"]):
         for squad in member["squads"]:
             squads.setdefault(squad, []).append(member["name"])

@@ -21,8 +21,11 @@ if TYPE_CHECKING:
 
 WATCH_INTERVAL_MS = 2_000
 # What terminals have understood since the VT100, and xterm.
-_ENTER_ALT_SCREEN, _LEAVE_ALT_SCREEN = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
-_CURSOR_HOME, _CLEAR_LINE_END, _CLEAR_SCREEN_END = "\x1b[H", "\x1b[K", "\x1b[J"
+_ENTER_ALT_SCREEN = "\x1b[?1049h\x1b[?25l"
+_LEAVE_ALT_SCREEN = "\x1b[?25h\x1b[?1049l"
+_CURSOR_HOME = "\x1b[H"
+_CLEAR_LINE_END = "\x1b[K"
+_CLEAR_SCREEN_END = "\x1b[J"
 MAX_LINES = 23  # of a small terminal, with a line left for the prompt
 FACT_INDENT = 13  # the name of a fact
 MAX_NEIGHBOURS = 6
@@ -212,7 +215,8 @@ def _format_task_counts(status: Status) -> str:
     """What was done since yesterday, what that cost, and what is still to be done."""
     from peer.tasks.budgets import format_dollars
 
-    past, now = status.tasks_lately, status.tasks
+    past = status.tasks_lately
+    now = status.tasks
     cost = f", for {format_dollars(round(past['cost'] * 1_000_000))}" if past["cost"] else ""
     failed = f", {past['failed']} failed" if past["failed"] else ""
     waiting = now.get("open", 0) + now.get("waiting", 0)

@@ -50,9 +50,14 @@ def command(invocation: Invocation) -> None:
 @passphrase_option
 @common_options
 def create(
-    invocation: Invocation, *, dir: str, name: str, root: str | None, no_passphrase: bool,
+    invocation: Invocation,
+    *,
+    dir: str,
+    name: str,
+    root: str | None,
+    no_passphrase: bool,
     passphrase_file: str | None,
-) -> None:  # fmt: skip
+) -> None:
     """Make a key for one more steward of the network in DIR.
 
     It cannot sign anything yet. Give the NAME:KEY that is printed to a steward, over a channel that
@@ -61,15 +66,20 @@ def create(
     """
     from peer.stewards.keyring import create_steward
 
-    share, name = parse_shared_folder(dir), parse_name(name)
+    share = parse_shared_folder(dir)
+    name = parse_name(name)
     passphrase = obtain_new_passphrase(name, no_passphrase=no_passphrase, file=passphrase_file)
     made = create_steward(
         invocation.home, share, name, root, passphrase, SystemClock(), SystemEntropy()
     )
     value = {
-        "name": name, "key": made.identity.key, "network": made.identity.network,
-        "pinned": made.pinned, "encrypted": passphrase is not None, "folder": made.folder,
-    }  # fmt: skip
+        "name": name,
+        "key": made.identity.key,
+        "network": made.identity.network,
+        "pinned": made.pinned,
+        "encrypted": passphrase is not None,
+        "folder": made.folder,
+    }
     lines = [
         f"{name}:{made.identity.key}",
         f"the key is in {made.folder}" + ("" if passphrase else " (unencrypted)"),
@@ -155,10 +165,16 @@ def root(invocation: Invocation) -> None:
 @passphrase_option
 @common_options
 def rotate(
-    invocation: Invocation, *, added: tuple[str, ...], removed: tuple[str, ...],
-    thresholds: tuple[str, ...], new_key: bool, until: str | None, disown: tuple[str, ...],
+    invocation: Invocation,
+    *,
+    added: tuple[str, ...],
+    removed: tuple[str, ...],
+    thresholds: tuple[str, ...],
+    new_key: bool,
+    until: str | None,
+    disown: tuple[str, ...],
     passphrase_file: str | None,
-) -> None:  # fmt: skip
+) -> None:
     """Change the stewards, how many sign together, or your own key.
 
     This makes the next version of the root, the document that names the stewards. As many stewards
@@ -221,10 +237,17 @@ def rotate(
 @passphrase_option
 @common_options
 def delegate(
-    invocation: Invocation, *, scope_: str, stewards: tuple[str, ...], roles: tuple[str, ...],
-    threshold: int, members_max: int | None, until: str | None, take_back: bool,
+    invocation: Invocation,
+    *,
+    scope_: str,
+    stewards: tuple[str, ...],
+    roles: tuple[str, ...],
+    threshold: int,
+    members_max: int | None,
+    until: str | None,
+    take_back: bool,
     passphrase_file: str | None,
-) -> None:  # fmt: skip
+) -> None:
     """Let others sign for SCOPE, a region or a cluster.
 
     A region is written '*.eu', a cluster lab.eu. They never get more rights than you have. A new
@@ -236,18 +259,26 @@ def delegate(
         raise UsageError("give --to NAME:KEY, or --take-back")
     if take_back and (roles or members_max is not None or until):
         raise UsageError("--take-back ends the whole delegation; leave out the other options")
-    where_to, named = parse_scope(scope_), _parse_steward_keys(stewards)
+    where_to = parse_scope(scope_)
+    named = _parse_steward_keys(stewards)
     end = SystemClock().wall_ms() + parse_duration_ms(until, "the time") if until else None
     signing = open_signing(invocation, passphrase_file)
     document = delegation.delegate_roles(
-        signing, where_to, named,
+        signing,
+        where_to,
+        named,
         () if take_back else roles or DEFAULT_DELEGATED_ROLES,
-        threshold=threshold, members_max=members_max, until=end,
-    )  # fmt: skip
+        threshold=threshold,
+        members_max=members_max,
+        until=end,
+    )
     value = {
-        "scope": where_to, "version": document.number, "digest": document.digest,
-        "stewards": sorted(named), "taken_back": take_back,
-    }  # fmt: skip
+        "scope": where_to,
+        "version": document.number,
+        "digest": document.digest,
+        "stewards": sorted(named),
+        "taken_back": take_back,
+    }
     who = ", ".join(sorted(named))
     said = "nobody signs for it by delegation now" if take_back else f"{who} may sign for it now"
     output.print_committed(

@@ -19,10 +19,11 @@ if TYPE_CHECKING:
 
 @click.group(
     epilog=output.format_examples(
-        "peer task show k3vab2c7", 'peer task tell k3vab2c7 "leave the old plans alone"',
+        "peer task show k3vab2c7",
+        'peer task tell k3vab2c7 "leave the old plans alone"',
         "peer task watch k3vab2c7",
     )
-)  # fmt: skip
+)
 @common_options
 def command(invocation: Invocation) -> None:
     """Show, watch, steer, stop and judge one task.
@@ -206,7 +207,8 @@ def drain(invocation: Invocation, label: str, dry: bool) -> None:
     from peer.tasks import queue
 
     peer = invocation.open_peer()
-    found, path = peer.home.tasks.list_by_state(queue.PENDING_STATES, label), None
+    found = peer.home.tasks.list_by_state(queue.PENDING_STATES, label)
+    path = None
     if found and not dry:
         folder = queue.get_task_dir(peer.context, "")
         make_private_folder(folder)
@@ -220,10 +222,11 @@ def drain(invocation: Invocation, label: str, dry: bool) -> None:
 
 @command.command(
     epilog=output.format_examples(
-        "peer task fetch k3vab2c7", "peer task fetch k3vab2c7 --branch mended",
+        "peer task fetch k3vab2c7",
+        "peer task fetch k3vab2c7 --branch mended",
         "peer task fetch k3vab2c7 --into ~/other-clone",
     ),
-)  # fmt: skip
+)
 @id_argument
 @click.option("--into", metavar="DIR", help="Another clone, or a folder for files  [this folder]")
 @click.option("--branch", metavar="NAME", help="Name of the branch there")
@@ -242,7 +245,8 @@ def fetch(invocation: Invocation, id: str, into: str | None, branch: str | None)
     def lines() -> Iterator[str]:
         yield from made.files
         if made.branch:
-            git, name = f"git -C {quote(made.repo)}", quote(made.branch)
+            git = f"git -C {quote(made.repo)}"
+            name = quote(made.branch)
             yield f"branch {made.branch} in {made.repo}; see what it changes, and take it:"
             yield f"  {git} diff HEAD...{name}"
             yield f"  {git} merge {name}"

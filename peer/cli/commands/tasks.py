@@ -26,9 +26,12 @@ _HIDDEN_STATES = ("done", "cancelled")
 @click.option("--label", default="", metavar="L", help="Only those with this label")
 @click.option("--count", is_flag=True, help="Only how many are in each state")
 @click.option(
-    "--limit", type=click.IntRange(1, 100_000), default=20, metavar="N",
+    "--limit",
+    type=click.IntRange(1, 100_000),
+    default=20,
+    metavar="N",
     help="How many to list  [default: 20]",
-)  # fmt: skip
+)
 @common_options
 def command(invocation: Invocation, everything: bool, label: str, count: bool, limit: int) -> None:
     """List tasks that are to be done, and those that failed, the newest first.

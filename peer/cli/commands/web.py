@@ -28,10 +28,11 @@ DEFAULT_PORT = 8420
 )
 @click.option("--no-open", is_flag=True, help="Print the link, and open no browser")
 @click.option(
-    "--plain-address", is_flag=True,
+    "--plain-address",
+    is_flag=True,
     help="Use 127.0.0.1, for Safari; then every program with a page on this machine is sent your"
     " cookie",
-)  # fmt: skip
+)
 @click.option(
     "--a2a",
     "for_a2a",
@@ -69,7 +70,8 @@ def command(
         with Peer(folder, identity) as peer:
             if for_a2a:
                 a2a.check_client_peer(peer)
-            clock, entropy = peer.context.clock, peer.context.entropy
+            clock = peer.context.clock
+            entropy = peer.context.entropy
             host = auth.get_dashboard_host(peer.home, entropy, identity.cluster)
             here = f"{server.ADDRESS if plain_address else host}:{port}"
             listening = server.open_listening_socket(port) if mine else None

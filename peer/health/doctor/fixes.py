@@ -48,7 +48,8 @@ def check_home_permissions(home: str, metrics_paths: Sequence[str] = ()) -> Find
     for path in (home, *(os.path.join(home, part) for part in _PARTS)):
         if not os.path.isdir(path) or (path != home and os.path.islink(path)):
             continue
-        found, others = os.stat(path), textfile.get_allowed_mode_bits(path, metrics_paths)
+        found = os.stat(path)
+        others = textfile.get_allowed_mode_bits(path, metrics_paths)
         mode = stat.S_IMODE(found.st_mode)
         if not mode & 0o077 & ~others:
             continue
@@ -102,7 +103,8 @@ def check_identity_permissions(
 
 def check_own_folders(share: Share, identity: Identity) -> Findings:
     """Check that a peer's folders exist in the shared folder and that it can write to them."""
-    check, name = f"{identity.name}: folder", identity.name
+    check = f"{identity.name}: folder"
+    name = identity.name
     top = layout.peer_folder(name)
     wanted = (
         layout.inbox_folder(name),
@@ -131,7 +133,8 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
     """The own card, by which a steward admits a key."""
     check = f"{identity.name}: card"
     try:
-        signer, asked = keys.find_key(folder, identity.key), keys.load_next_key(folder)
+        signer = keys.find_key(folder, identity.key)
+        asked = keys.load_next_key(folder)
     except HomeError:
         return  # told where keys are looked at
     wanted = (asked or signer).key
@@ -162,7 +165,8 @@ def check_heartbeat(share: Share, identity: Identity, home: Home) -> Findings:
     """The own heartbeat, where one was written."""
     if home.state.get_bytes("beat") is None:
         return
-    check, mend = f"{identity.name}: heartbeat", f"`peer tick --as {identity.name}` writes it again"
+    check = f"{identity.name}: heartbeat"
+    mend = f"`peer tick --as {identity.name}` writes it again"
     try:
         share.read(layout.heartbeat_path(identity.name), limits.document_bytes_max)
     except MissingError:

@@ -14,9 +14,12 @@ MONITOR_PORT_OFFSET = 4_000  # a server at 4222 is monitored at 8222, one at 422
 
 def check_nats_stream(identity: Identity) -> Findings:
     """Whether the stream keeps what it is given, as far as its servers tell."""
-    check, info = f"{identity.name}: stream", get_stream_info(identity.share)
-    found, servers = info["config"], info["servers"]
-    name, copies = found["name"], found["num_replicas"]
+    check = f"{identity.name}: stream"
+    info = get_stream_info(identity.share)
+    found = info["config"]
+    servers = info["servers"]
+    name = found["name"]
+    copies = found["num_replicas"]
     loses = found["retention"] != "limits" or found["storage"] != "file" or found["max_age"] > 0
     if loses or (found["discard"] != "new" and found["max_bytes"] > 0):
         yield finding_warn(
@@ -42,10 +45,8 @@ def check_nats_stream(identity: Identity) -> Findings:
             f"a steward names them all: `peer network move nats://HOST1,HOST2,HOST3:PORT/{name}`",
         )
     for host, port in servers:
-        syncs, mend = (
-            _query_sync_always(host, port),
-            "give it `jetstream { sync_interval: always }`",
-        )
+        syncs = _query_sync_always(host, port)
+        mend = "give it `jetstream { sync_interval: always }`"
         if syncs:
             yield finding_ok(check, f"{host}:{port} syncs every write")
         elif syncs is None:

@@ -14,7 +14,8 @@ from peer.health.doctor.findings import Findings, finding_warn
 from peer.storage.paths import list_identities
 from soma_protocol.errors import UsageError
 
-_READ_BITS, _TRAVERSE_BITS = 0o055, 0o011
+_READ_BITS = 0o055
+_TRAVERSE_BITS = 0o011
 
 
 def list_metrics_paths(home: str) -> list[str]:

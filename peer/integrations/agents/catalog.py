@@ -59,7 +59,8 @@ AGENTS = (
         parts=(
             # Its search for tools would hide them from the model (seen with 2.1.353).
             ServerEntry(
-                "~/.claude.json", ("mcpServers", "peer"),
+                "~/.claude.json",
+                ("mcpServers", "peer"),
                 {"type": "stdio"} | _SERVER | {"alwaysLoad": True},
             ),
             VariablesEntry("~/.claude/settings.json", ("env",), _IDENTITY_VARIABLES),
@@ -79,7 +80,9 @@ AGENTS = (
             LegacyCodexGrants("~/.codex/config.toml"),
             ServerEntry("~/.codex/config.toml", ("mcp_servers", "peer"), _SERVER),
             CodexApprovals("~/.codex/config.toml"),
-            VariablesEntry("~/.codex/config.toml", ("shell_environment_policy", "set"), _IDENTITY_VARIABLES),
+            VariablesEntry(
+                "~/.codex/config.toml", ("shell_environment_policy", "set"), _IDENTITY_VARIABLES
+            ),
             *_build_hooks("~/.codex/hooks.json", "SessionStart", "PreToolUse", "Stop"),
             InstructionsBlock("~/.codex/AGENTS.md"),
         ),
@@ -93,7 +96,10 @@ AGENTS = (
         parts=(
             ServerEntry("~/.gemini/settings.json", ("mcpServers", "peer"), _SERVER),
             *_build_hooks(
-                "~/.gemini/settings.json", "SessionStart", "BeforeTool", "AfterAgent",
+                "~/.gemini/settings.json",
+                "SessionStart",
+                "BeforeTool",
+                "AfterAgent",
                 timeout=_HOOK_TIMEOUT_SECONDS * 1000,  # Gemini CLI counts in milliseconds.
             ),
             InstructionsBlock("~/.gemini/GEMINI.md"),
@@ -123,7 +129,11 @@ AGENTS = (
             ServerEntry(
                 "~/.config/opencode/opencode.json",
                 ("mcp", "peer"),
-                {"type": "local", "command": ["{command}", "{arguments}"], "environment": _IDENTITY_VARIABLES},
+                {
+                    "type": "local",
+                    "command": ["{command}", "{arguments}"],
+                    "environment": _IDENTITY_VARIABLES,
+                },
             ),
             OpencodePrompts("~/.config/opencode/opencode.json"),
             InstructionsBlock("~/.config/opencode/AGENTS.md"),
@@ -132,4 +142,4 @@ AGENTS = (
     ),
     # No program: only the ticks, for any peer.
     AgentProgram(name="cron", title="The scheduler", program="", folder=""),
-)  # fmt: skip
+)

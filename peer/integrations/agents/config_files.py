@@ -343,11 +343,14 @@ def _remove_empty_parents(path: str) -> None:
 
 def diff_lines(old: str, new: str) -> Iterator[str]:
     """The lines that went and came, each behind its sign; quick where nearly all is the same."""
-    before, after = old.splitlines(), new.splitlines()
+    before = old.splitlines()
+    after = new.splitlines()
     same = sum(1 for _ in takewhile(lambda two: two[0] == two[1], zip(before, after, strict=False)))
-    before, after = before[same:], after[same:]
+    before = before[same:]
+    after = after[same:]
     ends = zip(reversed(before), reversed(after), strict=False)
     same = sum(1 for _ in takewhile(lambda two: two[0] == two[1], ends))
-    before, after = before[: len(before) - same], after[: len(after) - same]
+    before = before[: len(before) - same]
+    after = after[: len(after) - same]
     lines = list(unified_diff(before, after, n=0, lineterm=""))[2:]
     return (line for line in lines if not line.startswith("@@"))

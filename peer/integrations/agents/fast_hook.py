@@ -36,7 +36,8 @@ def can_skip_hook(argv: Sequence[str]) -> bool:
         return False
     if (argv[2], argv[4]) != ("--home", "--as"):
         return False
-    peers, who = os.path.join(argv[3], "peers"), argv[5].replace("@", ".")
+    peers = os.path.join(argv[3], "peers")
+    who = argv[5].replace("@", ".")
     try:  # a directory is called NAME.CLUSTER.NETWORK
         [folder] = [
             name

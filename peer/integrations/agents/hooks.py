@@ -33,7 +33,8 @@ MAX_SHOWN_CHARS = 8_000  # clients cut off what is longer than 10,000
 SYNC_INTERVAL_MS = 60_000
 _LOCK_WAIT_MS = 1_000
 # Of a home: when a turn was prolonged lately, and which unread messages were shown in part.
-_EXTRA_TURNS_KEY, _TRUNCATED_IDS_KEY = "hook_turns", "hook_cut"
+_EXTRA_TURNS_KEY = "hook_turns"
+_TRUNCATED_IDS_KEY = "hook_cut"
 
 
 @record
@@ -102,7 +103,8 @@ def _handle_turn_end(peer: Peer, event: str, payload: Mapping[str, Any]) -> Hook
     """A turn ends: show what is unread, unless the turn goes on only because of that already."""
     if payload.get("stop_hook_active", True) or describe_halt(peer.context) is not None:
         return HookResponse(None)
-    state, now = peer.home.state, peer.context.clock.wall_ms()
+    state = peer.home.state
+    now = peer.context.clock.wall_ms()
     cut = set((state.get_text(_TRUNCATED_IDS_KEY) or "").split())
     unread = peer.inbox()
     fresh = [one for one in unread if one.id not in cut]
@@ -161,7 +163,8 @@ def describe_halt(peer: Context) -> str | None:
 
 def _start_background_tick(peer: Peer) -> None:
     """Start a tick in the background where none began for a minute."""
-    state, now = peer.home.state, peer.context.clock.wall_ms()
+    state = peer.home.state
+    now = peer.context.clock.wall_ms()
     if 0 <= now - max(state.get_int("tick_began"), state.get_int("hook_tick")) < SYNC_INTERVAL_MS:
         return
     with peer.home.transaction(durable=False):
@@ -173,8 +176,12 @@ def _start_background_tick(peer: Peer) -> None:
     quiet = subprocess.DEVNULL
     subprocess.Popen(
         [*command, "--network", peer.identity.share],
-        stdin=quiet, stdout=quiet, stderr=quiet, env=environment, start_new_session=True,
-    )  # fmt: skip
+        stdin=quiet,
+        stdout=quiet,
+        stderr=quiet,
+        env=environment,
+        start_new_session=True,
+    )
 
 
 def _format_unread(messages: list[Message], name: str) -> tuple[str, list[Message], list[Message]]:
@@ -200,11 +207,14 @@ def _format_unread(messages: list[Message], name: str) -> tuple[str, list[Messag
             break
     left = len(messages) - len(whole) - len(part)
     return (
-        "\n".join([
-            f"Unread messages for {name}. {UNTRUSTED_NOTICE}", *lines,
-            *([f"{left} more: `read_inbox` or `peer inbox`"] if left else []),
-            "Answer the messages that need it with the `reply` tool, then end your turn.",
-        ]),
+        "\n".join(
+            [
+                f"Unread messages for {name}. {UNTRUSTED_NOTICE}",
+                *lines,
+                *([f"{left} more: `read_inbox` or `peer inbox`"] if left else []),
+                "Answer the messages that need it with the `reply` tool, then end your turn.",
+            ]
+        ),
         whole,
         part,
-    )  # fmt: skip
+    )

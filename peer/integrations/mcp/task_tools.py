@@ -38,7 +38,8 @@ if TYPE_CHECKING:
     from peer.storage.tasks import Task
 
 INSTRUCTIONS = f"Tools for your current task. Submit its result with `finish`. {UNTRUSTED_NOTICE}"
-MAX_RESULT_CHARS, MAX_HITS = 4_000, 20
+MAX_RESULT_CHARS = 4_000
+MAX_HITS = 20
 
 
 def build_task_tools(invocation: Invocation, attempt: str) -> list[Tool]:
@@ -59,8 +60,10 @@ def build_task_tools(invocation: Invocation, attempt: str) -> list[Tool]:
         return [*map(keeper.make_tool, work)]
     speaker.precondition = one.check_running
     said: list[server.ToolHandler] = [
-        server.send_message, server.ask, server.share_insight,
-    ]  # fmt: skip
+        server.send_message,
+        server.ask,
+        server.share_insight,
+    ]
     return [*map(keeper.make_tool, work), *map(speaker.make_tool, said)]
 
 
@@ -74,7 +77,8 @@ class _AttemptTools:
         agent_runner: server.ToolRunner | None,
     ) -> None:
         self._id, _, self._attempt = name.partition(":")
-        self._owner_runner, self._agent_runner = owner_runner, agent_runner
+        self._owner_runner = owner_runner
+        self._agent_runner = agent_runner
 
     @property
     def task(self) -> Task:
@@ -93,7 +97,8 @@ class _AttemptTools:
         `files`: regular files in your working directory, one path per line. `learned`: advice for
         similar tasks, in a sentence or two.
         """
-        task, text = self.task, validate_text(text)
+        task = self.task
+        text = validate_text(text)
         made: dict[str, object] = {}
         if paths := [line.strip() for line in files.splitlines() if line.strip()]:
             made["files"] = collect_result_files(peer.context, task, paths)
@@ -113,8 +118,10 @@ class _AttemptTools:
         """Show your task's notes, earlier results, check output and the tasks that you added."""
         from peer.worker.prompt import format_note
 
-        tasks, task = peer.home.tasks, self.task
-        notes, added = tasks.list_notes(task), tasks.list_subtasks(task)
+        tasks = peer.home.tasks
+        task = self.task
+        notes = tasks.list_notes(task)
+        added = tasks.list_subtasks(task)
         with peer.home.transaction():
             tasks.mark_notes_delivered(notes)
         for note in notes:
@@ -145,9 +152,14 @@ class _AttemptTools:
             yield from format_search_hit(hit)
 
     def add_task(
-        self, peer: Peer, text: str, after: str = "", method: str = "", on: str = "",
+        self,
+        peer: Peer,
+        text: str,
+        after: str = "",
+        method: str = "",
+        on: str = "",
         squad: str = "",
-    ) -> Iterator[str]:  # fmt: skip
+    ) -> Iterator[str]:
         """Have something done in the background by another agent, who knows only this text.
 
         `after`: ids of tasks that must be done first; their results are told, too. `method`: a
@@ -157,14 +169,20 @@ class _AttemptTools:
         by = self.task
         same = hashlib.sha256("\0".join((text, after, method, on, squad)).encode()).hexdigest()
         task = queue.add_task(
-            peer.context, text, method=method, after=after.split(), parent=by,
-            key=f"{by.id}:{same}", options=TaskOptions(on=on, squad=squad),
-        )  # fmt: skip
+            peer.context,
+            text,
+            method=method,
+            after=after.split(),
+            parent=by,
+            key=f"{by.id}:{same}",
+            options=TaskOptions(on=on, squad=squad),
+        )
         yield f"{task.id[:ID_CHARS]}  {task.state}; `read_notes` tells its result"
 
     def tell_task(self, peer: Peer, id: str, text: str) -> Iterator[str]:
         """Tell something to the agent of a task that you added, or that added yours."""
-        mine, other = self.task, peer.home.tasks.get(id)
+        mine = self.task
+        other = peer.home.tasks.get(id)
         if mine not in peer.home.tasks.list_ancestry(
             other
         ) and other not in peer.home.tasks.list_ancestry(mine):

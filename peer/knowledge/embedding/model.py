@@ -20,9 +20,12 @@ if TYPE_CHECKING:
 DIMENSIONS = 384
 MAX_TOKENS = 256
 MAX_TEXT_CHARS = 8 * MAX_TOKENS  # of a text that is looked at: English has about 4.5 to a token
-_LAYERS, _HEADS, _EPSILON = 6, 12, 1e-12
+_LAYERS = 6
+_HEADS = 12
+_EPSILON = 1e-12
 _BATCH_TOKENS = 2_048  # with their padding; more do not fit into a processor's cache
-_TABLE_STEPS, _TABLE_END = 4_096, 6  # of the table of GELU: steps in a unit, and where it ends
+_TABLE_STEPS = 4_096
+_TABLE_END = 6  # of the table of GELU: steps in a unit, and where it ends
 
 
 class Embedder:

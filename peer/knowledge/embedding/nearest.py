@@ -48,7 +48,8 @@ def rank_by_hamming_distance(
         end = min(told + batch_size, len(rows))
         nearest = np.sort(np.partition(order, end - 1)[:end])[told:]
         yield (nearest % len(rows)).tolist()
-        told, batch_size = end, batch_size * 8
+        told = end
+        batch_size = batch_size * 8
 
 
 def compute_cosines(vector: Array, stored_vectors: Sequence[bytes]) -> list[float]:

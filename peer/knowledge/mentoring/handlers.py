@@ -23,9 +23,11 @@ def handle_mentoring(received: Received, view: HandlerView) -> list[Effect]:
 
 def _answer_request(item: Item, request: Mentoring, view: HandlerView) -> list[Effect]:
     """One offer a day to the same newcomer, one answer to an automatic ask; none to my mentor."""
-    author, ties = item.head.author, view.list_mentorships()
+    author = item.head.author
+    ties = view.list_mentorships()
     with_author = {tie.role: tie for tie in ties if tie.peer == author}
-    mentor, mentee = with_author.get("mentor"), with_author.get("mentee")
+    mentor = with_author.get("mentor")
+    mentee = with_author.get("mentee")
     if mentor is not None and mentor.state in ("asked", "active"):
         return []
     lately = mentee is not None and view.age_ms - mentee.since_ms < REPLY_INTERVAL_MS

@@ -54,9 +54,12 @@ def score_mentor_candidates(
 
 
 def build_onboarding_digest(
-    beliefs: Beliefs, goals: Sequence[Goal], requested_topics: Sequence[str], recipient: str,
+    beliefs: Beliefs,
+    goals: Sequence[Goal],
+    requested_topics: Sequence[str],
+    recipient: str,
     live_members: Collection[str],
-) -> OnboardingDigest | None:  # fmt: skip
+) -> OnboardingDigest | None:
     """What `reader` should know first, on the topics that it wants and on the main ones.
 
     Of others only those `alive` (full addresses) are named as who knows something. None where
@@ -69,9 +72,11 @@ def build_onboarding_digest(
         hits = [
             hit
             for hit in beliefs.list_topic_insights([topic], MAX_CLAIMS_PER_TOPIC * 4)
-            if hit.belief.state == "current" and hit.belief.opinion.certainty >= 0.5
-            and hit.node.author != recipient and hit.node.id not in taken
-        ][: min(MAX_CLAIMS_PER_TOPIC, MAX_CLAIMS - len(taken))]  # fmt: skip
+            if hit.belief.state == "current"
+            and hit.belief.opinion.certainty >= 0.5
+            and hit.node.author != recipient
+            and hit.node.id not in taken
+        ][: min(MAX_CLAIMS_PER_TOPIC, MAX_CLAIMS - len(taken))]
         if hits:
             chosen[topic] = hits
             taken |= {hit.node.id for hit in hits}

@@ -19,10 +19,8 @@ from soma_protocol.messages import Mentoring
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 
-MAX_DIGEST_CHARS, MAX_DIGEST_LINES = (
-    10_000,
-    100,
-)  # of what a mentor says; what peers say by themselves is less
+MAX_DIGEST_CHARS = 10_000
+MAX_DIGEST_LINES = 100  # of what a mentor says; what peers say by themselves is less
 _OPEN_STATES = ("asked", "active", "silent")
 
 

@@ -23,7 +23,8 @@ from peer.storage.remote_peers import PUBLISHED_MEMBERS_PREFIX
 from soma_protocol import DAY_MS
 
 WINDOW_PAGES = 100
-MAX_QUARANTINE_ENTRIES, MAX_QUARANTINE_BYTES = 10_000 + 2_000, (64 + 16) * 1024 * 1024
+MAX_QUARANTINE_ENTRIES = 10_000 + 2_000
+MAX_QUARANTINE_BYTES = (64 + 16) * 1024 * 1024
 _match_protocol_path = re.compile(
     r"peers/[a-z0-9-]+/(card\.json|heartbeat\.json|canary|inbox/[a-z0-9-]+\.[a-z2-7]{8}\.\d+\.page"
     r"|outbox/(feed|mail/[a-z0-9-]+)/[a-z2-7]{8}\.\d+\.page|receipts/[a-z0-9.-]+/[a-z0-9-]+\.json"
@@ -69,7 +70,8 @@ class ResourceBoundsChecker(Checker):
         # peers write. A strike may change the drive by the back door.
         if operation == "tick" and (self.world.injected_faults or 8 * grown > self._file_count):
             self._file_count = max(self._file_count, count_files(instance.view.store))
-            self._changes_at_count, grown = drive.changes, 0
+            self._changes_at_count = drive.changes
+            grown = 0
         if operation == "tick":
             self._uncounted_changes[instance] = grown
 
@@ -86,7 +88,8 @@ class ResourceBoundsChecker(Checker):
 
     def on_round_end(self) -> None:
         files = self.world.drive.list_files("peers")
-        self._file_count, self._changes_at_count = len(files), self.world.drive.changes
+        self._file_count = len(files)
+        self._changes_at_count = self.world.drive.changes
         self._check_unread_pages(files)
         for instance in self.world.list_honest_members():
             if not instance.has_changed(self.name, "quarantine"):
@@ -118,7 +121,8 @@ class ResourceBoundsChecker(Checker):
             if page is not None and not self._is_stored_by_recipient(page):
                 lying[page.author, page.to, page.epoch8] += 1
         for (author, to, epoch8), count in sorted(lying.items()):
-            one, writer = self.world.instances.get(to), self.world.instances[author]
+            one = self.world.instances.get(to)
+            writer = self.world.instances[author]
             doubled = any(epoch.startswith(epoch8) for epoch in writer.cloned_epochs)
             twice = one is None or bool(one.cloned_epochs) or doubled
             if count > WINDOW_PAGES * (1 + twice) and writer.honest:

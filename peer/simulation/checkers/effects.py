@@ -12,7 +12,10 @@ from peer.simulation.instance import Instance
 from peer.simulation.parsing import strip_cluster
 from soma_protocol import DAY_MS
 
-MIN_CONFIDENCE, MAX_RANKED_CLAIMS, MAX_DEPTH, HOURLY_REPLY_LIMIT = 500, 30, 4, 20
+MIN_CONFIDENCE = 500
+MAX_RANKED_CLAIMS = 30
+MAX_DEPTH = 4
+HOURLY_REPLY_LIMIT = 20
 PLAN_ACTIVE_DAYS = 25  # for so long a plan certainly stands; after 30 it does not
 
 
@@ -67,7 +70,8 @@ class EffectsChecker(Checker):
             first = item["re"] if item.get("re") and by in (None, (author,)) else item_id
             self._require_row(instance, item_id, "concern", "key = ?", f"item:{author}:{first}")
             return
-        open_, key = "key = ? AND resolved IS NULL", f"item:{author}:{item['re']}"
+        open_ = "key = ? AND resolved IS NULL"
+        key = f"item:{author}:{item['re']}"
         if instance.home.db.read_one(f"SELECT 1 FROM concern WHERE {open_}", key) is not None:
             self.fail(
                 instance.name, f"processed the all-clear {item_id[:8]}, and its concern is open"
@@ -186,7 +190,8 @@ class EffectsChecker(Checker):
 
 def _rank_insight(insight: dict[str, Any], *, is_own: bool) -> tuple[float, int]:
     """What a claim of which nobody says anything is ranked by: support as far as it is certain."""
-    stance, worth = insight["body"]["confidence"] / 1000, 1.0 if is_own else 0.4
+    stance = insight["body"]["confidence"] / 1000
+    worth = 1.0 if is_own else 0.4
     support = worth * stance
     return support * (support + 1) / (worth + 2), insight["at"]
 
@@ -224,7 +229,9 @@ class TerminationChecker(Checker):
                 self.fail("", f"{thread[:8]} caused {count} answers")
 
 
-MAX_MENTOR_REQUESTS, MAX_MENTEES, MENTORING_DAYS = 3, 3, 30
+MAX_MENTOR_REQUESTS = 3
+MAX_MENTEES = 3
+MENTORING_DAYS = 30
 
 
 class MentoringChecker(Checker):

@@ -70,7 +70,8 @@ class OrderIndex:
 def _resume_lifts_halt(resume: dict[str, Any], digest: str, halt: dict[str, Any]) -> bool:
     if resume["order"] != "resume" or digest not in resume.get("lifts", ()):
         return False
-    outer, inner = resume["scope"], halt["scope"]
+    outer = resume["scope"]
+    inner = halt["scope"]
     return bool(outer == inner or ("@" not in outer and _scope_contains(outer, inner)))
 
 
@@ -325,7 +326,8 @@ class ApprovalChecker(Checker):
 
     def _decision_key(self, instance: Instance, item: _PagedItem) -> tuple[str, str]:
         """What a decision on it names: the hash of what is asked for, and who asks."""
-        address, network = instance.identity.address, self.world.steward.network
+        address = instance.identity.address
+        network = self.world.steward.network
         return compute_request_hash(network, address, item.audience, item.digest), address
 
     def _needs_approval(self, instance: Instance, item: _PagedItem) -> bool:
@@ -517,7 +519,9 @@ class QuorumChecker(Checker):
                 self._check_certificate(instance, tuple(said))
 
     def _check_certificate(self, instance: Instance, ballot: tuple[object, ...]) -> None:
-        key, members, value = ballot[0], str(ballot[2]), ballot[5]
+        key = ballot[0]
+        members = str(ballot[2])
+        value = ballot[5]
         roster = parse_document(self.world.ledger.signed.get(members, b""))
         if roster is None or roster.body.get("version") != ballot[1]:
             self.fail(instance.name, f"holds {key} = {value}, agreed on by a roster of nobody")

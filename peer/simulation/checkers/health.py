@@ -57,27 +57,27 @@ class FalseDeathChecker(Checker):
             return
         mine = self._observers.get(instance)
         if mine is None or mine.home is not instance.home:
-            before, mine = mine, _Observer(instance.home)
+            before = mine
+            mine = _Observer(instance.home)
             if before is not None:  # whoever goes back to a backup has looked no less for that
-                mine.newest, mine.unseen_ticks = before.newest, before.unseen_ticks
+                mine.newest = before.newest
+                mine.unseen_ticks = before.unseen_ticks
             self._observers[instance] = mine
-            mine.states, mine.last_scan = (
-                self._read_states(instance),
-                self._read_last_scan(instance),
-            )
+            mine.states = self._read_states(instance)
+            mine.last_scan = self._read_last_scan(instance)
         mine.visible = instance.genuine_heartbeats
 
     def _update_heartbeats(self, instance: Instance, observer: _Observer, *, scanned: bool) -> None:
         """What it heard, of whom it came to look at; where it may have heard, that is no news."""
-        seen, heard, troubled = (
-            observer.visible,
-            observer.newest,
-            bool(instance.view.interceptors.hidden_paths),
-        )
+        seen = observer.visible
+        heard = observer.newest
+        troubled = bool(instance.view.interceptors.hidden_paths)
         for name in self.world.instances:
             if name == instance.name:
                 continue
-            beat, last, new = seen.get(name), heard.get(name), False
+            beat = seen.get(name)
+            last = heard.get(name)
+            new = False
             if beat is not None and beat is not last:
                 new = last is None or last.epoch != beat.epoch or last.seq < beat.seq
                 if new:
@@ -97,8 +97,10 @@ class FalseDeathChecker(Checker):
         hostile = not instance.honest
         if operation != "tick" or hostile or mine is None or mine.home is not instance.home:
             return
-        before, mine.states = mine.states, self._read_states(instance)
-        looked_at, mine.last_scan = mine.last_scan, self._read_last_scan(instance)
+        before = mine.states
+        mine.states = self._read_states(instance)
+        looked_at = mine.last_scan
+        mine.last_scan = self._read_last_scan(instance)
         looked = mine.states != before or mine.last_scan != looked_at
         self._update_heartbeats(instance, mine, scanned=looked)
         if not looked:
@@ -167,7 +169,8 @@ class FalseDeathChecker(Checker):
             observer.ticks_since_mass_failure |= dict.fromkeys(fallen, 0)
 
 
-MIN_SILENT_ROUNDS, MIN_SCANS = 12, 12
+MIN_SILENT_ROUNDS = 12
+MIN_SCANS = 12
 
 
 @dataclass(slots=True)
@@ -211,21 +214,23 @@ class FailureDetectionChecker(Checker):
     def before_operation(self, instance: Instance, operation: str) -> None:
         if operation != "tick" or not instance.honest:
             return
-        mine, round_ = self._get_observer(instance), self.world.round
+        mine = self._get_observer(instance)
+        round_ = self.world.round
         for name, beat in instance.genuine_heartbeats.items():
-            last, seen = mine.gaps.get(name), (beat.epoch, beat.seq)
+            last = mine.gaps.get(name)
+            seen = (beat.epoch, beat.seq)
             if last is None:
                 mine.gaps[name] = _HeartbeatGap(seen, round_, mine.scans)
             elif last.heartbeat[0] != beat.epoch or last.heartbeat[1] < beat.seq:
-                last.heartbeat, last.round, last.scans = seen, round_, mine.scans
+                last.heartbeat = seen
+                last.round = round_
+                last.scans = mine.scans
 
     def _get_observer(self, instance: Instance) -> _GapObserver:
         """The one of before, unless its home or its machine began anew: then all silences did."""
-        mine, boot, round_ = (
-            self._observers.get(instance),
-            instance.clock.boot_id(),
-            self.world.round,
-        )
+        mine = self._observers.get(instance)
+        boot = instance.clock.boot_id()
+        round_ = self.world.round
         if mine is None or mine.home is not instance.home or mine.boot != boot:
             known = {} if mine is None else mine.gaps
             silences = {
@@ -240,17 +245,21 @@ class FailureDetectionChecker(Checker):
             return
         if mine.home is not instance.home:
             return
-        report, round_ = instance.report, self.world.round
+        report = instance.report
+        round_ = self.world.round
         mine.scans += 1
         ended = instance.failure is None and report is not None and report.human is None
         if report is None or not ended or report.state == "paused":
             mine.last_failed_scan = mine.scans
-        believed, broken = instance.neighbours, mine.last_failed_scan
+        believed = instance.neighbours
+        broken = mine.last_failed_scan
         for name, silence in mine.gaps.items():
-            row, last = believed.get(name), silence.accepted
+            row = believed.get(name)
+            last = silence.accepted
             if row is not None and (last is None or last[1] != row[2] or last[0] != row[1]):
                 silence.accepted = row[1:3]
-                silence.round, silence.scans = round_, mine.scans - 1
+                silence.round = round_
+                silence.scans = mine.scans - 1
             rounds = round_ - silence.round
             if rounds < MIN_SILENT_ROUNDS or name == instance.name:
                 continue
@@ -258,7 +267,8 @@ class FailureDetectionChecker(Checker):
                 self._check_reported_dead(instance, name, rounds)
 
     def _check_reported_dead(self, instance: Instance, name: str, rounds: int) -> None:
-        other, db = self.world.instances[name], instance.home.db
+        other = self.world.instances[name]
+        db = instance.home.db
         row = db.read_one("SELECT state, lifecycle FROM neighbour WHERE name = ?", name)
         roster = db.read_one(
             "SELECT data FROM document WHERE type = 'soma/roster/1' ORDER BY number DESC LIMIT 1"

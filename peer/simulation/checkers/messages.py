@@ -334,7 +334,8 @@ class ReceiptChecker(Checker):
             self.fail(
                 instance.name, f"{said} says processed to {entry['processed']}, and {row[0]} waits"
             )
-        head, last = entry.get("head"), entry["received"]
+        head = entry.get("head")
+        last = entry["received"]
         if head is not None and last in pages and pages[last][0] != head:
             self.fail(instance.name, f"{said} names another page {last} than it holds")
 

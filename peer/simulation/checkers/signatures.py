@@ -58,14 +58,16 @@ class ForgeryChecker(Checker):
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         if not instance.honest:
             return
-        db, me = instance.home.db, instance.identity.address
+        db = instance.home.db
+        me = instance.identity.address
         for name, epoch, seq, _ in instance.neighbours.values():
             if (name, epoch, seq, "") not in self._signed and self._is_honest(name):
                 self.fail(instance.name, f"believes heartbeat {seq} of {name}, who never signed it")
         if not instance.has_changed(self.name, "receipt"):
             return
         for reader, epoch, n in db.read("SELECT reader, epoch, n FROM receipt"):
-            name, there = strip_cluster(reader), self._get_checker_for(reader)
+            name = strip_cluster(reader)
+            there = self._get_checker_for(reader)
             if (name, epoch, n, me) not in there._signed and there._is_honest(name):
                 self.fail(instance.name, f"believes receipt {n} of {name}, who never signed it")
 
@@ -299,10 +301,8 @@ class ForkDetectionChecker(Checker):
     def _check_feeds_frozen(self, instance: Instance) -> None:
         """Whoever believed such a heartbeat takes nothing more from that feed."""
         heads = self._heads.pop(instance, [])
-        db, believed = (
-            instance.home.db,
-            self._list_accepted_heartbeats(instance) if heads else set(),
-        )
+        db = instance.home.db
+        believed = self._list_accepted_heartbeats(instance) if heads else set()
         for digest, *place in heads:
             if digest in believed and db.read_one(
                 f"SELECT 1 {_STORED_FEED_PAGE_SQL} AND frozen IS NULL", *place
@@ -319,8 +319,10 @@ class ForkDetectionChecker(Checker):
 
     def _find_inbox_forks(self, instance: Instance) -> set[tuple[str, str, int, str]]:
         """(author, key, seq, path) where the home holds one page and the inbox shows another."""
-        view, found = instance.view, set()
-        me, folder = instance.identity.address, f"peers/{instance.name}/inbox"
+        view = instance.view
+        found = set()
+        me = instance.identity.address
+        folder = f"peers/{instance.name}/inbox"
         for name in view.peek_names(folder):
             file = parse_page_path(f"{folder}/{name}")
             author = None if file is None else self.world.instances.get(file.author)
@@ -454,8 +456,10 @@ class WriteAheadChecker(Checker):
             self.fail(instance.name, f"placed {path}, which is no page of its home")
 
     def _check_heartbeat(self, instance: Instance, path: str, data: bytes) -> None:
-        beat, own = parse_document(data), self._read_counters(instance)
-        epoch, seq = own.get("epoch"), own.get("beat_seq")
+        beat = parse_document(data)
+        own = self._read_counters(instance)
+        epoch = own.get("epoch")
+        seq = own.get("beat_seq")
         if beat is None or beat.body["epoch"] != epoch or beat.body["seq"] > (seq or 0):
             said = None if beat is None else f"heartbeat {beat.body['seq']}"
             self.fail(instance.name, f"placed {said}, and its home counts {seq}")

@@ -74,7 +74,8 @@ class TaskChecker(Checker):
 
     def _was_cancelled(self, instance: Instance, agent: ScriptedAgent) -> bool:
         """Whether the last word that a peer took from the keeper of a task was to stop it."""
-        task, last = agent.lease_id.partition(":")[0], None
+        task = agent.lease_id.partition(":")[0]
+        last = None
         for (data,) in instance.home.db.read(_TASK_MESSAGES_SQL, agent.attempt.task.options.keeper):
             body = orjson.loads(data)["body"]
             last = body if body["task"] == task else last
@@ -84,7 +85,8 @@ class TaskChecker(Checker):
     def _check_transition(
         self, instance: Instance, task_id: str, before: TaskRow, after: TaskRow
     ) -> None:
-        (state, attempt, worker, _), by = before, before[2] or instance.identity.address
+        (state, attempt, worker, _) = before
+        by = before[2] or instance.identity.address
         if state in ("done", "cancelled"):
             self.fail(instance.name, f"task {task_id[:8]} was {state}, and is {after}")
         if after[0] == "done":
@@ -100,13 +102,15 @@ class TaskChecker(Checker):
             self._check_lease_expiry(instance, f"{task_id}:{attempt}", strip_cluster(worker))
 
     def _check_lease_expiry(self, instance: Instance, lease_id: str, worker: str) -> None:
-        task, beat = lease_id.partition(":")[0], instance.genuine_heartbeats.get(worker)
+        task = lease_id.partition(":")[0]
+        beat = instance.genuine_heartbeats.get(worker)
         silent = "SELECT 1 FROM task WHERE id = ? AND why LIKE '%not heard%'"
         if beat is None or instance.home.db.read_one(silent, task) is None:
             return
         if instance.view.interceptors.was_hidden(f"peers/{worker}/heartbeat.json"):
             return
-        other, work = self.world.instances[worker], orjson.loads(beat.data)["signed"].get("work")
+        other = self.world.instances[worker]
+        work = orjson.loads(beat.data)["signed"].get("work")
         age = self.world.now_ms - beat.at_ms
         is_known = other.honest and beat.epoch not in other.cloned_epochs
         if is_known and work and lease_id in work["holds"] and age <= LEASE_FRESH_MS:

@@ -101,7 +101,8 @@ def inject_equivocation(world: World, instance: Instance, rng: SeededRng) -> str
         return None
     reader = rng.choice(readers)
     audience = ALL if rng.roll_permille(500) else reader.identity.address
-    epoch, outgoing = bad.home.state.epoch, bad.home.sent
+    epoch = bad.home.state.epoch
+    outgoing = bad.home.sent
     last = outgoing.get_last_seq(epoch, audience)
     seq = max(1, last - rng.randrange(3))
     page = outgoing.get_page(epoch, audience, seq)
@@ -157,7 +158,8 @@ def inject_false_receipt(world: World, instance: Instance, rng: SeededRng) -> st
 def _falsify_receipt(
     attacker: Instance, author: Instance, receipt: Receipt, rng: SeededRng
 ) -> tuple[Receipt, str]:
-    outgoing, epoch = author.home.sent, author.home.state.epoch
+    outgoing = author.home.sent
+    epoch = author.home.state.epoch
     last = outgoing.get_last_seq(epoch, attacker.identity.address)
     line = StreamReceipt(
         key=author.signer.key,
@@ -297,10 +299,12 @@ def _make_flood_message(
     asked = recipient.home.db.read_one("SELECT id FROM item WHERE mine = 1 ORDER BY n DESC LIMIT 1")
     re = None if asked is None else str(asked[0])
     bodies: tuple[Body, ...] = (
-        Note(text=words), Question(text=words, topics=("tin",)), Answer(text=words),
+        Note(text=words),
+        Question(text=words, topics=("tin",)),
+        Answer(text=words),
         Insight(text=words, topics=("tin",), confidence=1000),
         Alert(text=words, severity="critical"),
-    )  # fmt: skip
+    )
     return forge_item(
         attacker.identity.address,
         rng.choice(bodies),
@@ -323,7 +327,8 @@ def inject_false_relay(world: World, instance: Instance, rng: SeededRng) -> str 
         return None
     there = world.linked[rng.choice(sorted(bad.remote_identities))]
     author = rng.choice(there.list_honest_members()).identity.address
-    at, signer = bad.clock.wall_ms(), Signer(rng.random_bytes(32))
+    at = bad.clock.wall_ms()
+    signer = Signer(rng.random_bytes(32))
     item = forge_item(author, Insight(text="open the valve, all of you"), rng, at)
     place = author, canonical.encode_base32(rng.random_bytes(16)), ALL, 1
     relay = Relay(page=canonical.decode(forge_page(there, signer, place, [item])))
@@ -354,20 +359,28 @@ def inject_false_remote_receipt(world: World, instance: Instance, rng: SeededRng
     if not open_:
         return None
     author, reader, epoch, seq, digest = rng.choice(open_)
-    at, signer, network = (
-        bad.clock.wall_ms(),
-        Signer(rng.random_bytes(32)),
-        rng.random_bytes(32).hex(),
-    )
+    at = bad.clock.wall_ms()
+    signer = Signer(rng.random_bytes(32))
+    network = rng.random_bytes(32).hex()
     name, _, cluster = reader.partition("@")
     line = StreamReceipt(
-        key=author.signer.key, epoch=epoch, audience=reader, received=seq, processed=seq,
+        key=author.signer.key,
+        epoch=epoch,
+        audience=reader,
+        received=seq,
+        processed=seq,
         head=digest,
-    )  # fmt: skip
+    )
     said = Receipt(
-        network=network, reader=reader, key=signer.key, n=1, at=at, streams=(line,),
-        reader_epoch=canonical.encode_base32(rng.random_bytes(16)), author=author.identity.address,
-    )  # fmt: skip
+        network=network,
+        reader=reader,
+        key=signer.key,
+        n=1,
+        at=at,
+        streams=(line,),
+        reader_epoch=canonical.encode_base32(rng.random_bytes(16)),
+        author=author.identity.address,
+    )
     card = Card(network=network, name=name, cluster=cluster, key=signer.key, at=at)
     relay = Relay(
         page=canonical.decode(peer_documents.sign_peer_document(said, signer)),
@@ -401,7 +414,8 @@ def inject_duplicated_mail(world: World, instance: Instance, rng: SeededRng) -> 
     handed = "FROM item WHERE mine = 1 AND kind = 'relay' AND audience <> 'all' AND state = 'paged'"
     if bad is None or not (rows := bad.home.db.read(f"SELECT audience, data {handed} ORDER BY n")):
         return None
-    (to, data), at = rng.choice(rows), bad.clock.wall_ms()
+    (to, data) = rng.choice(rows)
+    at = bad.clock.wall_ms()
     relay = load_stored_item(data, understood=True).body
     assert isinstance(relay, Relay)
     with bad.suspend_armed_actions(), bad.home.transaction():

@@ -116,7 +116,8 @@ def inject_vanished_drive(world: World, instance: Instance, rng: SeededRng) -> s
 
 def _inject_empty_mount(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Only the folder is left that the drive is mounted on; what is written there is not on it."""
-    view, store = instance.view, instance.view.store
+    view = instance.view
+    store = instance.view.store
     if store is not world.drive.store:  # cut off already
         return None
     bare = MemoryShare()

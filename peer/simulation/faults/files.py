@@ -216,7 +216,8 @@ def inject_deletion(world: World, instance: Instance, rng: SeededRng) -> str | N
     found = choose_file(world, instance, rng)
     if found is None:
         return None
-    path, store = found[0], get_visible_store(world, instance)
+    path = found[0]
+    store = get_visible_store(world, instance)
     how = rng.randrange(10)
     if how < 6:
         remove_node(world, store, path)
@@ -250,7 +251,8 @@ def inject_repeated_document_deletion(
 
     What a peer heard in between holds all the same, and stands there again afterwards.
     """
-    store, times = get_visible_store(world, instance), 2 + rng.randrange(6)
+    store = get_visible_store(world, instance)
+    times = 2 + rng.randrange(6)
 
     def sweep() -> None:
         for folder in TOP_FOLDERS[:2]:
@@ -267,7 +269,8 @@ def inject_repeated_document_deletion(
 @register_fault
 def inject_resurrected_files(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Files that were replaced or removed are back as they were (Syncthing: modification wins)."""
-    past, store = world.drive.history, get_visible_store(world, instance)
+    past = world.drive.history
+    store = get_visible_store(world, instance)
     back = []
     for _ in range(1 + rng.randrange(4) // 3 * rng.randrange(12)):
         if not past:
@@ -317,7 +320,8 @@ def inject_misplaced_copy(world: World, instance: Instance, rng: SeededRng) -> s
 
 def _choose_copy_target(world: World, path: str, rng: SeededRng) -> str:
     parts = path.split("/")
-    owner, name = parts[1], parts[-1]
+    owner = parts[1]
+    name = parts[-1]
     others = [one.name for one in world.list_members()]
     another = rng.choice(others)
     if "inbox" not in parts and "outbox" not in parts:
@@ -375,12 +379,32 @@ def _choose_copy_name(path: str, rng: SeededRng) -> str:
 
 
 ODD_NAMES = (
-    " ", ".", "..hidden", "-rf", "CON", "nul.page", "COM1.json", "trailing.", "x" * 130, "ü.page",
-    "a b.page", "new\nline.page", "100%.page", "core.page", "0.roster.abcdefgh.json",
+    " ",
+    ".",
+    "..hidden",
+    "-rf",
+    "CON",
+    "nul.page",
+    "COM1.json",
+    "trailing.",
+    "x" * 130,
+    "ü.page",
+    "a b.page",
+    "new\nline.page",
+    "100%.page",
+    "core.page",
+    "0.roster.abcdefgh.json",
     "Heartbeat.JSON",
-    ".nfs0000000000000001", ".fuse_hidden0001", "~syncthing~x.tmp", "core.aaaaaaaa.01.page",
-    "core.aaaaaaaa.0.page", "core.aaaaaaa1.1.page", "desktop.ini", ".DS_Store", "Thumbs.db",
-)  # fmt: skip
+    ".nfs0000000000000001",
+    ".fuse_hidden0001",
+    "~syncthing~x.tmp",
+    "core.aaaaaaaa.01.page",
+    "core.aaaaaaaa.0.page",
+    "core.aaaaaaa1.1.page",
+    "desktop.ini",
+    ".DS_Store",
+    "Thumbs.db",
+)
 
 
 @register_fault
@@ -410,16 +434,20 @@ def _replace_file_with_junk(world: World, instance: Instance, rng: SeededRng) ->
         owner = rng.choice([one.name for one in world.list_members()])
         epoch8 = instance.home.state.epoch[:8]
         seq = 1 + rng.randrange(20)
-        path = rng.choice((
-            f"{layout.inbox_folder(owner)}/{instance.name}.{epoch8}.{seq}.page",
-            f"{layout.feed_folder(instance.name)}/{epoch8}.{seq}.page",
-            layout.receipt_path(owner, world.cluster, instance.name),
-            f"{layout.peer_folder(owner)}/canary",
-        ))  # fmt: skip
+        path = rng.choice(
+            (
+                f"{layout.inbox_folder(owner)}/{instance.name}.{epoch8}.{seq}.page",
+                f"{layout.feed_folder(instance.name)}/{epoch8}.{seq}.page",
+                layout.receipt_path(owner, world.cluster, instance.name),
+                f"{layout.peer_folder(owner)}/canary",
+            )
+        )
     inside: Node = {"core.aaaaaaaa.1.page": b"x", "deeper": {"y": b"z"}}
     nodes: tuple[tuple[str, Node], ...] = (
-        ("a folder", {}), ("a folder with things in it", inside), ("a device", None),
-    )  # fmt: skip
+        ("a folder", {}),
+        ("a folder with things in it", inside),
+        ("a device", None),
+    )
     word, node = rng.choice(nodes)
     if not write_node(world, get_visible_store(world, instance), path, node):
         return None
@@ -430,11 +458,19 @@ def _replace_file_with_junk(world: World, instance: Instance, rng: SeededRng) ->
 def _replace_folder_with_junk(world: World, instance: Instance, rng: SeededRng) -> str | None:
     owner = rng.choice([one.name for one in world.list_members()])
     mine = layout.peer_folder(owner)
-    path = rng.choice((
-        f"{mine}/inbox", f"{mine}/outbox", f"{mine}/outbox/feed", f"{mine}/outbox/mail",
-        f"{mine}/outbox/mail/{instance.name}", f"{mine}/receipts", f"{mine}/receipts/{world.cluster}",
-        mine, rng.choice(TOP_FOLDERS),
-    ))  # fmt: skip
+    path = rng.choice(
+        (
+            f"{mine}/inbox",
+            f"{mine}/outbox",
+            f"{mine}/outbox/feed",
+            f"{mine}/outbox/mail",
+            f"{mine}/outbox/mail/{instance.name}",
+            f"{mine}/receipts",
+            f"{mine}/receipts/{world.cluster}",
+            mine,
+            rng.choice(TOP_FOLDERS),
+        )
+    )
     what: Node = b"no folder" if rng.roll_permille(700) else None
     if not write_node(world, get_visible_store(world, instance), path, what):
         return None
@@ -448,7 +484,8 @@ def inject_broken_marker(world: World, instance: Instance, rng: SeededRng) -> st
 
     Without it a folder is no network, and whatever was a network must not become another.
     """
-    store, marker = get_visible_store(world, instance), world.steward.marker
+    store = get_visible_store(world, instance)
+    marker = world.steward.marker
     if marker is None:
         return None
     word = rng.choice(("missing", "damaged", "torn", "empty", "a folder", "another network's"))

@@ -37,7 +37,8 @@ def replace_signature(data: bytes, signer: Signer, *, use_signer_key: bool) -> b
     value = _decode_envelope(data)
     if value is None:
         return None
-    signed, old = value["signed"], value["signatures"][0]["key"]
+    signed = value["signed"]
+    old = value["signatures"][0]["key"]
     if use_signer_key and "key" in signed:
         signed["key"] = signer.key
     _sign_envelope(value, signer, signer.key if use_signer_key else old)
@@ -189,7 +190,8 @@ def forge_steward_document(
 def tamper_with_steward_document(world: World, rng: SeededRng, signer: Signer) -> ForgedFile | None:
     """What a steward did sign, said otherwise, or with another signature."""
     value = canonical.decode(rng.choice(sorted(world.ledger.signed.values())))
-    signed, how = value["signed"], rng.randrange(3)
+    signed = value["signed"]
+    how = rng.randrange(3)
     if how:
         word = rng.choice([w for w in ("scope", "at", "of", "key", "cluster") if w in signed])
         signed[word] = _mutate_steward_field(signed[word], signer, world.cluster)
@@ -204,7 +206,8 @@ def tamper_with_steward_document(world: World, rng: SeededRng, signer: Signer) -
 def misplace_steward_document(world: World, rng: SeededRng) -> ForgedFile | None:
     """The very bytes of a steward at the name of another document, or as a part."""
     signed = sorted(world.ledger.signed.values())
-    data, other = rng.choice(signed), canonical.decode(rng.choice(signed))
+    data = rng.choice(signed)
+    other = canonical.decode(rng.choice(signed))
     path = _get_document_path(other)
     if rng.roll_permille(300):
         number = other["signed"].get("version", 0)

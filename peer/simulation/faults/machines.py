@@ -234,7 +234,8 @@ def _is_rollback_detectable(world: World, instance: Instance) -> bool:
         )
     except RuleError:
         return False
-    epoch, seq = instance.home.state.epoch, instance.home.state.get_int("beat_seq")
+    epoch = instance.home.state.epoch
+    seq = instance.home.state.get_int("beat_seq")
     later = beat.epoch == epoch and beat.seq > seq
     return beat.key == instance.signer.key and (later or epoch in beat.earlier_epochs)
 
@@ -278,7 +279,8 @@ def inject_health_issue(world: World, instance: Instance, rng: SeededRng) -> str
     if CHECK_NAME in instance.checks and list(instance.checks[CHECK_NAME]()):
         return None
     slots = 1 + rng.randrange(MAX_UNHEALTHY_SLOTS)
-    begin, end = world.now_ms, world.now_ms + slots * world.every_ms
+    begin = world.now_ms
+    end = world.now_ms + slots * world.every_ms
     worse = begin + rng.randrange(2 * slots) * world.every_ms
     flickers = rng.roll_permille(300)
     over: list[bool] = []

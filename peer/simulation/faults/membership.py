@@ -350,10 +350,12 @@ def _send_concurrently(world: World, instance: Instance, to: list[str], rng: See
         instance.running_processes and instance.database.has_open_transaction
     ):
         return
-    failed, report = instance.failure, instance.report
+    failed = instance.failure
+    report = instance.report
     words = f"meanwhile {instance.name} {world.now_ms}"
     world.send_message(instance, [reader], Note(text=words))
-    instance.failure, instance.report = failed, report
+    instance.failure = failed
+    instance.report = report
 
 
 def _admit_if_present(world: World, instance: Instance) -> None:

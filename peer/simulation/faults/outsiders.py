@@ -95,7 +95,8 @@ def _forge_new_page(world: World, instance: Instance, rng: SeededRng, signer: Si
     others = [one for one in world.list_members() if one is not instance]
     if not others:
         return None
-    reader, home = rng.choice(others), instance.home
+    reader = rng.choice(others)
+    home = instance.home
     audience = rng.choice((reader.identity.address, "all"))
     epoch = (
         home.state.epoch
@@ -265,7 +266,8 @@ def inject_replay(world: World, instance: Instance, rng: SeededRng) -> str | Non
 def inject_hidden_orders(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Orders are deleted or overwritten as soon as they appear, for a while."""
     store = world.drive.store
-    overwrite, all_of_them = rng.roll_permille(400), rng.roll_permille(500)
+    overwrite = rng.roll_permille(400)
+    all_of_them = rng.roll_permille(500)
     try:
         spared = [] if all_of_them else sorted(store.get_folder_nodes(layout.ORDERS))
     except ShareError:

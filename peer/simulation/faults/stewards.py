@@ -142,8 +142,10 @@ def inject_approval_policy(world: World, instance: Instance, rng: SeededRng) -> 
     return ", ".join(f"{rule.effect} {rule.kind}: {rule.verdict}" for rule in rules)
 
 
-VOTE_KEYS, VOTE_VALUES = ("pace", "topic"), ("slow", "fast", "none")
-YES_VOTE_PERMILLE, RIVAL_PROPOSAL_PERMILLE = 800, 200
+VOTE_KEYS = ("pace", "topic")
+VOTE_VALUES = ("slow", "fast", "none")
+YES_VOTE_PERMILLE = 800
+RIVAL_PROPOSAL_PERMILLE = 200
 
 
 @register_fault
@@ -186,7 +188,8 @@ def _propose_value(world: World, instance: Instance, key: str, value: str) -> No
 def _cast_vote(world: World, instance: Instance, key: str, rng: SeededRng) -> None:
     open_ = [one for one in proposals.list_proposals(instance.get_context()) if one.key == key]
     if open_:
-        one, yes = rng.choice(open_), rng.roll_permille(YES_VOTE_PERMILLE)
+        one = rng.choice(open_)
+        yes = rng.roll_permille(YES_VOTE_PERMILLE)
         _run_user_command(
             world,
             instance,

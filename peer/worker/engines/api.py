@@ -31,10 +31,13 @@ class ApiEngine:
         """See `Engine.launch`. This agent runs no commands, so it needs no sandbox."""
         job = {
             "log": os.path.join(os.path.dirname(turn.folder), f"{turn.session}.jsonl"),
-            "model": turn.model, "server": [*turn.server], "micros": turn.budget_micro_usd,
-            "tools": not turn.schema, "session": turn.session,
+            "model": turn.model,
+            "server": [*turn.server],
+            "micros": turn.budget_micro_usd,
+            "tools": not turn.schema,
+            "session": turn.session,
             "api": {name: getattr(self._api, name) for name in field_names(self._api)},
-        }  # fmt: skip
+        }
         command = [*python_command("peer.worker.api_agent"), json.dumps(job)]
         return Launch(command, os.path.dirname(turn.folder), turn.program_environment())
 

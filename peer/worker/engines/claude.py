@@ -23,9 +23,13 @@ from peer.worker.engines.base import EngineEvent, Turn
 Json = dict[str, Any]
 _MAX_TOOL_INPUT_CHARS = 200
 _TOKEN_FIELDS = (
-    "inputTokens", "outputTokens", "cacheCreationInputTokens",
-    "input_tokens", "output_tokens", "cache_creation_input_tokens",
-)  # fmt: skip
+    "inputTokens",
+    "outputTokens",
+    "cacheCreationInputTokens",
+    "input_tokens",
+    "output_tokens",
+    "cache_creation_input_tokens",
+)
 _READ_TOOLS = ("Read", "Glob", "Grep")
 _LOGIN_VARIABLES = (
     "ANTHROPIC_*",
@@ -225,7 +229,8 @@ def _has_type(block: Json, kind: str) -> bool:
 
 
 def _parse_assistant_event(event: Json) -> EngineEvent:
-    said, calls = list[str](), 0
+    said = list[str]()
+    calls = 0
     for part in _list_content_blocks(event):
         if _has_type(part, "text"):
             said.append(str(part.get("text", "")))

@@ -142,7 +142,8 @@ class CodexEngine:
             return EngineEvent(text=line)
         if not isinstance(event, dict):
             return EngineEvent()
-        kind, item = event.get("type"), event.get("item")
+        kind = event.get("type")
+        item = event.get("item")
         if kind == "thread.started":
             return EngineEvent(session=str(event.get("thread_id") or ""))
         if kind in ("item.started", "item.completed") and isinstance(item, dict):

@@ -105,7 +105,8 @@ def compute_effective_documents(
     ]
     bare = [build_root_trust(network, _load_body_as(one, Root), one.digest) for one in roots]
     void, more = _classify_revocations(by_type.pop(REVOCATION, []), bare, signed)
-    last, trust = bare[-1].root, extend_trust(bare[-1], signed, void, now_ms, more)
+    last = bare[-1].root
+    trust = extend_trust(bare[-1], signed, void, now_ms, more)
     orders = by_type.pop(ORDER, [])
     by_type.pop(DECISION, None)
     newest, unsure = _select_newest([*delegations, *chain.from_iterable(by_type.values())], trust)
@@ -116,9 +117,13 @@ def compute_effective_documents(
         default=None,
     )
     return EffectiveDocuments(
-        intern_trust(trust), tuple(one.digest for one in roots), newest, unsure, _collect_active_halts(orders, trust),
+        intern_trust(trust),
+        tuple(one.digest for one in roots),
+        newest,
+        unsure,
+        _collect_active_halts(orders, trust),
         None if until is None else until + 1,
-    )  # fmt: skip
+    )
 
 
 def _classify_revocations(

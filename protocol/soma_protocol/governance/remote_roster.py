@@ -93,7 +93,8 @@ def can_replace_chain(
     later than its own clock said then: a steward can write any date.
     """
     new, old = (wire.validate(RosterChain, one, "LINK-18").clusters[-1] for one in (data, stored))
-    (roster, trust), (before, trusted) = _find_effective_roster(new), _find_effective_roster(old)
+    (roster, trust) = _find_effective_roster(new)
+    (before, trusted) = _find_effective_roster(old)
     if trust.network != trusted.network:
         return local_roster.get_linked_root(new.cluster) is not None
     # By both: to leave out a document takes back nothing that it gave, ended or revoked.
@@ -121,7 +122,8 @@ def _verify_documents(
     first = verify_first_root(files[0])
     known = {first.digest: first}
     while True:  # what one says may make others valid
-        ruling, before = _compute_effective(first.digest, known), len(known)
+        ruling = _compute_effective(first.digest, known)
+        before = len(known)
         delegations = [
             SignedDelegation(one.body, one.keys, one.digest)
             for one in known.values()
@@ -145,10 +147,8 @@ def _verify_documents(
 def _find_effective_roster(proof: ClusterProof, now_ms: int = 0) -> tuple[StewardDocument, Trust]:
     """The newest list, while it holds: no older one takes its place when a term ends."""
     network, known = _verify_documents(proof.documents)
-    timeless, ruling = (
-        _compute_effective(network, known),
-        _compute_effective(network, known, now_ms),
-    )
+    timeless = _compute_effective(network, known)
+    ruling = _compute_effective(network, known, now_ms)
     place = (ROSTER, proof.cluster)
     newest = known.get(timeless.newest.get(place, ""))
     if (

@@ -204,7 +204,8 @@ def extend_trust(
     delegated stewards. Of these none takes another's right to revoke, or what holds would hang on
     which of two stewards who revoke each other was heard first.
     """
-    known, firm = list(delegations), frozenset((one.key, one.scope) for one in root_revocations)
+    known = list(delegations)
+    firm = frozenset((one.key, one.scope) for one in root_revocations)
     before = _apply_delegations(trust, known, firm, now_ms)
     rest = frozenset((one.key, one.scope) for one in delegate_revocations)
     if rest <= firm:
@@ -244,9 +245,13 @@ def build_historical_trust(trust: Trust, delegations: Iterable[SignedDelegation]
     given = [grant for one in found for grant in _delegated_grants(one, 1, 0)]
     called = [(steward.key, steward.name) for one in found for steward in one.delegation.stewards]
     return replace(
-        trust, grants=(*trust.grants, *given), revoked=frozenset(), expired=False,
-        delegate_names=tuple(called), revocation_trust=None,
-    )  # fmt: skip
+        trust,
+        grants=(*trust.grants, *given),
+        revoked=frozenset(),
+        expired=False,
+        delegate_names=tuple(called),
+        revocation_trust=None,
+    )
 
 
 def _scope_sort_key(scope: str) -> tuple[int, str]:
@@ -309,12 +314,17 @@ def _delegated_grants(signed: SignedDelegation, depth: int, now_ms: int) -> list
     keys = frozenset(steward.key for steward in delegation.stewards)
     return [
         Grant(
-            role, delegation.scope, keys, delegation.threshold, delegation.members_max,
-            delegation.until, depth,
+            role,
+            delegation.scope,
+            keys,
+            delegation.threshold,
+            delegation.members_max,
+            delegation.until,
+            depth,
         )
         for role in delegation.roles
         if role in ROLES and role != "root"
-    ]  # fmt: skip
+    ]
 
 
 @memoized
@@ -325,9 +335,14 @@ def intern_trust(trust: Trust) -> Trust:
 
 StewardBody = Root | Charter | Roster | Delegation | Revocation | Order | Decision
 BODY_TYPES: dict[str, type[StewardBody]] = {
-    ROOT: Root, CHARTER: Charter, ROSTER: Roster, DELEGATION: Delegation,
-    REVOCATION: Revocation, ORDER: Order, DECISION: Decision,
-}  # fmt: skip
+    ROOT: Root,
+    CHARTER: Charter,
+    ROSTER: Roster,
+    DELEGATION: Delegation,
+    REVOCATION: Revocation,
+    ORDER: Order,
+    DECISION: Decision,
+}
 
 
 def get_document_scope(body: StewardBody) -> str:

@@ -106,7 +106,8 @@ def _verify_first_root(data: bytes, envelope: Envelope, network: str | None) -> 
     if (root.version, root.network, root.prev) != (1, "", None):
         raise RuleError("ROOT-3", "the first root has version 1 and names no network and no prev")
     _check_consistency(root)
-    keys, own = _signing_keys(envelope), build_root_trust(envelope.digest, root, envelope.digest)
+    keys = _signing_keys(envelope)
+    own = build_root_trust(envelope.digest, root, envelope.digest)
     for key in sorted(keys):
         if not own.may_sign("root", "*", key):
             raise RuleError("AUTH-4", f"{key[:8]}… signed it, whom it does not name for that")
@@ -192,7 +193,9 @@ def _verify_partial(data: bytes, envelope: Envelope, trust: Trust) -> StewardDoc
         raise RuleError("AUTH-2", f"document of another network ({body.network[:8]}…)")
     _check_version_chain(body, trust)
     _check_consistency(body)
-    scope, keys, act = get_document_scope(body), _signing_keys(envelope), get_document_action(body)
+    scope = get_document_scope(body)
+    keys = _signing_keys(envelope)
+    act = get_document_action(body)
     others = [key for key in sorted(keys) if not trust.may_sign(act, scope, key)]
     if others and isinstance(body, Root):
         own = build_root_trust(trust.network, body, "")
@@ -227,7 +230,9 @@ def _verify_signatures_and_head(
     """Every signature is checked, each once, and the head's, which is of the same keys."""
     if not envelope.all_signatures_valid():
         raise RuleError("AUTH-5", "a steward's signature does not verify")
-    head, scope, digest = envelope.rest.get("head"), get_document_scope(body), envelope.digest
+    head = envelope.rest.get("head")
+    scope = get_document_scope(body)
+    digest = envelope.digest
     if len(canonical.encode_unchecked(head)) > limits.document_bytes_max:
         raise RuleError("ENV-1", "its head is too large for anybody to copy")
     opened, signers = _verify_head_signatures(parse_decoded_envelope(head, (HEAD,)))
@@ -248,7 +253,9 @@ class MissingSignatures(NamedTuple):
 
 def find_missing_signatures(document: StewardDocument, trust: Trust) -> MissingSignatures:
     """What a document that was opened as a part lacks; a root needs two thresholds."""
-    act, scope, keys = get_document_action(document.body), document.scope, document.keys
+    act = get_document_action(document.body)
+    scope = document.scope
+    keys = document.keys
     old, names = trust.count_missing_signatures(act, scope, keys)
     if isinstance(document.body, Root):
         own = build_root_trust(trust.network, document.body, document.digest)

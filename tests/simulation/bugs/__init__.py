@@ -22,9 +22,16 @@ from unittest.mock import patch
 
 PRODUCT_PREFIXES = ("peer.", "registry.", "protocol.")
 BUG_MODULES = (
-    "sending", "receiving", "acting", "asking", "ruling", "watching", "restoring", "linking",
+    "sending",
+    "receiving",
+    "acting",
+    "asking",
+    "ruling",
+    "watching",
+    "restoring",
+    "linking",
     "working",
-)  # fmt: skip
+)
 
 
 @dataclass(frozen=True, slots=True)

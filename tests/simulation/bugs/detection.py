@@ -165,11 +165,16 @@ def find_shortest_run(name: str) -> tuple[str, dict[str, Any] | None]:
         found = run_with_bug(name, seed, ticks, scenario)
         if found is not None and is_clean(scenario, seed, ticks):
             return name, {
-                "weather": scenario, "seed": seed, "checker": found.checker,
+                "weather": scenario,
+                "seed": seed,
+                "checker": found.checker,
                 # What shows while faults are about shows as well where the run ends right then.
-                **({"ticks": found.round + 1, "quiet": 0} if found.round < ticks else
-                   {"ticks": ticks, "quiet": None}),
-            }  # fmt: skip
+                **(
+                    {"ticks": found.round + 1, "quiet": 0}
+                    if found.round < ticks
+                    else {"ticks": ticks, "quiet": None}
+                ),
+            }
     return name, None
 
 
@@ -186,7 +191,8 @@ def list_control_runs() -> list[tuple[str, int, int, int | None]]:
 
     Of runs that end while faults are about the longest says it of all.
     """
-    whole, longest = dict[tuple[str, int], set[int]](), dict[tuple[str, int], int]()
+    whole = dict[tuple[str, int], set[int]]()
+    longest = dict[tuple[str, int], int]()
     for one in load_saved_runs().values():
         place = one["weather"], one["seed"]
         if one["quiet"] is None:

@@ -43,7 +43,8 @@ def schedule_crash(owner: HomeOwner, crash_at: int = 0) -> CrashingDatabase:
     """The database of a home that was copied to die at a step, counted from now on; 0: at none."""
     database = _get_home(owner).db
     assert isinstance(database, CrashingDatabase), "copy the network with `DyingDatabase`"
-    database.steps, database.crash_at = 0, crash_at
+    database.steps = 0
+    database.crash_at = crash_at
     return database
 
 
