@@ -1,7 +1,7 @@
-"""Files and commits that go with a task to whoever does it, and come back with its result.
+"""Pack and unpack the files and commits that travel with a remote task and with its result.
 
-Rules: they travel as attachments of its messages. Workers pack and unpack them, never a tick. What
-is unpacked is let go, so it is unpacked once, whatever is interrupted.
+Artifacts are sent as message attachments. Workers handle them; a tick never does. Attachments are
+released once they are unpacked, so an interrupted unpack is repeated and a finished one is not.
 """
 
 from __future__ import annotations
@@ -20,33 +20,37 @@ from peer.storage.paths import make_private_folder
 from peer.storage.tasks import Task
 from peer.tasks.bundles import parse_bundle
 from peer.tasks.git_rules import GitRules
-from peer.tasks.queue import FILES, get_task_dir
+from peer.tasks.paths import FILES, get_task_dir
 from peer.tasks.results import RESULT_DIR
 from peer.tasks.task_branch import open_branch, receive_task
 from soma_protocol import canonical, limits
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Attachment
 
-# These fields are sent with a result.
-RESULT_METADATA_FIELDS = ("command", "status", "commit", "tree", "learned", "sandbox", "omitted")
-_BUNDLE = "commits/bundle"  # which no file can be called; several are one, in their order
+_BUNDLE = "commits/bundle"  # No file can have this name. Several parts are concatenated in order.
 _ATTRIBUTES = "commits/attributes"  # The submitter's git attributes that no commit contains.
 _GIT_PARTS = (_BUNDLE, _ATTRIBUTES)
 
 
 def list_file_names(attachments: Sequence[Attachment]) -> tuple[str, ...]:
-    """What the files among attachments are called here."""
-    return tuple(sanitize_filename(one.name) for one in attachments if one.name not in _GIT_PARTS)
+    """Return the sanitized names of the attachments that are ordinary files."""
+    return tuple(
+        sanitize_filename(attachment.name)
+        for attachment in attachments
+        if attachment.name not in _GIT_PARTS
+    )
 
 
 def list_file_hashes(attachments: Sequence[Attachment]) -> tuple[str, ...]:
-    """Those of the same files, as their author signed them."""
-    return tuple(one.sha256 for one in attachments if one.name not in _GIT_PARTS)
+    """Return the signed SHA-256 hashes of the attachments that are ordinary files."""
+    return tuple(
+        attachment.sha256 for attachment in attachments if attachment.name not in _GIT_PARTS
+    )
 
 
 def has_commits(attachments: Sequence[Attachment]) -> bool:
-    """Whether commits are among attachments."""
-    return any(one.name == _BUNDLE for one in attachments)
+    """Return whether the attachments include a git bundle."""
+    return any(attachment.name == _BUNDLE for attachment in attachments)
 
 
 def pack_artifacts(peer: Context, task: Task, files: Sequence[str]) -> tuple[Attachment, ...]:
@@ -93,13 +97,13 @@ def _export_commits(peer: Context, task: Task, bundle_path: str) -> list[Attachm
 
 
 def _read_chunk(path: str, offset: int) -> Iterator[bytes]:
-    """As much of a file as one attachment can hold."""
+    """Yield the bytes of a file from an offset, up to the size limit of one attachment."""
     with open(path, "rb") as file:
         file.seek(offset)
-        left = limits.blob_bytes_max
-        while part := file.read(min(left, CHUNK_BYTES)):
-            left -= len(part)
-            yield part
+        remaining_bytes = limits.blob_bytes_max
+        while chunk := file.read(min(remaining_bytes, CHUNK_BYTES)):
+            remaining_bytes -= len(chunk)
+            yield chunk
 
 
 def unpack_artifacts(peer: Context, task: Task) -> None:

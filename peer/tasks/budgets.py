@@ -1,11 +1,12 @@
-"""What agents used up, and whether they may use more.
+"""Enforce token and money budgets for tasks that use an agent.
 
-Budgets of the charter (`tokens`, and `money` in millionths) bind every agent that runs here, also
-those of people. A task's own budget covers the tasks that it adds; of what comes again and again
-each one has it anew.
+The charter's budgets (`tokens`, and `money` in millionths of a dollar) apply to every agent that
+runs locally, including those of the user's own tasks. A task's own budget also covers its subtasks.
+Each occurrence of a recurring task gets the full budget.
 
-Another peer tells the cost of an attempt at its end. So it is given a share of the charter's
-budgets, which is reserved here until then. Where it never tells, the share counts as spent.
+A remote assignee reports its usage only when the attempt ends. It therefore gets an *allowance* out
+of the charter's budgets, which is reserved locally until the report arrives. If no report ever
+arrives, the allowance counts as spent.
 """
 
 from __future__ import annotations
@@ -21,17 +22,22 @@ from soma_protocol import canonical
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.records import record
 
-_RESERVATION_KEY_PREFIX = "reserved:"  # before `ID:ATTEMPT`, in the home's state
+_RESERVATION_KEY_PREFIX = "reserved:"  # A key-value prefix, followed by `ID:ATTEMPT`.
 _RESOURCES = ("tokens", "money")
-Allowance = tuple[int, int]  # of these; 0: nothing bounds it
+Allowance = tuple[int, int]  # Tokens and millionths of a dollar. Zero means no limit.
 
 
 @record
 class Budget:
-    """What is `left` of a budget of tokens, or of money in millionths; `why` nothing goes on then.
+    """The current state of one token or money budget that applies to a task.
 
-    `refills`: there is more as time passes. `amount`: all of it, where it is a charter's;
-    `reserved`: what other peers may still spend, which is not left.
+    Attributes:
+        resource: `tokens`, or `money` for amounts in millionths of a dollar.
+        remaining: The amount that is neither spent nor reserved.
+        exhausted_reason: The message to show once nothing remains.
+        refills: Whether the budget recovers over time, as a charter's does.
+        amount: The size of a charter's budget, or 0 for a task's own budget.
+        reserved: The amount that remote assignees may still spend.
     """
 
     resource: str
@@ -51,112 +57,149 @@ class _Reservation(NamedTuple):
 
 
 def find_exhausted_budget(peer: Context, task: Task) -> Budget | None:
-    """A budget of which nothing is left; None: the agent of a task may begin, or go on."""
-    return next((one for one in _list_budgets(peer, task) if one.remaining <= 0), None)
+    """Return an exhausted budget that blocks a task's agent, or None if the agent may run."""
+    return next((budget for budget in _list_budgets(peer, task) if budget.remaining <= 0), None)
 
 
 def remaining_micro_usd(peer: Context, task: Task) -> int:
-    """What the agent of a task may cost, in millionths of a dollar; 0: nothing bounds that."""
+    """Return how much a task's agent may still spend, in millionths of a dollar; 0 if unlimited."""
     return min(
-        (one.remaining for one in _list_budgets(peer, task) if one.resource == "money"), default=0
+        (budget.remaining for budget in _list_budgets(peer, task) if budget.resource == "money"),
+        default=0,
     )
 
 
 def compute_allowance(peer: Context, task: Task) -> Allowance:
-    """What another peer may spend on the next attempt at a task."""
-    parts = [
-        (one.resource, min(one.remaining, _compute_portion(peer, task, one)))
-        for one in _list_budgets(peer, task)
+    """Return the tokens and money that a remote assignee may spend on a task's next attempt."""
+    portions = [
+        (budget.resource, min(budget.remaining, _compute_portion(peer, task, budget)))
+        for budget in _list_budgets(peer, task)
     ]
-    tokens, micros = (
-        min((max(part, 1) for of, part in parts if of == what), default=0) for what in _RESOURCES
+    tokens, micro_usd = (
+        min((max(portion, 1) for kind, portion in portions if kind == resource), default=0)
+        for resource in _RESOURCES
     )
-    return tokens, micros
+    return tokens, micro_usd
 
 
 def is_fully_reserved(peer: Context, task: Task) -> bool:
-    """Whether a task waits until others have told their costs: the last share is for my agents."""
+    """Return whether a task must wait because remote attempts have reserved too much of a budget.
+
+    The last portion of a budget is left for local agents.
+    """
     return any(
-        one.reserved and one.remaining <= _compute_portion(peer, task, one)
-        for one in _list_budgets(peer, task)
+        budget.reserved and budget.remaining <= _compute_portion(peer, task, budget)
+        for budget in _list_budgets(peer, task)
     )
 
 
 def _compute_portion(peer: Context, task: Task, budget: Budget) -> int:
-    """As much for each slot of all who work for each other; more for what turned out dear."""
+    """Return one attempt's portion: an equal part per squad slot, or twice the usage so far."""
     if not budget.amount:
         return budget.remaining
     if task.options.budget and budget.resource == "money":
         return task.options.budget - peer.home.tasks.sum_task_usage(task)[1]
     roster = get_authorization(peer).roster
-    others = sum(
-        one.active
-        and one.name != peer.name
-        and any(role.startswith(SQUAD_ROLE_PREFIX) for role in one.roles)
-        for one in (roster.members if roster else ())
+    other_members = sum(
+        member.active
+        and member.name != peer.name
+        and any(role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles)
+        for member in (roster.members if roster else ())
     )
-    slots = peer.settings.work.slots * (1 + max(others, 1))
+    slots = peer.settings.work.slots * (1 + max(other_members, 1))
     spent = peer.home.tasks.sum_task_usage(task)[_RESOURCES.index(budget.resource)]
     return max(-(-budget.amount // slots), 2 * spent)
 
 
 def reserve_allowance(peer: Context, task: Task, allowance: Allowance) -> None:
-    """Reserve the share of an attempt that another peer has now; inside a transaction."""
+    """Reserve part of the budgets for a remote attempt. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        task: The task, after it has been assigned.
+        allowance: The tokens and money that the assignee may spend.
+    """
     if any(allowance):
-        said = [task.id, task.attempt, task.assignee, peer.clock.wall_ms(), allowance]
-        peer.home.state.put(_RESERVATION_KEY_PREFIX + task.lease_id, canonical.encode(said))
-    for one in _load_reservations(peer):
-        if not peer.home.tasks.exists(one.task):
-            peer.home.state.delete(f"{_RESERVATION_KEY_PREFIX}{one.task}:{one.attempt}")
+        fields = [task.id, task.attempt, task.assignee, peer.clock.wall_ms(), allowance]
+        peer.home.state.put(_RESERVATION_KEY_PREFIX + task.lease_id, canonical.encode(fields))
+    for reservation in _load_reservations(peer):
+        if not peer.home.tasks.exists(reservation.task):
+            peer.home.state.delete(
+                f"{_RESERVATION_KEY_PREFIX}{reservation.task}:{reservation.attempt}"
+            )
 
 
 def release_allowance(peer: Context, task: Task, worker: str, attempt: int) -> Allowance:
-    """A peer has told the cost of its attempts up to one, whose share this returns."""
-    found = (0, 0)
-    for one in _load_reservations(peer):
-        if (one.task, one.worker) == (task.id, worker) and one.attempt <= attempt:
-            peer.home.state.delete(f"{_RESERVATION_KEY_PREFIX}{one.task}:{one.attempt}")
-            found = one.allowance if one.attempt == attempt else found
-    return found
+    """Release the budget reserved for an assignee, once it has reported its usage.
+
+    Args:
+        peer: The local peer.
+        task: The task that the report is about.
+        worker: The assignee's full address.
+        attempt: The reported attempt. Reservations for earlier attempts are released too.
+
+    Returns:
+        The allowance of that attempt, or (0, 0) if none was reserved.
+    """
+    allowance = (0, 0)
+    for reservation in _load_reservations(peer):
+        if (reservation.task, reservation.worker) == (
+            task.id,
+            worker,
+        ) and reservation.attempt <= attempt:
+            peer.home.state.delete(
+                f"{_RESERVATION_KEY_PREFIX}{reservation.task}:{reservation.attempt}"
+            )
+            allowance = reservation.allowance if reservation.attempt == attempt else allowance
+    return allowance
 
 
 def _load_reservations(peer: Context) -> list[_Reservation]:
     state = peer.home.state
-    found = [
-        state.get_bytes(_RESERVATION_KEY_PREFIX + grant)
-        for grant in state.list_suffixes(_RESERVATION_KEY_PREFIX)
+    values = [
+        state.get_bytes(_RESERVATION_KEY_PREFIX + lease_id)
+        for lease_id in state.list_suffixes(_RESERVATION_KEY_PREFIX)
     ]
-    return [_Reservation(*json.loads(one)) for one in found if one]
+    return [_Reservation(*json.loads(value)) for value in values if value]
 
 
 def _list_budgets(peer: Context, task: Task) -> Iterator[Budget]:
-    now = peer.clock.wall_ms()
+    """Yield the charter's budgets, then those of the task and its ancestors."""
+    now_ms = peer.clock.wall_ms()
     tasks = peer.home.tasks
-    shares = _load_reservations(peer)
-    away = {(one.id, one.attempt): one for one in tasks.list_dispatched()} if shares else {}
-    for place, what in enumerate(_RESOURCES):
-        for budget in get_authorization(peer).policy.get_budgets(what):
-            since = now - budget.ms
-            held = sum(
-                one.allowance[place]
-                for one in shares
-                if one.reserved_at_ms >= since or one[:2] in away
+    reservations = _load_reservations(peer)
+    dispatched = (
+        {(remote.id, remote.attempt) for remote in tasks.list_dispatched()} if reservations else ()
+    )
+    for index, resource in enumerate(_RESOURCES):
+        for budget in get_authorization(peer).policy.get_budgets(resource):
+            since_ms = now_ms - budget.ms
+            reserved = sum(
+                reservation.allowance[index]
+                for reservation in reservations
+                if reservation.reserved_at_ms >= since_ms or reservation[:2] in dispatched
             )
-            left = budget.amount - tasks.sum_usage(since)[place] - held
-            why = f"the charter's budget of {what} is used up{' or with others' * bool(held)}"
-            yield Budget(what, left, why, refills=True, amount=budget.amount, reserved=held)
-    for cause in tasks.list_ancestry(task):
-        options = cause.options
-        why = f"the budget of {cause.id[:8]} is used up"
+            remaining = budget.amount - tasks.sum_usage(since_ms)[index] - reserved
+            reason = f"the charter's budget of {resource} is exhausted"
+            if reserved:
+                reason += " or reserved for other peers"
+            yield Budget(
+                resource, remaining, reason, refills=True, amount=budget.amount, reserved=reserved
+            )
+    for ancestor in tasks.list_ancestry(task):
+        options = ancestor.options
+        reason = f"the budget of task {ancestor.id[:8]} is exhausted"
         if options.tokens:
-            left = options.tokens - tasks.sum_task_usage(cause)[0]
-            yield Budget("tokens", left, f"{why} ({options.tokens} tokens)", refills=False)
+            remaining = options.tokens - tasks.sum_task_usage(ancestor)[0]
+            yield Budget("tokens", remaining, f"{reason} ({options.tokens} tokens)", refills=False)
         if options.budget and not options.every:
-            left = options.budget - tasks.sum_task_usage(cause)[1]
-            yield Budget("money", left, f"{why} ({format_dollars(options.budget)})", refills=False)
+            remaining = options.budget - tasks.sum_task_usage(ancestor)[1]
+            yield Budget(
+                "money", remaining, f"{reason} ({format_dollars(options.budget)})", refills=False
+            )
 
 
 def format_dollars(micro_usd: int) -> str:
-    """An amount of money as people write it: `$0.42`, and `$0.0042` where that would be nothing."""
-    whole = micro_usd / 1_000_000
-    return f"${whole:.2f}" if whole >= 0.01 or not micro_usd else f"${max(whole, 0.0001):.4f}"
+    """Format millionths of a dollar as `$0.42`, or as `$0.0042` for less than a cent."""
+    dollars = micro_usd / 1_000_000
+    return f"${dollars:.2f}" if dollars >= 0.01 or not micro_usd else f"${max(dollars, 0.0001):.4f}"

@@ -1,6 +1,6 @@
 """Unpack untrusted git bundles and packs into a staging repository, within size limits.
 
-`git bundle unbundle` inspects no object, so the pack is measured by `packs` and then given to
+`git bundle unbundle` inspects no object, so the pack is measured by `pack_size` and then given to
 `git index-pack` directly.
 """
 

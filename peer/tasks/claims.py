@@ -1,8 +1,9 @@
-"""Tasks that people take, or agents in sessions of their own: no worker does these.
+"""Let a user, or an agent in its own session, claim a task instead of leaving it to a worker.
 
-Rules: whoever keeps a task decides who gets it, here as in `team`. What nobody of a squad is free
-for, its members are shown once, as attempt 0; each may claim it, and the first that is heard gets
-it. What somebody took ends when they say so, or is given to others as any task is.
+As in `dispatch`, the coordinator decides who gets a task. If no member of a squad has a free slot,
+the task is advertised to the members once, as attempt 0. Any of them may claim it, and the first
+claim to arrive wins. A claimed task ends when its claimant reports an outcome, or is reassigned
+like any other task.
 """
 
 from __future__ import annotations
@@ -15,30 +16,32 @@ from peer.core.validation import validate_text
 from peer.governance.approval_requests import compose_automatic
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks import assignee, dispatch, permissions, queue
+from peer.tasks import assignee, dispatch, permissions, queue, updates
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.messages import Item, TaskUpdate
-from soma_protocol.messages import TaskOffer as Wanted
+from soma_protocol.messages import Item, TaskOffer, TaskUpdate
 
-_ADVERTISED_KEY_PREFIX = "shown:"  # before the id of a task that a squad can see
-MAX_ADVERTISED_TASKS = 10  # at a time: each is a message to every member
-
-# ------------------------------------------------------------------------------- who takes a task
+_ADVERTISED_KEY_PREFIX = "shown:"  # A key-value prefix, followed by the task's ID.
+MAX_ADVERTISED_TASKS = 10  # Each one costs a message to every member of the squad.
 
 
 def claim_task(peer: Context, prefix: str = "") -> Task:
-    """Do a task oneself, by default the most urgent; its keeper is asked where that is another.
+    """Claim a task to work on by hand. For an advertised task, this asks its coordinator.
 
-    UsageError where somebody is at it, or it is over.
+    Args:
+        peer: The local peer.
+        prefix: A prefix of the task's ID. By default the most urgent open task is claimed.
+
+    Raises:
+        UsageError: The task is running elsewhere, has finished or needs a steward's approval.
     """
     tasks = peer.home.tasks
     task = tasks.get(prefix) if prefix else _find_most_urgent(peer)
     permissions.check_can_modify(peer, task)
     if not _can_claim(peer, task):
         raise UsageError(
-            f"{task.id[:8]} is a task of {task.options.keeper}, who is in no squad with you; it"
-            " cannot be taken without a steward's yes"
+            f"task {task.id[:8]} belongs to {task.options.keeper}, which shares no squad with "
+            "you; a steward must approve it before you can take it"
         )
     with peer.home.transaction():
         task = tasks.get_by_row_id(task.row_id)
@@ -46,52 +49,73 @@ def claim_task(peer: Context, prefix: str = "") -> Task:
             return task
         if task.state == "open" and task.assignee:
             tasks.set_assignee(task, peer.address)
-            assignee.report_to_coordinator(peer, task, "claim", "")
+            updates.report_to_coordinator(peer, task, "claim", "")
         elif (task.options.keeper and task.is_finished) or not _start_claimed_task(peer, task):
             raise queue.wrong_state_error(task, "claimed")
-    queue.flush_task_updates(peer, task)
+    updates.flush_task_updates(peer, task)
     return tasks.get_by_row_id(task.row_id)
 
 
 def _can_claim(peer: Context, task: Task) -> bool:
-    """Whatever method a task names, whoever takes it follows its words as an agent does."""
-    keeper = task.options.keeper
+    """Return whether a task may be claimed. For any method, the rules for agents apply."""
+    coordinator = task.options.keeper
     return bool(
-        not keeper
-        or permissions.list_shared_squads(peer, keeper)
+        not coordinator
+        or permissions.list_shared_squads(peer, coordinator)
         or peer.home.approvals.is_task_approved(task.id)
     )
 
 
 def _find_most_urgent(peer: Context) -> Task:
-    found = [one for one in peer.home.tasks.list_by_state(("open",)) if _can_claim(peer, one)]
-    if not found:
-        raise NotFoundError("no task waits for somebody; `peer tasks` lists what there is")
-    return min(found, key=lambda one: (one.priority, one.row_id))
+    candidates = [
+        task for task in peer.home.tasks.list_by_state(("open",)) if _can_claim(peer, task)
+    ]
+    if not candidates:
+        raise NotFoundError("there is no open task to take; list all tasks with `peer tasks`")
+    return min(candidates, key=lambda task: (task.priority, task.row_id))
 
 
 def _start_claimed_task(peer: Context, task: Task) -> bool:
-    """Somebody here is at a task from now on; inside a transaction. False: it is not to be had."""
+    """Mark a task as run by the local user, or return False. Call inside a transaction."""
     tasks = peer.home.tasks
-    now = peer.clock.wall_ms()
-    if task.state in ("failed", "cancelled") and tasks.retry(task, now):  # with what waits for it
+    now_ms = peer.clock.wall_ms()
+    # This also requeues its dependents.
+    if task.state in ("failed", "cancelled") and tasks.retry(task, now_ms):
         task = tasks.get_by_row_id(task.row_id)
-    mine = {"attempt": task.attempt + 1, "worker": peer.address, "why": ""}
-    if not tasks.apply_event(task, "claimed", now, **mine):
+    changes = {"attempt": task.attempt + 1, "worker": peer.address, "why": ""}
+    if not tasks.apply_event(task, "claimed", now_ms, **changes):
         return False
-    tasks.start_session(tasks.get_by_row_id(task.row_id), peer.address, "", None, now)
+    tasks.start_session(tasks.get_by_row_id(task.row_id), peer.address, "", None, now_ms)
     return True
 
 
 def submit_claimed_result(peer: Context, prefix: str, text: str) -> Task:
-    """What came of a task that somebody here took; UsageError for any other."""
+    """Finish a task that the local user has claimed.
+
+    Args:
+        peer: The local peer.
+        prefix: The task's ID or a unique prefix of it.
+        text: The result.
+
+    Raises:
+        UsageError: The local user has not claimed the task.
+    """
     return _end_claimed_task(
         peer, prefix, "", lambda task: queue.finish_attempt(peer, task, validate_text(text))
     )
 
 
 def abandon_claimed_task(peer: Context, prefix: str, reason: str) -> Task:
-    """Somebody took a task and cannot do it: it is tried again by others, and they are told why."""
+    """Fail the local user's attempt at a claimed task, so that the task can be retried.
+
+    Args:
+        peer: The local peer.
+        prefix: The task's ID or a unique prefix of it.
+        reason: The explanation, which is stored with the attempt.
+
+    Raises:
+        UsageError: The local user has not claimed the task.
+    """
     reason = one_line(validate_text(reason), 300)
     return _end_claimed_task(
         peer, prefix, reason, lambda task: queue.fail_attempt(peer, task, reason)
@@ -103,105 +127,121 @@ def _end_claimed_task(peer: Context, prefix: str, reason: str, end: Callable[[Ta
     task = peer.home.tasks.get(prefix)
     permissions.check_can_modify(peer, task)
     if (task.state, task.assignee) != ("running", peer.address):
-        short = task.id[:8]
-        raise UsageError(f"{short} is not with you; `peer task take {short}` comes first")
+        short_id = task.id[:8]
+        raise UsageError(
+            f"you have not taken task {short_id}; run `peer task take {short_id}` first"
+        )
     if end(task):
         with peer.home.transaction():
             tasks.end_session(tasks.list_sessions(task)[-1].row_id, reason, peer.clock.wall_ms())
-    queue.flush_task_updates(peer, task)
+    updates.flush_task_updates(peer, task)
     return tasks.get_by_row_id(task.row_id)
 
 
 def handle_claimable_offer(peer: Context, item: Item) -> bool:
-    """Somebody shows me a task, or gives me one that was claimed here; inside a transaction.
+    """Store an advertised task, or start a task that the local user claimed and has now been given.
 
-    False: it is for a worker.
+    Must be called inside a transaction.
+
+    Returns:
+        False if the offer is an ordinary assignment, which `assignee.accept_offer` must handle.
     """
-    body = item.body
-    keeper = item.head.author
+    offer = item.body
+    coordinator = item.head.author
     tasks = peer.home.tasks
-    assert isinstance(body, Wanted)
-    there = tasks.get_by_key(assignee.build_remote_key(keeper, body.task, 0))
-    is_open = there is not None and there.state == "open"
-    if is_open and not body.attempt:
+    assert isinstance(offer, TaskOffer)
+    advertised = tasks.get_by_key(assignee.build_remote_key(coordinator, offer.task, 0))
+    is_open = advertised is not None and advertised.state == "open"
+    if is_open and not offer.attempt:
         return True
-    if there is not None:
-        tasks.delete([there])
-    is_claimed = there is not None and is_open and there.assignee == peer.address
-    if body.attempt and not is_claimed:
+    if advertised is not None:
+        tasks.delete([advertised])
+    is_claimed = advertised is not None and is_open and advertised.assignee == peer.address
+    if offer.attempt and not is_claimed:
         return False
-    if not body.attempt and not permissions.list_shared_squads(peer, keeper):
-        return True  # nobody else has anything to show me
-    id_ = there.id if there else canonical.encode_base32(peer.entropy.random_bytes(16))
+    if not offer.attempt and not permissions.list_shared_squads(peer, coordinator):
+        return True  # Advertisements from outside the peer's squads are ignored.
+    task_id = (
+        advertised.id if advertised else canonical.encode_base32(peer.entropy.random_bytes(16))
+    )
     options = TaskOptions(
-        keeper=keeper, lease=body.lease, budget=body.budget, tokens=body.tokens or 0
+        keeper=coordinator, lease=offer.lease, budget=offer.budget, tokens=offer.tokens or 0
     )
     tasks.add(
-        id_,
-        body.text,
-        body.method,
+        task_id,
+        offer.text,
+        offer.method,
         options,
         peer.clock.wall_ms(),
-        key=assignee.build_remote_key(keeper, body.task, body.attempt),
+        key=assignee.build_remote_key(coordinator, offer.task, offer.attempt),
         priority=item.head.priority,
         cause=item.id,
-        assignee=keeper,
+        assignee=coordinator,
     )
-    task = tasks.get(id_)
-    if body.before:
-        tasks.add_note(task, keeper, body.before, peer.clock.wall_ms())
-    for text in body.context.values():  # A person reads these among the notes.
-        tasks.add_note(task, keeper, text, peer.clock.wall_ms())
+    task = tasks.get(task_id)
+    if offer.before:
+        tasks.add_note(task, coordinator, offer.before, peer.clock.wall_ms())
+    for text in offer.context.values():  # A person reads these among the notes.
+        tasks.add_note(task, coordinator, text, peer.clock.wall_ms())
     if is_claimed:
         _start_claimed_task(peer, task)
     return True
 
 
-# ------------------------------------------------------------------------------- who keeps a task
-
-
 def advertise_tasks(peer: Context) -> None:
-    """Let squads see what none of them is free for, and what is no longer to be had."""
+    """Advertise tasks that no squad member is free for, and withdraw outdated advertisements."""
     home = peer.home
-    others = [one for one in peer.home.tasks.list_awaiting_dispatch() if one.options.squad]
-    shown = home.state.list_suffixes(_ADVERTISED_KEY_PREFIX)
-    busy = {peer.short_name(one.assignee or "") for one in home.tasks.list_dispatched()}
-    new = [
-        one
-        for one in others[:MAX_ADVERTISED_TASKS]
-        if one.id not in shown
-        and _is_text_only(one)
-        and dispatch.select_assignee(peer, one) is None
-        and not busy
-        & set(dispatch.list_squad_members(peer, one.options.squad))  # who will be free soon
+    pending = [
+        candidate
+        for candidate in peer.home.tasks.list_awaiting_dispatch()
+        if candidate.options.squad
     ]
-    over = set(shown) - {one.id for one in others}
-    if not new and not over:
+    advertised_ids = home.state.list_suffixes(_ADVERTISED_KEY_PREFIX)
+    busy = {peer.short_name(candidate.assignee or "") for candidate in home.tasks.list_dispatched()}
+    unadvertised = [
+        candidate
+        for candidate in pending[:MAX_ADVERTISED_TASKS]
+        if candidate.id not in advertised_ids
+        and _is_text_only(candidate)
+        and dispatch.select_assignee(peer, candidate) is None
+        and not busy
+        # A busy member will be free soon.
+        & set(dispatch.list_squad_members(peer, candidate.options.squad))
+    ]
+    withdrawn_ids = set(advertised_ids) - {candidate.id for candidate in pending}
+    if not unadvertised and not withdrawn_ids:
         return
     with home.transaction():
-        for one in new:
-            home.state.put(_ADVERTISED_KEY_PREFIX + one.id, one.options.squad)
-            body = Wanted(task=one.id, method=one.method, text=one.text)
-            _notify_squad(peer, one.options.squad, body, one.priority)
-        for id_ in over:
-            squad = home.state.get_text(_ADVERTISED_KEY_PREFIX + id_) or ""
-            task = home.tasks.get(id_) if home.tasks.exists(id_) else None
-            who = task.assignee if task else None
-            said = f"{peer.short_name(who)} does it" if who else "it is over"
-            step = TaskUpdate(task=id_, attempt=0, step="cancelled", text=said)
-            _notify_squad(
-                peer, squad, step, task.priority if task else 4, who
-            )  # it overtakes nothing
-            home.state.delete(_ADVERTISED_KEY_PREFIX + id_)
+        for candidate in unadvertised:
+            home.state.put(_ADVERTISED_KEY_PREFIX + candidate.id, candidate.options.squad)
+            offer = TaskOffer(task=candidate.id, method=candidate.method, text=candidate.text)
+            _notify_squad(peer, candidate.options.squad, offer, candidate.priority)
+        for task_id in withdrawn_ids:
+            squad = home.state.get_text(_ADVERTISED_KEY_PREFIX + task_id) or ""
+            task = home.tasks.get(task_id) if home.tasks.exists(task_id) else None
+            taken_by = task.assignee if task else None
+            reason = (
+                f"{peer.short_name(taken_by)} has taken the task"
+                if taken_by
+                else "the task has ended"
+            )
+            update = TaskUpdate(task=task_id, attempt=0, step="cancelled", text=reason)
+            # The withdrawal uses the task's priority, so that it cannot overtake the advertisement.
+            _notify_squad(peer, squad, update, task.priority if task else 4, taken_by)
+            home.state.delete(_ADVERTISED_KEY_PREFIX + task_id)
 
 
 def _is_text_only(task: Task) -> bool:
-    """Whether words are all that goes to and fro: files are packed and checked by workers."""
+    """Return whether a task has no repository, files or check, all of which need a worker."""
     return not (task.options.repo or task.options.files or task.options.check)
 
 
 def _notify_squad(
-    peer: Context, squad: str, body: Wanted | TaskUpdate, priority: int, excluded: str | None = None
+    peer: Context,
+    squad: str,
+    body: TaskOffer | TaskUpdate,
+    priority: int,
+    excluded: str | None = None,
 ) -> None:
     for name in dispatch.list_squad_members(peer, squad):
         if peer.full_address(name) not in (peer.address, excluded) and dispatch.can_assign_to(
@@ -212,22 +252,30 @@ def _notify_squad(
 
 
 def handle_claim(peer: Context, task: Task, author: str) -> None:
-    """Give a task to whoever claims it, or say who has it; inside a transaction."""
+    """Assign an advertised task to the peer that claims it, or reply that it is unavailable.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer, which coordinates the task.
+        task: The claimed task.
+        author: The claimant's full address.
+    """
     if task.assignee == author:
         return
-    may = peer.short_name(author) in dispatch.list_squad_members(peer, task.options.squad)
-    may = may and _is_text_only(task) and dispatch.can_assign_to(peer, author)
+    is_eligible = peer.short_name(author) in dispatch.list_squad_members(peer, task.options.squad)
+    is_eligible = is_eligible and _is_text_only(task) and dispatch.can_assign_to(peer, author)
     if (
-        may
+        is_eligible
         and task.state == "open"
         and task.assignee == ""
         and dispatch.assign_task(peer, task, author)
     ):
         return
-    said = (
-        f"{peer.short_name(task.assignee)} does it"
-        if may and task.assignee
-        else "it is not to be had now"
+    reason = (
+        f"{peer.short_name(task.assignee)} has taken the task"
+        if is_eligible and task.assignee
+        else "the task is not available now"
     )
-    step = TaskUpdate(task=task.id, attempt=0, step="cancelled", text=said)
-    assignee.send_update(peer, author, step)
+    update = TaskUpdate(task=task.id, attempt=0, step="cancelled", text=reason)
+    updates.send_update(peer, author, update)

@@ -1,7 +1,7 @@
 """Decide how a task is confined, according to its origin.
 
-A task never has more rights than its origin. Only a task that the user wrote, and that no other
-peer has worked on, is *trusted*:
+A task never has more permissions than its origin. Only a task that the user wrote, and that no
+other peer has worked on, is *trusted*:
 
 | origin             | sandbox works | no sandbox available | `work.sandbox off` | `--no-sandbox` |
 |--------------------|---------------|----------------------|--------------------|----------------|
@@ -21,7 +21,7 @@ from peer.sandbox.probe import find_sandbox_problem
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Task
 from peer.tasks import permissions
-from peer.tasks.launcher import is_called_by_agent
+from peer.tasks.environment import is_called_by_agent
 from soma_protocol import canonical
 from soma_protocol.records import replace
 
@@ -58,7 +58,7 @@ def select_sandbox_mode(peer: Context, options: TaskOptions, *, trusted: bool) -
 
 def runs_unconfined(peer: Context, task: Task) -> bool:
     """Return whether a worker on this machine would run a task's commands without a sandbox."""
-    # A task that was taken here can be given up again, and then runs with its notes.
+    # A claimed task can be abandoned, and a worker then runs it with its notes.
     if task.assignee not in (None, "", peer.address):
         return False
     mode = select_sandbox_mode(peer, task.options, trusted=is_trusted(peer, task))
@@ -83,5 +83,5 @@ def describe_missing_confinement(peer: Context, options: TaskOptions) -> str | N
     mode = select_sandbox_mode(peer, replace(options, by_agent=by_agent), trusted=not by_agent)
     if mode in ("on", "off"):
         return None
-    effect = "runs with all of your rights" if mode == "unavailable" else "cannot run commands"
+    effect = "runs with your full permissions" if mode == "unavailable" else "cannot run commands"
     return f"warning: no sandbox is available, so this task {effect}; run `peer doctor --fix`"

@@ -1,10 +1,17 @@
-"""My tasks that others do: each is given to one peer at a time, and taken back if it is silent.
+"""Dispatch tasks to other peers and track their leases.
 
-Rules: who does what is decided here alone, in transactions; the others are told, and tell, by
-message. Each time a task is given it has a new attempt, and what comes of an earlier one is a note.
-A peer has a task for as long as its heartbeats name it, by the clock of this home alone; it is
-taken back only right after those were read, so that this machine may sleep. How it is at the other
-end: `guests`.
+The peer that creates a task is its *coordinator*. It assigns the task to one *assignee* at a time.
+Only the coordinator changes an assignment, and it does so inside a database transaction.
+
+1. `validate_remote_task` rejects a task that can never be dispatched.
+2. `dispatch_pending` selects an assignee and queues a `TaskOffer`. Each offer is a new attempt.
+3. The assignee renews its lease by listing the attempt in its heartbeats.
+4. `handle_assignee_update` applies the result, failure or refusal that the assignee reports.
+5. `expire_leases` requeues the task if no heartbeat has renewed the lease in time.
+
+Leases are measured by the local clock alone, and expire only right after heartbeats were read, so
+the local machine may sleep. An update for an earlier attempt is charged to the budget and saved as
+a note. The other side of the exchange is in `peer.tasks.assignee`.
 """
 
 from __future__ import annotations
@@ -17,23 +24,24 @@ from peer.core.clock import read_clock
 from peer.core.context import Context
 from peer.core.text import one_line
 from peer.core.untrusted import quote_untrusted
-from peer.delivery.send import send_messages
 from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import get_authorization
 from peer.governance.policy import evaluate_policy
-from peer.governance.refresh import refresh_documents
 from peer.mail.attachments import register_attachments
+from peer.mail.send import resolve_recipient
 from peer.storage.neighbours import Neighbour
 from peer.storage.statistics import LEASE_EXPIRED_MARKER
 from peer.storage.task_options import TaskOptions
 from peer.storage.tasks import Session, Task
-from peer.tasks import assignee, budgets, queue
+from peer.tasks import artifacts, assignee, budgets, queue, updates
 from peer.tasks.context_files import collect_context_files
+from peer.tasks.methods import list_methods, uses_agent
+from peer.tasks.paths import FILES, get_task_dir
+from peer.tasks.read_only import ChangeRefusedError
 from soma_protocol import DAY_MS, canonical, limits
-from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
-from soma_protocol.messages import Attachment, Item, TaskUpdate
-from soma_protocol.messages import TaskOffer as Wanted
+from soma_protocol.messages import Attachment, Item, TaskOffer, TaskUpdate
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import Capacity
 from soma_protocol.records import replace
@@ -42,74 +50,96 @@ from soma_protocol.tasks import BUILTIN_METHODS, LOCAL_ONLY_METHODS, is_method_n
 MIN_LEASE_MS = 30 * 60_000
 HEARTBEATS_PER_LEASE = 3
 _CROSS_CLUSTER_LEASE_MS = 7 * DAY_MS
-_LEASE_AGES_KEY = "silent"  # the key of how long nothing was heard of what others do
-_MAX_QUOTE_CHARS = 4_000  # of each insight and each note
+_LEASE_AGES_KEY = "silent"  # Stored in existing databases; do not rename without a migration.
+_MAX_QUOTE_CHARS = 4_000  # For each insight and each note in an offer.
 _MAX_CHECK_BYTES = 1_000
 _MAX_CONTEXT_FILES = 50
-_MAX_INSIGHTS = 3  # insights that go along
-_MAX_TEXT_BYTES = limits.carried_bytes_max // 3  # of a task; as much again for what goes along
+_MAX_INSIGHTS = 3
+# One third of a message is for the task text and one third for its context.
+_MAX_TEXT_BYTES = limits.carried_bytes_max // 3
 
 
 def lease_duration_ms(peer: Context, neighbour: Neighbour | None, name: str = "") -> int:
-    """For how long a peer may be silent about a task, by how often we both announce to look.
+    """Return how long an assignee may go without renewing its lease on a task.
 
-    `name`: as it is said here; of another cluster no heartbeats come.
+    The lease covers several heartbeat intervals of the slower of the two peers.
+
+    Args:
+        peer: The local peer.
+        neighbour: The assignee's last heartbeat, if one was received.
+        name: The assignee's short name. A peer in another cluster gets a fixed, long lease because
+            its heartbeats are not forwarded.
     """
     if "@" in name:
         return _CROSS_CLUSTER_LEASE_MS
-    period = max(
+    interval_ms = max(
         peer.next_beat_ms, min(neighbour.next_ms, _CROSS_CLUSTER_LEASE_MS) if neighbour else 0
-    )  # it may lie
-    return max(MIN_LEASE_MS, HEARTBEATS_PER_LEASE * period)
+    )  # The announced interval is capped because the assignee could lie.
+    return max(MIN_LEASE_MS, HEARTBEATS_PER_LEASE * interval_ms)
 
 
 def list_squad_members(peer: Context, squad: str) -> list[str]:
-    """The bare names of who is in a squad, also mine."""
+    """Return the short names of a squad's active members, including the local peer."""
     roster = get_authorization(peer).roster
-    everybody = roster.members if roster else ()
+    members = roster.members if roster else ()
     return [
-        one.name for one in everybody if one.active and f"{SQUAD_ROLE_PREFIX}{squad}" in one.roles
+        member.name
+        for member in members
+        if member.active and f"{SQUAD_ROLE_PREFIX}{squad}" in member.roles
     ]
 
 
 def validate_remote_task(peer: Context, text: str, method: str, options: TaskOptions) -> None:
-    """NotFoundError where nobody is meant, UsageError for what others cannot be given.
+    """Check that a new task can be dispatched to another peer.
 
-    HumanNeededError where a charter lets no task go to them.
+    Args:
+        peer: The local peer.
+        text: The task description.
+        method: The method that will run the task, such as `agent` or `echo`.
+        options: The task options. Either `on` or `squad` is set.
+
+    Raises:
+        UsageError: The options conflict, the text is too long, the method is unknown or local-only,
+            or a check was requested but there is no sandbox.
+        NotFoundError: The target peer does not exist or the squad is empty.
+        HumanNeededError: Policy forbids sending tasks to a candidate or requires approval.
     """
-    from peer.mail.send import resolve_recipient  # few tasks are for others
-
     if options.on == ALL or (options.on and options.squad):
-        raise UsageError("one peer does a task; name it with --on, or else its squad with --squad")
+        raise UsageError("a task runs on one peer; use either --on NAME or --squad SQUAD")
     if options.engine or options.model:
-        raise UsageError("others choose their agents; use --level in place of --engine and --model")
+        raise UsageError("--engine and --model apply only to local tasks; use --level instead")
     if method in LOCAL_ONLY_METHODS:
-        raise UsageError(f"{method} is made of what is known here; leave out --on and --squad")
-    if assignee.truncate_for_message(text, _MAX_TEXT_BYTES) != text:
-        raise UsageError("the text is too long to go to others; give it as a file, with --attach")
-    meant = [options.on] if options.on else list_squad_members(peer, options.squad)
-    if not meant:
+        raise UsageError(f"method {method} can only run locally; remove --on and --squad")
+    if updates.truncate_for_message(text, _MAX_TEXT_BYTES) != text:
+        raise UsageError("the task text is too long to send; put it in a file and use --attach")
+    candidates = [options.on] if options.on else list_squad_members(peer, options.squad)
+    if not candidates:
         raise NotFoundError(
-            f"nobody is in a squad {options.squad}; a steward runs `peer squad add"
-            f" {options.squad} NAME`"
+            f"squad {options.squad} has no members; ask a steward to run `peer squad add "
+            f"{options.squad} NAME`"
         )
-    for name in meant:
+    for name in candidates:
         if peer.full_address(name) != peer.address:
-            permit = evaluate_policy(
-                peer, [Wanted.kind], resolve_recipient(peer, get_authorization(peer), name)
+            decision = evaluate_policy(
+                peer, [TaskOffer.kind], resolve_recipient(peer, get_authorization(peer), name)
             )
-            if permit.verdict in ("approve", "forbidden"):
-                raise HumanNeededError(f"{permit.rule}; only a steward can change that")
-    rows = peer.home.neighbours.all()
-    known = {
-        *queue.list_methods(peer),
-        *(one for name in meant for one in _advertised_capacity(rows.get(name)).methods),
+            if decision.verdict in ("approve", "forbidden"):
+                raise HumanNeededError(f"{decision.rule}; only a steward can change that")
+    neighbours = peer.home.neighbours.all()
+    known_methods = {
+        *list_methods(peer),
+        *(
+            advertised
+            for name in candidates
+            for advertised in _advertised_capacity(neighbours.get(name)).methods
+        ),
     }
-    if method not in known and not (options.on and is_method_name(method)):  # who says so itself
-        there = ", ".join(sorted(known))
-        raise UsageError(f"no method is called {method[:40]!r}; there are {there}")
+    # A named peer may have a method that it has not advertised, and otherwise refuses the task.
+    if method not in known_methods and not (options.on and is_method_name(method)):
+        choices = ", ".join(sorted(known_methods))
+        raise UsageError(f"unknown method {method[:40]!r}; choose from {choices}")
     if options.check:
-        from peer.tasks import confinement  # Deferred: ticks import this module.
+        from peer.tasks import confinement  # Deferred: idle ticks load this module.
 
         if confinement.select_sandbox_mode(peer, options, trusted=False) == "no-shell":
             need = "checking another peer's work"
@@ -117,24 +147,29 @@ def validate_remote_task(peer: Context, text: str, method: str, options: TaskOpt
 
 
 def dispatch_pending(peer: Context) -> list[str]:
-    """Give what waits for others to whoever can do it now; returns to whom there is mail."""
-    given = []
-    now = peer.clock.wall_ms()
-    if (coming := peer.home.tasks.get_next_due_ms(now)) is not None and coming <= now:
-        with peer.home.transaction():  # also while every worker here is busy
-            peer.home.tasks.promote_due(now)
+    """Assign every pending remote task for which a peer is available.
+
+    Returns:
+        The addresses that now have queued offers, without duplicates. Pass them to `flush_outbox`.
+    """
+    addresses = []
+    now_ms = peer.clock.wall_ms()
+    if (due_ms := peer.home.tasks.get_next_due_ms(now_ms)) is not None and due_ms <= now_ms:
+        # Local workers also promote due tasks, but they may all be busy.
+        with peer.home.transaction():
+            peer.home.tasks.promote_due(now_ms)
     for task in _list_pending_tasks(peer):
-        to = select_assignee(peer, task)
-        if to == peer.name:
+        name = select_assignee(peer, task)
+        if name == peer.name:
             with peer.home.transaction():
                 peer.home.tasks.set_assignee(task)
-        elif to is not None and assign_task(peer, task, peer.full_address(to)):
-            given.append(peer.full_address(to))
-    return list(dict.fromkeys(given))
+        elif name is not None and assign_task(peer, task, peer.full_address(name)):
+            addresses.append(peer.full_address(name))
+    return list(dict.fromkeys(addresses))
 
 
 def has_dispatchable_task(peer: Context) -> bool:
-    """Whether something that waits for others can be given to one now."""
+    """Return whether any pending remote task could be assigned now."""
     return any(select_assignee(peer, task) is not None for task in _list_pending_tasks(peer))
 
 
@@ -142,66 +177,66 @@ def _list_pending_tasks(peer: Context) -> list[Task]:
     return peer.home.tasks.list_awaiting_dispatch() if get_authorization(peer).may_act else []
 
 
-def flush_outbox(peer: Context, addresses: Sequence[str]) -> None:
-    """Place what waits for these; where the shared folder is away, or I am halted, a tick does."""
-    for address in addresses:
-        with suppress(ShareError, HumanNeededError):
-            refresh_documents(peer)
-            if get_authorization(peer).may_act:
-                send_messages(peer, address)
-
-
 def can_assign_to(peer: Context, to: str) -> bool:
-    """Whether charters let tasks go to a peer without asking: a lease waits for no steward."""
+    """Return whether a peer is a member that may receive tasks without a steward's approval.
+
+    A peer that needs approval is excluded because its lease would expire during the wait.
+    """
     verdict = (
         "free"
         if to == peer.name
-        else evaluate_policy(peer, [Wanted.kind], peer.full_address(to)).verdict
+        else evaluate_policy(peer, [TaskOffer.kind], peer.full_address(to)).verdict
     )
     is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(peer.full_address(to))
     return is_member and verdict in ("free", "notice")
 
 
 def select_assignee(peer: Context, task: Task) -> str | None:
-    """Who can do a task now: who had it least often, others before me, and the freest of these.
+    """Choose the peer that should run a task next.
 
-    Others come first because the machine that asks may be about to sleep. Who is named is asked
-    once whatever its heartbeats say, so that a person hears why it cannot.
+    Squad members are ranked by fewest earlier attempts, then remote before local (the submitting
+    machine may be about to sleep), then most free slots. A peer named with `--on` gets one offer
+    even if it does not advertise the method, so that the user sees its refusal.
+
+    Returns:
+        The peer's short name, or None if the task has to wait. The name is the local peer's if a
+        budget is permanently exhausted, so that the task fails locally and the user is told why.
     """
     options = task.options
-    rows = peer.home.neighbours.all()
-    if queue.uses_agent(peer, task.method) and (
-        budget := budgets.find_exhausted_budget(peer, task)
-    ):
-        return None if budget.refills else peer.name  # where it fails, and a person is told
-    if queue.uses_agent(peer, task.method) and budgets.is_fully_reserved(peer, task):
+    neighbours = peer.home.neighbours.all()
+    if uses_agent(peer, task.method) and (budget := budgets.find_exhausted_budget(peer, task)):
+        return None if budget.refills else peer.name
+    if uses_agent(peer, task.method) and budgets.is_fully_reserved(peer, task):
         return None
     sessions = peer.home.tasks.list_sessions(task)
-    had = [peer.short_name(one.engine) if "@" in one.engine else peer.name for one in sessions]
+    past_assignees = [
+        peer.short_name(session.engine) if "@" in session.engine else peer.name
+        for session in sessions
+    ]
     if options.on:
         name = peer.short_name(options.on)
-        row = rows.get(name)
-        rests = (
+        neighbour = neighbours.get(name)
+        lacks_method = (
             task.interruptions
-            and row
-            and row.work
-            and not _supports_method(_advertised_capacity(row), task.method)
+            and neighbour
+            and neighbour.work
+            and not _supports_method(_advertised_capacity(neighbour), task.method)
         )
-        is_away = rests or (row and row.state in ("dead", "halted"))
-        return None if is_away or not can_assign_to(peer, name) else name
-    found = []
+        is_unavailable = lacks_method or (neighbour and neighbour.state in ("dead", "halted"))
+        return None if is_unavailable or not can_assign_to(peer, name) else name
+    rankings = []
     for name in list_squad_members(peer, options.squad):
-        row = rows.get(name)
-        if (row is None or row.state == "alive") and can_assign_to(peer, name):
-            if had[-1:] == [name] and sessions[-1].ended_ms and not sessions[-1].reason:
-                return name  # whose result was returned
-            if (free := _count_free_slots(peer, name, row, task)) > 0:
-                found.append((had.count(name), name == peer.name, -free, name))
-    return min(found)[-1] if found else None
+        neighbour = neighbours.get(name)
+        if (neighbour is None or neighbour.state == "alive") and can_assign_to(peer, name):
+            if past_assignees[-1:] == [name] and sessions[-1].ended_ms and not sessions[-1].reason:
+                return name  # A returned result goes back to the peer that produced it.
+            if (free_slots := _count_free_slots(peer, name, neighbour, task)) > 0:
+                rankings.append((past_assignees.count(name), name == peer.name, -free_slots, name))
+    return min(rankings)[-1] if rankings else None
 
 
 def _advertised_capacity(neighbour: Neighbour | None) -> Capacity:
-    """What the last heartbeat of a peer says of tasks."""
+    """Return the task capacity in a peer's last heartbeat."""
     return (
         Capacity(**canonical.decode(neighbour.work.encode()))
         if neighbour and neighbour.work
@@ -214,80 +249,93 @@ def _supports_method(capacity: Capacity, method: str) -> bool:
 
 
 def _count_free_slots(peer: Context, name: str, neighbour: Neighbour | None, task: Task) -> int:
-    """How many more tasks like this one a peer can begin; of mine I know more than its beat."""
+    """Return how many more such tasks a peer can start, counting those sent since its heartbeat."""
     tasks = peer.home.tasks
-    asked = task.options.labels
-    work = (
+    labels = task.options.labels
+    capacity = (
         assignee.get_local_capacity(peer) if name == peer.name else _advertised_capacity(neighbour)
     )
-    if not _supports_method(work, task.method) or (
-        asked and work.labels and not {*asked} & {*work.labels}
+    if not _supports_method(capacity, task.method) or (
+        labels and capacity.labels and not {*labels} & {*capacity.labels}
     ):
         return 0
     if name == peer.name:
-        return work.free
-    then = sum(tasks.exists(grant.partition(":")[0]) for grant in work.holds)
+        return capacity.free
+    advertised_leases = sum(tasks.exists(lease_id.partition(":")[0]) for lease_id in capacity.holds)
     return (
-        work.free
-        + then
-        - sum(one.assignee == peer.full_address(name) for one in tasks.list_dispatched())
+        capacity.free
+        + advertised_leases
+        - sum(
+            dispatched.assignee == peer.full_address(name) for dispatched in tasks.list_dispatched()
+        )
     )
 
 
 def assign_task(peer: Context, task: Task, to: str) -> bool:
-    """Give a task to a peer, with all that it has to know; False: it is not mine to give now."""
+    """Start a new attempt on another peer by queueing an offer with the task's files and context.
+
+    Args:
+        peer: The local peer.
+        task: A task that is awaiting dispatch.
+        to: The assignee's full address.
+
+    Returns:
+        False if another process changed the task first, or if its files cannot be packed, which
+        fails the task.
+    """
     home = peer.home
-    now = peer.clock.wall_ms()
+    now_ms = peer.clock.wall_ms()
     options = task.options
-    row = home.neighbours.all().get(peer.short_name(to))
+    neighbour = home.neighbours.all().get(peer.short_name(to))
     try:
         files = _pack_inputs(peer, task)
     except (OSError, SomaError) as error:
         with home.transaction():
-            home.tasks.apply_event(task, "given up", now, why=one_line(str(error), 300))
+            home.tasks.apply_event(task, "given up", now_ms, why=one_line(str(error), 300))
         return False
     notes = home.tasks.list_notes(task, undelivered=True)
     context = _fit_context_files(peer, task)
-    before = _build_background(peer, task, to, _MAX_TEXT_BYTES - len(canonical.encode(context)))
-    body = Wanted(
+    background = _build_background(peer, task, to, _MAX_TEXT_BYTES - len(canonical.encode(context)))
+    offer = TaskOffer(
         task=task.id,
         method=task.method,
         text=task.text,
         attempt=task.attempt + 1,
-        lease=lease_duration_ms(peer, row, peer.short_name(to)),
-        before=before,
+        lease=lease_duration_ms(peer, neighbour, peer.short_name(to)),
+        before=background,
         context=context,
         level=options.level,
-        check=assignee.truncate_for_message(options.check, _MAX_CHECK_BYTES),
+        check=updates.truncate_for_message(options.check, _MAX_CHECK_BYTES),
         by_agent=options.by_agent,
-        epoch=row.epoch if row else next(iter(home.receipts.list_epochs(to)), None),
+        epoch=neighbour.epoch if neighbour else next(iter(home.receipts.list_epochs(to)), None),
     )
     with home.db.atomic(durable=True):
-        if not home.tasks.assign(task, to, now):
+        if not home.tasks.assign(task, to, now_ms):
             return False
-        tokens, micros = budgets.compute_allowance(peer, task)  # here, for other workers give, too
-        if queue.uses_agent(peer, task.method):
-            budgets.reserve_allowance(peer, home.tasks.get_by_row_id(task.row_id), (tokens, micros))
-        body = replace(body, budget=micros, tokens=tokens or None)
-        item = compose_automatic(peer, body, task.priority, files)
-        home.tasks.start_session(home.tasks.get_by_row_id(task.row_id), to, "", None, now)
+        # Compute this inside the transaction, because other workers assign tasks too.
+        tokens, micro_usd = budgets.compute_allowance(peer, task)
+        if uses_agent(peer, task.method):
+            budgets.reserve_allowance(
+                peer, home.tasks.get_by_row_id(task.row_id), (tokens, micro_usd)
+            )
+        offer = replace(offer, budget=micro_usd, tokens=tokens or None)
+        item = compose_automatic(peer, offer, task.priority, files)
+        home.tasks.start_session(home.tasks.get_by_row_id(task.row_id), to, "", None, now_ms)
         home.tasks.mark_notes_delivered(notes)
-        home.sent.add([item], to, now)
+        home.sent.add([item], to, now_ms)
         register_attachments(peer, [item])
     return True
 
 
 def _pack_inputs(peer: Context, task: Task) -> tuple[Attachment, ...]:
-    """Its files and commits, also those of whoever had it before."""
+    """Return a task's files and commits as attachments, including the work of earlier assignees."""
     if not (task.options.repo or task.options.files):
         return ()
-    from peer.tasks import artifacts  # most tasks are a text
-    from peer.tasks.read_only import ChangeRefusedError
 
     # The next attempt starts without the refused commits of an unfinished one.
     with suppress(ChangeRefusedError):
         artifacts.unpack_artifacts(peer, task)
-    folder = os.path.join(queue.get_task_dir(peer, task.id), queue.FILES)
+    folder = os.path.join(get_task_dir(peer, task.id), FILES)
     return artifacts.pack_artifacts(
         peer, task, [os.path.join(folder, name) for name in task.options.files]
     )
@@ -297,35 +345,41 @@ def _fit_context_files(peer: Context, task: Task) -> dict[str, str]:
     """Return a task's context files, shortened equally so that they fit into an offer."""
     files = list(collect_context_files(peer, task).items())[-_MAX_CONTEXT_FILES:]
     file_bytes = _MAX_TEXT_BYTES // 2 // max(len(files), 1)
-    return {name: assignee.truncate_for_message(text, file_bytes) for name, text in files}
+    return {name: updates.truncate_for_message(text, file_bytes) for name, text in files}
 
 
 def _build_background(peer: Context, task: Task, to: str, max_bytes: int) -> str:
     """Return the background text of an offer: its check, relevant insights and notes.
 
-    All of it each time: whoever had it before may have lost its home since.
+    Every offer has all of it, because an earlier assignee may have lost its database since.
     """
-    from peer.knowledge.visibility import build_reader_beliefs  # which a tick can spare
+    from peer.knowledge.visibility import build_reader_beliefs  # Deferred: idle ticks skip it.
 
     options = task.options
-    said = list[str]()
+    sections = list[str]()
     if options.check:
-        what = "it" if options.repo else "the files that you hand in"
-        said.append(f"Your work counts once this command accepts {what}: {options.check}")
+        subject = "it" if options.repo else "the files that you submit"
+        sections.append(
+            f"Your work is complete when this command accepts {subject}: {options.check}"
+        )
     if task.method not in BUILTIN_METHODS and "@" not in peer.short_name(
         to
-    ):  # what crosses links, charters say
-        known = build_reader_beliefs(peer, [to])
-        for hit in known.find_matching_insights(one_line(task.text, 200), (), _MAX_INSIGHTS):
+    ):  # Charters decide which knowledge crosses to other clusters.
+        knowledge = build_reader_beliefs(peer, [to])
+        for hit in knowledge.find_matching_insights(one_line(task.text, 200), (), _MAX_INSIGHTS):
             text = getattr(hit.node.item.body, "text", "")
-            said.append(_quote_section(f"Known here, from {hit.node.author}", text))
-    said += [
-        _quote_section(f"{note.sender} said", note.text) if note.sender else note.text
+            sections.append(_quote_section(f"Related insight from {hit.node.author}", text))
+    sections += [
+        _quote_section(f"Note from {note.sender}", note.text) if note.sender else note.text
         for note in peer.home.tasks.list_notes(task)
     ]
-    if len(canonical.encode(said)) > max_bytes:  # so that the last note has its share
-        said = [assignee.truncate_for_message(one, max_bytes // len(said)) for one in said]
-    return assignee.truncate_for_message("\n\n".join(said), max_bytes + _MAX_QUOTE_CHARS)
+    # Shorten all sections equally, so that the last note is not lost.
+    if len(canonical.encode(sections)) > max_bytes:
+        sections = [
+            updates.truncate_for_message(section, max_bytes // len(sections))
+            for section in sections
+        ]
+    return updates.truncate_for_message("\n\n".join(sections), max_bytes + _MAX_QUOTE_CHARS)
 
 
 def _quote_section(heading: str, text: str) -> str:
@@ -333,156 +387,155 @@ def _quote_section(heading: str, text: str) -> str:
 
 
 def expire_leases(peer: Context) -> list[str]:
-    """Take back what nobody was heard of for too long; says so, a line each."""
+    """Requeue the remote tasks whose lease has expired, and return one report line for each."""
     tasks = peer.home.tasks.list_dispatched()
-    told = list[str]()
-    silent = _update_lease_ages(peer, tasks) if tasks else {}
-    rows = peer.home.neighbours.all()
+    reports = list[str]()
+    lease_ages = _update_lease_ages(peer, tasks) if tasks else {}
+    neighbours = peer.home.neighbours.all()
     for task in tasks:
-        if task.assignee == peer.address:  # somebody here took it, and says when it is over
+        if task.assignee == peer.address:  # A task that the local user has claimed has no lease.
             continue
         name = peer.short_name(task.assignee or "")
-        silent_ms = silent[task.lease_id]
-        if silent_ms <= lease_duration_ms(peer, rows.get(name), name):
+        age_ms = lease_ages[task.lease_id]
+        if age_ms <= lease_duration_ms(peer, neighbours.get(name), name):
             continue
-        why = f"{name} {LEASE_EXPIRED_MARKER} for {silent_ms // 60_000} minutes"
+        reason = f"{name} {LEASE_EXPIRED_MARKER} for {age_ms // 60_000} minutes"
         with peer.home.transaction():
-            if queue.interrupt_attempt(peer, task, why):
+            if queue.interrupt_attempt(peer, task, reason):
                 peer.home.tasks.end_session(
-                    peer.home.tasks.list_sessions(task)[-1].row_id, why, peer.clock.wall_ms()
+                    peer.home.tasks.list_sessions(task)[-1].row_id, reason, peer.clock.wall_ms()
                 )
-                notify_assignee(peer, task, "cancelled", why)  # it may only have slept
-                told.append(f"{task.id[:8]} goes to somebody else: {why}")
-    return told
+                # The assignee may only have been asleep.
+                updates.notify_assignee(peer, task, "cancelled", reason)
+                reports.append(f"task {task.id[:8]} will be reassigned: {reason}")
+    return reports
 
 
 def _update_lease_ages(peer: Context, tasks: Sequence[Task]) -> dict[str, int]:
-    """For how long no new heartbeat has named these grants, ms.
+    """Return the milliseconds since a new heartbeat last renewed each lease, by lease ID.
 
-    No wall clock counts, and of the time between two looks one period at most: this machine may
-    have slept or been off, or the shared folder away.
+    The wall clock is not used, and at most one tick interval counts between two calls: the local
+    machine may have been asleep or off, or the shared folder unavailable.
     """
     state = peer.home.state
-    rows = peer.home.neighbours.all()
+    neighbours = peer.home.neighbours.all()
     now = read_clock(peer.clock)
-    before = canonical.decode(state.get_bytes(_LEASE_AGES_KEY) or b'{"mono":0,"of":{}}')
-    passed = min(abs(now.monotonic_ms - before["mono"]), peer.next_beat_ms)  # also since a boot
-    known = before["of"]
-    found = dict[str, tuple[int, str]]()
+    stored = canonical.decode(state.get_bytes(_LEASE_AGES_KEY) or b'{"mono":0,"of":{}}')
+    # The monotonic clock restarts at boot, so the difference can be negative.
+    elapsed_ms = min(abs(now.monotonic_ms - stored["mono"]), peer.next_beat_ms)
+    previous_ages = stored["of"]
+    ages = dict[str, tuple[int, str]]()
     for task in tasks:
-        row = rows.get(peer.short_name(task.assignee or ""))
-        grant = task.lease_id
-        beat = f"{row.epoch}:{row.seq}" if row else ""
-        silent_ms, last = known.get(grant, (-passed, ""))
-        is_named = grant in _advertised_capacity(row).holds
-        found[grant] = 0 if is_named and beat != last else silent_ms + passed, beat
+        neighbour = neighbours.get(peer.short_name(task.assignee or ""))
+        lease_id = task.lease_id
+        heartbeat = f"{neighbour.epoch}:{neighbour.seq}" if neighbour else ""
+        age_ms, last_heartbeat = previous_ages.get(lease_id, (-elapsed_ms, ""))
+        is_held = lease_id in _advertised_capacity(neighbour).holds
+        ages[lease_id] = (
+            0 if is_held and heartbeat != last_heartbeat else age_ms + elapsed_ms,
+            heartbeat,
+        )
     with peer.home.transaction(durable=False):
-        state.put(_LEASE_AGES_KEY, canonical.encode({"mono": now.monotonic_ms, "of": found}))
-    return {grant: silent_ms for grant, (silent_ms, _) in found.items()}
+        state.put(_LEASE_AGES_KEY, canonical.encode({"mono": now.monotonic_ms, "of": ages}))
+    return {lease_id: age_ms for lease_id, (age_ms, _) in ages.items()}
 
 
 def handle_assignee_update(peer: Context, item: Item) -> str | None:
-    """Whoever does a task of mine says what came of it; inside a transaction.
+    """Apply an assignee's result, failure, refusal or note to a task that the local peer owns.
 
-    Returns why that changes nothing, where it does not.
+    Must be called inside a transaction.
+
+    Returns:
+        The reason if the update was ignored, otherwise None.
     """
-    body = item.body
+    update = item.body
     author = item.head.author
     home = peer.home
-    assert isinstance(body, TaskUpdate)
-    if not home.tasks.exists(body.task):
-        return f"no task {body.task[:8]} is here"
-    task = home.tasks.get(body.task)
-    if body.step == "claim":
-        from peer.tasks import claims  # few tasks are
-
-        claims.handle_claim(peer, task, author)
-        return None
-    now = peer.clock.wall_ms()
-    theirs = [one for one in home.tasks.list_sessions(task) if one.engine == author]
-    if not theirs:
-        return f"{task.id[:8]} was never given to {author}"
-    cost = _record_usage(peer, theirs, body)
-    share = (
+    assert isinstance(update, TaskUpdate)
+    if not home.tasks.exists(update.task):
+        return f"task {update.task[:8]} is not known to this peer"
+    task = home.tasks.get(update.task)
+    now_ms = peer.clock.wall_ms()
+    sessions = [session for session in home.tasks.list_sessions(task) if session.engine == author]
+    if not sessions:
+        return f"task {task.id[:8]} was never assigned to {author}"
+    usage = _record_usage(peer, sessions, update)
+    allowance = (
         (0, 0)
-        if body.step == "note"
-        else budgets.release_allowance(peer, task, author, body.attempt)
+        if update.step == "note"
+        else budgets.release_allowance(peer, task, author, update.attempt)
     )
-    if (task.state, task.assignee, task.attempt) != ("running", author, body.attempt):
-        if body.text:
-            home.tasks.add_note(task, author, body.text, now)
+    if (task.state, task.assignee, task.attempt) != ("running", author, update.attempt):
+        if update.text:
+            home.tasks.add_note(task, author, update.text, now_ms)
         return None
-    if body.step == "note":
-        home.tasks.add_note(task, author, body.text, now)
+    if update.step == "note":
+        home.tasks.add_note(task, author, update.text, now_ms)
         return None
-    why = "" if body.step == "done" else one_line(body.text, 300) or body.step
-    home.tasks.end_session(theirs[-1].row_id, why, now)
-    made = _extract_metadata(item)
-    is_done = body.step == "done"
+    reason = "" if update.step == "done" else one_line(update.text, 300) or update.step
+    home.tasks.end_session(sessions[-1].row_id, reason, now_ms)
+    metadata = _extract_metadata(item)
+    is_done = update.step == "done"
     files = item.head.attachments
-    home.tasks.submit_result(task.id, task.attempt, body.text if is_done else None, made)
+    home.tasks.submit_result(task.id, task.attempt, update.text if is_done else None, metadata)
     if files and not is_done:
-        home.tasks.add_note(task, "", f"{author} began this; go on from what it left.", now)
+        home.tasks.add_note(
+            task, "", f"{author} started this task; continue from its work.", now_ms
+        )
     if (
         is_done
         and task.method not in BUILTIN_METHODS
         and (files or task.options.repo or task.options.check)
     ):
         home.tasks.apply_event(
-            task, "let go", now, worker=None, not_before=0, why=""
-        )  # it is judged here
+            task, "let go", now_ms, worker=None, not_before=0, why=""
+        )  # A local worker unpacks and checks the result.
     elif is_done:
-        queue.finish_attempt(peer, task, body.text, made)
-    elif body.step == "declined":  # somebody else goes first
-        queue.interrupt_attempt(peer, task, f"{peer.short_name(author)} declined: {why}")
+        queue.finish_attempt(peer, task, update.text, metadata)
+    elif update.step == "declined":  # The next assignment prefers another peer.
+        queue.interrupt_attempt(peer, task, f"{peer.short_name(author)} declined: {reason}")
     else:
-        is_spent = any(0 < may <= did for may, did in zip(share, cost, strict=True))
-        _handle_failure(peer, task, body.step, why, is_spent=is_spent)
+        is_spent = any(0 < allowed <= used for allowed, used in zip(allowance, usage, strict=True))
+        _handle_failure(peer, task, update.step, reason, is_spent=is_spent)
     return None
 
 
 def _handle_failure(peer: Context, task: Task, step: str, reason: str, *, is_spent: bool) -> None:
-    """An attempt of another peer failed; that costs no try where its share was too small."""
+    """Record a remote failure. Running out of allowance does not count as a failed attempt."""
     budget = budgets.find_exhausted_budget(peer, task)
-    over = step != "failed" or (budget is not None and not budget.refills)
-    if is_spent and not over:
-        queue.interrupt_attempt(peer, task, "it used up its share of the charter's budget")
+    is_permanent = step != "failed" or (budget is not None and not budget.refills)
+    if is_spent and not is_permanent:
+        queue.interrupt_attempt(
+            peer, task, "the assignee exhausted its allowance from the charter's budget"
+        )
     else:
-        queue.fail_attempt(peer, task, reason, is_permanent=over)
+        queue.fail_attempt(peer, task, reason, is_permanent=is_permanent)
 
 
 def _record_usage(
     peer: Context, sessions: Sequence[Session], update: TaskUpdate
 ) -> tuple[int, int]:
-    """Count what a peer has spent on a task since it last said so, also where that was in vain."""
-    tokens = max(update.tokens - sum(one.tokens for one in sessions), 0)
-    micros = max(update.micros - sum(one.micro_usd for one in sessions), 0)
-    last = next((one for one in sessions if one.attempt == update.attempt), sessions[-1])
-    peer.home.tasks.update_session(last.row_id, None, last.tokens + tokens, last.micro_usd + micros)
-    return tokens, micros
+    """Record and return the tokens and money that an assignee has used since its last report."""
+    tokens = max(update.tokens - sum(session.tokens for session in sessions), 0)
+    micro_usd = max(update.micros - sum(session.micro_usd for session in sessions), 0)
+    charged = next(
+        (session for session in sessions if session.attempt == update.attempt), sessions[-1]
+    )
+    peer.home.tasks.update_session(
+        charged.row_id, None, charged.tokens + tokens, charged.micro_usd + micro_usd
+    )
+    return tokens, micro_usd
 
 
 def _extract_metadata(item: Item) -> str:
-    """What a result says of itself, and the signed message that says it."""
-    from peer.tasks.artifacts import RESULT_METADATA_FIELDS, list_file_hashes, list_file_names
-
+    """Return a result's metadata as JSON, with the author and ID of its signed message."""
     assert isinstance(item.body, TaskUpdate)
-    made: dict[str, object] = {
+    metadata: dict[str, object] = {
         name: one_line(str(item.body.made[name]), 300)
-        for name in RESULT_METADATA_FIELDS
+        for name in updates.RESULT_METADATA_FIELDS
         if name in item.body.made
     }
-    made |= {"by": item.head.author, "message": item.id}
-    if files := list_file_names(item.head.attachments):
-        made |= {"files": files, "sha256": list_file_hashes(item.head.attachments)}
-    return canonical.encode(made).decode()
-
-
-def notify_assignee(peer: Context, task: Task, step: str, text: str) -> None:
-    """Tell whoever does a task of mine that it is over, or a note; inside a transaction."""
-    if not task.assignee or task.assignee == peer.address or task.options.keeper:
-        return
-    said = TaskUpdate(
-        task=task.id, attempt=task.attempt, step=step, text=assignee.truncate_for_message(text)
-    )
-    assignee.send_update(peer, task.assignee, said, task.priority)
+    metadata |= {"by": item.head.author, "message": item.id}
+    if files := artifacts.list_file_names(item.head.attachments):
+        metadata |= {"files": files, "sha256": artifacts.list_file_hashes(item.head.attachments)}
+    return canonical.encode(metadata).decode()

@@ -1,4 +1,7 @@
-"""Which agents could do tasks here, as far as can be told without running one."""
+"""Report which agent engines are installed and which are in cooldown, without running any.
+
+`peer.worker.rate_limits` starts a cooldown after a rate limit, an outage or a failed login.
+"""
 
 from __future__ import annotations
 
@@ -9,23 +12,21 @@ from typing import Final
 
 from peer.core.context import Context
 from peer.core.programs import find_program
-from peer.tasks.launcher import get_search_path
+from peer.tasks.environment import get_search_path
 from soma_protocol import DAY_MS
 
-COOLDOWN_KEY_PREFIX: Final = (
-    "rest:"  # before the name of an engine, in the home's state and its concerns
-)
+COOLDOWN_KEY_PREFIX: Final = "rest:"  # The prefix of an engine's stored key and notice key.
 
 
 def get_cooldown(peer: Context, engine: str) -> tuple[int, str] | None:
-    """Until when an engine rests, and why; None: it does not."""
-    said = peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}")
-    until, _, why = (said or "0").partition(" ")
-    return (int(until), why) if int(until) > peer.clock.wall_ms() else None
+    """Return the end (Unix milliseconds) and cause of an engine's cooldown, or None."""
+    stored = peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}")
+    until_ms, _, reason = (stored or "0").partition(" ")
+    return (int(until_ms), reason) if int(until_ms) > peer.clock.wall_ms() else None
 
 
 def clear_cooldown(peer: Context, engine: str) -> None:
-    """Whatever kept an engine from its work is over, or a person says so."""
+    """End an engine's rate-limit or login cooldown, and resolve its notice."""
     if peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}") is not None:
         with peer.home.transaction():
             peer.home.state.delete(f"{COOLDOWN_KEY_PREFIX}{engine}")
@@ -33,25 +34,25 @@ def clear_cooldown(peer: Context, engine: str) -> None:
 
 
 def clear_expired_cooldowns(peer: Context) -> None:
-    """Nobody is told for ever of an engine that no task has asked for since its rest ended."""
+    """Clear the cooldowns that ended over a day ago, so that their notices do not stay forever."""
     for engine in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
-        until = int(
+        until_ms = int(
             (peer.home.state.get_text(f"{COOLDOWN_KEY_PREFIX}{engine}") or "0").partition(" ")[0]
         )
-        if until + DAY_MS < peer.clock.wall_ms():
+        if until_ms + DAY_MS < peer.clock.wall_ms():
             clear_cooldown(peer, engine)
 
 
 def has_available_engine(peer: Context) -> bool:
-    """Return whether any engine is installed and not waiting for a limit or a login."""
+    """Return whether any configured agent engine is installed and not in cooldown."""
     work = peer.settings.work
-    own = peer.settings.engines
+    commands = peer.settings.engines
     path = get_search_path(peer)
-    named = {one.partition(":")[0] for one in f"{work.light} {work.normal} {work.hard}".split()}
+    names = {entry.partition(":")[0] for entry in f"{work.light} {work.normal} {work.hard}".split()}
     if peer.settings.api.paid == "yes":
-        own = {"api": quote(sys.executable), **own}  # our own loop
+        commands = {"api": quote(sys.executable), **commands}  # The API engine runs in Python.
     return any(
         get_cooldown(peer, name) is None
-        and find_program(os.path.expanduser(split(own.get(name, name))[0]), path)
-        for name in named
+        and find_program(os.path.expanduser(split(commands.get(name, name))[0]), path)
+        for name in names
     )

@@ -148,7 +148,7 @@ class Git:
 
         Args:
             arguments: The arguments of git.
-            bytes_max: The limit of the standard output.
+            max_bytes: The limit of the standard output.
             prefix: A command, such as a sandbox, that starts git.
         """
         process = subprocess.Popen(
@@ -162,7 +162,7 @@ class Git:
         )
         stdout = bytearray()
         stderr = bytearray()
-        # A blocked descendant can hold the pipes open for ever, so only daemon threads read them.
+        # A blocked descendant can hold the pipes open forever, so only daemon threads read them.
         reader = Thread(target=_read_head, args=(process.stdout, stdout, max_bytes), daemon=True)
         error_reader = Thread(target=_read_tail, args=(process.stderr, stderr), daemon=True)
         error = ""

@@ -1,4 +1,4 @@
-"""Handlers of tasks that go from one peer to another."""
+"""The message handler for task offers and task updates."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ from soma_protocol.handler import HandlerView, Received
 
 
 def handle_task_message(received: Received, view: HandlerView) -> list[Effect]:
-    """A task, or what became of one, is for whoever it was written to."""
+    """Return the effect that processes a task offer or update, if it is addressed to this peer."""
     return [HandleTask()] if received.audience == view.address else []

@@ -28,7 +28,7 @@ from peer.core.deletion import delete_tree
 from peer.storage.paths import make_private_folder
 from peer.tasks.git import Git, split_paths
 from peer.tasks.git_rules import GitRules, install_rules
-from peer.tasks.queue import MIRRORS
+from peer.tasks.paths import MIRRORS
 from peer.tasks.user_repository import UserRepository, name_branch
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record

@@ -1,6 +1,6 @@
-"""How large a pack of git is once it is unpacked: git itself bounds only the bytes that it reads.
+"""Measure the unpacked size of a git pack, because git limits only the bytes that it reads.
 
-The form is that of `man gitformat-pack`. Whether a pack is sound, git says afterwards.
+The format is described in `man gitformat-pack`. Git verifies the pack's integrity afterwards.
 """
 
 from __future__ import annotations
@@ -11,15 +11,23 @@ from io import BytesIO
 
 from soma_protocol.errors import SomaError
 
-MAX_FILE_BYTES = 512 << 20  # git holds a few of them in memory
-MAX_HISTORY_BYTES = 16 << 30  # all versions of all files: these cost time, and stay packed
-_OBJECT_BYTES = 4_096  # each counts for so much at least, and so much is read at a time
+MAX_FILE_BYTES = 512 << 20  # Git holds several files in memory at once.
+MAX_HISTORY_BYTES = 16 << 30  # All versions of all files. They stay packed, but cost time.
+_OBJECT_BYTES = 4_096  # The minimum size charged per object, and the size of one read.
 _OFFSET_DELTA = 6
 _NAMED_DELTA = 7
 
 
 def check_size(pack: bytes, hash_bytes: int) -> None:
-    """SomaError where a pack would unpack to too much, or is none."""
+    """Check that a git pack would not unpack to an excessive size.
+
+    Args:
+        pack: The untrusted pack data.
+        hash_bytes: The length of an object hash: 20 for SHA-1 or 32 for SHA-256.
+
+    Raises:
+        SomaError: The pack is damaged, or one file or the whole history is too large.
+    """
     file = BytesIO(pack)
     total = 0
     try:
@@ -28,18 +36,18 @@ def check_size(pack: bytes, hash_bytes: int) -> None:
             total += max(size, _OBJECT_BYTES)
             if size > MAX_FILE_BYTES or total > MAX_HISTORY_BYTES:
                 raise SomaError(
-                    f"the commits that came are too large: a file may have {MAX_FILE_BYTES >> 20}"
-                    f" MiB, all versions of all files {MAX_HISTORY_BYTES >> 30} GiB"
+                    f"the received commits are too large; the limits are {MAX_FILE_BYTES >> 20} "
+                    f"MiB per file and {MAX_HISTORY_BYTES >> 30} GiB for the whole history"
                 )
     except (ValueError, zlib.error) as error:
-        raise SomaError(f"the bundle that came is damaged: {error}") from error
+        raise SomaError(f"the received bundle is damaged: {error}") from error
 
 
 def _read_object_size(file: BytesIO, hash_bytes: int) -> int:
-    """Pass the next object, unless it is too large; a delta is as large as what it makes."""
-    head = _read_varint(file)
-    kind = head >> 4 & 7
-    size = head >> 7 << 4 | head & 15
+    """Skip the next object unless it is too large, and return its unpacked size."""
+    header = _read_varint(file)
+    kind = header >> 4 & 7
+    size = header >> 7 << 4 | header & 15
     if size > MAX_FILE_BYTES:
         return size
     if kind == _OFFSET_DELTA:
@@ -47,27 +55,28 @@ def _read_object_size(file: BytesIO, hash_bytes: int) -> int:
     elif kind == _NAMED_DELTA:
         file.read(hash_bytes)
     stream = zlib.decompressobj()
-    begin = b""
-    left = size
+    leading_bytes = b""
+    remaining = size
     while not stream.eof:
-        part = stream.decompress(packed := file.read(_OBJECT_BYTES))
-        begin = begin + part[: 20 - len(begin)]
-        left = left - len(part)
-        if not packed or left < 0:
-            raise ValueError("an object has another size than it says")
+        chunk = stream.decompress(packed := file.read(_OBJECT_BYTES))
+        leading_bytes = leading_bytes + chunk[: 20 - len(leading_bytes)]
+        remaining = remaining - len(chunk)
+        if not packed or remaining < 0:
+            raise ValueError("an object's size does not match its header")
     file.seek(-len(stream.unused_data), os.SEEK_CUR)
     if kind < _OFFSET_DELTA:
         return size
-    delta = BytesIO(begin)
-    return max(size, _read_varint(delta), _read_varint(delta))  # of its base, and of its result
+    delta = BytesIO(leading_bytes)
+    # A delta starts with the sizes of its base and its result.
+    return max(size, _read_varint(delta), _read_varint(delta))
 
 
 def _read_varint(file: BytesIO) -> int:
-    """Seven bits a byte, the lowest first."""
-    found = 0
+    """Read an integer that is stored as seven bits per byte, least significant first."""
+    value = 0
     for shift in range(0, 70, 7):
         (byte,) = file.read(1) or b"\x80"
-        found |= (byte & 127) << shift
+        value |= (byte & 127) << shift
         if byte < 128:
-            return found
-    raise ValueError("a number does not end")
+            return value
+    raise ValueError("a variable-length integer is not terminated")

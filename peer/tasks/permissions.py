@@ -1,16 +1,17 @@
-"""Who may have what run here.
+"""Decide which tasks may run on the local peer, and which need a steward's approval.
 
-Rules: charters say what becomes of the effect `run` with a method, the strictest counts; whoever
-follows a skill is an agent, and a check is a shell. Where none names it, plain methods and agents
-are free, and a shell is what the owner's settings say; what an agent wants in a shell needs a
-steward's yes for exactly that. No task may do more than the one that caused it, and its agent
-steers only what it added. All of it is judged again when a task begins.
+Charters set a verdict for the effect `run` per method, and the strictest one applies. A skill also
+counts as `agent`, and a check as `shell`. Without a rule, built-in methods and agents are allowed,
+and `shell` follows the setting `work.shell`. A shell command that an agent submits needs approval
+for exactly that command. A subtask never has more permissions than its parent, and an agent may
+modify only its own subtasks. Everything is evaluated again when a task starts.
 
-What another peer wants done needs that yes, too, unless a plain method does it, or we are in one
-squad and an agent does. That agent sees nothing but its folder and what everybody may know, where
-the owner does not say otherwise (`work.full`). So it is with my own task once another peer had it.
+A task from another peer needs approval too, unless it uses a built-in method, or uses an agent and
+the two peers share a squad. That agent can access only its directory and public knowledge, unless
+the squad is listed in `work.full`. The same applies to a local task once another peer has worked on
+it.
 
-How a task's commands are confined is decided in `confinement`.
+`confinement` decides how a task's commands are sandboxed.
 """
 
 from __future__ import annotations
@@ -25,28 +26,32 @@ from peer.governance.authorization import get_authorization
 from peer.governance.policy import PolicyDecision, evaluate_run_policy
 from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.storage.tasks import Task
-from peer.tasks.launcher import TASK_VARIABLE
+from peer.tasks.environment import TASK_VARIABLE
+from peer.tasks.methods import uses_agent
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
 from soma_protocol.governance.effective import RUN_EFFECT
-from soma_protocol.messages import TaskOffer as Wanted
+from soma_protocol.messages import TaskOffer
 from soma_protocol.tasks import AGENT, MAX_SUBTASK_DEPTH, SHELL, THINK, AccessLevel
 
-MAX_OPEN_BRAIN_TASKS = 5  # with all that their agents add
+MAX_OPEN_BRAIN_TASKS = 5  # This includes the subtasks of those tasks.
 
 
 def get_calling_task(peer: Context) -> Task | None:
-    """The task whose agent or program runs this process; None: a person does, or a worker.
+    """Return the task whose agent or command started this process, or None for a user or worker.
 
-    HumanNeededError where that is a task of somebody else.
+    Raises:
+        HumanNeededError: The process belongs to a task of a different identity.
     """
-    keeper, _, rest = os.environ.get(TASK_VARIABLE, "").partition("/")
-    if not rest:
+    address, _, attempt_id = os.environ.get(TASK_VARIABLE, "").partition("/")
+    if not attempt_id:
         return None
-    if keeper != peer.address:
-        raise HumanNeededError(f"this agent works for {keeper}, and not for {peer.address}")
-    return peer.home.tasks.get(rest.partition(":")[0])
+    if address != peer.address:
+        raise HumanNeededError(
+            f"this agent runs a task of {address} and cannot act as {peer.address}"
+        )
+    return peer.home.tasks.get(attempt_id.partition(":")[0])
 
 
 def authorize_task(
@@ -56,9 +61,21 @@ def authorize_task(
     parent: Task | None,
     options: TaskOptions = DEFAULT_TASK_OPTIONS,
 ) -> PolicyDecision:
-    """Whether a task may be added by its owner, or by the agent of another one.
+    """Check that a task may be added, and return whether it needs approval first.
 
-    HumanNeededError where it may not; the verdict `approve`: once a steward says yes.
+    Args:
+        peer: The local peer.
+        method: The method that will run the task.
+        text: The task description.
+        parent: The task whose agent submits this one, or None for the user or another peer.
+        options: The task options.
+
+    Returns:
+        The policy decision. The verdict `approve` means that a steward must approve the task.
+
+    Raises:
+        HumanNeededError: Policy forbids the task, or an agent may not submit it.
+        UsageError: The options conflict, or shell tasks are disabled.
     """
     if options.no_sandbox and options.by_agent:
         raise HumanNeededError("an agent's tasks always run in the sandbox; remove --no-sandbox")
@@ -66,33 +83,35 @@ def authorize_task(
         raise UsageError("--no-sandbox applies only to local tasks; remove it, or --on and --squad")
     if parent is not None:
         if get_access_level(peer, parent) != "own":
-            raise HumanNeededError("a task that somebody else caused adds no others")
+            raise HumanNeededError("a task that involves another peer cannot add subtasks")
         if parent.depth >= MAX_SUBTASK_DEPTH:
             raise HumanNeededError(
-                f"tasks add tasks {MAX_SUBTASK_DEPTH} deep at most; finish this one"
+                f"subtasks can be nested at most {MAX_SUBTASK_DEPTH} deep; do the work in this task"
             )
         if method == THINK:
-            raise HumanNeededError("no task makes the brain think")
+            raise HumanNeededError("a task cannot start a planning cycle of the brain")
         if method == "report" and any(
             list_involved_peers(peer, task) for task in peer.home.tasks.list_ancestry(parent)
         ):
             raise HumanNeededError("a report is private; another peer's task cannot request one")
         if options.every:
-            raise HumanNeededError("only people let tasks come again and again (--every)")
+            raise HumanNeededError("only the user can add recurring tasks; remove --every")
         if options.check not in ("", parent.options.check):
-            raise HumanNeededError("an agent adds no checks but that of its own task")
-    permit = _evaluate_run_policy(
+            raise HumanNeededError(
+                "a subtask can use only the check of its parent task; remove --check"
+            )
+    decision = _evaluate_run_policy(
         peer, method, options, is_from_agent=parent is not None, is_remote=options.is_remote
     )
-    _reject_if_forbidden(peer, permit)
-    if method == SHELL and options.files and (options.is_remote or permit.verdict == "approve"):
+    _reject_if_forbidden(peer, decision)
+    if method == SHELL and options.files and (options.is_remote or decision.verdict == "approve"):
         raise UsageError(
-            "a shell that needs a steward's yes takes no files, as no steward sees them; write all"
-            " of it into the command"
+            "a shell task that needs approval cannot have attachments, because the steward would "
+            "not see them; put everything into the command"
         )
     if options.keeper:
-        _check_remote_task(peer, method, options, permit)
-    return permit
+        _check_remote_task(peer, method, options, decision)
+    return decision
 
 
 def check_predecessors(peer: Context, parent: Task, predecessors: Sequence[Task]) -> None:
@@ -111,28 +130,36 @@ def check_predecessors(peer: Context, parent: Task, predecessors: Sequence[Task]
 
 
 def is_brain_task(peer: Context, task: Task) -> bool:
-    """Whether a task is a cycle of the brain, or came of one."""
-    return any(one.method == THINK for one in peer.home.tasks.list_ancestry(task))
+    """Return whether a task is a planning cycle of the brain or descends from one."""
+    return any(ancestor.method == THINK for ancestor in peer.home.tasks.list_ancestry(task))
 
 
 def count_open_brain_tasks(peer: Context) -> int:
-    """How many tasks that came of the brain are not over."""
-    found = peer.home.tasks.list_by_state(("waiting", "open", "running", "review"))
-    return sum(one.method != THINK and is_brain_task(peer, one) for one in found)
+    """Return the number of unfinished tasks that the brain proposed, including their subtasks."""
+    unfinished = peer.home.tasks.list_by_state(("waiting", "open", "running", "review"))
+    return sum(task.method != THINK and is_brain_task(peer, task) for task in unfinished)
 
 
 def check_brain_task_limit(peer: Context, parent: Task | None) -> None:
-    """HumanNeededError where the brain has all the tasks that it may; inside a transaction."""
+    """Check that a new subtask of `parent` stays within the limit on the brain's open tasks.
+
+    Must be called inside a transaction.
+
+    Raises:
+        HumanNeededError: The parent descends from the brain, and the limit is reached.
+    """
     if (
         parent is not None
         and is_brain_task(peer, parent)
         and count_open_brain_tasks(peer) >= MAX_OPEN_BRAIN_TASKS
     ):
-        raise HumanNeededError(f"{MAX_OPEN_BRAIN_TASKS} tasks of the brain are open")
+        raise HumanNeededError(
+            f"the brain has reached its limit of {MAX_OPEN_BRAIN_TASKS} open tasks"
+        )
 
 
 def _reject_if_forbidden(peer: Context, decision: PolicyDecision) -> None:
-    """HumanNeededError where stewards forbid it; that is counted, whoever tried."""
+    """Count the attempt and raise HumanNeededError if policy forbids it."""
     if decision.verdict == "forbidden":
         with peer.home.db.atomic():
             peer.home.approvals.count_action("forbidden", RUN_EFFECT, decision.kind)
@@ -147,99 +174,124 @@ def _evaluate_run_policy(
     is_from_agent: bool,
     is_remote: bool = False,
 ) -> PolicyDecision:
-    from peer.tasks.queue import uses_agent  # which asks here
-
-    methods = [method, *[AGENT] * uses_agent(peer, method), *[SHELL] * bool(options.check)]
-    permit = evaluate_run_policy(peer, methods)
-    is_on = peer.settings.work.shell == "yes"
-    if permit.verdict in ("approve", "forbidden"):
-        return permit
+    """Combine the charters' verdict on a method with the default rules and the user's settings."""
+    methods = [method]
+    if uses_agent(peer, method):
+        methods.append(AGENT)
+    if options.check:
+        methods.append(SHELL)
+    decision = evaluate_run_policy(peer, methods)
+    is_shell_enabled = peer.settings.work.shell == "yes"
+    if decision.verdict in ("approve", "forbidden"):
+        return decision
     if options.risky:
-        return PolicyDecision("approve", RUN_EFFECT, method, "the brain calls it risky")
-    asked = options.keeper and (method != SHELL or is_on)  # an owner without a shell has none
-    if asked and (why := _get_approval_reason(peer, method, options.keeper)):
-        return PolicyDecision("approve", RUN_EFFECT, methods[-1], why)
+        return PolicyDecision("approve", RUN_EFFECT, method, "the brain marked the task as risky")
+    # No steward is asked about a shell task while shell tasks are disabled.
+    may_need_approval = options.keeper and (method != SHELL or is_shell_enabled)
+    if may_need_approval and (reason := _get_approval_reason(peer, method, options.keeper)):
+        return PolicyDecision("approve", RUN_EFFECT, methods[-1], reason)
     if method != SHELL or is_remote:
-        return permit
-    if is_from_agent and not (is_on and _has_shell_rule(peer)):
-        return PolicyDecision("approve", RUN_EFFECT, SHELL, "an agent wants a shell")
-    if not is_on:
-        raise UsageError("no shell is run here before `peer config set work.shell yes`")
-    return permit
+        return decision
+    if is_from_agent and not (is_shell_enabled and _has_shell_rule(peer)):
+        return PolicyDecision("approve", RUN_EFFECT, SHELL, "an agent requested a shell command")
+    if not is_shell_enabled:
+        raise UsageError(
+            "shell tasks are disabled; enable them with `peer config set work.shell yes`"
+        )
+    return decision
 
 
 def _check_remote_task(
     peer: Context, method: str, options: TaskOptions, decision: PolicyDecision
 ) -> None:
-    """UsageError for a task of another peer that no steward is even asked about."""
-    from peer.tasks.queue import uses_agent
-
-    if options.repo and not uses_agent(peer, method):  # it would run what lies in there
-        raise UsageError(f"{method} takes no repository")
+    """Raise UsageError for a received task that is refused without asking a steward."""
+    # The command could run untrusted code from the repository.
+    if options.repo and not uses_agent(peer, method):
+        raise UsageError(f"method {method} cannot be used with a repository")
     if (
         decision.verdict == "approve"
         and len(peer.home.approvals.list_open()) >= limits.held_tasks_max
     ):
-        raise UsageError("too much waits for a steward's yes")  # the rest is for my own
+        # The remaining room is for local requests.
+        raise UsageError("too many requests are waiting for a steward's approval")
 
 
-def can_resume_remote_task(peer: Context, earlier: Task, offer: Wanted) -> bool:
-    """Whether another peer's next attempt is more of the same task here; a yes is for one."""
-    was_asked = earlier.awaiting_approval or peer.home.approvals.is_task_approved(earlier.id)
-    return not was_asked and (earlier.method, earlier.text) == (offer.method, offer.text)
+def can_resume_remote_task(peer: Context, earlier: Task, offer: TaskOffer) -> bool:
+    """Return whether a new offer may continue in the directory and session of an earlier attempt.
+
+    The method and text must be unchanged. An approval covers one attempt, so a task that needed one
+    is never resumed.
+
+    Args:
+        peer: The local peer.
+        earlier: The local task of the previous attempt.
+        offer: The coordinator's new offer.
+    """
+    needed_approval = earlier.awaiting_approval or peer.home.approvals.is_task_approved(earlier.id)
+    return not needed_approval and (earlier.method, earlier.text) == (offer.method, offer.text)
 
 
 def _get_approval_reason(peer: Context, method: str, coordinator: str) -> str:
-    """Why a task of another peer needs a steward's yes; empty: it needs none."""
-    from peer.tasks.queue import uses_agent
-
+    """Return why a task from another peer needs approval, or an empty string if it does not."""
     if method == SHELL:
-        return f"{coordinator} wants a shell here"
+        return f"{coordinator} requested a shell command"
     if not get_authorization(peer).admits(coordinator):
-        return f"{coordinator} is of another cluster"
+        return f"{coordinator} is in another cluster"
     if (uses_agent(peer, method) or method == "sleep") and not list_shared_squads(
         peer, coordinator
     ):
-        return f"{coordinator} is in no squad with {peer.name}"
+        return f"{coordinator} shares no squad with {peer.name}"
     return ""
 
 
 def list_shared_squads(peer: Context, address: str) -> set[str]:
-    """The squads in which I am with a peer (full address)."""
-    holds = get_authorization(peer)
-    both = [
-        holds.member,
-        holds.find_member(peer.short_name(address)) if holds.admits(address) else None,
+    """Return the squads that contain both the local peer and the peer with this full address."""
+    authorization = get_authorization(peer)
+    members = [
+        authorization.member,
+        authorization.find_member(peer.short_name(address))
+        if authorization.admits(address)
+        else None,
     ]
-    mine, theirs = ({*one.roles} if one else set[str]() for one in both)
+    local_roles, remote_roles = ({*member.roles} if member else set[str]() for member in members)
     return {
         role.removeprefix(SQUAD_ROLE_PREFIX)
-        for role in mine & theirs
+        for role in local_roles & remote_roles
         if role.startswith(SQUAD_ROLE_PREFIX)
     }
 
 
 def get_access_level(peer: Context, task: Task) -> AccessLevel:
-    """How far the agent of a task may reach, by who caused it and who had it before."""
+    """Return how much a task's agent may access, given the peers that influenced the task.
+
+    Returns:
+        `own` to act as the local peer, `folder` for only the task's directory and public knowledge,
+        or `answer` for neither files nor commands.
+    """
     if task.options.question:
         return "answer"
-    full = set() if task.options.by_agent else {*peer.settings.work.full.split()}
+    trusted_squads = set() if task.options.by_agent else {*peer.settings.work.full.split()}
     return (
         "own"
-        if all(list_shared_squads(peer, one) & full for one in list_involved_peers(peer, task))
+        if all(
+            list_shared_squads(peer, address) & trusted_squads
+            for address in list_involved_peers(peer, task)
+        )
         else "folder"
     )
 
 
 def list_involved_peers(peer: Context, task: Task) -> set[str]:
-    """The other peers whose words or commits may be in a task: who gave it, or was given it."""
-    had = [one.engine for one in peer.home.tasks.list_sessions(task)]
-    return {one for one in (task.options.keeper, *had) if "@" in one and one != peer.address}
+    """Return the addresses of the other peers that submitted or worked on a task."""
+    runners = [session.engine for session in peer.home.tasks.list_sessions(task)]
+    return {
+        name for name in (task.options.keeper, *runners) if "@" in name and name != peer.address
+    }
 
 
 def _has_shell_rule(peer: Context) -> bool:
-    """Whether a charter says of shells that they are free, and not only of whatever there is."""
-    rules = [rule for one in get_authorization(peer).policy.charters for rule in one.policy]
+    """Return whether a charter has a rule for `shell` itself, rather than only a wildcard."""
+    rules = [rule for charter in get_authorization(peer).policy.charters for rule in charter.policy]
     return any((rule.effect, rule.kind) == (RUN_EFFECT, SHELL) for rule in rules)
 
 
@@ -252,15 +304,26 @@ def request_run_approval(
     check: str = "",
     attempt: int = 0,
 ) -> None:
-    """Ask the stewards whether a task may begin; inside a transaction.
+    """Ask the stewards to approve a task. Must be called inside a transaction.
 
-    HumanNeededError where too much waits for them already, UsageError where it is too long.
+    Args:
+        peer: The local peer.
+        task_id: The task's full ID.
+        text: The task description that the stewards see.
+        method: The method that will run the task.
+        decision: The policy decision that requires the approval.
+        check: The task's check command, if any.
+        attempt: The attempt that the request is for.
+
+    Raises:
+        HumanNeededError: Too many requests are already waiting.
+        UsageError: The task is too long for a request.
     """
-    body = Wanted(task=task_id, method=method, text=text, check=check)
+    offer = TaskOffer(task=task_id, method=method, text=text, check=check)
     try:
-        item = approval_requests.compose_automatic(peer, body)
+        item = approval_requests.compose_automatic(peer, offer)
     except ValueError as error:
-        raise UsageError(f"no steward can be asked for this: {error}") from error
+        raise UsageError(f"cannot request a steward's approval for this task: {error}") from error
     if reason := approval_requests.find_refusal_reason(peer, [item]):
         raise HumanNeededError(reason)
     approval_requests.hold_for_approval(
@@ -270,45 +333,52 @@ def request_run_approval(
 
 
 def authorize_start(peer: Context, task: Task) -> bool:
-    """Whether a task that a worker has claimed may be done by what holds now.
+    """Return whether the current policy allows a task that a worker has just claimed to start.
 
-    If not, it waits for a steward's yes, or has failed.
+    If not, the task is held for a steward's approval or failed permanently.
     """
     home = peer.home
-    now = peer.clock.wall_ms()
+    now_ms = peer.clock.wall_ms()
     options = task.options
     try:
-        permit = _evaluate_run_policy(peer, task.method, options, is_from_agent=task.depth > 0)
-        _reject_if_forbidden(peer, permit)
-        if permit.verdict == "notice" and task.attempt == 1:
+        decision = _evaluate_run_policy(peer, task.method, options, is_from_agent=task.depth > 0)
+        _reject_if_forbidden(peer, decision)
+        if decision.verdict == "notice" and task.attempt == 1:
             with home.transaction(durable=False):
-                home.approvals.count_action("notice", RUN_EFFECT, permit.kind)
-        if permit.verdict != "approve" or home.approvals.is_task_approved(task.id):
+                home.approvals.count_action("notice", RUN_EFFECT, decision.kind)
+        if decision.verdict != "approve" or home.approvals.is_task_approved(task.id):
             return True
         with home.transaction():
-            if home.tasks.apply_event(task, "let go", now, held=1, why=""):
+            if home.tasks.apply_event(task, "let go", now_ms, held=1, why=""):
                 request_run_approval(
-                    peer, task.id, task.text, task.method, permit, options.check, task.attempt
+                    peer, task.id, task.text, task.method, decision, options.check, task.attempt
                 )
     except SomaError as error:
         with home.transaction():
-            home.tasks.apply_event(task, "given up", now, why=one_line(str(error), 300))
+            home.tasks.apply_event(task, "given up", now_ms, why=one_line(str(error), 300))
     return False
 
 
 def check_can_modify(peer: Context, task: Task, *, is_note: bool = False) -> None:
-    """HumanNeededError where an agent decides about a task that it did not add.
+    """Check that the calling process may modify a task. An agent may modify only its subtasks.
 
-    `tells`: it only says something, which whoever added its own task may hear, too.
+    Args:
+        peer: The local peer.
+        task: The task to modify.
+        is_note: Whether the caller only adds a note, which it may also do for its ancestors.
+
+    Raises:
+        HumanNeededError: The caller is the agent of an unrelated task.
     """
-    by = get_calling_task(peer)
-    causes = peer.home.tasks.list_ancestry
-    if by is None:
+    caller = get_calling_task(peer)
+    list_ancestry = peer.home.tasks.list_ancestry
+    if caller is None:
         return
-    above = [one.row_id for one in causes(task)[1:]]
-    if by.row_id not in above and not (
-        is_note and task.row_id in [one.row_id for one in causes(by)[1:]]
+    ancestor_ids = [ancestor.row_id for ancestor in list_ancestry(task)[1:]]
+    if caller.row_id not in ancestor_ids and not (
+        is_note and task.row_id in [ancestor.row_id for ancestor in list_ancestry(caller)[1:]]
     ):
         raise HumanNeededError(
-            f"{task.id[:8]} is not for the agent of {by.id[:8]} to decide; it steers what it added"
+            f"the agent of task {caller.id[:8]} may modify only its own subtasks, not task "
+            f"{task.id[:8]}"
         )

@@ -1,6 +1,6 @@
-"""What a task made is brought to where a person wants it: commits as a branch, files into a folder.
+"""Copy a task's result out of the home: commits to a git branch, files to a directory.
 
-Nothing that is there is ever written over, neither a file nor a branch.
+An existing file or branch is never overwritten.
 """
 
 from __future__ import annotations
@@ -11,19 +11,26 @@ import shutil
 from peer.core.context import Context
 from peer.core.text import JsonModel
 from peer.storage.paths import expand_user_path
-from peer.tasks.queue import get_task_dir
+from peer.tasks.paths import get_task_dir
 from peer.tasks.task_branch import find_branch_source
 from peer.tasks.user_repository import UserRepository, name_branch
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 from soma_protocol.records import record
 
-RESULT_DIR = "result"  # the files that an agent handed in, in the folder of its task
+RESULT_DIR = "result"  # In a task's directory: the files submitted with its result.
 
 
 @record
 class FetchResult(JsonModel):
-    """`branch` of the repository `repo`, both empty where there is none; `files`: their paths."""
+    """The locations to which a task's commits and files were copied.
+
+    Attributes:
+        task: The task's ID.
+        repo: The repository that has the branch, or empty if the task has no commits.
+        branch: The name of that branch, or empty.
+        files: The paths of the copied files.
+    """
 
     task: str
     repo: str
@@ -32,46 +39,55 @@ class FetchResult(JsonModel):
 
 
 def fetch_result(peer: Context, prefix: str, into: str | None, branch: str | None) -> FetchResult:
-    """Bring branch and files of a task; see `Fetched`.
+    """Copy a task's result files to a directory and its commits to a branch.
 
-    NotFoundError where it made neither, UsageError where something of that name is there.
+    Args:
+        peer: The local peer.
+        prefix: The task's ID or a unique prefix of it.
+        into: The target directory and repository. By default, files go to the current directory and
+            commits to the task's repository.
+        branch: The branch name. The default is `peer/ID`.
+
+    Raises:
+        NotFoundError: The task has produced neither files nor commits.
+        UsageError: A target file or branch already exists.
     """
     task = peer.home.tasks.get(prefix)
-    made = canonical.decode(task.metadata_json.encode())
-    names = made.get("files", [])
+    metadata = canonical.decode(task.metadata_json.encode())
+    names = metadata.get("files", [])
     repo = task.options.repo
     folder = os.path.abspath(expand_user_path(into or "."))
     if branch and not repo:
-        raise UsageError(f"{task.id[:8]} has no branch; leave out --branch")
+        raise UsageError(f"task {task.id[:8]} has no branch; remove --branch")
     branch_source = find_branch_source(peer, task) if repo else None
     if branch_source is None and not names:
-        raise NotFoundError(f"{task.id[:8]} has made no files and no commits so far")
-    if made.get("changed") == [] and not names:
-        raise NotFoundError(f"{task.id[:8]} changed nothing in {repo}")
-    pairs = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)
-    where = ""
-    name = ""
+        raise NotFoundError(f"task {task.id[:8]} has not produced any files or commits yet")
+    if metadata.get("changed") == [] and not names:
+        raise NotFoundError(f"task {task.id[:8]} changed nothing in {repo}")
+    copies = _plan_copies(os.path.join(get_task_dir(peer, task.id), RESULT_DIR), names, folder)
+    target_repo = ""
+    target_branch = ""
     if branch_source is not None:
         # Another peer's task has no repository of this user, so the default is the current one.
-        where = folder if into or task.options.keeper else repo
-        name = branch or name_branch(task.id)
-        UserRepository(where).copy_branch(branch_source, name_branch(task.id), name)
-    for source, target in pairs:
+        target_repo = folder if into or task.options.keeper else repo
+        target_branch = branch or name_branch(task.id)
+        UserRepository(target_repo).copy_branch(branch_source, name_branch(task.id), target_branch)
+    for source, target in copies:
         try:
-            with open(source, "rb") as old, open(target, "xb") as new:
-                shutil.copyfileobj(old, new)
+            with open(source, "rb") as source_file, open(target, "xb") as target_file:
+                shutil.copyfileobj(source_file, target_file)
         except OSError as error:
-            raise HomeError(f"{target} cannot be written ({error.strerror})") from error
-    return FetchResult(task.id, where, name, tuple(target for _, target in pairs))
+            raise HomeError(f"cannot write {target} ({error.strerror})") from error
+    return FetchResult(task.id, target_repo, target_branch, tuple(target for _, target in copies))
 
 
 def _plan_copies(source: str, names: list[str], folder: str) -> list[tuple[str, str]]:
-    """Where each file is, and where it is to be; UsageError where one is there."""
-    pairs = [
+    """Return the source and target path of each file, or raise UsageError if a target exists."""
+    copies = [
         (os.path.join(source, name), os.path.join(folder, name))
         for name in map(os.path.basename, names)
     ]
-    for _, target in pairs:
+    for _, target in copies:
         if os.path.lexists(target):
-            raise UsageError(f"{target} is there already; name another folder with --into")
-    return pairs
+            raise UsageError(f"{target} already exists; choose another directory with --into")
+    return copies

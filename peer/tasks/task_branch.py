@@ -27,7 +27,7 @@ from peer.tasks.bundles import Bundle, unpack_bundle
 from peer.tasks.git import Git
 from peer.tasks.git_rules import GitRules, read_rules
 from peer.tasks.mirror import Mirror, StagingRepository, name_mirror, open_staging_repository
-from peer.tasks.queue import get_task_dir
+from peer.tasks.paths import get_task_dir
 from peer.tasks.read_only import check_read_only_paths
 from peer.tasks.user_repository import UserRepository, name_branch
 from soma_protocol.errors import SomaError, UsageError

@@ -24,7 +24,7 @@ from peer.core.text import one_line
 from peer.storage.tasks import Task
 from peer.tasks.git import Git
 from peer.tasks.git_rules import install_rules
-from peer.tasks.queue import get_task_dir
+from peer.tasks.paths import get_task_dir
 from peer.tasks.read_only import ChangeRefusedError, format_paths
 from peer.tasks.snapshot import PLACEHOLDERS, Confine, take_snapshot
 from peer.tasks.task_branch import WORKSPACE, TaskBranch, load_state, open_branch

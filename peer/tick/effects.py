@@ -255,7 +255,10 @@ def _check_confidentiality(peer: Context, effect: Effect, item: Item) -> str | N
     if effect.to != item.head.author:
         return "what was encrypted is answered to its author alone"
     if encryption.find_encryption_key(peer, effect.to) is None:
-        return f"the answer cannot be encrypted; a steward runs `peer admit {peer.short_name(effect.to)}`"
+        return (
+            "the answer cannot be encrypted; a steward runs `peer admit "
+            f"{peer.short_name(effect.to)}`"
+        )
     return None
 
 
@@ -293,20 +296,25 @@ def _apply_local_effect(
 
             return schedule_auto_answer(peer, item)
         case HandleTask():
-            from peer.tasks import (
-                assignee,
-                dispatch,  # few peers work for others
-            )
-
-            if isinstance(item.body, TaskOffer):
-                return assignee.accept_offer(peer, item)
-            is_mine = isinstance(item.body, TaskUpdate) and home.tasks.exists(item.body.task)
-            return (
-                dispatch.handle_assignee_update(peer, item)
-                if is_mine
-                else assignee.handle_coordinator_update(peer, item)
-            )
+            return _handle_task_message(peer, item)
     return None
+
+
+def _handle_task_message(peer: Context, item: Item) -> str | None:
+    """Route a task offer or update to its handler, and return the reason if it has no effect."""
+    from peer.tasks import assignee, claims, dispatch  # Most peers never exchange tasks.
+
+    body = item.body
+    if isinstance(body, TaskOffer):
+        if claims.handle_claimable_offer(peer, item):
+            return None
+        return assignee.accept_offer(peer, item)
+    if not isinstance(body, TaskUpdate) or not peer.home.tasks.exists(body.task):
+        return assignee.handle_coordinator_update(peer, item)
+    if body.step == "claim":
+        claims.handle_claim(peer, peer.home.tasks.get(body.task), item.head.author)
+        return None
+    return dispatch.handle_assignee_update(peer, item)
 
 
 def _find_original_item(peer: Context, author: str, item_id: str) -> str | None:

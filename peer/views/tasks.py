@@ -1,4 +1,4 @@
-"""Tasks as people and programs see them: one, what was lately done, what waits for a person."""
+"""Read-only summaries of tasks: list rows, details, daily totals and items that need attention."""
 
 from __future__ import annotations
 
@@ -10,21 +10,25 @@ from peer.core.lock import is_held
 from peer.core.text import Row, format_timestamp, one_line
 from peer.storage import statistics
 from peer.storage.tasks import Session, Task
-from peer.tasks.launcher import slot_lock_name
-from peer.tasks.queue import PACKED, get_task_dir
+from peer.tasks.environment import slot_lock_name
+from peer.tasks.paths import get_task_dir
+from peer.tasks.updates import PACKED
+from peer.tasks.user_repository import list_branches_containing
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.records import field_names
 from soma_protocol.tasks import FINISHED_STATES, Lifecycle
 
-MAX_LISTED_TASKS = 5  # tasks that are named one by one where a person has to do something
+MAX_LISTED_TASKS = 5  # Further tasks that need attention are summarized in one item.
 
 
 def summarize_task(peer: Context, task: Task) -> Row:
-    """The members of `peer.views.models.Task`, but for `more`."""
+    """Return the fields of `peer.views.models.Task` for a task, except the details in `more`."""
     sessions = peer.home.tasks.list_sessions(task)
-    waits = task.state == "waiting"
-    before = peer.home.tasks.list_dependencies(task) if task.open_dependencies and waits else []
-    timed = task.state == "scheduled" or (waits and task.not_before_ms)
+    is_waiting = task.state == "waiting"
+    dependencies = (
+        peer.home.tasks.list_dependencies(task) if task.open_dependencies and is_waiting else []
+    )
+    has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
     return {
         "id": task.id,
         "text": task.text,
@@ -41,73 +45,84 @@ def summarize_task(peer: Context, task: Task) -> Row:
         "labels": task.options.labels,
         "added": format_timestamp(task.added_at),
         "since": format_timestamp(task.since_ms),
-        "begins": format_timestamp(task.not_before_ms) if timed else None,
-        "waits_for": tuple(one.id for one in before if one.state not in FINISHED_STATES),
+        "begins": format_timestamp(task.not_before_ms) if has_start_time else None,
+        "waits_for": tuple(
+            other.id for other in dependencies if other.state not in FINISHED_STATES
+        ),
         "held": bool(task.awaiting_approval),
-        "tokens": sum(one.tokens for one in sessions),
-        "cost": sum(one.micro_usd for one in sessions) / 1_000_000,
+        "tokens": sum(session.tokens for session in sessions),
+        "cost": sum(session.micro_usd for session in sessions) / 1_000_000,
     }
 
 
 def _get_agent_lifecycle(peer: Context, task: Task, sessions: list[Session]) -> Lifecycle | None:
-    """Of the agent that is at a task here, or was last; dead once the kernel freed the lock."""
-    if not sessions or task.is_finished or "@" in sessions[-1].engine:  # a peer, or a person
+    """Return the state of a task's latest local agent; `dead` if its slot lock is free."""
+    # An address means another peer or a user, not a local agent.
+    if not sessions or task.is_finished or "@" in sessions[-1].engine:
         return None
-    last = sessions[-1]
-    if last.ended_ms or last.reason:
-        return last.state
-    is_at_it = task.slot is not None and last.attempt == task.attempt
+    session = sessions[-1]
+    if session.ended_ms or session.reason:
+        return session.state
+    is_current = task.slot is not None and session.attempt == task.attempt
     return (
-        last.state if is_at_it and is_held(peer.folder, slot_lock_name(task.slot or 0)) else "dead"
+        session.state
+        if is_current and is_held(peer.folder, slot_lock_name(task.slot or 0))
+        else "dead"
     )
 
 
 def _describe_assignee(peer: Context, task: Task, sessions: list[Session]) -> str:
-    """Who does a task, or is to, or did it last, in a word or two."""
+    """Return a short label for the peer, user or engine that runs, will run or last ran a task."""
     options = task.options
-    who = task.assignee
-    if task.state == "open" and who not in (None, "", peer.address):
-        return "nobody"  # who keeps it lets me see it
-    if who == "" and not task.is_finished:
+    runner = task.assignee
+    if task.state == "open" and runner not in (None, "", peer.address):
+        return "nobody"  # The coordinator has only advertised the task.
+    if runner == "" and not task.is_finished:
         return options.on or f"squad {options.squad}"
-    if not who:
-        who = f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else task.method
-    return "you" if who == peer.address else peer.short_name(who)
+    if not runner:
+        runner = f"{sessions[-1].engine} {sessions[-1].model}".rstrip() if sessions else task.method
+    return "you" if runner == peer.address else peer.short_name(runner)
 
 
 def _get_last_renewal(peer: Context, task: Task) -> str | None:
-    """When another peer last said that it is at a task of mine."""
+    """Return when the remote assignee's heartbeat last renewed a task's lease, if it has."""
     if task.state != "running" or task.assignee in (None, "", peer.address):
         return None
-    row = peer.home.neighbours.all().get(peer.short_name(task.assignee or ""))
-    return format_timestamp(row.seen_wall) if row and task.lease_id in row.work else None
+    neighbour = peer.home.neighbours.all().get(peer.short_name(task.assignee or ""))
+    return (
+        format_timestamp(neighbour.seen_wall)
+        if neighbour and task.lease_id in neighbour.work
+        else None
+    )
 
 
 def get_task_details(peer: Context, task: Task) -> Row:
-    """What else is known of a task; what is as usual is left out of how it is to be done."""
-    said = canonical.decode(task.options_json.encode())
-    made = canonical.decode(task.metadata_json.encode())
-    assert isinstance(said, dict)
-    if task.state == "done" and made.get("changed") and not task.options.keeper:
-        from peer.tasks.user_repository import list_branches_containing  # Few tasks need git.
-
-        if branches := list_branches_containing(task.options.repo, made["commit"]):
-            made["merged"] = branches
-    return {name: said[name] for name in field_names(type(task.options)) if name in said} | {
-        "after": [one.id for one in peer.home.tasks.list_dependencies(task)],
+    """Return a task's non-default options, dependencies, attempts, notes and result metadata."""
+    options = canonical.decode(task.options_json.encode())
+    metadata = canonical.decode(task.metadata_json.encode())
+    assert isinstance(options, dict)
+    has_commits = task.state == "done" and metadata.get("changed") and not task.options.keeper
+    if has_commits and (
+        branches := list_branches_containing(task.options.repo, metadata["commit"])
+    ):
+        metadata["merged"] = branches
+    return {name: options[name] for name in field_names(type(task.options)) if name in options} | {
+        "after": [dependency.id for dependency in peer.home.tasks.list_dependencies(task)],
         "tries": task.failed_attempts,
         "key": task.key,
-        "attempts": [_summarize_session(one) for one in peer.home.tasks.list_sessions(task)],
+        "attempts": [
+            _summarize_session(session) for session in peer.home.tasks.list_sessions(task)
+        ],
         "notes": [
             {
-                "at": format_timestamp(one.timestamp_ms),
-                "from": one.sender,
-                "text": one.text,
-                "told": bool(one.delivered),
+                "at": format_timestamp(note.timestamp_ms),
+                "from": note.sender,
+                "text": note.text,
+                "told": bool(note.delivered),
             }
-            for one in peer.home.tasks.list_notes(task)
+            for note in peer.home.tasks.list_notes(task)
         ],
-        "made": {name: value for name, value in made.items() if name != PACKED},
+        "made": {name: value for name, value in metadata.items() if name != PACKED},
         "folder": get_task_dir(peer, task.id),
     }
 
@@ -127,67 +142,83 @@ def _summarize_session(session: Session) -> Row:
 
 
 def summarize_last_day(peer: Context) -> Row:
-    """What was done and failed in the last day, and what that took; who is at how many now."""
-    since = peer.clock.wall_ms() - DAY_MS
-    ended = peer.home.tasks.count_finished_since(since)
-    (tokens, micros) = peer.home.tasks.sum_usage(since)
-    others = Counter(
-        peer.short_name(one.assignee or "") for one in peer.home.tasks.list_dispatched()
+    """Return the task outcomes and usage of the last 24 hours, and current assignments."""
+    since_ms = peer.clock.wall_ms() - DAY_MS
+    finished = peer.home.tasks.count_finished_since(since_ms)
+    tokens, micro_usd = peer.home.tasks.sum_usage(since_ms)
+    counts_by_assignee = Counter(
+        peer.short_name(task.assignee or "") for task in peer.home.tasks.list_dispatched()
     )
     return {
-        "done": ended.get("done", 0),
-        "failed": ended.get("failed", 0),
+        "done": finished.get("done", 0),
+        "failed": finished.get("failed", 0),
         "tokens": tokens,
-        "cost": micros / 1_000_000,
-        "with": dict(others),
+        "cost": micro_usd / 1_000_000,
+        "with": dict(counts_by_assignee),
     }
 
 
 def list_attention_items(peer: Context) -> list[Row]:
-    """What a person has to decide: results to be looked at, and tasks that failed.
+    """Return attention items for results awaiting review, failed tasks and expired leases.
 
-    What failed only because of another one is not told: it begins again with that.
+    A task that failed only because of a dependency is omitted, since it is retried with it.
     """
-    found = list[Row]()
-    since = 0
-    for one in peer.home.tasks.list_by_state(("review", "failed")):
-        short = one.id[:8]
-        what = one_line(one.text or one.method, 60)
-        if one.state == "review":
-            text = f"the result of {short} waits for you: {what}"
-            if one.reason:  # after all tries
-                text = f"no result of {short} was accepted: {what}: {one_line(one.reason, 100)}"
-            mend = (
-                f"`peer task show {short}`, then `peer task accept {short}`, or `peer task return"
-                f" {short} WHY`"
+    items = list[Row]()
+    since_ms = 0
+    for task in peer.home.tasks.list_by_state(("review", "failed")):
+        short_id = task.id[:8]
+        title = one_line(task.text or task.method, 60)
+        if task.state == "review":
+            text = f"the result of task {short_id} needs your review: {title}"
+            if task.reason:  # Every attempt failed its check.
+                text = (
+                    f"task {short_id} failed its check on every attempt: {title}: "
+                    f"{one_line(task.reason, 100)}"
+                )
+            remedy = (
+                f"review it with `peer task show {short_id}`, then run `peer task accept "
+                f"{short_id}` or `peer task return {short_id} REASON`"
             )
-        elif one.open_dependencies or one.options.keeper:  # who decides what comes next
+        elif task.open_dependencies or task.options.keeper:
+            # The dependency or the coordinator determines the next step.
             continue
         else:
-            text = f"{short} failed: {what}: {one_line(one.reason, 100)}"
-            mend = f"`peer task retry {short}` begins again, `peer task stop {short}` puts it away"
-        since = one.since_ms
-        found.append(_build_attention_item(peer, short, text, mend, since))
-    if (more := len(found) - MAX_LISTED_TASKS) > 1:
-        text = f"{more} more tasks wait for you, or failed"
-        found[MAX_LISTED_TASKS:] = [
-            _build_attention_item(peer, "more", text, "`peer tasks` lists them", since)
+            text = f"task {short_id} failed: {title}: {one_line(task.reason, 100)}"
+            remedy = (
+                f"retry it with `peer task retry {short_id}`, or dismiss it with `peer task stop "
+                f"{short_id}`"
+            )
+        since_ms = task.since_ms
+        items.append(_build_attention_item(peer, short_id, text, remedy, since_ms))
+    if (omitted_count := len(items) - MAX_LISTED_TASKS) > 1:
+        text = f"{omitted_count} more tasks need your review or have failed"
+        items[MAX_LISTED_TASKS:] = [
+            _build_attention_item(peer, "more", text, "list them with `peer tasks`", since_ms)
         ]
-    return [*found, *_list_expired_leases(peer)]
+    return [*items, *_list_expired_leases(peer)]
 
 
 def _list_expired_leases(peer: Context) -> Iterator[Row]:
-    """Who fell silent at a task since yesterday, and who has it now."""
-    since = peer.clock.wall_ms() - DAY_MS
-    doing = {"done": "did it", "running": "is at it"}
-    for number, who, at in statistics.list_expired_leases(peer.home.db, since):
-        task = peer.home.tasks.get_by_row_id(number)
-        now = f"{_describe_assignee(peer, task, peer.home.tasks.list_sessions(task))} {doing.get(task.state, '')}"
-        if task.state not in doing:
-            now = "nobody has it yet" if task.state in ("open", "waiting") else f"it {task.state}"
-        text = f"{peer.short_name(who)} fell silent at {task.id[:8]}, and {now}: {one_line(task.text, 60)}"
-        mend = f"`peer task show {task.id[:8]}` has the whole story"
-        yield _build_attention_item(peer, f"{task.id[:8]}:{at}", text, mend, at, "warn")
+    """Yield a warning for each lease that expired in the last day, with its task's state."""
+    since_ms = peer.clock.wall_ms() - DAY_MS
+    progress = {"done": "has finished it", "running": "is running it"}
+    for row_id, address, expired_ms in statistics.list_expired_leases(peer.home.db, since_ms):
+        task = peer.home.tasks.get_by_row_id(row_id)
+        if task.state in progress:
+            runner = _describe_assignee(peer, task, peer.home.tasks.list_sessions(task))
+            status = f"{runner} {progress[task.state]}"
+        elif task.state in ("open", "waiting"):
+            status = "it has not been reassigned yet"
+        else:
+            status = f"its state is now {task.state}"
+        text = (
+            f"the lease of {peer.short_name(address)} on task {task.id[:8]} expired, and {status}: "
+            f"{one_line(task.text, 60)}"
+        )
+        remedy = f"see its history with `peer task show {task.id[:8]}`"
+        yield _build_attention_item(
+            peer, f"{task.id[:8]}:{expired_ms}", text, remedy, expired_ms, "warn"
+        )
 
 
 def _build_attention_item(

@@ -1,0 +1,56 @@
+"""Environment variables, locks and the search path that workers share with the rest of the peer."""
+
+from __future__ import annotations
+
+import os
+
+from peer.core.context import Context
+from peer.core.settings import AGENT_MARKERS
+
+WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.
+TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
+AGENT_VARIABLE = "PEER_AGENT"  # The address that a task's processes send messages as.
+USER_PATH_KEY = "path"
+
+
+def is_called_by_agent() -> bool:
+    """Return whether a connected agent or a task started this process."""
+    return any(map(os.environ.get, AGENT_MARKERS))
+
+
+def slot_lock_name(slot: int) -> str:
+    """Return the name of a worker slot's lock file. The kernel unlocks it when the worker exits."""
+    return f"worker-{slot}.lock"
+
+
+def list_worker_slots(peer: Context) -> range:
+    """Return the numbers of the slots in which workers may run.
+
+    Each agent that waits for its subtasks adds a slot, so that it cannot starve them.
+    """
+    return range(peer.settings.work.slots + peer.home.tasks.count_waiting_for_subtasks())
+
+
+def record_user_path(peer: Context) -> None:
+    """Remember the user's PATH, because schedulers start ticks with a shorter one.
+
+    An agent's PATH is ignored, because the sandbox can read every directory on it.
+    """
+    if is_called_by_agent():
+        return
+    path = os.environ.get("PATH", "")
+    if path and peer.home.state.get_text(USER_PATH_KEY) != path:
+        with peer.home.transaction(durable=False):
+            peer.home.state.put(USER_PATH_KEY, path)
+
+
+def apply_user_path(peer: Context) -> None:
+    """Extend this process's PATH with the directories of the user's recorded PATH."""
+    os.environ["PATH"] = get_search_path(peer)
+
+
+def get_search_path(peer: Context) -> str:
+    """Return this process's PATH followed by the user's recorded PATH, without duplicates."""
+    current = os.environ.get("PATH", "").split(os.pathsep)
+    recorded = (peer.home.state.get_text(USER_PATH_KEY) or "").split(os.pathsep)
+    return os.pathsep.join(dict.fromkeys(entry for entry in [*current, *recorded] if entry))

@@ -1,0 +1,244 @@
+"""Validate new tasks and add them to the queue, including the occurrences of recurring tasks.
+
+A task is committed to the database before the caller learns its ID. Input files are copied first,
+and are deleted again if the task is not added.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from peer.core.context import Context
+from peer.core.validation import check_utf8, validate_text, validate_topics
+from peer.delivery.key_state import require_not_exported
+from peer.storage.paths import make_private_folder
+from peer.storage.task_options import DEFAULT_TASK_OPTIONS, TaskOptions
+from peer.storage.tasks import Task
+from peer.tasks import permissions
+from peer.tasks.dispatch import validate_remote_task
+from peer.tasks.environment import is_called_by_agent
+from peer.tasks.methods import list_methods, uses_agent
+from peer.tasks.paths import FILES, get_task_dir
+from peer.tasks.queue import check_dependencies, next_occurrence_ms
+from peer.tasks.user_repository import UserRepository
+from soma_protocol import canonical, tasks
+from soma_protocol.errors import UsageError
+from soma_protocol.records import replace
+from soma_protocol.tasks import BUILTIN_METHODS, THINK
+
+
+def add_task(
+    peer: Context,
+    text: str,
+    *,
+    method: str = "",
+    options: TaskOptions | None = None,
+    key: str | None = None,
+    priority: int = 2,
+    after: Sequence[str] = (),
+    files: Sequence[str] = (),
+    parent: Task | None = None,
+) -> Task:
+    """Validate a task and add it to the queue.
+
+    Args:
+        peer: The local peer.
+        text: The task description, or the command of a shell task.
+        method: The method that runs the task. By default it is inferred from the text, with `agent`
+            as the fallback.
+        options: Further options, such as the repository or the peer to run on.
+        key: An idempotency key. If a task with this key exists, it is returned instead.
+        priority: From 0 (most urgent) to 4.
+        after: ID prefixes of the tasks that must finish first.
+        files: Paths of input files, which are copied.
+        parent: The task whose agent submits this one. By default it is the task, if any, that
+            started this process.
+
+    Returns:
+        The stored task, which may be waiting for a steward's approval.
+
+    Raises:
+        UsageError: The task or its options are invalid.
+        NotFoundError: A dependency, the target peer or the squad does not exist.
+        HumanNeededError: Policy forbids the task.
+    """
+    options = options or DEFAULT_TASK_OPTIONS
+    parent = parent or permissions.get_calling_task(peer)
+    if parent is not None or is_called_by_agent():
+        options = replace(options, by_agent=True)
+    with peer.home.db.pin_data_version():
+        require_not_exported(peer)
+    if key is not None:
+        check_utf8(key, "the key")
+        if (existing := peer.home.tasks.get_by_key(key)) is not None:
+            return existing
+    text, method = _validate_task(peer, text, method, options, priority)
+    if parent is not None and not options.engine and uses_agent(peer, method):
+        # Another engine could have more permissions than the parent's.
+        options = replace(options, engine=parent.options.engine)
+    if options.repo:
+        options = replace(options, repo=os.path.abspath(options.repo))
+        UserRepository(options.repo)  # This raises if tasks cannot run there.
+    if after and options.every:
+        raise UsageError("a recurring task cannot depend on other tasks; remove --after")
+    dependencies = [peer.home.tasks.get(prefix) for prefix in after]
+    if parent is not None:
+        permissions.check_predecessors(peer, parent, dependencies)
+    check_dependencies(method, dependencies)
+    if files or options.files:
+        options = replace(options, files=tuple(files))
+    decision = permissions.authorize_task(peer, method, text, parent, options)
+    # A recurring task requests approval for each occurrence when that starts.
+    needs_approval = decision.verdict == "approve" and not options.every
+    task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
+    now_ms = peer.clock.wall_ms()
+    not_before_ms = next_occurrence_ms(peer, options.every, now_ms) if options.every else 0
+    if parent is not None:  # A subtask is more urgent than its parent, which may be waiting for it.
+        priority = min(priority, max(parent.priority - 1, 0))
+    with _stage_input_files(peer, task_id, files) as names, peer.home.transaction():
+        if names != options.files:
+            options = replace(options, files=names)
+        if key is not None and (existing := peer.home.tasks.get_by_key(key)) is not None:
+            return existing  # Another process added it first.
+        permissions.check_brain_task_limit(peer, parent)
+        check_dependencies(
+            method, [peer.home.tasks.get_by_row_id(task.row_id) for task in dependencies]
+        )
+        added = peer.home.tasks.add(
+            task_id,
+            text,
+            method,
+            options,
+            now_ms,
+            key=key,
+            priority=priority,
+            after=dependencies,
+            not_before_ms=not_before_ms,
+            awaiting_approval=needs_approval,
+            cause=parent and parent.id,
+            depth=parent.depth + 1 if parent else 0,
+        )
+        if needs_approval:
+            permissions.request_run_approval(peer, task_id, text, method, decision, options.check)
+        return peer.home.tasks.get_by_row_id(added.row_id) if needs_approval else added
+
+
+def _validate_task(
+    peer: Context, text: str, method: str, options: TaskOptions, priority: int
+) -> tuple[str, str]:
+    """Return the validated text and method of a new task, or raise UsageError."""
+    if not 0 <= priority <= 4:
+        raise UsageError(f"invalid priority {priority}; use 0 (most urgent) to 4")
+    validate_topics(options.labels)
+    method = method or tasks.infer_method(text)
+    if method not in tasks.TEXTLESS_METHODS or text:
+        text = validate_text(text)
+    if method == "sleep" and tasks.parse_sleep_seconds(text) is None:
+        raise UsageError(
+            f"invalid sleep duration {text[:40]!r}; use a form such as `5 seconds` or `2 minutes`"
+        )
+    if options.is_remote:
+        validate_remote_task(peer, text, method, options)
+    elif method not in BUILTIN_METHODS and method not in (*list_methods(peer), THINK):
+        raise UsageError(
+            f"unknown method {method[:40]!r}; choose from {', '.join(list_methods(peer))}"
+        )
+    if not uses_agent(peer, method) and (options.repo or options.engine or options.model):
+        raise UsageError(
+            f"method {method} does not use an agent; remove --repo, --engine and --model"
+        )
+    if options.check and method in BUILTIN_METHODS:
+        raise UsageError(
+            f"the result of the built-in method {method} cannot be checked; remove --check"
+        )
+    return text, method
+
+
+def copy_task_files(
+    peer: Context, task_id: str, subdirectory: str, files: Sequence[str]
+) -> tuple[str, ...]:
+    """Copy files into a subdirectory of a task's directory.
+
+    Args:
+        peer: The local peer.
+        task_id: The task's full ID.
+        subdirectory: The name of the subdirectory, which is created if necessary.
+        files: The paths of the files.
+
+    Returns:
+        The names of the copies.
+
+    Raises:
+        UsageError: Two files have the same name, or a file cannot be read.
+    """
+    folder = os.path.join(get_task_dir(peer, task_id), subdirectory)
+    make_private_folder(folder)
+    names: list[str] = []
+    for path in files:
+        name = os.path.basename(os.path.abspath(path))
+        if name in names:
+            raise UsageError(f"two input files are named {name}; rename one")
+        try:
+            shutil.copyfile(path, os.path.join(folder, name))
+        except OSError as error:
+            raise UsageError(f"cannot read {path} ({error.strerror or error})") from error
+        names.append(name)
+    return tuple(names)
+
+
+@contextmanager
+def _stage_input_files(
+    peer: Context, task_id: str, files: Sequence[str]
+) -> Iterator[tuple[str, ...]]:
+    """Copy a new task's input files and yield their names; delete them if the task is not added."""
+    try:
+        yield copy_task_files(peer, task_id, FILES, files) if files else ()
+    finally:
+        if files and not peer.home.tasks.exists(task_id):
+            shutil.rmtree(get_task_dir(peer, task_id), ignore_errors=True)
+
+
+def enqueue_due_tasks(peer: Context) -> None:
+    """Open the delayed tasks that are due, and add the due occurrences of recurring tasks."""
+    now_ms = peer.clock.wall_ms()
+    with peer.home.transaction():
+        peer.home.tasks.promote_due(now_ms)
+    for template in peer.home.tasks.list_recurring():
+        if template.not_before_ms <= now_ms or template.since_ms > now_ms:
+            _add_occurrence(peer, template, now_ms)
+
+
+def _add_occurrence(peer: Context, template: Task, now_ms: int) -> None:
+    """Reschedule a recurring task, and add its occurrence unless the last one is still queued."""
+    tasks = peer.home.tasks
+    key = f"{template.id}:{template.not_before_ms}"
+    is_due = (
+        template.not_before_ms <= now_ms
+        and tasks.get_by_key(key) is None
+        and not tasks.has_queued_occurrence(template)
+    )
+    task_id = canonical.encode_base32(peer.entropy.random_bytes(16))
+    options = replace(template.options, every="")
+    paths = [os.path.join(get_task_dir(peer, template.id), FILES, name) for name in options.files]
+    with _stage_input_files(peer, task_id, paths if is_due else ()), peer.home.transaction():
+        if tasks.get_by_row_id(template.row_id) != template:
+            return  # Another worker got here first, or the task was cancelled.
+        if is_due:
+            tasks.add(
+                task_id,
+                template.text,
+                template.method,
+                options,
+                now_ms,
+                key=key,
+                priority=template.priority,
+                cause=template.id,
+            )
+            for note in tasks.list_notes(template):
+                tasks.add_note(tasks.get(task_id), note.sender, note.text, now_ms)
+        tasks.reschedule(
+            template.row_id, next_occurrence_ms(peer, template.options.every, now_ms), now_ms
+        )
