@@ -1,4 +1,4 @@
-"""Calling an address with JSON."""
+"""Post JSON over HTTP without leaking secrets into redirects or error messages."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ _MAX_ERROR_BYTES = 4_096
 
 
 class HttpRequestError(Exception):
-    """What went wrong with a call, without its address, which may be a secret."""
+    """An HTTP request failed. The message omits the URL, which may contain a secret."""
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """A key goes to the address that its owner named, and to no other one."""
+    """Refuses redirects, so that an API key reaches only the URL that the user configured."""
 
     def redirect_request(self, *args: Any, **kwargs: Any) -> None:
         return None
@@ -31,32 +31,47 @@ class _NoRedirects(urllib.request.HTTPRedirectHandler):
 def post_json(
     url: str, payload: dict[str, Any], headers: Mapping[str, str], timeout_s: int = 30
 ) -> dict[str, Any]:
-    """What an address answers; FaultError where that is no JSON object, or nothing."""
+    """Send a JSON POST request and return the JSON object in the response.
+
+    Args:
+        url: The URL. Redirects are not followed.
+        payload: The request body.
+        headers: Additional request headers.
+        timeout_s: The socket timeout.
+
+    Returns:
+        The response object, or an empty dictionary if the body is not a JSON object.
+
+    Raises:
+        HttpRequestError: The connection failed or the server returned an error status.
+    """
     data = json.dumps(payload, ensure_ascii=False).encode(errors="replace")
-    mine = {"User-Agent": version.NAME, "Content-Type": "application/json", **headers}
+    all_headers = {"User-Agent": version.NAME, "Content-Type": "application/json", **headers}
     try:
         with urllib.request.build_opener(_NoRedirects).open(
-            urllib.request.Request(url, data, mine), timeout=timeout_s
-        ) as came:
-            answer = json.loads(came.read() or b"{}")
+            urllib.request.Request(url, data, all_headers), timeout=timeout_s
+        ) as response:
+            body = json.loads(response.read() or b"{}")
     except urllib.error.HTTPError as error:
         with error:
-            said_ = error.read(_MAX_ERROR_BYTES).decode(errors="replace")
-        for word in re.findall(r"[\w-]{12,}", " ".join([url, *headers.values()])):
-            said_ = said_.replace(word, "…")  # it may repeat a key
-        raise HttpRequestError(f"the answer was {error.code}: {one_line(said_, 200)}") from error
+            error_text = error.read(_MAX_ERROR_BYTES).decode(errors="replace")
+        for token in re.findall(r"[\w-]{12,}", " ".join([url, *headers.values()])):
+            error_text = error_text.replace(token, "…")  # The server may echo a key.
+        raise HttpRequestError(
+            f"the server returned HTTP {error.code}: {one_line(error_text, 200)}"
+        ) from error
     except (OSError, http.client.HTTPException) as error:
         reason = getattr(error, "reason", error)
-        raise HttpRequestError(f"no connection ({type(reason).__name__})") from error
+        raise HttpRequestError(f"connection failed ({type(reason).__name__})") from error
     except ValueError:
-        answer = {}  # those who are only told something say "ok"
-    return answer if isinstance(answer, dict) else {}
+        body = {}  # Webhooks often reply with a plain "ok".
+    return body if isinstance(body, dict) else {}
 
 
 def read_secret(name: str) -> str:
-    """A key, from an environment variable or a file of the owner's; empty where there is none."""
-    if (found := os.environ.get(name)) is not None:
-        return found
+    """Return the secret in the environment variable or file `name`, or "" if neither exists."""
+    if (value := os.environ.get(name)) is not None:
+        return value
     try:
         with open(os.path.expanduser(name), encoding="utf-8") as file:
             return file.read().strip()

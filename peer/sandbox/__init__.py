@@ -9,6 +9,6 @@ command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 - `shims` keeps version managers from obeying files in an agent's directory.
 - `files` reads files that a sandboxed process may have tampered with.
 
-`peer.tasks.permissions.sandbox_mode` decides which tasks run in the sandbox. `docs/security.md` has the
+`peer.tasks.confinement` decides which tasks run in the sandbox. `docs/security.md` has the
 threat model.
 """

@@ -67,7 +67,7 @@ def find_sandbox_problem(peer: Context) -> SandboxProblem | None:
     """
     if missing := find_missing_programs():
         return missing[0]
-    fingerprint = _fingerprint(peer)
+    fingerprint = _compute_fingerprint(peer)
     success = f"{peer.clock.wall_ms() // _SUCCESS_VALID_MS}:{fingerprint}"
     last_success = peer.home.state.get_text(_LAST_SUCCESS_KEY) or ""
     if last_success == success:
@@ -156,7 +156,7 @@ def _probe_in(peer: Context, root: str) -> str | None:
     return output or "the working directory is not writable"
 
 
-def _fingerprint(peer: Context) -> str:
+def _compute_fingerprint(peer: Context) -> str:
     """Return a hash of the programs and settings on which the probe's result depends."""
     programs = [find_srt(), *map(find_program, ("node", *_LINUX_PACKAGES))]
     versions = [(path, os.stat(path).st_mtime_ns) for path in programs if path]

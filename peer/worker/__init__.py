@@ -1,5 +1,5 @@
-"""Workers: short-lived processes that do the tasks of one peer, and end when none is left.
+"""Workers: short-lived processes that run one peer's tasks and exit when none is left.
 
-`loop` is a worker; `methods` knows how each kind of task is done, `agent` how one of the `engines`
-is. A worker is found dead by the kernel's lock of its slot, never by a timer.
+`loop` is the main loop, `methods` runs each kind of task, and `agent_session` supervises one of the
+`engines`. A dead worker is detected by the kernel lock of its slot, never by a timeout.
 """

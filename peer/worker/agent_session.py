@@ -1,9 +1,11 @@
-"""An agent does a task: it is given a brief, heard, told what people say meanwhile, and ended.
+"""Supervise one agent session: send the prompt, follow its events, relay notes and enforce limits.
 
-Rules: what it hands in with its tool `finish` is the result, else what it says last. It speaks as
-the peer whose task it does; a person's mailbox lends its name to nobody, so there it speaks as the
-peer that its program is connected as. Sessions go on where they were: after a restart or a note,
-and when a result is returned. Its lifecycle follows from the events that it prints.
+The result is the text that the agent submits with the tool `finish`, or else its last message. The
+agent sends messages as the peer that owns the task. A user's mailbox is never impersonated: there,
+the agent sends as the peer that its program is connected as.
+
+A session is resumed after a restart, a note or a returned result. Its lifecycle state is derived
+from the events that the engine prints.
 """
 
 from __future__ import annotations
@@ -22,26 +24,28 @@ from peer.tasks import brain, budgets
 from peer.tasks.engine_status import clear_cooldown
 from peer.tasks.launcher import start_worker
 from peer.tasks.permissions import get_access_level
+from peer.views.task_notes import format_note
 from peer.worker.attempt import Attempt, follow_output, resolve_sender_address
 from peer.worker.billing import describe_api_keys, list_withheld_keys
 from peer.worker.engines.base import EngineEvent, Turn
 from peer.worker.outcome import AttemptOutcome
-from peer.worker.prompt import build_prompt, format_note, join_sections
+from peer.worker.prompt import build_prompt, join_sections
 from peer.worker.rate_limits import cooldown_end_ms, start_cooldown
 from peer.worker.select_engine import API, EngineChoice, select_engine
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 from soma_protocol.tasks import THINK, Lifecycle
 
-_COMPACTED = "Your context was shortened. This is your task again; go on where you were."
-_STUCK = "Nothing was heard of you for long. Go on, or say what keeps you from it."
-MAX_IDLE_MS = 30 * 60_000  # without a tool at work: after half of it it is stuck, then ended
+_COMPACTED = "Your context was compacted. Here is your task again; continue where you left off."
+_STUCK = "You have produced no output for a long time. Continue, or explain what is blocking you."
+# An agent that is silent outside a tool call is nudged after half of this time, then stopped.
+MAX_IDLE_MS = 30 * 60_000
 
 
 def run_agent(attempt: Attempt) -> AttemptOutcome:
-    """An attempt by an agent."""
-    if (spent := _check_budget(attempt.peer, attempt.task)) is not None:
-        return spent
+    """Run one attempt of a task with the best available agent engine, and return its outcome."""
+    if (budget_outcome := _check_budget(attempt.peer, attempt.task)) is not None:
+        return budget_outcome
     choice = select_engine(attempt.peer, attempt.task, attempt.sandbox_mode)
     if isinstance(choice, AttemptOutcome):
         return choice
@@ -49,11 +53,11 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
         with attempt.open_sandbox(choice.engine.arguments) as sandbox:
             return _AgentSession(attempt, choice, sandbox).run()
     except OSError as error:
-        return AttemptOutcome(error=f"the agent's files cannot be prepared ({error})")
+        return AttemptOutcome(error=f"cannot prepare the agent's files ({error})")
 
 
 def _check_budget(peer: Context, task: Task) -> AttemptOutcome | None:
-    """Why no agent may begin or go on; of a budget that never refills a person has to hear."""
+    """Return an outcome if a budget is exhausted. It is a failure if the budget never refills."""
     budget = budgets.find_exhausted_budget(peer, task)
     if budget is None:
         return None
@@ -63,7 +67,7 @@ def _check_budget(peer: Context, task: Task) -> AttemptOutcome | None:
 
 
 class _AgentSession:
-    """One session of an engine, over as many turns as it takes."""
+    """One session of an engine, which may span several turns."""
 
     def __init__(self, attempt: Attempt, choice: EngineChoice, sandbox: Sandbox | None) -> None:
         self._sandbox = sandbox
@@ -73,27 +77,30 @@ class _AgentSession:
         self._peer = attempt.peer
         self._tokens = self._micro_usd = self._open_tool_calls = 0
         self._last_output_ms = attempt.peer.clock.monotonic_ms()
-        before = choice.previous_session
-        known = attempt.peer.home.tasks.list_sessions(attempt.task)
-        self._session = (before and before.handle) or str(
+        previous = choice.previous_session
+        sessions = attempt.peer.home.tasks.list_sessions(attempt.task)
+        self._session = (previous and previous.handle) or str(
             UUID(bytes=attempt.peer.entropy.random_bytes(16))
         )
-        if choice.name == API:  # its log is found again, also where nobody heard of its beginning
-            self._session = f"{API}-{sum(bool(past.ended_ms and past.reason) for past in known)}"
+        # The name is derived, so that the log is found even if the start was never recorded.
+        if choice.name == API:
+            self._session = (
+                f"{API}-{sum(bool(session.ended_ms and session.reason) for session in sessions)}"
+            )
         self._state: Lifecycle = "idle"
-        self._resumed = before is not None
+        self._resumed = previous is not None
         self._earlier_sessions = [
-            past for past in known if past.handle == self._session
-        ]  # already on the bill
+            session for session in sessions if session.handle == self._session
+        ]  # The usage of these sessions has already been recorded.
         with self._peer.home.transaction():
-            now = self._peer.clock.wall_ms()
+            now_ms = self._peer.clock.wall_ms()
             self._session_row_id = self._peer.home.tasks.start_session(
-                attempt.task, choice.name, choice.model, before and before.handle, now
+                attempt.task, choice.name, choice.model, previous and previous.handle, now_ms
             )
             self._set_state("warm")
 
     def run(self) -> AttemptOutcome:
-        """Turns until there is a result that nobody has more to say about."""
+        """Run turns until one ends without new notes, and record the end of the session."""
         prompt = build_prompt(self._attempt, self._choice.previous_session)
         self._attempt.write_log(f"--- {self._choice.name} {self._choice.model}".rstrip())
         if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
@@ -106,11 +113,14 @@ class _AgentSession:
             prompt = join_sections(notes)
             self._resumed = True
         with self._peer.home.transaction():
-            ended = (
+            ended_ms = (
                 self._now_ms() if outcome.retry_at_ms is None else None
-            )  # else it can go on later
-            self._peer.home.tasks.end_session(self._session_row_id, outcome.error, ended)
-            self._set_state("paused" if ended is None else "dead" if outcome.error else "idle")
+            )  # A postponed session stays open, so that it can be resumed.
+            self._peer.home.tasks.end_session(self._session_row_id, outcome.error, ended_ms)
+            if ended_ms is None:
+                self._set_state("paused")
+            else:
+                self._set_state("dead" if outcome.error else "idle")
         return outcome
 
     def _set_state(self, state: Lifecycle) -> None:
@@ -127,35 +137,36 @@ class _AgentSession:
         )
 
     def _run_turn(self, prompt: str) -> AttemptOutcome:
-        one = self._attempt
+        """Run the engine's process for one prompt, relaying notes while it works."""
+        attempt = self._attempt
         engine = self._choice.engine
         turn = self._build_turn(prompt)
         try:
-            process = one.start(engine.launch(turn))
+            process = attempt.start(engine.launch(turn))
         except UsageError as error:
             return AttemptOutcome(error=str(error), is_permanent=True)
         except OSError as error:
-            why = f"{error.filename or engine.program} cannot be run ({error.strerror})"
-            return AttemptOutcome(error=why, is_permanent=True)
+            reason = f"cannot run {error.filename or engine.program} ({error.strerror})"
+            return AttemptOutcome(error=reason, is_permanent=True)
         self._final_event = EngineEvent()
-        said = ""
+        answer = ""
 
-        def hear(line: str) -> None:
-            nonlocal said
-            heard = engine.parse_line(line)
-            said = heard.answer or said
-            self._record_event(heard)
-            if heard.compacted and engine.accepts_live_input:
-                process.write(engine.encode_input(f"{_COMPACTED}\n\n{build_prompt(one, None)}"))
-            if heard.ended and (
-                heard.error
+        def handle_line(line: str) -> None:
+            nonlocal answer
+            event = engine.parse_line(line)
+            answer = event.answer or answer
+            self._record_event(event)
+            if event.compacted and engine.accepts_live_input:
+                process.write(engine.encode_input(f"{_COMPACTED}\n\n{build_prompt(attempt, None)}"))
+            if event.ended and (
+                event.error
                 or not engine.accepts_live_input
                 or not self._deliver_notes(process.write)
             ):
-                self._final_event = heard
+                self._final_event = event
                 process.write("", last=True)
 
-        def over() -> AttemptOutcome | None:
+        def check_interrupt() -> AttemptOutcome | None:
             if engine.accepts_live_input and not self._final_event.ended:
                 self._deliver_notes(process.write)
             if self._state != "stuck" and 2 * self._idle_ms() > MAX_IDLE_MS:
@@ -163,15 +174,17 @@ class _AgentSession:
                 if engine.accepts_live_input:
                     process.write(engine.encode_input(_STUCK))
             self._start_subtasks()
-            return one.check_interrupt() or self._check_limits()
+            return attempt.check_interrupt() or self._check_limits()
 
         process.write(engine.encode_input(prompt), last=not engine.accepts_live_input)
-        ended = follow_output(process, hear, over)
-        code = process.stop()
-        if ended is not None:
-            return ended
-        last = self._final_event if self._final_event.ended else engine.handle_exit(code)
-        return self._build_outcome(last.answer or said, last.error)
+        interruption = follow_output(process, handle_line, check_interrupt)
+        exit_code = process.stop()
+        if interruption is not None:
+            return interruption
+        final_event = (
+            self._final_event if self._final_event.ended else engine.handle_exit(exit_code)
+        )
+        return self._build_outcome(final_event.answer or answer, final_event.error)
 
     def _start_subtasks(self) -> None:
         """Start a worker when the agent has added a task.
@@ -188,8 +201,8 @@ class _AgentSession:
         attempt = self._attempt
         task = attempt.task
         is_planning = task.method == THINK
-        task_reach = "answer" if is_planning else get_access_level(peer, task)
-        address = resolve_sender_address(peer, self._choice.name) if task_reach == "own" else ""
+        access_level = "answer" if is_planning else get_access_level(peer, task)
+        address = resolve_sender_address(peer, self._choice.name) if access_level == "own" else ""
         environment, login = self._select_variables()
         return Turn(
             prompt=prompt,
@@ -202,7 +215,7 @@ class _AgentSession:
             server_environment=attempt.identity_variables(address),
             environment=environment,
             login=login,
-            access_level=task_reach,
+            access_level=access_level,
             inputs=attempt.inputs_directory,
             is_trusted=attempt.is_trusted,
             sandbox_mode=attempt.sandbox_mode,
@@ -226,7 +239,7 @@ class _AgentSession:
         return environment, login
 
     def _take_new_notes(self) -> list[str]:
-        """What was said to the task and its agent does not have yet; it has it now."""
+        """Return the task's undelivered notes as prompt text, and mark them as delivered."""
         tasks = self._peer.home.tasks
         notes = tasks.list_notes(self._attempt.task, undelivered=True)
         if notes:
@@ -241,22 +254,27 @@ class _AgentSession:
         return bool(notes) and write(self._choice.engine.encode_input(join_sections(notes)))
 
     def _record_event(self, event: EngineEvent) -> None:
-        """Keep what a line says: for whoever watches, and for the bill."""
+        """Update the log, lifecycle state and recorded usage from an engine event."""
         self._last_output_ms = self._peer.clock.monotonic_ms()
         self._open_tool_calls = max(self._open_tool_calls + event.calls, 0)
-        if event.compacted or event.ended or event.text or event.calls:
-            self._set_state("compacted" if event.compacted else "idle" if event.ended else "busy")
+        if event.compacted:
+            self._set_state("compacted")
+        elif event.ended:
+            self._set_state("idle")
+        elif event.text or event.calls:
+            self._set_state("busy")
         if event.text:
             self._attempt.write_log(event.text)
         if event.session or event.tokens or event.micro_usd:
             self._session = event.session or self._session
             if event.tokens:
                 self._tokens = max(
-                    event.tokens - sum(one.tokens for one in self._earlier_sessions), 0
+                    event.tokens - sum(session.tokens for session in self._earlier_sessions), 0
                 )
             if event.micro_usd:
                 self._micro_usd = max(
-                    event.micro_usd - sum(one.micro_usd for one in self._earlier_sessions), 0
+                    event.micro_usd - sum(session.micro_usd for session in self._earlier_sessions),
+                    0,
                 )
             with self._peer.home.transaction(durable=False):
                 self._peer.home.tasks.update_session(
@@ -264,15 +282,17 @@ class _AgentSession:
                 )
 
     def _check_limits(self) -> AttemptOutcome | None:
-        """Why it cannot go on: it used up its budget, or has said nothing for long."""
-        # What the last turn cost is known with its answer, which counts.
-        why = None if self._final_event.ended else _check_budget(self._peer, self._attempt.task)
+        """Return an outcome if the agent has exhausted its budget or been idle for too long."""
+        # A turn's cost arrives with its answer, which is accepted even if it exceeds the budget.
+        outcome = None if self._final_event.ended else _check_budget(self._peer, self._attempt.task)
         if self._idle_ms() > MAX_IDLE_MS:
-            why = AttemptOutcome(error=f"it said nothing for {MAX_IDLE_MS // 60_000} minutes")
-        return None if why is None else self._find_result(self._final_event.answer) or why
+            outcome = AttemptOutcome(
+                error=f"the agent produced no output for {MAX_IDLE_MS // 60_000} minutes"
+            )
+        return None if outcome is None else self._find_result(self._final_event.answer) or outcome
 
     def _find_result(self, answer: str) -> AttemptOutcome | None:
-        """What it has handed in, else its answer, where there is one."""
+        """Return the result submitted with `finish`, or else the agent's last answer, if any."""
         task = self._peer.home.tasks.get_by_row_id(self._attempt.task.row_id)
         if task.result is not None:
             return AttemptOutcome(result=task.result, metadata=task.metadata_json)
@@ -280,20 +300,20 @@ class _AgentSession:
         return AttemptOutcome(result=answer.encode(errors="replace").decode()) if answer else None
 
     def _build_outcome(self, answer: str, error: str) -> AttemptOutcome:
-        if (done := self._find_result("" if error else answer)) is not None:
+        if (outcome := self._find_result("" if error else answer)) is not None:
             clear_cooldown(self._peer, self._choice.name)
-            return done
-        if (spent := _check_budget(self._peer, self._attempt.task)) is not None:
-            return spent  # and the engine has noticed, too
-        error = one_line(error or "it ended without a result", 300)
-        until = cooldown_end_ms(error, self._now_ms())
-        if until is not None:
+            return outcome
+        if (budget_outcome := _check_budget(self._peer, self._attempt.task)) is not None:
+            return budget_outcome  # The engine probably stopped for this reason.
+        error = one_line(error or "the agent exited without a result", 300)
+        until_ms = cooldown_end_ms(error, self._now_ms())
+        if until_ms is not None:
             start_cooldown(
-                self._peer, self._choice.name, error, until, self._choice.engine.login_command
+                self._peer, self._choice.name, error, until_ms, self._choice.engine.login_command
             )
             return AttemptOutcome(
                 error=error, retry_at_ms=self._now_ms()
-            )  # another one may begin at once
+            )  # Another engine may be able to start at once.
         return AttemptOutcome(error=error)
 
     def _now_ms(self) -> int:

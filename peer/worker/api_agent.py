@@ -1,11 +1,12 @@
-"""An agent of our own, for models paid by token: `python -m peer.worker.api_agent JOB`.
+"""A built-in agent for pay-per-token model APIs: `python -m peer.worker.api_agent JOB`.
 
-It reads what it is told from stdin, talks with a model over HTTP until that calls no more tools,
-and prints what happens as lines of JSON (`Heard`). Its tools are those of `peer mcp`.
+It reads its prompt from stdin, calls the model over HTTP until the model requests no more tools,
+and prints its progress as JSON lines with the fields of `EngineEvent`. Its tools are those of `peer
+mcp`.
 
-Rules: a reply is in the log of its session before any of its tools runs, a call is there before it
-begins and when it is done. Whoever goes on after a crash replays what is done, repeats what does no
-harm twice, and tells the model where nobody knows whether something happened.
+A reply is logged before any of its tools runs, and each call is logged before it starts and after
+it ends. After a crash, finished calls are replayed from the log and idempotent calls are repeated.
+For any other interrupted call, the model is told that the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -24,16 +25,16 @@ from soma_protocol.records import record
 Json = dict[str, Any]
 MAX_TURNS = 100
 MAX_OUTPUT_TOKENS = 16_000
-_REPLY_TIMEOUT_S = 600  # a reply may take long
+_REPLY_TIMEOUT_S = 600
 _IDEMPOTENT_TOOLS = ("recall", "read_notes", "read_skill", "finish", "add_task")
 _UNKNOWN_OUTCOME = (
-    "Interrupted: nobody knows whether this happened. Look first, before you repeat it."
+    "This call was interrupted and its outcome is unknown. Check before you repeat it."
 )
 
 
 @record
 class ToolCall:
-    """A tool that the model wants; `given` is None where its arguments are no JSON."""
+    """A tool call that the model requested. `arguments` is None if they were not valid JSON."""
 
     id: str
     name: str
@@ -42,7 +43,15 @@ class ToolCall:
 
 @record
 class ModelReply:
-    """What a model said: as a message, in words, and the tools that it wants; tokens in and out."""
+    """One parsed response of a model API.
+
+    Attributes:
+        message: The response as a message in the API's format, for the conversation history.
+        text: The text that the model wrote.
+        calls: The tool calls that it requested.
+        tokens: The numbers of input and output tokens.
+        is_truncated: Whether the response hit the output limit.
+    """
 
     message: Json
     text: str
@@ -52,105 +61,122 @@ class ModelReply:
 
 
 class ApiFormat(Protocol):
-    """How an API spells a conversation; messages are kept as it has them."""
+    """The request and response format of a model provider. Messages are stored in that format."""
 
     def send_request(
         self, api: ApiSettings, key: str, model: str, messages: list[Json], tools: list[Any]
     ) -> Json:
-        """The reply of the model, as it came; FaultError."""
+        """Post a conversation to the model, and return the raw JSON response.
+
+        Args:
+            api: The settings with the API's URL.
+            key: The API key.
+            model: The model name.
+            messages: The conversation so far.
+            tools: The MCP tools that the model may call.
+
+        Raises:
+            HttpRequestError: The request failed.
+        """
 
     def parse_reply(self, response: Json) -> ModelReply:
-        """What it says."""
+        """Extract the text, tool calls and token counts from a raw response."""
 
     def format_tool_results(self, results: Mapping[str, str]) -> list[Json]:
-        """What tools said, by the ids of their calls, as messages."""
+        """Convert tool outputs, keyed by call ID, into messages for the model."""
 
 
 class AnthropicFormat:
-    """Messages, as Anthropic has them."""
+    """The `ApiFormat` of Anthropic's Messages API."""
 
     def send_request(
         self, api: ApiSettings, key: str, model: str, messages: list[Json], tools: list[Any]
     ) -> Json:
-        """See `Shape.ask`."""
-        offered = [
-            {"name": one.name, "description": one.description, "input_schema": one.input_schema}
-            for one in tools
+        """Post a conversation in the Anthropic format, and return the raw JSON response."""
+        tool_definitions = [
+            {"name": tool.name, "description": tool.description, "input_schema": tool.input_schema}
+            for tool in tools
         ]
-        said = {
+        payload = {
             "model": model,
             "max_tokens": MAX_OUTPUT_TOKENS,
             "messages": messages,
-            "tools": offered,
+            "tools": tool_definitions,
         }
         headers = {"x-api-key": key, "anthropic-version": "2023-06-01"}
-        return post_json(f"{api.url.rstrip('/')}/v1/messages", said, headers, _REPLY_TIMEOUT_S)
+        return post_json(f"{api.url.rstrip('/')}/v1/messages", payload, headers, _REPLY_TIMEOUT_S)
 
     def parse_reply(self, response: Json) -> ModelReply:
-        """See `Shape.reply`."""
+        """Extract the text, tool calls and token counts from an Anthropic response."""
         parts = response["content"]
-        used = response.get("usage") or {}
+        usage = response.get("usage") or {}
         text = "\n".join(part["text"] for part in parts if part["type"] == "text")
         calls = [
             ToolCall(part["id"], part["name"], part["input"])
             for part in parts
             if part["type"] == "tool_use"
         ]
-        counts = [int(used.get(f"{name}_tokens") or 0) for name in ("input", "output")]
-        message = {"role": "assistant", "content": parts or "…"}  # an empty one is refused later
+        counts = [int(usage.get(f"{name}_tokens") or 0) for name in ("input", "output")]
+        # The API would later reject an empty message.
+        message = {"role": "assistant", "content": parts or "…"}
         return ModelReply(message, text, calls, counts, response.get("stop_reason") == "max_tokens")
 
     def format_tool_results(self, results: Mapping[str, str]) -> list[Json]:
-        """See `Shape.results`."""
+        """Convert tool outputs, keyed by call ID, into Anthropic messages."""
         parts = [
-            {"type": "tool_result", "tool_use_id": id_, "content": text}
-            for id_, text in results.items()
+            {"type": "tool_result", "tool_use_id": call_id, "content": text}
+            for call_id, text in results.items()
         ]
         return [{"role": "user", "content": parts}]
 
 
 class OpenAIFormat:
-    """Chat completions, as OpenAI, Ollama, vLLM and OpenRouter have them."""
+    """The `ApiFormat` of the Chat Completions API of OpenAI, Ollama, vLLM and OpenRouter."""
 
     def send_request(
         self, api: ApiSettings, key: str, model: str, messages: list[Json], tools: list[Any]
     ) -> Json:
-        """See `Shape.ask`."""
-        said: Json = {"model": model, "messages": messages}
+        """Post a conversation in the OpenAI format, and return the raw JSON response."""
+        payload: Json = {"model": model, "messages": messages}
         if tools:
-            said["tools"] = [
-                {"type": "function", "function": _describe_function(one)} for one in tools
+            payload["tools"] = [
+                {"type": "function", "function": _describe_function(tool)} for tool in tools
             ]
         headers = {"Authorization": f"Bearer {key}"}
-        return post_json(f"{api.url.rstrip('/')}/chat/completions", said, headers, _REPLY_TIMEOUT_S)
+        return post_json(
+            f"{api.url.rstrip('/')}/chat/completions", payload, headers, _REPLY_TIMEOUT_S
+        )
 
     def parse_reply(self, response: Json) -> ModelReply:
-        """See `Shape.reply`."""
+        """Extract the text, tool calls and token counts from an OpenAI response."""
         message = response["choices"][0]["message"]
-        used = response.get("usage") or {}
+        usage = response.get("usage") or {}
         calls = [
             ToolCall(
-                one["id"], one["function"]["name"], _parse_arguments(one["function"]["arguments"])
+                call["id"],
+                call["function"]["name"],
+                _parse_arguments(call["function"]["arguments"]),
             )
-            for one in message.get("tool_calls") or ()
+            for call in message.get("tool_calls") or ()
         ]
-        counts = [int(used.get(f"{name}_tokens") or 0) for name in ("prompt", "completion")]
-        is_cut = response["choices"][0].get("finish_reason") == "length"
-        return ModelReply(message, str(message.get("content") or ""), calls, counts, is_cut)
+        counts = [int(usage.get(f"{name}_tokens") or 0) for name in ("prompt", "completion")]
+        is_truncated = response["choices"][0].get("finish_reason") == "length"
+        return ModelReply(message, str(message.get("content") or ""), calls, counts, is_truncated)
 
     def format_tool_results(self, results: Mapping[str, str]) -> list[Json]:
-        """See `Shape.results`."""
+        """Convert tool outputs, keyed by call ID, into OpenAI messages."""
         return [
-            {"role": "tool", "tool_call_id": id_, "content": text} for id_, text in results.items()
+            {"role": "tool", "tool_call_id": call_id, "content": text}
+            for call_id, text in results.items()
         ]
 
 
 def _parse_arguments(text: str) -> Json | None:
     try:
-        found: Json = json.loads(text or "{}")
+        arguments: Json = json.loads(text or "{}")
     except ValueError:
         return None
-    return found
+    return arguments
 
 
 def _describe_function(tool: Any) -> Json:
@@ -165,15 +191,18 @@ API_FORMATS: dict[str, ApiFormat] = {"anthropic": AnthropicFormat(), "openai": O
 
 
 class SessionLog:
-    """What a session said, as far as it is on the disk; a last line that was cut does not count."""
+    """The append-only JSON Lines log from which an API agent's session is restored after a crash.
+
+    An incomplete last line is discarded.
+    """
 
     def __init__(self, path: str) -> None:
         self._path = path
         self.messages: list[Json] = []
-        # Of the last reply alone, until it is answered: some models use an id again and again.
+        # These describe only the last reply, because some models reuse call IDs.
         self.calls: list[ToolCall] = []
         self.started_call_ids: set[str] = set()
-        self.call_results: dict[str, str] = {}  # call → what it said
+        self.call_results: dict[str, str] = {}
         self.tokens = [0, 0]
         for entry in self._read_entries():
             self._apply_entry(entry)
@@ -181,27 +210,27 @@ class SessionLog:
     def _read_entries(self) -> Iterator[Json]:
         if os.path.exists(self._path):
             with open(self._path, "rb") as file:
-                whole = file.read()
-            end = whole.rfind(b"\n") + 1
-            if end < len(whole):
+                content = file.read()
+            end = content.rfind(b"\n") + 1
+            if end < len(content):
                 os.truncate(self._path, end)
-            yield from map(json.loads, whole[:end].splitlines())
+            yield from map(json.loads, content[:end].splitlines())
 
     def _apply_entry(self, entry: Json) -> None:
         if "messages" in entry:
             self.messages += entry["messages"]
-            self.calls = [ToolCall(*one) for one in entry.get("calls", ())]
+            self.calls = [ToolCall(*fields) for fields in entry.get("calls", ())]
             self.started_call_ids = set()
             self.call_results = {}
         if "tokens" in entry:
-            self.tokens = [sum(both) for both in zip(self.tokens, entry["tokens"], strict=True)]
+            self.tokens = [sum(counts) for counts in zip(self.tokens, entry["tokens"], strict=True)]
         if "begun" in entry:
             self.started_call_ids.add(entry["begun"])
         if "done" in entry:
             self.call_results[entry["done"]] = entry["said"]
 
     def add(self, **entry: Any) -> None:
-        """Durable before anything follows from it."""
+        """Append an entry and sync it to disk, then apply it to the in-memory state."""
         descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         with open(descriptor, "ab") as file:
             file.write(json.dumps(entry).encode() + b"\n")
@@ -211,7 +240,7 @@ class SessionLog:
 
 
 class ApiAgent:
-    """A session: the model of `api`, its log, and the tools that a client of MCP offers."""
+    """An agent loop that calls a model over HTTP and runs the MCP tools that the model requests."""
 
     def __init__(self, job: Json, api: ApiSettings, client: Any, tools: list[Any]) -> None:
         self._job = job
@@ -222,67 +251,87 @@ class ApiAgent:
         self._log = SessionLog(job["log"])
 
     async def run(self, prompt: str) -> Json:
-        """Talk until the model calls nothing more; what to print at the end."""
+        """Converse with the model until it requests no more tools.
+
+        Returns:
+            The fields of the final event, with either `answer` or `error`.
+        """
         log = self._log
-        left = self._job["micros"]
-        paid = self._get_usage()["micros"]
-        await self._run_pending_tools()  # what a crash left
+        budget_micro_usd = self._job["micro_usd"]
+        initial_micro_usd = self._get_usage()["micro_usd"]
+        await self._run_pending_tools()  # Finish the calls that a crash interrupted.
         log.add(messages=[{"role": "user", "content": prompt}])
         print_event(session=self._job["session"], **self._get_usage())
         key = read_secret(self._api.key)
         model = self._job["model"] or self._api.model
         for _ in range(MAX_TURNS):
             try:
-                came = self._format.send_request(self._api, key, model, log.messages, self._tools)
-                reply = self._format.parse_reply(came)
+                response = self._format.send_request(
+                    self._api, key, model, log.messages, self._tools
+                )
+                reply = self._format.parse_reply(response)
             except HttpRequestError as error:
-                return {"fault": str(error)}
+                return {"error": str(error)}
             except (LookupError, TypeError, ValueError, AttributeError):
-                return {"fault": f"api.url does not answer in the api.shape {self._api.shape}"}
+                return {
+                    "error": (
+                        f"the response from api.url is not in the {self._api.shape} format; check "
+                        "api.shape"
+                    )
+                }
             if reply.is_truncated:
                 log.add(tokens=reply.tokens)
-                return {"fault": "its reply was too long, and was cut off", **self._get_usage()}
-            calls = [(one.id, one.name, one.arguments) for one in reply.calls]
+                return {
+                    "error": "the model's reply was truncated at the output limit",
+                    **self._get_usage(),
+                }
+            calls = [(call.id, call.name, call.arguments) for call in reply.calls]
             log.add(messages=[reply.message], calls=calls, tokens=reply.tokens)
             if not calls:
                 return {"answer": reply.text, "text": reply.text, **self._get_usage()}
             print_event(text=reply.text, **self._get_usage())
-            if left and self._get_usage()["micros"] - paid >= left:
-                return {"fault": "its budget is used up"}
+            if (
+                budget_micro_usd
+                and self._get_usage()["micro_usd"] - initial_micro_usd >= budget_micro_usd
+            ):
+                return {"error": "the task's budget is exhausted"}
             await self._run_pending_tools()
-        return {"fault": f"it called tools {MAX_TURNS} times, and came to no end"}
+        return {"error": f"the model did not finish within {MAX_TURNS} rounds of tool calls"}
 
     async def _run_pending_tools(self) -> None:
-        """Run the tools of the last reply that are not done, and answer it with all at once."""
+        """Run the unfinished tool calls of the last reply, and log their results as one answer."""
         log = self._log
-        for one in [one for one in log.calls if one.id not in log.call_results]:
-            if one.id in log.started_call_ids and one.name not in _IDEMPOTENT_TOOLS:
-                log.add(done=one.id, said=_UNKNOWN_OUTCOME)
+        for call in [call for call in log.calls if call.id not in log.call_results]:
+            if call.id in log.started_call_ids and call.name not in _IDEMPOTENT_TOOLS:
+                log.add(done=call.id, said=_UNKNOWN_OUTCOME)
                 continue
-            log.add(begun=one.id)
-            print_event(text=f"> {one.name} {json.dumps(one.arguments)[:200]}", calls=1)
-            log.add(done=one.id, said=await self._call_tool(one))
+            log.add(begun=call.id)
+            print_event(text=f"> {call.name} {json.dumps(call.arguments)[:200]}", calls=1)
+            log.add(done=call.id, said=await self._call_tool(call))
             print_event(calls=-1)
         if log.calls:
             log.add(messages=self._format.format_tool_results(log.call_results))
 
     async def _call_tool(self, call: ToolCall) -> str:
-        if call.name not in [one.name for one in self._tools]:
-            return f"There is no tool {call.name}."
+        if call.name not in [tool.name for tool in self._tools]:
+            return f"Unknown tool {call.name}."
         if not isinstance(call.arguments, dict):
-            return "Its arguments are no JSON object."
+            return "The tool's arguments must be a JSON object."
         result = await self._client.call_tool(call.name, call.arguments)
         return "\n".join(getattr(part, "text", "") for part in result.content)
 
     def _get_usage(self) -> Json:
-        """Tokens so far, and what they cost by the price that the owner set, in millionths."""
-        came, went = self._log.tokens
-        low, high = (float(part) for part in self._api.price.split("/"))
-        return {"tokens": came + went, "micros": round(came * low + went * high)}
+        """Return the tokens used so far, and their cost at the configured price."""
+        input_tokens, output_tokens = self._log.tokens
+        input_price, output_price = (float(part) for part in self._api.price.split("/"))
+        return {
+            "tokens": input_tokens + output_tokens,
+            "micro_usd": round(input_tokens * input_price + output_tokens * output_price),
+        }
 
 
 def print_event(**fields: Any) -> None:
-    """One line for the worker."""
+    """Print the fields of an `EngineEvent` as one JSON line for the supervising worker."""
     sys.stdout.write(f"{json.dumps(fields)}\n")
     sys.stdout.flush()
 
@@ -294,11 +343,11 @@ async def _run_job(job: Json, prompt: str) -> Json:
     from mcp import Client, StdioServerParameters
     from mcp.client.stdio import stdio_client
 
-    program, *words = job["server"]
-    server = StdioServerParameters(command=program, args=words, env=dict(os.environ))
+    program, *arguments = job["server"]
+    server = StdioServerParameters(command=program, args=arguments, env=dict(os.environ))
     async with Client(stdio_client(server)) as client:
-        offered = await client.list_tools()
-        return await ApiAgent(job, api, client, offered.tools).run(prompt)
+        listing = await client.list_tools()
+        return await ApiAgent(job, api, client, listing.tools).run(prompt)
 
 
 if __name__ == "__main__":

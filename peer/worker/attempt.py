@@ -1,4 +1,4 @@
-"""One attempt at a task: its folder, its log, and what ends it before its time."""
+"""One attempt at a task: its directories, log, sandbox, processes and reasons to stop early."""
 
 from __future__ import annotations
 
@@ -26,8 +26,9 @@ from peer.storage.paths import get_home_root, list_identities, make_private_fold
 from peer.storage.tasks import Task
 from peer.tasks import confinement, permissions
 from peer.tasks.context_files import collect_context_files
-from peer.tasks.launcher import AGENT_VARIABLE, TASK_VARIABLE
-from peer.tasks.queue import FILES, LOG, SKILLS, get_task_dir, list_skills
+from peer.tasks.environment import AGENT_VARIABLE, TASK_VARIABLE
+from peer.tasks.methods import list_skills
+from peer.tasks.paths import FILES, LOG, SKILLS, get_task_dir
 from peer.tasks.result_files import locate_working_directory
 from peer.tasks.snapshot import Confine, run_unconfined
 from peer.tasks.workspace import locate_workspace
@@ -41,13 +42,21 @@ _UNCONFINED_MARKER = "unconfined"  # In the task's folder.
 POLL_INTERVAL_S = 0.5
 _HALT_CHECK_INTERVAL_MS = 5_000
 _LOCK_RETRY_MS = 100
-MAX_LOG_BYTES = 256 * 1024 * 1024  # of a task; what comes later is not written down
-# A hook of git that types `peer do` names its own repository.
+MAX_LOG_BYTES = 256 * 1024 * 1024  # Per task. Further output is discarded.
+# If a git hook runs `peer do`, the git variables name the hook's repository.
 _DROPPED_VARIABLES = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
 
 
 class Attempt:
-    """What whoever does a task works with. `held`: the lock that its programs are to hold."""
+    """The resources for running one attempt of a task on the local machine.
+
+    Attributes:
+        peer: The local peer.
+        task: The task as it was when the attempt started.
+        lock_fd: The slot lock that child processes inherit, or None if leftover processes of an
+            earlier task still hold it.
+        is_trusted: Whether the user wrote the task and no other peer has influenced it.
+    """
 
     def __init__(self, peer: Context, task: Task, lock_fd: int | None, log: IO[str]) -> None:
         self.peer = peer
@@ -60,12 +69,12 @@ class Attempt:
 
     @property
     def folder(self) -> str:
-        """The folder of its task."""
+        """The task's directory in the peer's home."""
         return get_task_dir(self.peer, self.task.id)
 
     @property
     def name(self) -> str:
-        """What stands in the environment of its programs: they can use it as an idempotency key."""
+        """The attempt's unique ID, which its processes get in `PEER_TASK` as an idempotency key."""
         return format_attempt_id(self.peer, self.task)
 
     @property
@@ -114,41 +123,47 @@ class Attempt:
             shutil.copytree(source, os.path.join(directory, SKILL_INPUT), symlinks=True)
 
     def write_log(self, text: str) -> None:
-        """Add to the log, which people may be watching."""
-        with suppress(OSError):  # a full disk does not end what is being done
+        """Append a line to the task's log, which the user may be following."""
+        with suppress(OSError):  # A full disk must not abort the task.
             if self._log.tell() < MAX_LOG_BYTES:
                 self._log.write(f"{text}\n")
                 self._log.flush()
 
     def check_interrupt(self) -> AttemptOutcome | None:
-        """Why this attempt has to end now: it was stopped, or there is an obstacle."""
-        now = self.peer.home.tasks.get_by_row_id(self.task.row_id)
-        if now.state != "running" or now.attempt != self.task.attempt:
+        """Return an outcome if the attempt must stop for a cancellation, halt or expiring lease."""
+        current = self.peer.home.tasks.get_by_row_id(self.task.row_id)
+        if current.state != "running" or current.attempt != self.task.attempt:
             return AttemptOutcome(error="stopped", is_permanent=True)
-        passed = self.peer.clock.monotonic_ms() - self._last_check_ms
-        if passed >= _HALT_CHECK_INTERVAL_MS:
-            self._last_check_ms += passed
-            if why := find_work_blocker(self.peer) or self._check_lease(passed):
-                # Whoever gave it to me can give it to somebody else at once.
-                later = self.peer.clock.wall_ms() + HOUR_MS if self.task.options.keeper else 0
-                return AttemptOutcome(error=why, retry_at_ms=later)
+        elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms
+        if elapsed_ms >= _HALT_CHECK_INTERVAL_MS:
+            self._last_check_ms += elapsed_ms
+            if reason := find_work_blocker(self.peer) or self._check_lease(elapsed_ms):
+                # A future retry time declines a remote task, so that it can be reassigned at once.
+                retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.options.keeper else 0
+                return AttemptOutcome(error=reason, retry_at_ms=retry_at_ms)
         return None
 
     def _check_lease(self, elapsed_ms: int) -> str:
-        """Whether nobody heard of me for so long that somebody else is about to be given the task.
+        """Return a reason to stop if three quarters of the lease have passed without a heartbeat.
 
-        A machine that slept has lost no more than a period: who gave it may have slept, too.
+        A sleep counts as at most one tick interval, because the coordinator may have slept too.
         """
-        beat = canonical.decode(self.peer.home.state.get_bytes("report") or b"{}").get("seq", 0)
+        heartbeat_seq = canonical.decode(self.peer.home.state.get_bytes("report") or b"{}").get(
+            "seq", 0
+        )
         self._lease_age_ms += min(elapsed_ms, self.peer.next_beat_ms)
-        if beat not in (0, self._heartbeat_seq):
-            self._heartbeat_seq = beat
+        if heartbeat_seq not in (0, self._heartbeat_seq):
+            self._heartbeat_seq = heartbeat_seq
             self._lease_age_ms = 0
-        lease = self.task.options.lease
-        return "no heartbeat could be placed" if 4 * self._lease_age_ms > 3 * lease > 0 else ""
+        lease_ms = self.task.options.lease
+        return (
+            "no heartbeat could be written to renew the task's lease"
+            if 4 * self._lease_age_ms > 3 * lease_ms > 0
+            else ""
+        )
 
     def identity_variables(self, sender: str) -> dict[str, str]:
-        """What tells `peer` in its programs for which task it is called, and as whom it speaks."""
+        """Return the variables that tell a child `peer` command its task and its sender address."""
         assert self.peer.folder is not None
         return {
             "PEER_HOME": get_home_root(self.peer.folder),
@@ -254,7 +269,7 @@ def _resolve_program(command: Sequence[str], environment: Mapping[str, str]) -> 
 
 
 def find_work_blocker(peer: Context) -> str:
-    """Why this peer may do no tasks now, as far as this machine knows; empty where it may."""
+    """Return why the peer may not run tasks now (halted or moved), or "" if it may."""
     read_local_documents(peer)
     if get_authorization(peer).halted:
         return "halted by a steward"
@@ -262,23 +277,24 @@ def find_work_blocker(peer: Context) -> str:
 
 
 def format_attempt_id(peer: Context, task: Task) -> str:
-    """An attempt as programs see it: whose task, which, and which attempt."""
+    """Return the ID of a task's current attempt, as `ADDRESS/TASK:ATTEMPT`."""
     return f"{peer.address}/{task.id}:{task.attempt}"
 
 
 def resolve_sender_address(peer: Context, engine: str = "") -> str:
-    """The address as which the programs of a task speak; empty where they can write to nobody.
+    """Return the address that a task's processes send messages as, or "" if they cannot send.
 
-    A person's mailbox lends its name to none: there it is the peer that an engine is connected as.
+    A user's mailbox is never impersonated. Its tasks send as the peer that `engine` is connected
+    as.
     """
     if not get_authorization(peer).is_mailbox:
         return peer.address
     assert peer.folder is not None
-    mine = peer.identity
-    people = (peer.name, *get_authorization(peer).mailboxes)
+    identity = peer.identity
+    mailboxes = (peer.name, *get_authorization(peer).mailboxes)
     for _, other in list_identities(get_home_root(peer.folder), "peers", engine, errors=[]):
-        here = (other.cluster, other.network) == (mine.cluster, mine.network)
-        if here and other.name not in people:
+        is_same_cluster = (other.cluster, other.network) == (identity.cluster, identity.network)
+        if is_same_cluster and other.name not in mailboxes:
             return other.address
     return ""
 
@@ -296,16 +312,22 @@ def _wait_for_previous_attempt(folder: str) -> Iterator[None]:
 
 @contextmanager
 def open_attempt(peer: Context, slot: int, task: Task) -> Iterator[Attempt]:
-    """An attempt with its folder, log and lock."""
+    """Create a task's directory, open its log and take its locks for the duration of an attempt.
+
+    Args:
+        peer: The local peer.
+        slot: The worker's slot number.
+        task: The task that the worker has claimed.
+    """
     folder = get_task_dir(peer, task.id)
     make_private_folder(folder if task.options.repo else locate_working_directory(peer, task))
     assert peer.folder is not None
     with (
         _wait_for_previous_attempt(folder),
         open(os.path.join(folder, LOG), "a", encoding="utf-8", errors="replace") as log,
-        lock.try_acquire_inheritable(peer.folder, f"agent-{slot}.lock") as held,
+        lock.try_acquire_inheritable(peer.folder, f"agent-{slot}.lock") as lock_fd,
     ):
-        yield Attempt(peer, task, held, log)
+        yield Attempt(peer, task, lock_fd, log)
 
 
 def follow_output(
@@ -313,13 +335,22 @@ def follow_output(
     on_line: Callable[[str], None],
     check_interrupt: Callable[[], AttemptOutcome | None],
 ) -> AttemptOutcome | None:
-    """Hear what a program prints until it ends; `over` is asked all the while, and can end it."""
+    """Pass a process's output lines to a callback until it exits or is interrupted, then stop it.
+
+    Args:
+        process: The running process.
+        on_line: Called with each line.
+        check_interrupt: Polled regularly. It returns an outcome to stop the process early.
+
+    Returns:
+        The outcome from `check_interrupt`, or None if the process exited by itself.
+    """
     try:
         for line in process.read_lines(POLL_INTERVAL_S):
             if line is not None:
                 on_line(line)
-            if (why := check_interrupt()) is not None:
-                return why
-    finally:  # also where the disk of this home is full
+            if (outcome := check_interrupt()) is not None:
+                return outcome
+    finally:  # Stop the process even if a callback fails, for example on a full disk.
         process.stop()
     return None

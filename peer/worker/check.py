@@ -1,10 +1,10 @@
-"""What an attempt made is kept, and counts once the command that was asked for accepts it.
+"""Commit the work of an attempt, and run the task's check command on it.
 
-Rules: in a repository everything is committed at the end of each attempt, also of one that failed.
-The check runs in a fresh folder of that commit, so what its author left lying about cannot help.
-What it runs, the agent may have written: that is why the tests and build files which changed stand
-beside its exit status, and why it runs in the sandbox. A result is in the home before its check
-begins: whoever goes on after an interruption asks no agent again.
+In a repository, every attempt is committed, even a failed one. The check runs in a fresh clone of
+that commit, so leftover files cannot affect it. The agent may have written the code that the check
+runs. The check therefore runs in the sandbox, and changed tests and build files are reported with
+its exit status. The result is stored before the check starts, so an interrupted check does not run
+the agent again.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from peer.core.deletion import delete_tree
 from peer.core.text import one_line
 from peer.storage.paths import write_private
 from peer.tasks import artifacts, workspace
-from peer.tasks.assignee import truncate_for_message
-from peer.tasks.queue import PACKED, uses_agent
+from peer.tasks.methods import uses_agent
 from peer.tasks.read_only import ChangeRefusedError
 from peer.tasks.results import RESULT_DIR
+from peer.tasks.updates import PACKED, truncate_for_message
 from peer.worker.attempt import Attempt, follow_output
 from peer.worker.outcome import AttemptOutcome
 from soma_protocol import HOUR_MS, canonical, wire
@@ -35,9 +35,9 @@ from soma_protocol.tasks import MAX_ATTEMPTS
 MAX_OUTPUT_LINES = 40
 MAX_OUTPUT_CHARS = 4_000
 MAX_LISTED_FILES = 500
-_FULL_RESULT_FILE = "whole-result.txt"  # where a message has no room for it
+_FULL_RESULT_FILE = "whole-result.txt"  # Attached if the result is too long for a message.
 CHECK_TIMEOUT_MS = 2 * HOUR_MS
-# Files that can decide what a check says.
+# Matches the files that can influence the result of a check.
 _AFFECTS_CHECK = re.compile(
     r"(^|/)(\.github|\.gitlab|\.circleci|\.ci|tests?|spec|__tests__)/"
     r"|(^|/)(test|conftest|(GNU)?makefile|justfile|dockerfile|jenkinsfile|\.gitlab-ci|CMakeLists"
@@ -49,7 +49,7 @@ _AFFECTS_CHECK = re.compile(
 
 
 def run_and_check(attempt: Attempt, work: Callable[[Attempt], AttemptOutcome]) -> AttemptOutcome:
-    """What comes of an attempt, with what it made."""
+    """Prepare a task's inputs, call `work`, then commit and check the result."""
     task = attempt.task
     try:
         artifacts.unpack_artifacts(attempt.peer, task)
@@ -61,18 +61,18 @@ def run_and_check(attempt: Attempt, work: Callable[[Attempt], AttemptOutcome]) -
         return _refuse_change(attempt, error)
     except (OSError, SomaError) as error:
         return AttemptOutcome(error=str(error), is_permanent=isinstance(error, UsageError))
-    # With a result its agent was done, and what comes now was interrupted.
-    done = (
+    # If there is already a result, only its commit or check was interrupted.
+    outcome = (
         work(attempt)
         if task.result is None
         else AttemptOutcome(result=task.result, metadata=task.metadata_json)
     )
     try:
-        return _commit_and_check(attempt, done)
+        return _commit_and_check(attempt, outcome)
     except ChangeRefusedError as error:
-        return done if done.error else _refuse_change(attempt, error)
+        return outcome if outcome.error else _refuse_change(attempt, error)
     except (OSError, SomaError) as error:
-        return done if done.error else AttemptOutcome(error=one_line(str(error), 300))
+        return outcome if outcome.error else AttemptOutcome(error=one_line(str(error), 300))
 
 
 def _refuse_change(attempt: Attempt, error: ChangeRefusedError) -> AttemptOutcome:
@@ -85,26 +85,32 @@ def _refuse_change(attempt: Attempt, error: ChangeRefusedError) -> AttemptOutcom
 
 def _commit_and_check(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     task = attempt.task
-    made = canonical.decode(outcome.metadata.encode())
+    metadata = canonical.decode(outcome.metadata.encode())
     if uses_agent(attempt.peer, task.method):
-        made.setdefault("sandbox", "unknown" if "by" in made else attempt.weakest_sandbox_mode())
+        metadata.setdefault(
+            "sandbox", "unknown" if "by" in metadata else attempt.weakest_sandbox_mode()
+        )
     head = None
     files: Sequence[str] = ()
     if task.options.repo:
-        if "by" in made:
+        if "by" in metadata:
             head = workspace.read_result(attempt.peer, task)
         else:
             with attempt.confine_snapshot() as confine:
                 head = workspace.commit_workspace(attempt.peer, task, confine)
         files = head.changed_files
-        made |= {"branch": head.branch, "commit": head.commit, "changed": _limit_file_list(files)}
+        metadata |= {
+            "branch": head.branch,
+            "commit": head.commit,
+            "changed": _limit_file_list(files),
+        }
         if head.omitted:
-            made["omitted"] = head.omitted
+            metadata["omitted"] = head.omitted
     if task.options.keeper:
-        _pack_result(attempt, made, head, None if outcome.error else outcome.result)
+        _pack_result(attempt, metadata, head, None if outcome.error else outcome.result)
     if outcome.error:
         return outcome
-    outcome = replace(outcome, metadata=_encode_metadata(made))
+    outcome = replace(outcome, metadata=_encode_metadata(metadata))
     if not task.options.check:
         return outcome
     with attempt.peer.home.transaction():
@@ -112,21 +118,23 @@ def _commit_and_check(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutco
             task.id, task.attempt, outcome.result, outcome.metadata
         )
     attempt.write_log(f"--- {task.options.check}")
-    with _open_check_directory(attempt, made) as (directory, git_directory):
-        ended = _run_check(attempt, directory, git_directory)
-    if isinstance(ended, AttemptOutcome):
-        return ended
-    code, said = ended
-    made["check"] = {
-        "status": code,
-        "said": said,
+    with _open_check_directory(attempt, metadata) as (directory, git_directory):
+        check_result = _run_check(attempt, directory, git_directory)
+    if isinstance(check_result, AttemptOutcome):
+        return check_result
+    exit_code, output = check_result
+    metadata["check"] = {
+        "status": exit_code,
+        "said": output,
         "judges": _limit_file_list(list_files_affecting_check(files, attempt)),
     }
-    made["check"]["sandbox"] = attempt.sandbox_mode
+    metadata["check"]["sandbox"] = attempt.sandbox_mode
     if head is not None:
-        made["check"]["tree"] = head.tree
-    why = f"`{task.options.check}` ended with {code}" if code else ""
-    return replace(outcome, metadata=_encode_metadata(made), rejection=why)
+        metadata["check"]["tree"] = head.tree
+    rejection = (
+        f"the check `{task.options.check}` failed with exit code {exit_code}" if exit_code else ""
+    )
+    return replace(outcome, metadata=_encode_metadata(metadata), rejection=rejection)
 
 
 @contextmanager
@@ -151,7 +159,7 @@ def _pack_result(
     head: workspace.TaskCommit | None,
     result: str | None,
 ) -> None:
-    """Have ready what goes back to whose task it is, also from who cannot go on."""
+    """Store the files and commits to return to the coordinator, even after a failed attempt."""
     folder = os.path.join(attempt.folder, RESULT_DIR)
     tasks = attempt.peer.home.tasks
     files = [os.path.join(folder, name) for name in metadata.get("files", ())]
@@ -171,19 +179,19 @@ def _pack_result(
 def _run_check(
     attempt: Attempt, directory: str, git_directory: str | None
 ) -> tuple[int, str] | AttemptOutcome:
-    """Exit status and last lines of the check; an outcome where it had to be ended."""
-    last = deque[str](maxlen=MAX_OUTPUT_LINES)
+    """Return the check's exit code and last output, or an outcome if it had to be stopped."""
+    last_lines = deque[str](maxlen=MAX_OUTPUT_LINES)
     clock = attempt.peer.clock
-    end = clock.monotonic_ms() + CHECK_TIMEOUT_MS
+    deadline_ms = clock.monotonic_ms() + CHECK_TIMEOUT_MS
 
-    def hear(line: str) -> None:
-        last.append(line.replace("\0", ""))  # a person reads it in one line
+    def handle_line(line: str) -> None:
+        last_lines.append(line.replace("\0", ""))
         attempt.write_log(line)
 
-    def over() -> AttemptOutcome | None:
-        if clock.monotonic_ms() > end:
+    def check_interrupt() -> AttemptOutcome | None:
+        if clock.monotonic_ms() > deadline_ms:
             return AttemptOutcome(
-                error=f"its check did not end within {CHECK_TIMEOUT_MS // HOUR_MS} hours"
+                error=f"the check did not finish within {CHECK_TIMEOUT_MS // HOUR_MS} hours"
             )
         return attempt.check_interrupt()
 
@@ -192,26 +200,30 @@ def _run_check(
             ["sh", "-c", attempt.task.options.check], directory, sandbox
         )
         process.write("", last=True)
-        return follow_output(process, hear, over) or (
+        return follow_output(process, handle_line, check_interrupt) or (
             process.stop(),
-            "\n".join(last)[-MAX_OUTPUT_CHARS:],
+            "\n".join(last_lines)[-MAX_OUTPUT_CHARS:],
         )
 
 
 def list_files_affecting_check(files: Sequence[str], attempt: Attempt) -> list[str]:
-    """The changed files that have a say in the check: tests, build files, what it names."""
-    words = set(re.findall(r"[\w.-]+", attempt.task.options.check))
-    return [name for name in files if _AFFECTS_CHECK(name) or name.rpartition("/")[2] in words]
+    """Return the changed files that can affect the check: tests, build files and files it names."""
+    command_tokens = set(re.findall(r"[\w.-]+", attempt.task.options.check))
+    return [
+        name for name in files if _AFFECTS_CHECK(name) or name.rpartition("/")[2] in command_tokens
+    ]
 
 
 def _limit_file_list(files: Sequence[str]) -> list[str]:
-    """So many names as a row can hold; the last one says how many more there are."""
-    more = [f"… and {len(files) - MAX_LISTED_FILES} more"] if len(files) > MAX_LISTED_FILES else []
-    return [*files[:MAX_LISTED_FILES], *more]
+    """Truncate a list of file names, ending it with the number of omitted names."""
+    summary = (
+        [f"… and {len(files) - MAX_LISTED_FILES} more"] if len(files) > MAX_LISTED_FILES else []
+    )
+    return [*files[:MAX_LISTED_FILES], *summary]
 
 
 def _encode_metadata(metadata: dict[str, Any]) -> str:
-    """As JSON; names of files need not be UTF-8."""
+    """Encode result metadata as JSON, even if a file name is not valid UTF-8."""
     return canonical.encode(_replace_surrogates(metadata)).decode()
 
 
@@ -219,5 +231,5 @@ def _replace_surrogates(value: Any) -> Any:
     if isinstance(value, str):
         return value.encode(errors="replace").decode()
     if isinstance(value, dict):
-        return {name: _replace_surrogates(one) for name, one in value.items()}
-    return [_replace_surrogates(one) for one in value] if isinstance(value, list) else value
+        return {name: _replace_surrogates(element) for name, element in value.items()}
+    return [_replace_surrogates(element) for element in value] if isinstance(value, list) else value

@@ -1,6 +1,6 @@
-"""How tasks are done: the plain methods, the owner's programs, a shell, and agents.
+"""Run a task with its method: a built-in function, a configured command, a shell or an agent.
 
-Plain methods need no folder and no process, and are done within the worker.
+Built-in methods run inside the worker and need neither a directory nor a process.
 """
 
 from __future__ import annotations
@@ -14,12 +14,17 @@ from shlex import split
 
 from peer.core.clock import sleep_ms
 from peer.core.context import Context
+from peer.core.http import HttpRequestError, post_json
 from peer.core.settings import load_settings
 from peer.core.text import one_line
 from peer.sandbox.probe import update_sandbox_notice
 from peer.storage.tasks import Task
+from peer.tasks import brain
 from peer.tasks.confinement import describe_missing_sandbox
-from peer.tasks.queue import FILES, uses_agent
+from peer.tasks.methods import uses_agent
+from peer.tasks.paths import FILES
+from peer.views.report import build_report
+from peer.worker.agent_session import run_agent
 from peer.worker.attempt import Attempt, follow_output, open_attempt
 from peer.worker.check import run_and_check
 from peer.worker.outcome import AttemptOutcome
@@ -30,35 +35,35 @@ from soma_protocol.errors import UsageError
 from soma_protocol.tasks import SHELL, THINK, parse_sleep_seconds
 
 _SLEEP_STEP_MS = 500
-_SLOT_BUSY = "what an earlier task began still runs, and cannot be ended"
+_SLOT_BUSY = "a process of an earlier task is still running and cannot be killed"
 _SLOT_BUSY_RETRY_MS = 60_000
 MAX_RESULT_CHARS = 60_000
 _REPORT_HOURS = 24
 
 
 def make_task_runner(slot: int) -> Callable[[Context, Task], AttemptOutcome]:
-    """What does the tasks of a worker in this slot."""
+    """Return the function that runs one attempt of any task in a worker slot."""
 
-    def do(peer: Context, task: Task) -> AttemptOutcome:
-        plain = _BUILTIN_RUNNERS.get(task.method)
-        if plain is not None:
-            return plain(peer, task)
+    def run_task(peer: Context, task: Task) -> AttemptOutcome:
+        builtin_runner = _BUILTIN_RUNNERS.get(task.method)
+        if builtin_runner is not None:
+            return builtin_runner(peer, task)
         _reload_settings(peer)
-        with open_attempt(peer, slot, task) as one:
-            if one.lock_fd is None:
+        with open_attempt(peer, slot, task) as attempt:
+            if attempt.lock_fd is None:
                 return AttemptOutcome(
                     error=_SLOT_BUSY, retry_at_ms=peer.clock.wall_ms() + _SLOT_BUSY_RETRY_MS
                 )
             uses_sandbox = uses_agent(peer, task.method) or _is_command_confined(task)
-            if uses_sandbox and one.sandbox_mode != "unavailable":
-                update_sandbox_notice(peer, is_restricting=one.sandbox_mode == "no-shell")
-            if need := _find_unmet_need(one):
+            if uses_sandbox and attempt.sandbox_mode != "unavailable":
+                update_sandbox_notice(peer, is_restricting=attempt.sandbox_mode == "no-shell")
+            if need := _find_unmet_need(attempt):
                 return reject_task(peer, task, describe_missing_sandbox(peer, need))
             return run_and_check(
-                one, _run_agent_task if uses_agent(peer, task.method) else _run_command
+                attempt, _run_agent_task if uses_agent(peer, task.method) else _run_command
             )
 
-    return do
+    return run_task
 
 
 def _find_unmet_need(attempt: Attempt) -> str | None:
@@ -79,7 +84,7 @@ def _is_command_confined(task: Task) -> bool:
 
 
 def _reload_settings(peer: Context) -> None:
-    """A worker lives long enough for its owner to change them."""
+    """Reload the settings, which the user may have changed since the worker started."""
     if peer.folder is not None:
         with suppress(UsageError):
             peer.settings = load_settings(peer.folder, os.environ)
@@ -94,29 +99,30 @@ def _run_echo(peer: Context, task: Task) -> AttemptOutcome:
 
 
 def _run_sleep(peer: Context, task: Task) -> AttemptOutcome:
-    """Whoever stops the task need not wait for it."""
-    end = peer.clock.monotonic_ms() + 1_000 * (parse_sleep_seconds(task.text) or 0)
-    while (left := end - peer.clock.monotonic_ms()) > 0:
-        sleep_ms(min(left, _SLEEP_STEP_MS))
+    """Sleep for the duration in the task's text, but stop early if the task is cancelled."""
+    deadline_ms = peer.clock.monotonic_ms() + 1_000 * (parse_sleep_seconds(task.text) or 0)
+    while (remaining_ms := deadline_ms - peer.clock.monotonic_ms()) > 0:
+        sleep_ms(min(remaining_ms, _SLEEP_STEP_MS))
         if peer.home.tasks.get_by_row_id(task.row_id).state != "running":
             break
     return AttemptOutcome(result="slept")
 
 
 def _run_aggregate(peer: Context, task: Task) -> AttemptOutcome:
-    """One text of all that it waited for; what is missing is named."""
-    parts = [f"{task.text}\n"] if task.text else []
-    for one in peer.home.tasks.list_dependencies(task):
-        said = one.result if one.state == "done" else f"missing, it {one.state}: {one.reason}"
-        parts.append(f"## {one_line(one.text, 80)}\n\n{said}\n")
-    return AttemptOutcome(result="\n".join(parts)[:MAX_RESULT_CHARS])
+    """Concatenate the results of the task's dependencies, noting those that are missing."""
+    sections = [f"{task.text}\n"] if task.text else []
+    for dependency in peer.home.tasks.list_dependencies(task):
+        body = (
+            dependency.result
+            if dependency.state == "done"
+            else f"no result ({dependency.state}): {dependency.reason}"
+        )
+        sections.append(f"## {one_line(dependency.text, 80)}\n\n{body}\n")
+    return AttemptOutcome(result="\n".join(sections)[:MAX_RESULT_CHARS])
 
 
 def _run_report(peer: Context, task: Task) -> AttemptOutcome:
-    """What happened in the hours that its text names; told to an address, where one is set."""
-    from peer.core.http import HttpRequestError, post_json
-    from peer.views.report import build_report
-
+    """Build the report for the hours in the task's text, and post it to `report.url` if set."""
     _reload_settings(peer)
     hours = re.search(r"(\d{1,4}) hours", task.text)
     text = "\n".join(build_report(peer, int(hours[1]) if hours else _REPORT_HOURS).lines())
@@ -124,7 +130,7 @@ def _run_report(peer: Context, task: Task) -> AttemptOutcome:
         if peer.settings.report.url:
             post_json(peer.settings.report.url, {"text": text}, {})
     except HttpRequestError as error:
-        return AttemptOutcome(error=f"report.url did not take the report: {error}")
+        return AttemptOutcome(error=f"cannot post the report to report.url: {error}")
     return AttemptOutcome(result=text)
 
 
@@ -152,38 +158,38 @@ def _run_command(attempt: Attempt) -> AttemptOutcome:
             )
     except OSError as error:
         program = error.filename or command[0]
-        return AttemptOutcome(
-            error=f"{program} cannot be run ({error.strerror})", is_permanent=True
-        )
+        return AttemptOutcome(error=f"cannot run {program} ({error.strerror})", is_permanent=True)
 
 
 def _collect_output(attempt: Attempt, process: TaskProcess) -> AttemptOutcome:
     task = attempt.task
     lines = deque[str](maxlen=MAX_RESULT_CHARS)
 
-    def hear(line: str) -> None:
+    def handle_line(line: str) -> None:
         lines.append(line)
         attempt.write_log(line)
 
     files = [os.path.join(attempt.inputs_directory, FILES, name) for name in task.options.files]
-    asked = {"id": task.id, "attempt": task.attempt, "text": task.text, "files": files}
-    process.write(canonical.encode(asked).decode() if task.method != SHELL else "", last=True)
-    over = follow_output(process, hear, attempt.check_interrupt)
-    if over is not None:
-        return over
-    code = process.stop()
-    said = "\n".join(lines).strip()[-MAX_RESULT_CHARS:]
-    if code:
-        why = one_line(lines[-1], 200) if lines else "it printed nothing"
+    request = {"id": task.id, "attempt": task.attempt, "text": task.text, "files": files}
+    process.write(canonical.encode(request).decode() if task.method != SHELL else "", last=True)
+    interruption = follow_output(process, handle_line, attempt.check_interrupt)
+    if interruption is not None:
+        return interruption
+    exit_code = process.stop()
+    output = "\n".join(lines).strip()[-MAX_RESULT_CHARS:]
+    if exit_code:
+        last_line = one_line(lines[-1], 200) if lines else "no output"
         is_confined = _is_command_confined(task) and attempt.sandbox_mode == "on"
-        place = " in the sandbox" if is_confined else ""
-        return AttemptOutcome(error=f"it ended with {code}{place}: {why}")
-    # The words of an owner's program may hold a secret: others know it by its method.
-    ran = {"command": task.text if task.method == SHELL else task.method, "status": code}
-    made = ran if task.options.keeper else {}
+        location = " in the sandbox" if is_confined else ""
+        return AttemptOutcome(
+            error=f"the command exited with code {exit_code}{location}: {last_line}"
+        )
+    # A configured command may contain a secret, so other peers see only its method name.
+    execution = {"command": task.text if task.method == SHELL else task.method, "status": exit_code}
+    metadata = execution if task.options.keeper else {}
     if _is_command_confined(task):
-        made["sandbox"] = attempt.weakest_sandbox_mode()
-    return AttemptOutcome(result=said, metadata=canonical.encode(made).decode())
+        metadata["sandbox"] = attempt.weakest_sandbox_mode()
+    return AttemptOutcome(result=output, metadata=canonical.encode(metadata).decode())
 
 
 def _get_method_command(attempt: Attempt) -> list[str]:
@@ -194,7 +200,6 @@ def _get_method_command(attempt: Attempt) -> list[str]:
 
 
 def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
-    from peer.worker.agent_session import run_agent
 
     return (
         run_brain_cycle(attempt.peer, attempt.task, lambda: run_agent(attempt))
@@ -206,12 +211,20 @@ def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
 def run_brain_cycle(
     peer: Context, task: Task, run_engine: Callable[[], AttemptOutcome]
 ) -> AttemptOutcome:
-    """One cycle of the brain, whose engine is `ask`; one that was killed adds no second task."""
-    from peer.tasks import brain
+    """Run one planning cycle of the brain and apply its proposal.
 
-    if added := peer.home.tasks.list_subtasks(task):
-        return AttemptOutcome(result=brain.describe_added_task(added[0]))
-    said = run_engine()
+    A cycle that added its task before it was killed does not add a second one.
+
+    Args:
+        peer: The local peer.
+        task: The planning task.
+        run_engine: Asks the model for a proposal.
+    """
+    if subtasks := peer.home.tasks.list_subtasks(task):
+        return AttemptOutcome(result=brain.describe_added_task(subtasks[0]))
+    outcome = run_engine()
     return (
-        said if said.error else AttemptOutcome(result=brain.apply_proposal(peer, task, said.result))
+        outcome
+        if outcome.error
+        else AttemptOutcome(result=brain.apply_proposal(peer, task, outcome.result))
     )

@@ -1,4 +1,4 @@
-"""What came of an attempt at a task."""
+"""The outcome of one attempt at a task."""
 
 from __future__ import annotations
 
@@ -7,11 +7,15 @@ from soma_protocol.records import record
 
 @record(kw_only=True)
 class AttemptOutcome:
-    """A result; or why there is none, in words for a person.
+    """The result of one attempt at a task, or the reason why there is none.
 
-    `made`: more about the result, as JSON. `for_good`: trying again would not help. `rest_ms`: not
-    before then, and no failed try: it was no fault of the attempt. `refused`: why the check of the
-    task did not accept the result.
+    Attributes:
+        result: The result text.
+        metadata: The result metadata as a JSON object.
+        error: The error to show to the user, or empty after a success.
+        is_permanent: Whether a retry would not help.
+        retry_at_ms: If set, the task is requeued for this Unix time and no failure is counted.
+        rejection: The reason why the task's check rejected the result.
     """
 
     result: str = ""

@@ -1,8 +1,8 @@
-"""A program that does a task: what it prints comes line by line, and it ends with all it started.
+"""Run a task's child process, stream its output and kill all of its descendants.
 
-Rules: it holds the lock of its slot as its worker does, so that the next worker knows whether it
-still lives. Whatever it started, also outside its session, has the task in its environment, and is
-found by that.
+The process inherits a slot lock, so the next worker can tell whether it is still alive. Every
+descendant, even one in another session, has the attempt's ID in its environment and is found by
+that.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from threading import Thread
 from typing import IO
 
 from peer.core.clock import sleep_ms
-from peer.tasks.launcher import TASK_VARIABLE
+from peer.tasks.environment import TASK_VARIABLE
 
-MAX_LINE_BYTES = 8 * 1024 * 1024  # a result of a tool may be a whole file
-MAX_QUEUED_LINES = 100_000  # that wait to be heard; whoever prints faster waits, too
+MAX_LINE_BYTES = 8 * 1024 * 1024  # A tool result can contain a whole file.
+MAX_QUEUED_LINES = 100_000  # A process that prints faster than it is read must wait.
 _GRACE_S = 5
 _STEP_MS = 100
 _END = b""
 
 
 class TaskProcess:
-    """A program as it runs; `lines` brings what it prints."""
+    """A running child process of a task, with stdout and stderr merged into a stream of lines."""
 
     def __init__(
         self,
@@ -37,9 +37,17 @@ class TaskProcess:
         lock_fd: int | None,
         wrap: Sequence[str] = (),
     ) -> None:
-        """`held`: the descriptor of a lock that it is to hold. OSError where it cannot be run.
+        """Start the process in a new session.
 
-        `wrap`: what the command begins with that may run the rest as somebody else.
+        Args:
+            command: The program and its arguments.
+            folder: The working directory.
+            environment: The complete environment.
+            lock_fd: The descriptor of a lock for the process to inherit, if any.
+            wrap: The `work.wrap` prefix of `command`, which may run the rest as another user.
+
+        Raises:
+            OSError: The program cannot be started.
         """
         self._process = subprocess.Popen(
             command,
@@ -67,7 +75,7 @@ class TaskProcess:
         self._lines.put(_END)
 
     def write(self, text: str, *, last: bool = False) -> bool:
-        """Give it something on its stdin; `last`: and close that. False: it listens no more."""
+        """Write text to stdin, and close it if `last`. Return False if the pipe is broken."""
         assert self._process.stdin is not None
         try:
             self._process.stdin.write(text.encode())
@@ -79,19 +87,20 @@ class TaskProcess:
         return True
 
     def read_lines(self, idle_s: float) -> Iterator[str | None]:
-        """What it prints until it ends; None whenever that was nothing for so long."""
-        ended = False
+        """Yield output lines until the process exits, and None after each silent `idle_s`."""
+        has_exited = False
         while True:
             try:
                 line = self._lines.get(timeout=idle_s)
             except Empty:
-                if ended:
-                    return  # something it left behind holds its stdout
-                ended = self._process.poll() is not None  # its last line may have come meanwhile
+                if has_exited:
+                    return  # A leftover descendant keeps stdout open.
+                # Read once more, because its last line may have just arrived.
+                has_exited = self._process.poll() is not None
                 yield None
                 continue
             if line == _END:
-                while self._process.poll() is None:  # it only closed its stdout
+                while self._process.poll() is None:  # It has only closed stdout.
                     with suppress(subprocess.TimeoutExpired):
                         self._process.wait(idle_s)
                     yield None
@@ -99,7 +108,7 @@ class TaskProcess:
             yield line.decode(errors="replace").rstrip("\n")
 
     def stop(self) -> int:
-        """End it, first asking, with whatever it left behind; returns its exit status."""
+        """Terminate or kill the process and its descendants, and return its exit code."""
         self._is_stopping = True
         if self._process.poll() is None:
             with suppress(subprocess.TimeoutExpired):
@@ -114,45 +123,46 @@ class TaskProcess:
             self._send_signal(getattr(signal, "SIGKILL", signal.SIGTERM))
         with suppress(subprocess.TimeoutExpired):
             return self._process.wait(_GRACE_S)
-        return -int(signal.SIGTERM)  # nobody here can end it, and it still holds the lock
+        return -int(signal.SIGTERM)  # The process cannot be killed, and still holds the lock.
 
     def _is_stdin_closed(self) -> bool:
         return self._process.stdin is None or self._process.stdin.closed
 
-    def _send_signal(self, number: int) -> None:
-        if self._wrap:  # whoever it runs as can end it, which may not be me
-            command = [*self._wrap, "sh", "-c", f"kill -{int(number)} -{self._process.pid}"]
+    def _send_signal(self, signal_number: int) -> None:
+        # The process may belong to another user, so signal it through the wrapper too.
+        if self._wrap:
+            command = [*self._wrap, "sh", "-c", f"kill -{int(signal_number)} -{self._process.pid}"]
             with suppress(OSError, subprocess.TimeoutExpired):
                 subprocess.run(command, capture_output=True, timeout=_GRACE_S, check=False)
         with suppress(OSError):
             if os.name == "posix":
-                os.killpg(self._process.pid, number)
+                os.killpg(self._process.pid, signal_number)
             else:
                 self._process.terminate()
 
 
 def kill_leftover_processes(attempt_id: str) -> None:
-    """End every process that has this task in its environment, but for this one."""
-    for number in (signal.SIGTERM, getattr(signal, "SIGKILL", signal.SIGTERM)):
-        left = _find_processes(attempt_id)
-        for pid in left:
+    """Kill all other processes that have an attempt's ID in their environment."""
+    for signal_number in (signal.SIGTERM, getattr(signal, "SIGKILL", signal.SIGTERM)):
+        pids = _find_processes(attempt_id)
+        for pid in pids:
             with suppress(OSError):
-                os.kill(pid, number)
+                os.kill(pid, signal_number)
         for _ in range(_GRACE_S * 1000 // _STEP_MS):
-            if not (left := [pid for pid in left if os.path.exists(f"/proc/{pid}/environ")]):
+            if not (pids := [pid for pid in pids if os.path.exists(f"/proc/{pid}/environ")]):
                 break
             sleep_ms(_STEP_MS)
 
 
 def _find_processes(attempt_id: str) -> list[int]:
-    """Linux tells what stands in the environment of a process; elsewhere its session has to do."""
+    """Return the PIDs of an attempt from /proc. Other systems rely on the process group alone."""
     if not attempt_id or not os.path.isdir("/proc/self"):
         return []
-    wanted = f"{TASK_VARIABLE}={attempt_id}".encode()
-    found = []
+    variable = f"{TASK_VARIABLE}={attempt_id}".encode()
+    pids = []
     for name in os.listdir("/proc"):
         if name.isdigit() and int(name) != os.getpid():
             with suppress(OSError), open(f"/proc/{name}/environ", "rb") as file:
-                if wanted in file.read().split(b"\0"):
-                    found.append(int(name))
-    return found
+                if variable in file.read().split(b"\0"):
+                    pids.append(int(name))
+    return pids

@@ -1,7 +1,8 @@
-"""Engines that rest: which of their errors pass by themselves, and when.
+"""Detect rate limits, outages and login failures in engine errors, and start a cooldown.
 
-Nothing here is promised by anybody: engines say it in words, which change. What is not recognised
-counts as a failed try, and a limit that names no time rests for half an hour.
+Agent programs report these only as free text, which can change between versions. An unrecognized
+error counts as a failed attempt. A rate limit without a reset time causes a cooldown of half an
+hour.
 """
 
 from __future__ import annotations
@@ -33,7 +34,11 @@ _LOGIN_COOLDOWN_MS = 10 * 60_000
 
 
 def cooldown_end_ms(error: str, now_ms: int) -> int | None:
-    """Until when an engine that says this is of no use, ms; None: it may be tried again."""
+    """Return the Unix time until which an engine should be avoided after reporting an error.
+
+    Returns:
+        The time in milliseconds, or None if the error is not a rate limit, outage or login failure.
+    """
     if _RATE_LIMIT.search(error):
         return _parse_reset_time(error, now_ms) or now_ms + _RATE_LIMIT_COOLDOWN_MS
     if _LOGIN.search(error):
@@ -42,41 +47,48 @@ def cooldown_end_ms(error: str, now_ms: int) -> int | None:
 
 
 def _parse_reset_time(error: str, now_ms: int) -> int | None:
-    """The time that a text names, by this machine's zone; within a week."""
-    if found := _RESET_TIMESTAMP.search(error):
-        return int(found[1]) * 1000
-    for found in _RESET_DELAY.finditer(error):
-        days, hours, minutes = (int(part or 0) for part in found.groups())
+    """Return the reset time that an error names, in Unix milliseconds; clock times are local."""
+    if match := _RESET_TIMESTAMP.search(error):
+        return int(match[1]) * 1000
+    for match in _RESET_DELAY.finditer(error):
+        days, hours, minutes = (int(part or 0) for part in match.groups())
         if days or hours or minutes:
             return now_ms + (days * 24 + hours) * HOUR_MS + minutes * 60_000
-    if found := _RESET_TIME_OF_DAY.search(error):
-        hour = int(found[1]) % 12 + 12 * (found[3].lower() == "pm") if found[3] else int(found[1])
+    if match := _RESET_TIME_OF_DAY.search(error):
+        hour = int(match[1]) % 12 + 12 * (match[3].lower() == "pm") if match[3] else int(match[1])
         if hour < 24:
             now = datetime.fromtimestamp(now_ms / 1000).astimezone()
-            at = now.replace(hour=hour, minute=int(found[2] or 0), second=0)
-            return round((at if at > now else at + timedelta(days=1)).timestamp() * 1000)
+            reset = now.replace(hour=hour, minute=int(match[2] or 0), second=0)
+            return round((reset if reset > now else reset + timedelta(days=1)).timestamp() * 1000)
     return None
 
 
 def start_cooldown(
     peer: Context, engine: str, error: str, until_ms: int, login_command: str
 ) -> None:
-    """Let an engine rest, for every task; `login`: what a person types where that is missing."""
+    """Put an engine into cooldown for all tasks, and notify the user of a rate limit or logout.
+
+    Args:
+        peer: The local peer.
+        engine: The engine's name.
+        error: The error that the engine reported.
+        until_ms: The end of the cooldown, in Unix milliseconds.
+        login_command: The command that logs the engine in, or empty.
+    """
     key = f"{COOLDOWN_KEY_PREFIX}{engine}"
-    said = ""
-    mend = ""
+    notice = ""
+    remedy = ""
     if _RATE_LIMIT.search(error):
-        said = f"{engine} has used up its limit"
-        at = format_minute(format_timestamp(until_ms))
-        mend = f"it is tried again at {at} UTC; with a higher limit at once:"
-        mend += f" `peer engines --retry --as {peer.name}`"
+        notice = f"{engine} has reached its rate limit"
+        retry_time = format_minute(format_timestamp(until_ms))
+        remedy = f"tasks resume at {retry_time} UTC; after raising the limit, run"
+        remedy += f" `peer engines --retry --as {peer.name}`"
     elif login_command and _LOGIN.search(error):
-        login_command += f" --as {peer.name}" * login_command.startswith(
-            "peer "
-        )  # stewards read it, too
-        said = f"{engine} is not logged in"
-        mend = f"`{login_command}`; its tasks go on by themselves"
+        if login_command.startswith("peer "):  # Stewards also see the notice, so name the peer.
+            login_command += f" --as {peer.name}"
+        notice = f"{engine} is not logged in"
+        remedy = f"run `{login_command}`; its tasks then resume automatically"
     with peer.home.transaction():
         peer.home.state.put(key, f"{until_ms} {error}"[:500])
-        if said:
-            peer.home.notices.open_or_update(key, "human", said, mend, peer.clock.wall_ms())
+        if notice:
+            peer.home.notices.open_or_update(key, "human", notice, remedy, peer.clock.wall_ms())

@@ -1,7 +1,8 @@
-"""Which engine does a task: the cheapest of its level that is here and does not rest.
+"""Select the engine for a task: the cheapest one for its level that is installed and available.
 
-The settings `work.light`, `work.normal` and `work.hard` name engines, each with a model or without
-one, cheapest first. After a failed try the next level is asked. Who was interrupted goes on.
+The settings `work.light`, `work.normal` and `work.hard` list engines, cheapest first, each with an
+optional model. Each failed attempt escalates to the next level. An interrupted session is resumed
+with the same engine.
 """
 
 from __future__ import annotations
@@ -25,7 +26,14 @@ API = "api"
 
 @record
 class EngineChoice:
-    """An engine with a model, empty for its own; and the session to go on with, if there is one."""
+    """The engine and model selected for an attempt.
+
+    Attributes:
+        name: The engine's name in the settings.
+        engine: The engine.
+        model: The model, or empty for the engine's default.
+        previous_session: The session to resume, if any.
+    """
 
     name: str
     engine: Engine
@@ -39,38 +47,43 @@ def select_engine(peer: Context, task: Task, mode: SandboxMode) -> EngineChoice 
     def is_permitted(name: str) -> bool:
         return mode != "no-shell" or name not in peer.settings.engines
 
-    before = next(reversed(peer.home.tasks.list_sessions(task)), None)
-    goes_on = (
-        before is not None and before.handle and (before.ended_ms is None or not before.reason)
+    previous = next(reversed(peer.home.tasks.list_sessions(task)), None)
+    is_resumable = (
+        previous is not None
+        and previous.handle
+        and (previous.ended_ms is None or not previous.reason)
     )
     if (
-        before is not None
-        and goes_on
-        and is_permitted(before.engine)
-        and is_engine_available(peer, before.engine)
+        previous is not None
+        and is_resumable
+        and is_permitted(previous.engine)
+        and is_engine_available(peer, previous.engine)
     ):
-        return EngineChoice(before.engine, get_engine(peer, before.engine), before.model, before)
+        return EngineChoice(
+            previous.engine, get_engine(peer, previous.engine), previous.model, previous
+        )
     candidates = list_candidates(peer, task.options, task.failed_attempts)
-    named = [(name, model) for name, model in candidates if is_permitted(name)]
-    for name, model in named:
+    permitted = [(name, model) for name, model in candidates if is_permitted(name)]
+    for name, model in permitted:
         if is_engine_available(peer, name):
             return EngineChoice(name, get_engine(peer, name), model)
-    rests = [
-        found
-        for name, _ in named
-        if is_engine_installed(peer, name) and (found := get_cooldown(peer, name))
+    cooldowns = [
+        cooldown
+        for name, _ in permitted
+        if is_engine_installed(peer, name) and (cooldown := get_cooldown(peer, name))
     ]
-    if rests:
-        until, why = min(rests)
-        return AttemptOutcome(error=f"every agent rests: {why}", retry_at_ms=until)
+    if cooldowns:
+        until_ms, reason = min(cooldowns)
+        return AttemptOutcome(error=f"all engines are in cooldown: {reason}", retry_at_ms=until_ms)
     for name, _ in candidates:
         if not is_permitted(name):
             return reject_task(peer, task, describe_missing_sandbox(peer, f"the engine {name}"))
-    if task.options.keeper:  # somebody else may have one
-        return reject_task(peer, task, "no agent for it is here")
-    names = ", ".join(dict.fromkeys(name for name, _ in named))
+    if task.options.keeper:  # Another peer may have a suitable engine.
+        return reject_task(peer, task, "no suitable agent is installed")
+    names = ", ".join(dict.fromkeys(name for name, _ in permitted))
     return AttemptOutcome(
-        error=f"no agent is here ({names}); `peer engines` says how to", is_permanent=True
+        error=f"no suitable agent is installed ({names}); see `peer engines` for instructions",
+        is_permanent=True,
     )
 
 
@@ -88,62 +101,70 @@ def reject_task(peer: Context, task: Task, reason: str) -> AttemptOutcome:
 def list_candidates(
     peer: Context, options: TaskOptions, failed_attempts: int = 0
 ) -> list[tuple[str, str]]:
-    """(engine, model) for a task after so many failed tries, the first choice first.
+    """Return the (engine, model) pairs that could run a task, in order of preference.
 
-    Where nobody for harder tasks can do it, those do who are for easier ones.
+    Args:
+        peer: The local peer.
+        options: The task's options, which may name the level, engine or model.
+        failed_attempts: The number of levels to escalate. Engines of lower levels follow as
+            fallbacks.
     """
     levels = dict.fromkeys(
-        escalate_level(options.level, more) for more in range(failed_attempts, -1, -1)
+        escalate_level(options.level, escalation) for escalation in range(failed_attempts, -1, -1)
     )
-    listed = options.engine or " ".join(getattr(peer.settings.work, one) for one in levels)
-    found = [(name, model) for name, _, model in (one.partition(":") for one in listed.split())]
-    return [(name, options.model or model) for name, model in found]
+    entries = options.engine or " ".join(getattr(peer.settings.work, level) for level in levels)
+    candidates = [
+        (name, model) for name, _, model in (entry.partition(":") for entry in entries.split())
+    ]
+    return [(name, options.model or model) for name, model in candidates]
 
 
 def predict_engine(peer: Context, options: TaskOptions) -> str:
-    """Who would do a new task now, the first choice first; HumanNeededError where nobody could.
+    """Return the name of the engine that would run a new task with these options.
 
-    UsageError for an engine that is named for it and that nobody knows.
+    Raises:
+        UsageError: The options name an unknown engine.
+        HumanNeededError: No suitable engine is installed or enabled.
     """
-    named = [name for name, _ in list_candidates(peer, options)]
-    for name in named if options.engine else ():
+    candidates = [name for name, _ in list_candidates(peer, options)]
+    for name in candidates if options.engine else ():
         if name not in (*list_engine_names(peer), API):
             raise UsageError(
-                f"no agent is called {name[:40]!r}; there are {', '.join(list_engine_names(peer))}, and `peer"
-                " config set engines.NAME COMMAND` adds one"
+                f"unknown engine {name[:40]!r}; choose from {', '.join(list_engine_names(peer))}, "
+                "or add one with `peer config set engines.NAME COMMAND`"
             )
-    here = [name for name in named if is_engine_installed(peer, name)]
-    if not here and API in named:
-        raise HumanNeededError(f"the agent api is off; {ApiEngine.install_hint}")
-    if not here:
+    installed = [name for name in candidates if is_engine_installed(peer, name)]
+    if not installed and API in candidates:
+        raise HumanNeededError(f"the api engine is disabled; {ApiEngine.install_hint}")
+    if not installed:
         raise HumanNeededError(
-            f"no agent that could do this is installed ({', '.join(dict.fromkeys(named))});"
-            " `peer engines` says how to"
+            f"no suitable agent is installed ({', '.join(dict.fromkeys(candidates))}); see `peer "
+            "engines` for instructions"
         )
-    return next((name for name in here if is_engine_available(peer, name)), here[0])
+    return next((name for name in installed if is_engine_available(peer, name)), installed[0])
 
 
 def list_engine_names(peer: Context) -> list[str]:
-    """Every engine that is known here."""
+    """Return the names of all built-in and configured engines, installed or not."""
     paid = [API] if peer.settings.api.paid == "yes" else []
     return [*ENGINES, *paid, *(name for name in peer.settings.engines if name not in ENGINES)]
 
 
 def get_engine(peer: Context, name: str) -> Engine:
-    """The engine of a name that is known."""
-    own = peer.settings.engines.get(name)
-    if own is not None:
-        return CommandEngine(own, ENGINES)
+    """Return the engine for a name from `list_engine_names`."""
+    command = peer.settings.engines.get(name)
+    if command is not None:
+        return CommandEngine(command, ENGINES)
     return ApiEngine(peer.settings.api) if name == API else ENGINES[name]
 
 
 def is_engine_installed(peer: Context, name: str) -> bool:
-    """Whether an engine is known, and its program installed."""
+    """Return whether an engine is known and its executable is on PATH."""
     return (
         name in list_engine_names(peer) and find_program(get_engine(peer, name).program) is not None
     )
 
 
 def is_engine_available(peer: Context, name: str) -> bool:
-    """Whether an engine could begin now."""
+    """Return whether an engine is installed and not in cooldown."""
     return is_engine_installed(peer, name) and get_cooldown(peer, name) is None

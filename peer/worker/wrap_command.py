@@ -1,8 +1,8 @@
-"""The owner's program behind which everything starts that does tasks (`work.wrap`).
+"""Verify the user's wrapper command (`work.wrap`), through which all task processes start.
 
-Rules: it has to hand on the environment, by which whatever a task left behind is found, and the
-descriptor of the lock that tells the next worker whether any of it lives. It is asked before each
-program, with a line for a shell, and given a time: what it drops is said at once, in words.
+The wrapper must pass on the environment, which identifies a task's leftover processes, and the
+descriptor of the lock that tells the next worker whether any of them is alive. It is probed with a
+short shell script before each process, so that a broken wrapper is reported at once.
 """
 
 from __future__ import annotations
@@ -11,38 +11,48 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from peer.core.text import one_line
-from peer.tasks.launcher import TASK_VARIABLE
+from peer.tasks.environment import TASK_VARIABLE
 from peer.worker.process import TaskProcess
 
-PROBE_TIMEOUT_S: Final = 60  # a container may have to be made
+PROBE_TIMEOUT_S: Final = 60  # The wrapper may have to create a container.
 _IDLE_S: Final = 1.0
 _PROBE_SCRIPT: Final = (
-    f'[ "${TASK_VARIABLE}" = "$1" ] || {{ echo drops the environment; exit; }};'
-    ' [ -e "/dev/fd/$2" ] && echo fine || echo closes descriptors'
+    f'[ "${TASK_VARIABLE}" = "$1" ] || {{ echo no-environment; exit; }}; [ -e "/dev/fd/$2" ] && '
+    "echo ok || echo no-descriptor"
 )
 _REMEDIES: Final = {
-    "drops the environment": "work.wrap drops the environment; sudo keeps it with --preserve-env",
-    "closes descriptors": "work.wrap closes the descriptor of a lock; sudo keeps it with -C 256",
+    "no-environment": "work.wrap drops environment variables; with sudo, add --preserve-env",
+    "no-descriptor": "work.wrap closes the inherited lock descriptor; with sudo, add -C 256",
 }
 
 
 def check_wrap_command(
     wrap: Sequence[str], folder: str, environment: Mapping[str, str], lock_fd: int
 ) -> None:
-    """OSError, with what is to be done as its text, where nothing can be done behind a wrap."""
+    """Check that a wrapper command can start programs and preserves the environment and the lock.
+
+    Args:
+        wrap: The wrapper's program and arguments.
+        folder: The working directory.
+        environment: The environment of the task's process.
+        lock_fd: The descriptor that the process must inherit.
+
+    Raises:
+        OSError: The wrapper is unusable. The message suggests a fix.
+    """
     command = [*wrap, "sh", "-c", _PROBE_SCRIPT, "sh", environment[TASK_VARIABLE], str(lock_fd)]
-    asked = TaskProcess(command, folder, environment, lock_fd, wrap)
-    asked.write("", last=True)
-    said = "it says nothing"
-    left = PROBE_TIMEOUT_S
-    for line in asked.read_lines(_IDLE_S):
-        said = line or said
-        left = left - (line is None)
-        if not left:
-            said = f"it took more than {PROBE_TIMEOUT_S} s"
+    probe = TaskProcess(command, folder, environment, lock_fd, wrap)
+    probe.write("", last=True)
+    output = "it printed nothing"
+    remaining_s = PROBE_TIMEOUT_S
+    for line in probe.read_lines(_IDLE_S):
+        output = line or output
+        remaining_s -= 1 if line is None else 0
+        if not remaining_s:
+            output = f"it took more than {PROBE_TIMEOUT_S} s"
             break
-    asked.stop()
-    if said != "fine":
+    probe.stop()
+    if output != "ok":
         raise OSError(
-            0, _REMEDIES.get(said) or f"work.wrap starts no programs: {one_line(said, 200)}"
+            0, _REMEDIES.get(output) or f"work.wrap cannot start programs: {one_line(output, 200)}"
         )

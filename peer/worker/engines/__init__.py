@@ -1,8 +1,8 @@
-"""Engines: the programs of agents, as a worker runs them. One file each; `ENGINES` names them.
+"""Engines: adapters for the agent programs that a worker can run.
 
-An engine turns what is wanted (`Turn`) into a command, and each line that its program prints into
-what a worker has to know (`Heard`). To add one, add a file and a line below; a program that only
-takes a prompt and prints an answer needs no file but a line in the settings (`engines.NAME`).
+An engine turns a `Turn` into a command, and each line of the program's output into an
+`EngineEvent`. To add one, write a module and list it in `ENGINES`. A program that only takes a
+prompt and prints an answer needs no module; configure it with the setting `engines.NAME`.
 """
 
 from __future__ import annotations
@@ -16,4 +16,4 @@ from peer.worker.engines.command import CommandEngine
 
 ENGINES: Final[dict[str, Engine]] = {"claude": ClaudeEngine(), "codex": CodexEngine()}
 
-__all__ = ["ENGINES", "Engine", "CommandEngine"]
+__all__ = ["ENGINES", "CommandEngine", "Engine"]

@@ -1,4 +1,4 @@
-"""A model that is paid by the token, over HTTP; its program is `peer.worker.api_agent`."""
+"""The engine for pay-per-token model APIs. It runs `peer.worker.api_agent` as its program."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from soma_protocol.records import field_names
 
 
 class ApiEngine:
-    """See `Engine`. It has the tools of a task and no others: neither files nor a shell."""
+    """The `Engine` for model APIs. Its agent has the task's MCP tools, but no files or shell."""
 
     program = sys.executable
-    install_hint = "`peer config set api.paid yes` lets tasks cost money by the token"
+    install_hint = "allow pay-per-token usage with `peer config set api.paid yes`"
     login_command = "peer config set api.key FILE"
     accepts_live_input = False
     arguments: Sequence[str] = ()
@@ -28,12 +28,12 @@ class ApiEngine:
         self._api = api
 
     def launch(self, turn: Turn) -> Launch:
-        """See `Engine.launch`. This agent runs no commands, so it needs no sandbox."""
+        """Return the command for one turn of the API agent, which needs no sandbox."""
         job = {
             "log": os.path.join(os.path.dirname(turn.folder), f"{turn.session}.jsonl"),
             "model": turn.model,
             "server": [*turn.server],
-            "micros": turn.budget_micro_usd,
+            "micro_usd": turn.budget_micro_usd,
             "tools": not turn.schema,
             "session": turn.session,
             "api": {name: getattr(self._api, name) for name in field_names(self._api)},
@@ -42,24 +42,24 @@ class ApiEngine:
         return Launch(command, os.path.dirname(turn.folder), turn.program_environment())
 
     def login_environment(self) -> dict[str, str]:
-        """See `Engine.login_environment`."""
+        """Return the environment variables that the API agent needs to reach its model."""
         return {name: value for name, value in os.environ.items() if name == self._api.key}
 
     def uses_custom_endpoint(self) -> bool:
-        """See `Engine.uses_custom_endpoint`."""
+        """Return True, because the user always configures this engine's URL."""
         return True
 
     def encode_input(self, text: str) -> str:
-        """See `Engine.said`."""
+        """Return a prompt or note in the form that the API agent reads from stdin."""
         return text
 
     def parse_line(self, line: str) -> EngineEvent:
-        """See `Engine.hear`."""
+        """Convert one line of output from the API agent into an event."""
         try:
             return EngineEvent(**json.loads(line))
         except (TypeError, ValueError):
             return EngineEvent(text=line)
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
-        """See `Engine.last`."""
-        return EngineEvent(error=f"it ended with {exit_code}, without a result")
+        """Return the error event for an exit of the API agent in the middle of a turn."""
+        return EngineEvent(error=f"the agent exited with code {exit_code} without a result")

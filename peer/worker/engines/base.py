@@ -1,4 +1,4 @@
-"""What a worker and an engine say to each other."""
+"""The interface between a worker and an agent engine."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ class Turn:
         environment: The variables that the agent's commands may see.
         login: Further variables for the agent's program, which its commands should not see.
         tools: The tools that the owner allows Claude Code to use (the setting `work.tools`).
-        reach: `answer` if the agent gets neither a shell nor files.
+        access_level: `answer` if the agent gets neither a shell nor files.
         inputs: A directory that the agent may read.
         is_trusted: Whether the user wrote the task and no other peer has influenced it.
         sandbox_mode: How the agent's commands are confined.
         sandbox: The policy to enforce, or None if the agent runs unconfined.
-        micros: The budget in millionths of a dollar, or 0 for no limit.
+        budget_micro_usd: The budget in millionths of a dollar, or 0 for no limit.
         schema: The path of a JSON Schema for the answer, or empty.
     """
 
@@ -79,11 +79,18 @@ class Turn:
 
 @record(kw_only=True)
 class EngineEvent:
-    """What a line says. `text`: for people who watch; `session`: what the engine calls this one.
+    """The meaning of one line of an agent program's output.
 
-    `calls`: tools that began, less those that ended; `tokens` and `micros`: what its session used
-    up in all, also before it was resumed; 0 where the line does not say. `ended`: the turn is over,
-    with `answer`, or with `fault` in words. `compacted`: it has forgotten most of what it was told.
+    Attributes:
+        text: Text for the task's log.
+        session: The engine's ID for the session, if the line gives it.
+        calls: The number of tool calls that started, minus those that ended.
+        tokens: The session's total tokens, including resumed turns, or 0 if not reported.
+        micro_usd: The session's total cost in millionths of a dollar, or 0 if not reported.
+        ended: Whether the turn is over.
+        compacted: Whether the agent's context was compacted, so that it may have lost its task.
+        answer: The agent's answer.
+        error: The error that ended the turn.
     """
 
     text: str = ""
@@ -98,10 +105,15 @@ class EngineEvent:
 
 
 class Engine(Protocol):
-    """The program of an agent, and the commands that install it and log in.
+    """An adapter that starts an agent program and interprets its output.
 
-    `steers`: it takes in what is said to it in the middle of a turn. `arguments`: the command that
-    the owner configured, if any. `paid_keys`: API key variables that override its login.
+    Attributes:
+        program: The executable.
+        install_hint: The command or advice for installing it.
+        login_command: The command that logs it in, or empty.
+        accepts_live_input: Whether it reads notes in the middle of a turn.
+        arguments: The command that the user configured, if any.
+        paid_keys: The API key variables that override its login.
     """
 
     program: str
@@ -125,10 +137,10 @@ class Engine(Protocol):
         """Return whether the owner has pointed the program at another provider or a gateway."""
 
     def encode_input(self, text: str) -> str:
-        """What is written to its stdin to tell it something."""
+        """Return a prompt or note in the form that the program reads from stdin."""
 
     def parse_line(self, line: str) -> EngineEvent:
-        """What a line of its output means."""
+        """Convert one line of the program's output into an event."""
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
-        """What it means that it ended with this status, and had not said that its turn is over."""
+        """Return the final event for a program that exited without ending its turn."""

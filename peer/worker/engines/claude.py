@@ -17,7 +17,7 @@ from peer.core.programs import require_program
 from peer.sandbox.environment import select_variables
 from peer.sandbox.launch import Launch, export_statements, in_directory, srt_settings, srt_variables
 from peer.sandbox.shims import remove_shims, resolve_shim
-from peer.tasks.launcher import TASK_VARIABLE
+from peer.tasks.environment import TASK_VARIABLE
 from peer.worker.engines.base import EngineEvent, Turn
 
 Json = dict[str, Any]
@@ -57,7 +57,7 @@ _RUN_VARIABLES = {
 
 
 class ClaudeEngine:
-    """See `Engine`."""
+    """The `Engine` that runs Claude Code with streaming JSON input and output."""
 
     program = "claude"
     install_hint = "npm install -g @anthropic-ai/claude-code"
@@ -67,7 +67,7 @@ class ClaudeEngine:
     paid_keys: Sequence[str] = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN")
 
     def launch(self, turn: Turn) -> Launch:
-        """See `Engine.launch`."""
+        """Return the command and environment that run one turn of Claude Code."""
         server = {
             "command": turn.server[0],
             "args": list(turn.server[1:]),
@@ -110,7 +110,10 @@ class ClaudeEngine:
         return Launch([*in_directory(turn.folder), *command], turn.sandbox.control, environment)
 
     def login_environment(self) -> dict[str, str]:
-        """See `Engine.login_environment`. `--restricted` ignores those in the user's settings."""
+        """Return Claude Code's login variables, including those in the user's settings.
+
+        Claude Code ignores those settings with `--restricted`, so they must be passed explicitly.
+        """
         configured = _read_user_settings().get("env")
         variables = dict(os.environ)
         if isinstance(configured, dict):
@@ -122,17 +125,17 @@ class ClaudeEngine:
         return select_variables(variables, patterns)
 
     def uses_custom_endpoint(self) -> bool:
-        """See `Engine.uses_custom_endpoint`."""
+        """Return whether Claude Code is configured for a non-default model provider."""
         url = self.login_environment().get("ANTHROPIC_BASE_URL", "")
         return url.rstrip("/") not in ("", "https://api.anthropic.com")
 
     def encode_input(self, text: str) -> str:
-        """See `Engine.said`."""
+        """Return a prompt or note in the form that Claude Code reads from stdin."""
         message = {"role": "user", "content": [{"type": "text", "text": text}]}
         return json.dumps({"type": "user", "message": message}) + "\n"
 
     def parse_line(self, line: str) -> EngineEvent:
-        """See `Engine.hear`."""
+        """Convert one line of output from Claude Code into an event."""
         try:
             event = json.loads(line)
         except ValueError:
@@ -148,7 +151,9 @@ class ClaudeEngine:
             case "user":
                 return EngineEvent(
                     calls=-sum(
-                        1 for one in _list_content_blocks(event) if _has_type(one, "tool_result")
+                        1
+                        for block in _list_content_blocks(event)
+                        if _has_type(block, "tool_result")
                     )
                 )
             case "result":
@@ -156,8 +161,8 @@ class ClaudeEngine:
         return EngineEvent()
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
-        """See `Engine.last`."""
-        return EngineEvent(error=f"it ended with {exit_code}, without a result")
+        """Return the error event for an exit of Claude Code in the middle of a turn."""
+        return EngineEvent(error=f"the agent exited with code {exit_code} without a result")
 
 
 def _select_restricted_tools(turn: Turn) -> list[str]:
@@ -221,7 +226,9 @@ def _read_user_settings() -> Json:
 def _list_content_blocks(event: Json) -> list[Json]:
     message = event.get("message")
     content = message.get("content") if isinstance(message, dict) else None
-    return [one for one in content if isinstance(one, dict)] if isinstance(content, list) else []
+    return (
+        [block for block in content if isinstance(block, dict)] if isinstance(content, list) else []
+    )
 
 
 def _has_type(block: Json, kind: str) -> bool:
@@ -229,34 +236,34 @@ def _has_type(block: Json, kind: str) -> bool:
 
 
 def _parse_assistant_event(event: Json) -> EngineEvent:
-    said = list[str]()
+    lines = list[str]()
     calls = 0
-    for part in _list_content_blocks(event):
-        if _has_type(part, "text"):
-            said.append(str(part.get("text", "")))
-        elif _has_type(part, "tool_use"):
+    for block in _list_content_blocks(event):
+        if _has_type(block, "text"):
+            lines.append(str(block.get("text", "")))
+        elif _has_type(block, "tool_use"):
             calls += 1
-            shown = json.dumps(part.get("input"), ensure_ascii=False)[:_MAX_TOOL_INPUT_CHARS]
-            said.append(f"> {part.get('name')} {shown}")
-    return EngineEvent(text="\n".join(said), calls=calls)
+            tool_input = json.dumps(block.get("input"), ensure_ascii=False)[:_MAX_TOOL_INPUT_CHARS]
+            lines.append(f"> {block.get('name')} {tool_input}")
+    return EngineEvent(text="\n".join(lines), calls=calls)
 
 
 def _parse_result_event(event: Json) -> EngineEvent:
-    """Errors are told by `is_error`; `subtype` may say "success" all the same."""
-    said = str(event.get("result") or "")
-    if (formed := event.get("structured_output")) is not None:  # where a schema was asked for
-        said = json.dumps(formed)
-    # `usage` is of this turn alone, but the cost is of the whole session, as `modelUsage` is.
+    """Parse the final event. Only `is_error` marks an error; `subtype` may still be "success"."""
+    text = str(event.get("result") or "")
+    if (structured := event.get("structured_output")) is not None:  # Present if a schema was given.
+        text = json.dumps(structured)
+    # `usage` covers only this turn, whereas `modelUsage` and the cost cover the whole session.
     tokens = sum(
-        int(used.get(name) or 0)
-        for used in (event.get("modelUsage") or {"": event.get("usage") or {}}).values()
+        int(usage.get(name) or 0)
+        for usage in (event.get("modelUsage") or {"": event.get("usage") or {}}).values()
         for name in _TOKEN_FIELDS
     )
-    fault = ""
+    error = ""
     if event.get("is_error"):
         errors = event.get("errors") or [event.get("subtype")]
-        fault = said or "; ".join(map(str, errors))
-    micros = round(float(event.get("total_cost_usd") or 0) * 1_000_000)
+        error = text or "; ".join(map(str, errors))
+    micro_usd = round(float(event.get("total_cost_usd") or 0) * 1_000_000)
     return EngineEvent(
-        ended=True, answer="" if fault else said, error=fault, tokens=tokens, micro_usd=micros
+        ended=True, answer="" if error else text, error=error, tokens=tokens, micro_usd=micro_usd
     )

@@ -23,7 +23,7 @@ from peer.core.programs import require_program
 from peer.sandbox.environment import PROXY_VARIABLES, select_variables
 from peer.sandbox.launch import Launch
 from peer.sandbox.policy import Sandbox
-from peer.tasks.launcher import TASK_VARIABLE
+from peer.tasks.environment import TASK_VARIABLE
 from peer.worker.engines.base import EngineEvent, Turn
 from soma_protocol.errors import UsageError
 
@@ -60,7 +60,7 @@ _SHELL_FEATURES = ("shell_tool", "unified_exec")
 
 
 class CodexEngine:
-    """See `Engine`."""
+    """The `Engine` that runs `codex exec`, one process per turn."""
 
     program = "codex"
     install_hint = "npm install -g @openai/codex"
@@ -71,7 +71,7 @@ class CodexEngine:
     _error = ""
 
     def launch(self, turn: Turn) -> Launch:
-        """See `Engine.launch`."""
+        """Return the command and environment that run one turn of Codex."""
         self._error = ""
         environment = turn.program_environment()
         settings: Json = {
@@ -111,7 +111,7 @@ class CodexEngine:
         return Launch(command, directory, environment)
 
     def login_environment(self) -> dict[str, str]:
-        """See `Engine.login_environment`."""
+        """Return the environment variables that Codex needs to reach its model."""
         patterns = [*_LOGIN_VARIABLES, *_KEYRING_VARIABLES]
         with suppress(UsageError):  # `launch` reports it.
             provider = _select_provider(_read_user_config())
@@ -122,18 +122,18 @@ class CodexEngine:
         return select_variables(os.environ, patterns)
 
     def uses_custom_endpoint(self) -> bool:
-        """See `Engine.uses_custom_endpoint`."""
+        """Return whether Codex is configured for a non-default model provider."""
         with suppress(UsageError):
             config = _read_user_config()
             return bool(_select_provider(config) or config.get("openai_base_url"))
         return False
 
     def encode_input(self, text: str) -> str:
-        """See `Engine.said`."""
+        """Return a prompt or note in the form that Codex reads from stdin."""
         return text
 
     def parse_line(self, line: str) -> EngineEvent:
-        """See `Engine.hear`."""
+        """Convert one line of output from Codex into an event."""
         try:
             event = json.loads(line)
         except ValueError:
@@ -149,17 +149,19 @@ class CodexEngine:
         if kind in ("item.started", "item.completed") and isinstance(item, dict):
             return _parse_item(item, 1 if kind == "item.started" else -1)
         if kind == "turn.completed":
-            used = event.get("usage") or {}
-            counts = [int(used.get(f"{name}_tokens") or 0) for name in _TOKEN_KINDS]
+            usage = event.get("usage") or {}
+            counts = [int(usage.get(f"{name}_tokens") or 0) for name in _TOKEN_KINDS]
             return EngineEvent(ended=True, tokens=counts[0] + counts[1] - counts[2])
         if kind in ("turn.failed", "error"):
-            said = (event.get("error") or event).get("message")
-            return EngineEvent(ended=True, error=str(said or "Codex failed"))
+            message = (event.get("error") or event).get("message")
+            return EngineEvent(ended=True, error=str(message or "Codex failed"))
         return EngineEvent()
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
-        """See `Engine.last`."""
-        return EngineEvent(error=f"it ended with {exit_code}: {self._error or 'it gave no result'}")
+        """Return the error event for an exit of Codex in the middle of a turn."""
+        return EngineEvent(
+            error=f"the agent exited with code {exit_code}: {self._error or 'no result'}"
+        )
 
 
 def _confinement_settings(turn: Turn) -> Json:
@@ -274,22 +276,25 @@ _TOKEN_KINDS = ("input", "output", "cached_input")
 
 def _parse_item(item: Json, call_delta: int) -> EngineEvent:
     if item.get("type") == "agent_message":
-        said = str(item.get("text", "")) if call_delta < 0 else ""
-        return EngineEvent(text=said, answer=said)
+        text = str(item.get("text", "")) if call_delta < 0 else ""
+        return EngineEvent(text=text, answer=text)
     if item.get("type") not in _TOOL_ITEM_TYPES:
         return EngineEvent()
-    what = item.get("command") or item.get("tool") or item.get("query") or ""
+    description = item.get("command") or item.get("tool") or item.get("query") or ""
     return EngineEvent(
-        calls=call_delta, text=f"> {str(what)[:_MAX_TOOL_INPUT_CHARS]}" if call_delta > 0 else ""
+        calls=call_delta,
+        text=f"> {str(description)[:_MAX_TOOL_INPUT_CHARS]}" if call_delta > 0 else "",
     )
 
 
 def _format_toml(value: object) -> str:
-    """A value as TOML has it; JSON is the same for texts, lists of them, and yes or no."""
+    """Format a value as inline TOML. Strings, lists and booleans are the same as in JSON."""
     if isinstance(value, dict):
         return (
             "{"
-            + ",".join(f"{_format_toml(name)}={_format_toml(one)}" for name, one in value.items())
+            + ",".join(
+                f"{_format_toml(name)}={_format_toml(element)}" for name, element in value.items()
+            )
             + "}"
         )
     return json.dumps(value, ensure_ascii=False)

@@ -1,7 +1,7 @@
-"""Any program that takes a prompt and prints an answer: a line of the settings names it.
+"""Use any command that takes a prompt and prints an answer as an engine (`engines.NAME`).
 
-The prompt takes the place of `{prompt}`, or stands behind everything else. Where the program prints
-one JSON object, the answer is its member `result`, `response`, `answer`, `text` or `output`.
+The prompt replaces `{prompt}` in the command, or is appended as the last argument. If the command
+prints one JSON object, the answer is its field `result`, `response`, `answer`, `text` or `output`.
 """
 
 from __future__ import annotations
@@ -18,58 +18,64 @@ _ANSWER_KEYS = ("result", "response", "answer", "text", "output")
 
 
 class CommandEngine:
-    """See `Engine`. It has no sessions, so it begins anew where another program would go on."""
+    """The `Engine` for a configured command. It has no sessions, so each turn starts afresh."""
 
     accepts_live_input = False
 
     def __init__(self, command: str, built_in: Mapping[str, Engine] | None = None) -> None:
-        """`built_in`: the built-in engines by program, whose rules for API keys also apply here."""
+        """Parse the configured command.
+
+        Args:
+            command: The command line from the settings.
+            built_in: The built-in engines by executable name. If the command runs one of them, its
+                rules for API keys apply.
+        """
         self.arguments: Sequence[str] = [os.path.expanduser(word) for word in split(command)]
         self.program = self.arguments[0]
         self._built_in = (built_in or {}).get(os.path.basename(self.program))
         self.paid_keys = self._built_in.paid_keys if self._built_in else ()
-        self.install_hint = f"no program {self.program} is found"
+        self.install_hint = f"the program {self.program} was not found"
         self.login_command = ""
         self._prompt = ""
         self._output_lines: list[str] = []
 
     def launch(self, turn: Turn) -> Launch:
-        """See `Engine.launch`. The whole program runs in the sandbox, including its login."""
+        """Return the command with the prompt inserted. It runs entirely in the sandbox, if any."""
         self._prompt = f"{self._prompt}\n\n{turn.prompt}" if turn.resumed else turn.prompt
         self._output_lines.clear()
-        words = [word.replace("{prompt}", self._prompt) for word in self.arguments]
-        if words == self.arguments:
-            words.append(self._prompt)
+        argv = [argument.replace("{prompt}", self._prompt) for argument in self.arguments]
+        if argv == self.arguments:
+            argv.append(self._prompt)
         if turn.sandbox is None:
-            return Launch(words, turn.folder, turn.program_environment())
-        return launch_in_sandbox(turn.sandbox, words, turn.login)
+            return Launch(argv, turn.folder, turn.program_environment())
+        return launch_in_sandbox(turn.sandbox, argv, turn.login)
 
     def login_environment(self) -> dict[str, str]:
-        """See `Engine.login_environment`. The owner names these variables in `work.secrets`."""
+        """Return no variables, because the user lists a command's secrets in `work.secrets`."""
         return {}
 
     def uses_custom_endpoint(self) -> bool:
-        """See `Engine.uses_custom_endpoint`."""
+        """Return True, unless the command runs a built-in engine with its default provider."""
         return self._built_in is None or self._built_in.uses_custom_endpoint()
 
     def encode_input(self, text: str) -> str:
-        """See `Engine.said`."""
+        """Return an empty string, because the prompt is passed as an argument."""
         return ""
 
     def parse_line(self, line: str) -> EngineEvent:
-        """See `Engine.hear`."""
+        """Record a line of output as part of the answer, and return it as a log event."""
         self._output_lines.append(line)
         return EngineEvent(text=line)
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
-        """All lines together are the answer."""
+        """Return the command's whole output as the answer, or an error for a non-zero exit code."""
         text = "\n".join(self._output_lines).strip()
         if exit_code:
-            return EngineEvent(error=f"it ended with {exit_code}: {text[-200:]}")
+            return EngineEvent(error=f"the agent exited with code {exit_code}: {text[-200:]}")
         try:
-            said = json.loads(text)
+            document = json.loads(text)
         except ValueError:
             return EngineEvent(answer=text)
-        if isinstance(said, dict):
-            text = next((str(said[name]) for name in _ANSWER_KEYS if said.get(name)), text)
+        if isinstance(document, dict):
+            text = next((str(document[name]) for name in _ANSWER_KEYS if document.get(name)), text)
         return EngineEvent(answer=text)

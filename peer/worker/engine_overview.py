@@ -1,0 +1,60 @@
+"""TODO."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from peer.core.context import Context
+from peer.core.text import format_timestamp
+from peer.storage.task_options import TaskOptions
+from peer.tasks.engine_status import COOLDOWN_KEY_PREFIX, clear_cooldown, get_cooldown
+from peer.tasks.launcher import start_worker
+from peer.worker import billing, select_engine
+from peer.worker.select_engine import is_engine_available, list_candidates
+from soma_protocol.tasks import LEVELS
+
+
+def clear_cooldowns(peer: Context) -> None:
+
+    for name in [*peer.home.state.list_suffixes(COOLDOWN_KEY_PREFIX)]:
+        clear_cooldown(peer, name)
+    with peer.home.transaction():
+        peer.home.tasks.cancel_delays(peer.clock.wall_ms())
+    start_worker(peer)
+
+
+def describe_engines(peer: Context) -> list[dict[str, Any]]:
+
+    found = list[dict[str, Any]]()
+    for name in select_engine.list_engine_names(peer):
+        one = select_engine.get_engine(peer, name)
+        rests = get_cooldown(peer, name)
+        found.append(
+            {
+                "name": name,
+                "program": one.program,
+                "here": select_engine.is_engine_installed(peer, name),
+                "install": one.install_hint,
+                "login": one.login_command,
+                "api_key_notice": billing.describe_api_keys(peer, name, one),
+                "rests_until": format_timestamp(rests[0]) if rests else None,
+                "why": rests[1] if rests else "",
+            }
+        )
+    return found
+
+
+def select_engines_by_level(peer: Context) -> dict[str, Any]:
+    """Level → who does its tasks now, or None."""
+
+    return {
+        level: next(
+            (
+                f"{name} {model}".rstrip()
+                for name, model in list_candidates(peer, TaskOptions(level=level))
+                if is_engine_available(peer, name)
+            ),
+            None,
+        )
+        for level in LEVELS
+    }
