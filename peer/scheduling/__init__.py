@@ -1,1 +1,1 @@
-"""The heartbeat kept by this machine: systemd, cron, launchd or Task Scheduler calls the ticks."""
+"""Schedule a peer's ticks with systemd, cron, launchd or Windows Task Scheduler."""

@@ -1,7 +1,7 @@
-"""Lines of ours in the crontab of the user, between two remarks; everything else stays as it is.
+"""Schedule ticks with a marked block in the user's crontab, leaving all other lines unchanged.
 
-crontab(5): a percent sign is escaped; the command is a line of sh. Nothing is put before other
-people's lines, where a variable would change what they do. cron catches nothing up.
+As crontab(5) requires, the command is a line of sh in which percent signs are escaped. No variable
+is set, because it would affect the user's other entries. Cron does not catch up on missed runs.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from peer.scheduling.plan import (
 )
 from soma_protocol.errors import UsageError
 
-MAX_COMMAND_BYTES = 990  # Debian's cron cuts commands at 1,000
+MAX_COMMAND_BYTES = 990  # Debian's cron truncates commands at 1,000 bytes.
 CRONTAB_LOCATION = "crontab"
-# What the cron daemons of Debian, Red Hat and macOS write while they run.
+# The PID files of the cron daemons of Debian, Red Hat and macOS.
 PID_FILES = ("/run/crond.pid", "/var/run/crond.pid", "/run/cron.pid", "/var/run/cron.pid")
 
 
@@ -36,49 +36,49 @@ class _CrontabSections(NamedTuple):
 
 
 class Crontab:
-    """The crontab of the user."""
+    """The `Scheduler` that manages a block of lines in the user's crontab."""
 
     name = "cron"
 
-    def __init__(self, machine: Host) -> None:
-        self._machine = machine
+    def __init__(self, host: Host) -> None:
+        self._host = host
 
     def find_problem(self) -> str | None:
-        """See `Scheduler.trouble`."""
-        if not self._machine.has_tool("crontab"):
-            return "no `crontab` is installed here; install cron, or let `peer run` stay"
+        """Return why cron cannot be used on this machine, or None if it can."""
+        if not self._host.has_tool("crontab"):
+            return "`crontab` is not installed; install cron, or keep `peer run` running"
         try:
             self._read()
         except SchedulerError as error:
             return str(error)
         return None
 
-    def can_express(self, slots: tuple[CronFields, ...]) -> bool:
-        """See `Scheduler.can`."""
-        return bool(slots)
+    def can_express(self, fields: tuple[CronFields, ...]) -> bool:
+        """Return whether cron can represent these run times exactly."""
+        return bool(fields)
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
-        """See `Scheduler.units`."""
+        """Return the crontab lines for a plan, keyed by location."""
         return {CRONTAB_LOCATION: render_block(plan)}
 
     def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
-        """See `Scheduler.installing`."""
-        new = render_block(plan)
+        """Return the remaining steps to install a plan with cron; none if it is up to date."""
+        new_block = render_block(plan)
         text = self._read()
-        before, mine, after = split_crontab(text, plan.label)
-        if mine == new:
+        before, old_block, after = split_crontab(text, plan.label)
+        if old_block == new_block:
             return []
-        if not mine and before and not before.endswith("\n"):
+        if not old_block and before and not before.endswith("\n"):
             before += "\n"
-        return [_build_write_step(before + new + after)]
+        return [_build_write_step(before + new_block + after)]
 
     def plan_removal(self, label: str) -> list[InstallStep]:
-        """See `Scheduler.removing`."""
-        before, mine, after = split_crontab(self._read(), label)
-        return [_build_write_step(before + after)] if mine else []
+        """Return the steps that remove the named schedule from cron."""
+        before, block, after = split_crontab(self._read(), label)
+        return [_build_write_step(before + after)] if block else []
 
     def find_installation(self, label: str) -> Installation | None:
-        """See `Scheduler.installed`."""
+        """Return the state of the named schedule in cron, or None if it is not installed."""
         return (
             Installation(files=(CRONTAB_LOCATION,))
             if split_crontab(self._read(), label).block
@@ -86,55 +86,69 @@ class Crontab:
         )
 
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
-        """See `Scheduler.advice`."""
+        """Return the log location, test command and caveats for a schedule in cron."""
         notes = []
-        if any(len(one.hours) < 24 for one in plan.expand_cron()):  # else the next one is near
-            notes += [
-                "cron ticks only while this machine is on, and makes up for nothing it missed"
-            ]
+        # With hourly runs, a missed one hardly matters.
+        if any(len(fields.hours) < 24 for fields in plan.expand_cron()):
+            notes += ["cron runs ticks only while this machine is on, and skips missed ones"]
         if not any(map(os.path.exists, PID_FILES)):
-            notes.append("no cron daemon seems to run; nothing syncs until `service cron start`")
+            notes.append(
+                "the cron daemon does not seem to be running; start it with `service cron start`"
+            )
         return ScheduleAdvice(log=plan.log, test=plan.test_command_line, notes=tuple(notes))
 
     def _read(self) -> str:
-        """The crontab as it is. Only cron's own word says that there is none."""
-        done = self._machine.run_tool(["crontab", "-l"])
-        if done.exit_code == 0:
-            return done.stdout
-        if "no crontab for" in done.stderr or "No such file" in done.stderr:
+        """Return the crontab. It counts as empty only if cron itself reports that there is none."""
+        result = self._host.run_tool(["crontab", "-l"])
+        if result.exit_code == 0:
+            return result.stdout
+        if "no crontab for" in result.stderr or "No such file" in result.stderr:
             return ""
         raise SchedulerError(
-            f"the crontab cannot be read ({done.error_summary}); ask who runs this machine, or let"
-            " `peer run` stay"
+            f"cannot read the crontab ({result.error_summary}); ask your administrator, or keep "
+            "`peer run` running"
         )
 
 
 def render_block(plan: SchedulePlan) -> str:
-    """Our lines with the remarks around them."""
+    """Return the crontab lines for a plan, enclosed in marker comments.
+
+    Raises:
+        UsageError: Cron cannot run the plan, for example as a daemon or in another time zone.
+    """
     if plan.is_daemon:
         raise UsageError(
-            "cron starts nothing that has to stay; leave --resident out, or take --with systemd"
+            "cron cannot keep a daemon running; remove --resident, or use --with systemd"
         )
     require_local_time_zone(plan, "cron")
     begin, end = _build_markers(plan.label)
     command = _format_command(plan)
-    lines = [f"{' '.join(format_cron_fields(slots))} {command}" for slots in plan.expand_cron()]
+    lines = [f"{' '.join(format_cron_fields(fields))} {command}" for fields in plan.expand_cron()]
     return "\n".join([begin, *lines, end, ""])
 
 
 def split_crontab(text: str, label: str) -> _CrontabSections:
-    """A crontab before, in and after our lines; SchedulerError where a remark is missing."""
+    """Split a crontab into the text before, inside and after the marked block for `label`.
+
+    Raises:
+        SchedulerError: A marker is missing, repeated or out of order.
+    """
     begin, end = _build_markers(label)
     lines = text.splitlines(keepends=True)
-    bare = [line.rstrip("\n") for line in lines]
-    if begin not in bare and end not in bare:
+    stripped = [line.rstrip("\n") for line in lines]
+    if begin not in stripped and end not in stripped:
         return _CrontabSections(text, "", "")
-    if bare.count(begin) != 1 or bare.count(end) != 1 or bare.index(begin) > bare.index(end):
+    if (
+        stripped.count(begin) != 1
+        or stripped.count(end) != 1
+        or stripped.index(begin) > stripped.index(end)
+    ):
         raise SchedulerError(
-            f"the crontab has not one `{begin}` before one `{end}`; mend it with `crontab -e`"
+            f"the crontab must have exactly one `{begin}` followed by one `{end}`; fix it with "
+            "`crontab -e`"
         )
-    first = bare.index(begin)
-    last = bare.index(end) + 1
+    first = stripped.index(begin)
+    last = stripped.index(end) + 1
     return _CrontabSections(
         "".join(lines[:first]), "".join(lines[first:last]), "".join(lines[last:])
     )
@@ -146,12 +160,15 @@ def _build_markers(label: str) -> tuple[str, str]:
 
 def _format_command(plan: SchedulePlan) -> str:
     line = f"{shlex.join(plan.command)} >>{shlex.quote(plan.log)} 2>&1"
-    if any(ord(c) < 32 or ord(c) == 127 for c in line):
-        raise UsageError(f"{line!r} has a control character, which no crontab can hold; rename it")
+    if any(ord(char) < 32 or ord(char) == 127 for char in line):
+        raise UsageError(
+            f"{line!r} contains a control character, which a crontab cannot hold; rename that path"
+        )
     line = line.replace("%", "\\%")
     if len(line.encode("utf-8", "surrogateescape")) > MAX_COMMAND_BYTES:
         raise UsageError(
-            "the command is longer than cron takes; give the home a shorter path, or --with systemd"
+            "the command is too long for cron; move the home to a shorter path, or use --with "
+            "systemd"
         )
     return line
 

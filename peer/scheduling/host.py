@@ -1,6 +1,7 @@
-"""The one place that looks at this machine's schedulers and changes them.
+"""Run scheduler tools and edit their files. No other module in this package changes the machine.
 
-Tools have a short time limit and a plain locale. What somebody else wrote is kept byte for byte.
+Tools run with a short timeout and the C locale. Text that the user wrote is preserved byte for
+byte.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ TOOL_TIMEOUT_S = 10
 
 
 class ToolResult(NamedTuple):
-    """How a tool ended; `code` 127: it is not there, 124: it did not end in time."""
+    """The exit code and output of a scheduler tool. Code 127 means not installed, 124 timed out."""
 
     exit_code: int
     stdout: str
@@ -27,15 +28,15 @@ class ToolResult(NamedTuple):
 
     @property
     def error_summary(self) -> str:
-        """Its complaint in one line."""
+        """The tool's error output as one short line, or its exit code if it printed nothing."""
         return " ".join((self.stderr or self.stdout).split())[:300] or f"exit code {self.exit_code}"
 
 
 class Host:
-    """A user's account on this machine."""
+    """The user's account on this machine, in which scheduler tools run and files are written."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
-        """`environment`: where the account keeps its files, and where tools are found."""
+        """Use `environment` to locate the account's files and the scheduler tools."""
         self.environment = {**environment, "LC_ALL": "C"}
         self.home = environment.get("HOME") or expand_user_path("~")
         self.config_directory = environment.get("XDG_CONFIG_HOME") or os.path.join(
@@ -44,20 +45,20 @@ class Host:
 
     @property
     def user_id(self) -> int:
-        """The number of the account; 0 where accounts have none."""
+        """The numeric user ID, or 0 on systems that have none."""
         return os.getuid() if hasattr(os, "getuid") else 0
 
     def has_tool(self, tool: str) -> bool:
-        """Whether a tool is installed."""
+        """Return whether an executable is on the account's PATH."""
         return find_program(tool, self.environment.get("PATH")) is not None
 
     def run_tool(self, argv: Sequence[str], stdin: str | None = None) -> ToolResult:
-        """Run a tool; it never raises."""
+        """Run a command with a timeout. Failures are reported in the result and never raised."""
         tool = find_program(argv[0], self.environment.get("PATH"))
         if tool is None:
             return ToolResult(127, "", f"{argv[0]} is not installed")
         try:
-            done = subprocess.run(
+            process = subprocess.run(
                 [tool, *argv[1:]],
                 input=b"" if stdin is None else stdin.encode("utf-8", "surrogateescape"),
                 capture_output=True,
@@ -66,14 +67,16 @@ class Host:
                 check=False,
             )
         except subprocess.TimeoutExpired:
-            return ToolResult(124, "", f"{argv[0]} did not answer within {TOOL_TIMEOUT_S} s")
+            return ToolResult(124, "", f"{argv[0]} timed out after {TOOL_TIMEOUT_S} s")
         except OSError as error:
-            return ToolResult(126, "", f"{argv[0]} cannot be run ({error.strerror})")
-        out, err = (text.decode("utf-8", "surrogateescape") for text in (done.stdout, done.stderr))
-        return ToolResult(done.returncode, out, err)
+            return ToolResult(126, "", f"cannot run {argv[0]} ({error.strerror})")
+        stdout, stderr = (
+            text.decode("utf-8", "surrogateescape") for text in (process.stdout, process.stderr)
+        )
+        return ToolResult(process.returncode, stdout, stderr)
 
     def read_file(self, path: str, encoding: str = "utf-8") -> str | None:
-        """The text of a file; None where there is none, or no text."""
+        """Return the text of a file, or None if it is missing, unreadable or not valid text."""
         try:
             with open(path, encoding=encoding, newline="") as file:
                 return file.read()
@@ -81,34 +84,39 @@ class Host:
             return None
 
     def apply_steps(self, steps: Sequence[InstallStep]) -> None:
-        """Do them in order; SchedulerError at the first that fails. All can be done again."""
+        """Execute installation or removal steps in order. Every step is safe to repeat.
+
+        Raises:
+            SchedulerError: A step failed. The remaining steps were not executed.
+        """
         for step in steps:
             try:
                 self._apply_step(step)
             except OSError as error:
                 raise SchedulerError(
-                    f"{error.filename} cannot be changed ({error.strerror}); check who owns it"
+                    f"cannot change {error.filename} ({error.strerror}); check its owner and "
+                    "permissions"
                 ) from error
 
     def _apply_step(self, step: InstallStep) -> None:
         if isinstance(step, RunCommand):
-            done = self.run_tool(step.argv, step.stdin)
-            if done.exit_code and not step.may_fail:
+            result = self.run_tool(step.argv, step.stdin)
+            if result.exit_code and not step.may_fail:
                 raise SchedulerError(
-                    f"`{' '.join(step.argv)}` failed: {done.error_summary}; mend that and run it again,"
-                    " or choose another scheduler with --with"
+                    f"`{' '.join(step.argv)}` failed: {result.error_summary}; fix that and try "
+                    "again, or choose another scheduler with --with"
                 )
         elif isinstance(step, RemoveFile):
             with suppress(FileNotFoundError):
                 os.unlink(step.path)
         else:
             os.makedirs(os.path.dirname(step.path), exist_ok=True)
-            new = f"{step.path}.{os.getpid()}.new"
+            temporary_path = f"{step.path}.{os.getpid()}.new"
             try:
-                with open(new, "w", encoding=step.encoding, newline="") as file:
+                with open(temporary_path, "w", encoding=step.encoding, newline="") as file:
                     file.write(step.text)
-                os.replace(new, step.path)
+                os.replace(temporary_path, step.path)
             except OSError:
                 with suppress(OSError):
-                    os.unlink(new)
+                    os.unlink(temporary_path)
                 raise

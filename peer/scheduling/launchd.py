@@ -1,8 +1,9 @@
-"""A launch agent of macOS: one property list in the user's LaunchAgents; launchd.plist(5).
+"""Schedule ticks on macOS with a property list in `~/Library/LaunchAgents` (launchd.plist(5)).
 
-launchd leaves out the month wherever a weekday is named without a day (launchd-842, core.c,
-`calendarinterval_setalarm`), so weekdays in some months only are refused. Where cron means either
-day, there are entries for both. A beat that was slept through is caught up once.
+launchd ignores the month if a weekday is given without a day (launchd-842, core.c,
+`calendarinterval_setalarm`), so schedules that combine weekdays and months are refused. If cron
+restricts both the day and the weekday, each gets its own entries. A run that was missed during
+sleep is caught up once.
 """
 
 from __future__ import annotations
@@ -30,122 +31,127 @@ Entry = dict[str, int]
 
 
 class Launchd:
-    """The launch agents of a user who has a screen."""
+    """The `Scheduler` that manages a launch agent in the user's macOS GUI session."""
 
     name = "launchd"
 
-    def __init__(self, machine: Host) -> None:
-        self._machine = machine
-        self._domain = f"gui/{machine.user_id}"
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._domain = f"gui/{host.user_id}"
 
     def find_problem(self) -> str | None:
-        """See `Scheduler.trouble`."""
-        if not self._machine.has_tool("launchctl"):
-            return "no `launchctl` here: this is no macOS; --with systemd or --with cron"
+        """Return why launchd cannot be used on this machine, or None if it can."""
+        if not self._host.has_tool("launchctl"):
+            return "`launchctl` was not found (it needs macOS); use --with systemd or --with cron"
         return None
 
-    def can_express(self, slots: tuple[CronFields, ...]) -> bool:
-        """See `Scheduler.can`."""
-        if any(one.weekdays and one.months for one in slots):
+    def can_express(self, fields: tuple[CronFields, ...]) -> bool:
+        """Return whether launchd can represent these run times exactly."""
+        if any(group.weekdays and group.months for group in fields):
             return False
-        return sum(_count_entries(one) for one in slots) <= MAX_ENTRIES
+        return sum(_count_entries(group) for group in fields) <= MAX_ENTRIES
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
-        """See `Scheduler.units`."""
+        """Return the property list for a plan, keyed by location."""
         if not plan.is_daemon:
             require_local_time_zone(plan, "launchd")
             require_expressible_times(
                 plan,
                 self,
-                f"launchd takes weekdays in all months only, and {MAX_ENTRIES:,} entries",
+                f"launchd cannot combine weekdays with months and allows at most {MAX_ENTRIES:,} "
+                "entries",
             )
-        return {self._path(plan.label): plistlib.dumps(build_plist(plan), sort_keys=False).decode()}
+        return {
+            self._get_plist_path(plan.label): plistlib.dumps(
+                build_plist(plan), sort_keys=False
+            ).decode()
+        }
 
     def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
-        """See `Scheduler.installing`."""
+        """Return the remaining steps to install a plan with launchd; none if it is up to date."""
         ((path, text),) = self.render_units(plan).items()
-        loaded = self._is_loaded(plan.label)
-        same = self._machine.read_file(path) == text
+        is_loaded = self._is_loaded(plan.label)
+        is_current = self._host.read_file(path) == text
         steps: list[InstallStep] = []
-        if loaded and same:
+        if is_loaded and is_current:
             return steps
-        if loaded:
+        if is_loaded:
             steps.append(
                 self._build_command("bootout", f"{self._domain}/{plan.label}", may_fail=True)
             )
-        if not same:
+        if not is_current:
             steps.append(WriteFile(path, text))
         return [*steps, self._build_command("bootstrap", self._domain, path)]
 
     def plan_removal(self, label: str) -> list[InstallStep]:
-        """See `Scheduler.removing`."""
+        """Return the steps that remove the named schedule from launchd."""
         steps: list[InstallStep] = []
         if self._is_loaded(label):
             steps.append(self._build_command("bootout", f"{self._domain}/{label}", may_fail=True))
-        if self._machine.read_file(self._path(label)) is not None:
-            steps.append(RemoveFile(self._path(label)))
+        if self._host.read_file(self._get_plist_path(label)) is not None:
+            steps.append(RemoveFile(self._get_plist_path(label)))
         return steps
 
     def find_installation(self, label: str) -> Installation | None:
-        """See `Scheduler.installed`."""
-        if self._machine.read_file(self._path(label)) is None:
+        """Return the state of the named schedule in launchd, or None if it is not installed."""
+        if self._host.read_file(self._get_plist_path(label)) is None:
             return None
-        return Installation(files=(self._path(label),), running=self._is_loaded(label))
+        return Installation(files=(self._get_plist_path(label),), running=self._is_loaded(label))
 
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
-        """See `Scheduler.advice`."""
+        """Return the log location, test command and caveats for a schedule in launchd."""
         return ScheduleAdvice(log=plan.log, test=plan.test_command_line)
 
-    def _path(self, label: str) -> str:
-        return f"{self._machine.home}/Library/LaunchAgents/{label}.plist"
+    def _get_plist_path(self, label: str) -> str:
+        return f"{self._host.home}/Library/LaunchAgents/{label}.plist"
 
     def _is_loaded(self, label: str) -> bool:
-        return (
-            self._machine.run_tool(["launchctl", "print", f"{self._domain}/{label}"]).exit_code == 0
-        )
+        return self._host.run_tool(["launchctl", "print", f"{self._domain}/{label}"]).exit_code == 0
 
     def _build_command(self, *arguments: str, may_fail: bool = False) -> RunCommand:
         return RunCommand(("launchctl", *arguments), may_fail=may_fail)
 
 
 def build_plist(plan: SchedulePlan) -> dict[str, Any]:
-    """The property list as Python values."""
-    found: dict[str, Any] = {
+    """Return the launchd property list for a plan as a dictionary."""
+    plist: dict[str, Any] = {
         "Label": plan.label,
         "ProgramArguments": list(plan.command),
         "StandardOutPath": plan.log,
         "StandardErrorPath": plan.log,
         "ProcessType": "Background",
-        "AbandonProcessGroup": True,  # the workers that it starts go on
+        "AbandonProcessGroup": True,  # Workers must outlive the tick that starts them.
     }
     if plan.is_daemon:
-        return found | {"RunAtLoad": True, "KeepAlive": {"SuccessfulExit": False}}
-    times = [entry for slots in plan.expand_cron() for entry in build_calendar_entries(slots)]
-    return found | {"StartCalendarInterval": times}
+        return plist | {"RunAtLoad": True, "KeepAlive": {"SuccessfulExit": False}}
+    times = [entry for fields in plan.expand_cron() for entry in build_calendar_entries(fields)]
+    return plist | {"StartCalendarInterval": times}
 
 
-def build_calendar_entries(slots: CronFields) -> list[Entry]:
-    """The dictionaries that together mean some slots; a key that is missing means every one."""
-    found = []
-    for times in product(*_build_time_entries(slots)):
-        time = {key: n for part in times for key, n in part.items()}
-        found += [{**day, **time} for day in _build_day_entries(slots)]
-    return found
+def build_calendar_entries(fields: CronFields) -> list[Entry]:
+    """Return the `StartCalendarInterval` entries for a schedule. A missing key means "any"."""
+    entries = []
+    for times in product(*_build_time_entries(fields)):
+        time = {key: value for part in times for key, value in part.items()}
+        entries += [{**day, **time} for day in _build_day_entries(fields)]
+    return entries
 
 
-def _build_time_entries(slots: CronFields) -> list[list[Entry]]:
+def _build_time_entries(fields: CronFields) -> list[list[Entry]]:
     return [
-        _build_field_entries("Hour", slots.hours, RANGES[1]),
-        _build_field_entries("Minute", slots.minutes, RANGES[0]),
+        _build_field_entries("Hour", fields.hours, RANGES[1]),
+        _build_field_entries("Minute", fields.minutes, RANGES[0]),
     ]
 
 
-def _build_day_entries(slots: CronFields) -> list[Entry]:
-    months = _build_field_entries("Month", slots.months, RANGES[3])
-    if slots.days is None and slots.weekdays is None:
+def _build_day_entries(fields: CronFields) -> list[Entry]:
+    months = _build_field_entries("Month", fields.months, RANGES[3])
+    if fields.days is None and fields.weekdays is None:
         return months
-    days = [{**month, "Day": day} for month, day in product(months, slots.days or ())]
-    return days + [{**month, "Weekday": n} for month, n in product(months, slots.weekdays or ())]
+    days = [{**month, "Day": day} for month, day in product(months, fields.days or ())]
+    return days + [
+        {**month, "Weekday": value} for month, value in product(months, fields.weekdays or ())
+    ]
 
 
 def _build_field_entries(
@@ -156,6 +162,6 @@ def _build_field_entries(
     return [{key: number} for number in numbers]
 
 
-def _count_entries(slots: CronFields) -> int:
-    hours, minutes = _build_time_entries(slots)
-    return len(hours) * len(minutes) * len(_build_day_entries(slots))
+def _count_entries(fields: CronFields) -> int:
+    hours, minutes = _build_time_entries(fields)
+    return len(hours) * len(minutes) * len(_build_day_entries(fields))

@@ -1,4 +1,4 @@
-"""The file that cron and launchd append a tick's words to; nobody else keeps it small."""
+"""Limit the size of the log file to which cron and launchd append the output of ticks."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ RETAINED_BYTES = 1 << 19
 
 
 def trim_log(folder: str) -> None:
-    """Let an identity's log keep its newest half where it is too long; else do nothing.
+    """Truncate the schedule log in an identity's directory to its newest lines if it is too large.
 
-    Whoever appends to it goes on behind what is kept. That it cannot be shortened is no fault of a
-    tick.
+    The file is rewritten in place, so a scheduler that has it open keeps appending to it. Errors
+    are ignored, because they must not fail a tick.
     """
     path = os.path.join(folder, LOG_FILE_NAME)
     try:
@@ -21,10 +21,10 @@ def trim_log(folder: str) -> None:
             if file.seek(0, os.SEEK_END) <= MAX_LOG_BYTES:
                 return
             file.seek(-RETAINED_BYTES, os.SEEK_END)
-            file.readline()  # a part of a line
-            kept = file.read()
+            file.readline()  # Skip the partial first line.
+            tail = file.read()
             file.seek(0)
-            file.write(kept)
+            file.write(tail)
             file.truncate()
     except OSError:
         return

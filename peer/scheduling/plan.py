@@ -1,8 +1,9 @@
-"""What is to be installed, the same for every scheduler, and what installing one is made of.
+"""The scheduler-independent description of a schedule, and the interface of all schedulers.
 
-Pure values. A plan holds no secret: the command finds the key in the home. Everything that is not
-its own business (the peer's name, its home) goes into the command line: Task Scheduler knows no
-environment, options weigh most, and the line can be typed as it stands.
+Everything here is a pure value. A plan holds no secret, because the command finds the key in the
+home. The peer's name and home are passed as options: Task Scheduler cannot set environment
+variables, options take precedence over all other settings, and the user can run the same line by
+hand.
 """
 
 from __future__ import annotations
@@ -18,15 +19,26 @@ from soma_protocol.records import record
 
 
 def build_unit_name(address: str, network: str) -> str:
-    """The name of the unit of an identity."""
+    """Return the name under which schedulers know the job of a peer address in a network."""
     return f"soma-peer-{get_identity_dir_name(address, network)}"
 
 
 @record(kw_only=True)
 class SchedulePlan:
-    """One identity's heartbeat. `log`: where output goes; a service manager has its own.
+    """The scheduled job to install for one peer identity, independent of any scheduler.
 
-    `trial` is one tick at once, whatever `command` is.
+    Attributes:
+        name: The peer's short name.
+        address: The peer's full address.
+        network: The network's ID.
+        command: The command that the scheduler runs.
+        test_command: A command that runs one tick immediately.
+        cron: The cron expression.
+        zone: The schedule's time zone, or empty for the machine's.
+        active_hours: The daily span in which ticks run, or empty for the whole day.
+        is_daemon: Whether `command` keeps running instead of being started for each tick.
+        folder: The identity's directory.
+        log: The output file, for schedulers that have no log of their own.
     """
 
     name: str
@@ -43,31 +55,31 @@ class SchedulePlan:
 
     @property
     def label(self) -> str:
-        """The name of the unit: this identity's and no other's."""
+        """The name of the scheduled job, which is unique to this identity."""
         return build_unit_name(self.address, self.network)
 
     @property
     def description(self) -> str:
-        """What a person reads beside it."""
+        """The human-readable description that the scheduler displays for the job."""
         return f"Heartbeat of {self.address} (soma-network)"
 
     @property
     def test_command_line(self) -> str:
-        """Return the trial command as a shell line."""
+        """The command that runs one tick immediately, quoted for a shell."""
         return shlex.join(self.test_command)
 
     def expand_cron(self) -> tuple[CronFields, ...]:
-        """The minutes of its cron that lie in its active hours."""
+        """Return the run times of the cron expression that lie within the active hours."""
         return parse_cron(self.cron, self.active_hours)
 
     def find_nearest_cron(self, scheduler: Scheduler) -> str:
-        """The nearest expression that a scheduler can be told."""
+        """Return the cron expression closest to this plan's that a scheduler can represent."""
         return find_nearest_cron(self.cron, scheduler.can_express)
 
 
 @record
 class WriteFile:
-    """Write a file, with its folder; `encoding` as Python names it."""
+    """An installation step that writes a text file, creating its directory if necessary."""
 
     path: str
     text: str
@@ -76,14 +88,20 @@ class WriteFile:
 
 @record
 class RemoveFile:
-    """Remove a file."""
+    """An installation step that deletes a file if it exists."""
 
     path: str
 
 
 @record
 class RunCommand:
-    """Run a tool, which reads `stdin`; `may_fail`: what it undoes may not be there."""
+    """An installation step that runs a scheduler tool.
+
+    Attributes:
+        argv: The command.
+        stdin: The text to pass on standard input, if any.
+        may_fail: Whether to ignore a failure, because the step undoes something that may not exist.
+    """
 
     argv: tuple[str, ...]
     stdin: str | None = None
@@ -95,7 +113,13 @@ InstallStep = WriteFile | RemoveFile | RunCommand
 
 @record(kw_only=True)
 class Installation:
-    """What a scheduler says about a unit. `next_run` where it tells."""
+    """The state of an installed job, as its scheduler reports it.
+
+    Attributes:
+        files: The files or other locations that define the job.
+        running: Whether the job is loaded and active.
+        next_run: The next run time in the scheduler's own format, if it reports one.
+    """
 
     files: tuple[str, ...]
     running: bool = True
@@ -104,7 +128,13 @@ class Installation:
 
 @record(kw_only=True)
 class ScheduleAdvice:
-    """What a person wants to know of an installed heartbeat."""
+    """Hints to show to the user about an installed schedule.
+
+    Attributes:
+        log: The log file, or a command that shows the log.
+        test: A shell command that runs one tick immediately.
+        notes: Caveats, such as the need to stay logged in.
+    """
 
     log: str
     test: str
@@ -112,53 +142,62 @@ class ScheduleAdvice:
 
 
 class SchedulerError(SomaError):
-    """A scheduler of this machine cannot be used, or failed; says what to do."""
+    """A system scheduler is unavailable or failed. The message suggests a fix."""
 
 
 class Scheduler(Protocol):
-    """One scheduler of this machine. Nothing but `Machine` runs what the steps say."""
+    """A system scheduler such as cron. It only plans steps; `Host.apply_steps` executes them."""
 
     name: str
 
     def find_problem(self) -> str | None:
-        """Why it cannot be used here, with the next step; None where it can."""
+        """Return why this scheduler cannot be used on this machine and how to fix it, or None."""
 
-    def can_express(self, slots: tuple[CronFields, ...]) -> bool:
-        """Whether these times can be told to it exactly."""
+    def can_express(self, fields: tuple[CronFields, ...]) -> bool:
+        """Return whether this scheduler can represent these run times exactly."""
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
-        """The texts it is given, by path or by the name of where they go.
+        """Return the configuration texts that this scheduler needs for a plan, keyed by location.
 
-        UsageError for what it cannot express, with the nearest that it can.
+        Raises:
+            UsageError: The scheduler cannot represent the plan. The message names an alternative.
         """
 
     def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
-        """What is left to do until the plan is installed; nothing where it is."""
+        """Return the remaining steps to install a plan; none if it is already up to date."""
 
     def plan_removal(self, label: str) -> list[InstallStep]:
-        """What takes a unit of ours away; nothing where there is none."""
+        """Return the steps that remove the job named `label`; none if it is not installed."""
 
     def find_installation(self, label: str) -> Installation | None:
-        """What there is of a unit."""
+        """Return the state of the job named `label`, or None if it is not installed."""
 
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
-        """Where its log is and how to try it now."""
+        """Return the log location, test command and caveats for an installed plan."""
 
 
 def require_local_time_zone(plan: SchedulePlan, tool: str) -> None:
-    """UsageError for a time zone of its own where a scheduler knows this machine's only."""
+    """Raise UsageError if a plan sets a time zone, which the scheduler `tool` does not support."""
     if plan.zone and not plan.is_daemon:
         raise UsageError(
-            f"{tool} counts in this machine's time zone, not in {plan.zone}; empty schedule.zone"
-            " (`peer config set schedule.zone --default`), or take a scheduler that knows zones:"
-            " --with systemd, or `peer run`"
+            f"{tool} supports only this machine's time zone, not {plan.zone}; run `peer config "
+            "set schedule.zone --default`, or use --with systemd or `peer run`"
         )
 
 
 def require_expressible_times(plan: SchedulePlan, scheduler: Scheduler, limitation: str) -> None:
-    """UsageError where a scheduler cannot be told the times of a plan."""
+    """Check that a scheduler can represent the run times of a plan exactly.
+
+    Args:
+        plan: The plan to install.
+        scheduler: The scheduler.
+        limitation: A sentence about the scheduler's limits, which starts the error message.
+
+    Raises:
+        UsageError: It cannot. The message suggests the nearest supported expression.
+    """
     if not scheduler.can_express(plan.expand_cron()):
         raise UsageError(
-            f"{limitation}, so {plan.cron} cannot be told exactly;"
-            f' the nearest that can: --cron "{plan.find_nearest_cron(scheduler)}"'
+            f"{limitation}, so it cannot represent {plan.cron}; use the nearest supported "
+            f'schedule, --cron "{plan.find_nearest_cron(scheduler)}"'
         )

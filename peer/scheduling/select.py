@@ -1,7 +1,8 @@
-"""Which scheduler this machine has, and what installing, showing and removing means across them.
+"""Choose a system scheduler, and plan installation and removal across all schedulers.
 
-Rules: an identity is installed with one scheduler; the others' units of ours go first, or it would
-beat twice. What is installed is judged by what the schedulers say now, never by a note of ours.
+An identity is installed with only one scheduler, or it would tick twice; its jobs in other
+schedulers are removed first. The schedulers are always asked for the current state, which is never
+cached.
 """
 
 from __future__ import annotations
@@ -26,64 +27,91 @@ from soma_protocol.errors import UsageError
 _PLATFORM_SCHEDULERS = {"darwin": ("launchd", "cron"), "win32": ("windows",)}
 
 
-def get_scheduler(name: str, machine: Host, folder: str) -> Scheduler:
-    """The adapter of a name, for the identity of a directory."""
-    found: dict[str, Scheduler] = {
-        "systemd": Systemd(machine),
-        "cron": Crontab(machine),
-        "launchd": Launchd(machine),
-        "windows": TaskScheduler(machine, folder),
+def get_scheduler(name: str, host: Host, folder: str) -> Scheduler:
+    """Return the adapter for a system scheduler.
+
+    Args:
+        name: `systemd`, `cron`, `launchd` or `windows`.
+        host: The account in which the scheduler's tools run.
+        folder: The identity's directory, in which the Windows task file is stored.
+    """
+    schedulers: dict[str, Scheduler] = {
+        "systemd": Systemd(host),
+        "cron": Crontab(host),
+        "launchd": Launchd(host),
+        "windows": TaskScheduler(host, folder),
     }
-    return found[name]
+    return schedulers[name]
 
 
 def list_platform_schedulers(
-    machine: Host, folder: str, platform: str = sys.platform
+    host: Host, folder: str, platform: str = sys.platform
 ) -> list[Scheduler]:
-    """The schedulers of a platform, the best first."""
+    """Return the schedulers that are usual on an operating system, in order of preference.
+
+    Args:
+        host: The account in which the schedulers' tools run.
+        folder: The identity's directory.
+        platform: A value of `sys.platform`.
+    """
     names = _PLATFORM_SCHEDULERS.get(platform, ("systemd", "cron"))
-    return [get_scheduler(name, machine, folder) for name in names]
+    return [get_scheduler(name, host, folder) for name in names]
 
 
 def select_scheduler(candidates: Sequence[Scheduler]) -> tuple[Scheduler, list[str]]:
-    """The first that can be used, and why those before it cannot; SchedulerError where none can."""
-    troubles: list[str] = []
+    """Return the first usable scheduler, and the reasons why the earlier ones were skipped.
+
+    Raises:
+        SchedulerError: No candidate is usable.
+    """
+    problems: list[str] = []
     for candidate in candidates:
-        trouble = candidate.find_problem()
-        if trouble is None:
-            return candidate, troubles
-        troubles.append(trouble)
-    raise SchedulerError(f"no scheduler can be used: {'; '.join(troubles)}")
+        problem = candidate.find_problem()
+        if problem is None:
+            return candidate, problems
+        problems.append(problem)
+    raise SchedulerError(f"no scheduler is available: {'; '.join(problems)}")
 
 
 def find_installations(
     candidates: Sequence[Scheduler], label: str
 ) -> list[tuple[Scheduler, Installation]]:
-    """Where a unit is installed now; a scheduler that cannot be asked has none."""
-    found = []
+    """Return each scheduler that has the job named `label`, with the job's state.
+
+    Schedulers that cannot be queried are skipped.
+    """
+    installations = []
     for candidate in candidates:
         try:
             state = candidate.find_installation(label)
         except SchedulerError:
             continue
         if state is not None:
-            found.append((candidate, state))
-    return found
+            installations.append((candidate, state))
+    return installations
 
 
 def plan_install_steps(
     plan: SchedulePlan, chosen: Scheduler, candidates: Sequence[Scheduler]
 ) -> list[InstallStep]:
-    """All that is left to do until a plan is installed with one scheduler and with no other."""
+    """Return the steps that install a plan with one scheduler and remove it from all others.
+
+    Args:
+        plan: The plan to install.
+        chosen: The scheduler to install it with.
+        candidates: All schedulers in which an earlier installation may exist.
+    """
     steps = chosen.plan_install(plan)
     others = [
-        one for one, _ in find_installations(candidates, plan.label) if one.name != chosen.name
+        scheduler
+        for scheduler, _ in find_installations(candidates, plan.label)
+        if scheduler.name != chosen.name
     ]
     return [step for other in others for step in other.plan_removal(plan.label)] + steps
 
 
 def is_installed(plan: SchedulePlan, chosen: Scheduler) -> bool:
-    """Whether nothing is left to do; a plan that the scheduler refuses is not installed."""
+    """Return whether a scheduler has an up-to-date job for a plan; False if it rejects the plan."""
     try:
         return not chosen.plan_install(plan)
     except UsageError:
@@ -91,9 +119,11 @@ def is_installed(plan: SchedulePlan, chosen: Scheduler) -> bool:
 
 
 def plan_removal_steps(label: str, candidates: Sequence[Scheduler]) -> list[InstallStep]:
-    """All that takes away what is installed of a unit; nothing where nothing is."""
+    """Return the steps that remove the job named `label` from every scheduler that has it."""
     return [
-        step for one, _ in find_installations(candidates, label) for step in one.plan_removal(label)
+        step
+        for scheduler, _ in find_installations(candidates, label)
+        for step in scheduler.plan_removal(label)
     ]
 
 
@@ -105,15 +135,32 @@ def build_plan(
     home: str,
     is_daemon: bool = False,
 ) -> SchedulePlan:
-    """What to install for an identity; its shared folder is named, as its name may come twice."""
-    who = ("--home", os.path.abspath(home), "--as", identity.name, "--network", identity.share)
-    words = ("run",) if is_daemon else ("tick", "--spread")
+    """Build the scheduled job for a peer identity.
+
+    The command names the shared folder, because one home can use the same name in several networks.
+
+    Args:
+        folder: The identity's directory.
+        identity: The identity.
+        schedule: Its schedule settings.
+        home: The home directory that contains the identity.
+        is_daemon: Whether to run `peer run` permanently instead of periodic ticks.
+    """
+    identity_options = (
+        "--home",
+        os.path.abspath(home),
+        "--as",
+        identity.name,
+        "--network",
+        identity.share,
+    )
+    subcommand = ("run",) if is_daemon else ("tick", "--spread")
     return SchedulePlan(
         name=identity.name,
         address=identity.address,
         network=identity.network,
-        command=(*PEER_COMMAND, *words, *who),
-        test_command=(*PEER_COMMAND, "tick", *who),
+        command=(*PEER_COMMAND, *subcommand, *identity_options),
+        test_command=(*PEER_COMMAND, "tick", *identity_options),
         cron=schedule.cron,
         zone=schedule.zone,
         active_hours=schedule.active_hours,
@@ -124,5 +171,5 @@ def build_plan(
 
 
 def override_cron(schedule: ScheduleSettings, cron: str | None) -> ScheduleSettings:
-    """The same settings with another cron expression, where one was typed."""
+    """Return the schedule settings with another cron expression, unless `cron` is None."""
     return schedule if cron is None else replace(schedule, cron=cron)

@@ -1,7 +1,8 @@
-"""A systemd user timer and its service, or one resident service; systemd.timer(5), systemd.time(7).
+"""Schedule ticks with a systemd user timer, or run the daemon as a user service.
 
-systemd ANDs weekdays and days of the month, cron ORs them: then there are two OnCalendar lines. A
-missed beat is caught up once (Persistent). Output goes to the journal.
+See systemd.timer(5) and systemd.time(7). systemd requires both the weekday and the day of the month
+to match, whereas cron accepts either, so such a schedule needs two `OnCalendar` lines. A missed run
+is caught up once (`Persistent`). Output goes to the journal.
 """
 
 from __future__ import annotations
@@ -27,96 +28,98 @@ _ESCAPED = {"\\": "\\\\", '"': '\\"', "%": "%%"}
 
 
 class Systemd:
-    """The service manager of a user."""
+    """The `Scheduler` that manages a service and a timer in the user's systemd instance."""
 
     name = "systemd"
 
-    def __init__(self, machine: Host) -> None:
-        self._machine = machine
-        self._folder = f"{machine.config_directory}/systemd/user"
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._folder = f"{host.config_directory}/systemd/user"
 
     def find_problem(self) -> str | None:
-        """See `Scheduler.trouble`."""
-        done = self._run_systemctl("show", "--property=Version")
-        if done[0] == 0:
+        """Return why systemd cannot be used on this machine, or None if it can."""
+        exit_code, output = self._run_systemctl("show", "--property=Version")
+        if exit_code == 0:
             return None
         return (
-            f"systemd's user manager does not answer ({done[1]}); log in to this machine itself, or"
-            f" set XDG_RUNTIME_DIR=/run/user/{self._machine.user_id}"
+            f"cannot reach the systemd user manager ({output}); log in to this machine directly, "
+            f"or set XDG_RUNTIME_DIR=/run/user/{self._host.user_id}"
         )
 
-    def can_express(self, slots: tuple[CronFields, ...]) -> bool:
-        """See `Scheduler.can`."""
-        return bool(slots)
+    def can_express(self, fields: tuple[CronFields, ...]) -> bool:
+        """Return whether systemd can represent these run times exactly."""
+        return bool(fields)
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
-        """See `Scheduler.units`."""
-        service, timer = self._paths(plan.label)
-        found = {service: render_service(plan)}
+        """Return the service and timer files for a plan, keyed by location."""
+        service, timer = self._get_unit_paths(plan.label)
+        units = {service: render_service(plan)}
         if not plan.is_daemon:
-            found[timer] = render_timer(plan)
-        return found
+            units[timer] = render_timer(plan)
+        return units
 
     def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
-        """See `Scheduler.installing`."""
+        """Return the remaining steps to install a plan with systemd; none if it is up to date."""
         units = self.render_units(plan)
-        changed = [path for path, text in units.items() if self._machine.read_file(path) != text]
+        changed = [path for path, text in units.items() if self._host.read_file(path) != text]
         steps = self._plan_mode_switch(plan)
         steps += [WriteFile(path, units[path]) for path in changed]
         unit = plan.label + (".service" if plan.is_daemon else ".timer")
-        runs = self._has_state(unit, "enabled") and self._has_state(unit, "active")
-        # Files may be as they should while the manager has not read them: a reload that failed.
-        named = [path.rpartition("/")[2] for path in units]
-        stale = bool(steps) or any(
-            self._read_property(u, "NeedDaemonReload") == "yes" for u in named
+        is_running = self._has_state(unit, "enabled") and self._has_state(unit, "active")
+        # After a failed reload, the files are correct but systemd has not read them.
+        unit_names = [path.rpartition("/")[2] for path in units]
+        needs_reload = bool(steps) or any(
+            self._read_property(name, "NeedDaemonReload") == "yes" for name in unit_names
         )
-        if stale or not runs:
+        if needs_reload or not is_running:
             steps.append(_build_systemctl_step("daemon-reload"))
             steps.append(
                 _build_systemctl_step("restart", unit)
-                if runs
+                if is_running
                 else _build_systemctl_step("enable", "--now", unit)
             )
         return steps
 
     def plan_removal(self, label: str) -> list[InstallStep]:
-        """See `Scheduler.removing`."""
-        there = [path for path in self._paths(label) if self._machine.read_file(path) is not None]
-        if not there:
+        """Return the steps that remove the named schedule from systemd."""
+        paths = [
+            path for path in self._get_unit_paths(label) if self._host.read_file(path) is not None
+        ]
+        if not paths:
             return []
-        units = [path.rpartition("/")[2] for path in there]
-        # A oneshot service is not enabled, and a tick that runs now may end.
+        units = [path.rpartition("/")[2] for path in paths]
+        # A oneshot service is never enabled, and a running tick is allowed to finish.
         enabled = [unit for unit in units if unit.endswith(".timer")] or units
         return [
             _build_systemctl_step("disable", "--now", *enabled, may_fail=True),
-            *(RemoveFile(path) for path in there),
+            *(RemoveFile(path) for path in paths),
             _build_systemctl_step("daemon-reload", may_fail=True),
         ]
 
     def find_installation(self, label: str) -> Installation | None:
-        """See `Scheduler.installed`."""
-        there = tuple(
-            path for path in self._paths(label) if self._machine.read_file(path) is not None
+        """Return the state of the named schedule in systemd, or None if it is not installed."""
+        paths = tuple(
+            path for path in self._get_unit_paths(label) if self._host.read_file(path) is not None
         )
-        if not there:
+        if not paths:
             return None
-        unit = label + (".timer" if len(there) == 2 else ".service")
+        unit = label + (".timer" if len(paths) == 2 else ".service")
         return Installation(
-            files=there,
+            files=paths,
             running=self._has_state(unit, "active"),
             next_run=self._read_property(unit, "NextElapseUSecRealtime") or None,
         )
 
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
-        """See `Scheduler.advice`."""
+        """Return the log location, test command and caveats for a schedule in systemd."""
         notes = []
-        done = self._machine.run_tool(
-            ["loginctl", "show-user", str(self._machine.user_id), "-P", "Linger"]
+        result = self._host.run_tool(
+            ["loginctl", "show-user", str(self._host.user_id), "-P", "Linger"]
         )
-        if done.stdout.strip() != "yes":
+        if result.stdout.strip() != "yes":
             notes.append(
-                "the schedule runs only while you are logged in; `loginctl enable-linger` changes"
-                " that"
+                "the schedule runs only while you are logged in; change that with `loginctl "
+                "enable-linger`"
             )
         return ScheduleAdvice(
             log=f"journalctl --user -u {plan.label}.service",
@@ -124,43 +127,46 @@ class Systemd:
             notes=tuple(notes),
         )
 
-    def _paths(self, label: str) -> tuple[str, str]:
+    def _get_unit_paths(self, label: str) -> tuple[str, str]:
         return f"{self._folder}/{label}.service", f"{self._folder}/{label}.timer"
 
     def _plan_mode_switch(self, plan: SchedulePlan) -> list[InstallStep]:
-        """Away with a timer where a resident is to be, and the other way round."""
-        service, timer = self._paths(plan.label)
-        if plan.is_daemon and self._machine.read_file(timer) is not None:
+        """Return the steps that disable the timer when switching to a daemon, or the reverse."""
+        service, timer = self._get_unit_paths(plan.label)
+        if plan.is_daemon and self._host.read_file(timer) is not None:
             return [
                 _build_systemctl_step("disable", "--now", f"{plan.label}.timer", may_fail=True),
                 RemoveFile(timer),
             ]
-        if not plan.is_daemon and "[Install]" in (self._machine.read_file(service) or ""):
+        if not plan.is_daemon and "[Install]" in (self._host.read_file(service) or ""):
             return [
                 _build_systemctl_step("disable", "--now", f"{plan.label}.service", may_fail=True)
             ]
         return []
 
     def _read_property(self, unit: str, name: str) -> str:
-        code, said = self._run_systemctl("show", unit, f"--property={name}", "--value")
-        return said if code == 0 else ""
+        exit_code, value = self._run_systemctl("show", unit, f"--property={name}", "--value")
+        return value if exit_code == 0 else ""
 
     def _has_state(self, unit: str, state: str) -> bool:
         return self._run_systemctl(f"is-{state}", "--quiet", unit)[0] == 0
 
     def _run_systemctl(self, *arguments: str) -> tuple[int, str]:
-        done = self._machine.run_tool(["systemctl", "--user", *arguments])
-        return done.exit_code, done.stdout.strip() if done.exit_code == 0 else done.error_summary
+        result = self._host.run_tool(["systemctl", "--user", *arguments])
+        return (
+            result.exit_code,
+            result.stdout.strip() if result.exit_code == 0 else result.error_summary,
+        )
 
 
 def render_service(plan: SchedulePlan) -> str:
-    """The service: one tick, or the resident peer."""
+    """Return the text of the service unit, which runs either one tick or the daemon."""
     lines = ["[Unit]", f"Description={_escape_value(plan.description)}", "", "[Service]"]
     if plan.is_daemon:
         lines += ["Type=exec", "Restart=on-failure", "RestartSec=30"]
     else:
         lines += ["Type=oneshot"]
-    lines += ["KillMode=process"]  # the workers that it starts go on
+    lines += ["KillMode=process"]  # Workers must outlive the tick that starts them.
     lines += [f"ExecStart={_format_command(plan.command)}"]
     if plan.is_daemon:
         lines += ["", "[Install]", "WantedBy=default.target"]
@@ -168,11 +174,11 @@ def render_service(plan: SchedulePlan) -> str:
 
 
 def render_timer(plan: SchedulePlan) -> str:
-    """The timer: its lines together are the minutes of the plan."""
+    """Return the text of the timer unit that starts the service at the plan's run times."""
     times = [
         f"OnCalendar={line}"
-        for slots in plan.expand_cron()
-        for line in format_calendar_events(slots, plan.zone)
+        for fields in plan.expand_cron()
+        for line in format_calendar_events(fields, plan.zone)
     ]
     return "\n".join(
         [
@@ -191,33 +197,37 @@ def render_timer(plan: SchedulePlan) -> str:
     )
 
 
-def format_calendar_events(slots: CronFields, zone: str = "") -> Iterator[str]:
-    """The calendar expressions that together mean some slots; two where cron means either day."""
-    if slots.days is not None and slots.weekdays is not None:
-        yield _format_calendar_event(replace(slots, weekdays=None), zone)
-        yield _format_calendar_event(replace(slots, days=None), zone)
+def format_calendar_events(fields: CronFields, zone: str = "") -> Iterator[str]:
+    """Yield the `OnCalendar` values for a schedule: two if it restricts both day and weekday."""
+    if fields.days is not None and fields.weekdays is not None:
+        yield _format_calendar_event(replace(fields, weekdays=None), zone)
+        yield _format_calendar_event(replace(fields, days=None), zone)
     else:
-        yield _format_calendar_event(slots, zone)
+        yield _format_calendar_event(fields, zone)
 
 
-def _format_calendar_event(slots: CronFields, zone: str) -> str:
-    parts = (slots.minutes, slots.hours, slots.days, slots.months)
+def _format_calendar_event(fields: CronFields, zone: str) -> str:
+    parts = (fields.minutes, fields.hours, fields.days, fields.months)
     minute, hour, day, month = (
         "*" if numbers is None else format_numbers(numbers, *span, "..")
         for numbers, span in zip(parts, RANGES[:4], strict=True)
     )
-    on = "" if slots.weekdays is None else ",".join(DAYS[n] for n in slots.weekdays) + " "
-    return f"{on}*-{month}-{day} {hour}:{minute}:00" + (f" {zone}" if zone else "")
+    weekday_prefix = (
+        ""
+        if fields.weekdays is None
+        else ",".join(DAYS[weekday] for weekday in fields.weekdays) + " "
+    )
+    return f"{weekday_prefix}*-{month}-{day} {hour}:{minute}:00" + (f" {zone}" if zone else "")
 
 
 def _format_command(argv: tuple[str, ...]) -> str:
-    """A command line; `$` is doubled in arguments, and the program is looked up as it stands."""
+    """Return an `ExecStart` value, with `$` doubled wherever systemd would expand it."""
     program = argv[0]
-    rest = [_quote_argument(word).replace("$", "$$") for word in argv[1:]]
-    first = _quote_argument(program)
-    if "$" in program:  # the path itself is never expanded, the word that the program sees is
-        first = f"@{first} {first.replace('$', '$$')}"
-    return " ".join([first, *rest])
+    arguments = [_quote_argument(argument).replace("$", "$$") for argument in argv[1:]]
+    executable = _quote_argument(program)
+    if "$" in program:  # systemd expands argv[0], but never the executable's path.
+        executable = f"@{executable} {executable.replace('$', '$$')}"
+    return " ".join([executable, *arguments])
 
 
 def _quote_argument(argument: str) -> str:
@@ -225,11 +235,14 @@ def _quote_argument(argument: str) -> str:
 
 
 def _escape_value(text: str, escaped: dict[str, str] | None = None) -> str:
-    """One line of a unit; UsageError where it cannot be one."""
-    if any(ord(c) < 32 or ord(c) == 127 for c in text):
-        raise UsageError(f"{text!r} has a control character, which no unit can hold; rename it")
+    """Escape text for one line of a unit file, or raise UsageError for a control character."""
+    if any(ord(char) < 32 or ord(char) == 127 for char in text):
+        raise UsageError(
+            f"{text!r} contains a control character, which a systemd unit cannot hold; rename "
+            "that path"
+        )
     table = {"%": "%%"} if escaped is None else escaped
-    return "".join(table.get(c, c) for c in text)
+    return "".join(table.get(char, char) for char in text)
 
 
 def _build_systemctl_step(*arguments: str, may_fail: bool = False) -> RunCommand:

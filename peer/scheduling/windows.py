@@ -1,9 +1,9 @@
-"""A task of Windows' Task Scheduler: an XML document ([MS-TSCH] 2.5) that `schtasks` is given.
+"""Schedule ticks with Windows Task Scheduler, by passing task XML ([MS-TSCH] 2.5) to `schtasks`.
 
-A task has at most 48 triggers. One trigger stands for times of one hour that follow each other in
-equal steps (a repetition), so that a change of clocks, which moves whole hours, moves none of
-them; where these are too many, for such times of a whole day, which a change of clocks may shift.
-A beat that was missed is caught up once (StartWhenAvailable).
+A task has at most 48 triggers. Each trigger normally covers evenly spaced times within one hour, so
+a daylight saving change, which moves whole hours, does not shift them. If that needs too many
+triggers, each covers evenly spaced times of the whole day, which such a change may shift. A missed
+run is caught up once (`StartWhenAvailable`).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from peer.scheduling.plan import (
 MAX_TRIGGERS = 48
 NAMESPACE = "http://schemas.microsoft.com/windows/2004/02/mit/task"
 ENCODING = "utf-16"
-START = "2026-01-01"  # days are counted from here; any day that is over will do
+START = "2026-01-01"  # The triggers' start date. Any date in the past works.
 MONTHS = (
     "January",
     "February",
@@ -50,7 +50,7 @@ DAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Satur
 
 
 class Repetition(NamedTuple):
-    """Minutes of the day in equal steps: `times` of them, from `first` on."""
+    """A series of `times` evenly spaced run times within a day, in minutes after midnight."""
 
     first_minute: int
     step_minutes: int
@@ -58,100 +58,108 @@ class Repetition(NamedTuple):
 
 
 class TaskScheduler:
-    """The tasks of a user."""
+    """The `Scheduler` that manages a task of the current user in Windows Task Scheduler."""
 
     name = "windows"
 
-    def __init__(self, machine: Host, folder: str) -> None:
-        """`folder`: the identity's, where the document that was given is kept."""
-        self._machine = machine
+    def __init__(self, host: Host, folder: str) -> None:
+        """Store the task's XML file in `folder`, the identity's directory."""
+        self._host = host
         self._folder = folder
 
     def find_problem(self) -> str | None:
-        """See `Scheduler.trouble`."""
-        if not self._machine.has_tool("schtasks"):
-            return "no `schtasks` here: this is no Windows; --with systemd or --with cron"
+        """Return why Task Scheduler cannot be used on this machine, or None if it can."""
+        if not self._host.has_tool("schtasks"):
+            return "`schtasks` was not found (it needs Windows); use --with systemd or --with cron"
         return None
 
-    def can_express(self, slots: tuple[CronFields, ...]) -> bool:
-        """See `Scheduler.can`."""
-        return plan_triggers(slots) is not None
+    def can_express(self, fields: tuple[CronFields, ...]) -> bool:
+        """Return whether Task Scheduler can represent these run times exactly."""
+        return plan_triggers(fields) is not None
 
     def render_units(self, plan: SchedulePlan) -> dict[str, str]:
-        """See `Scheduler.units`."""
+        """Return the task XML for a plan, keyed by location."""
         if not plan.is_daemon:
             require_local_time_zone(plan, "Task Scheduler")
-            require_expressible_times(plan, self, f"a task has at most {MAX_TRIGGERS} triggers")
-        return {self._path(): render_task_xml(plan)}
+            require_expressible_times(
+                plan, self, f"Task Scheduler allows at most {MAX_TRIGGERS} triggers per task"
+            )
+        return {self._get_xml_path(): render_task_xml(plan)}
 
     def plan_install(self, plan: SchedulePlan) -> list[InstallStep]:
-        """See `Scheduler.installing`."""
+        """Return the remaining steps to install a plan as a Windows task; none if it is current."""
         ((path, text),) = self.render_units(plan).items()
-        if self._machine.read_file(path, ENCODING) == text and self._is_registered(plan.label):
+        if self._host.read_file(path, ENCODING) == text and self._is_registered(plan.label):
             return []
         create = ("schtasks", "/Create", "/TN", plan.label, "/XML", path, "/F")
         return [WriteFile(path, text, ENCODING), RunCommand(create)]
 
     def plan_removal(self, label: str) -> list[InstallStep]:
-        """See `Scheduler.removing`."""
+        """Return the steps that remove the named schedule from Task Scheduler."""
         steps: list[InstallStep] = []
         if self._is_registered(label):
             steps.append(RunCommand(("schtasks", "/Delete", "/TN", label, "/F")))
-        if self._machine.read_file(self._path(), ENCODING) is not None:
-            steps.append(RemoveFile(self._path()))
+        if self._host.read_file(self._get_xml_path(), ENCODING) is not None:
+            steps.append(RemoveFile(self._get_xml_path()))
         return steps
 
     def find_installation(self, label: str) -> Installation | None:
-        """See `Scheduler.installed`."""
-        done = self._machine.run_tool(["schtasks", "/Query", "/TN", label, "/FO", "LIST"])
-        if done.exit_code:
+        """Return the state of the named Windows task, or None if it is not installed."""
+        result = self._host.run_tool(["schtasks", "/Query", "/TN", label, "/FO", "LIST"])
+        if result.exit_code:
             return None
-        lines = dict(line.split(":", 1) for line in done.stdout.splitlines() if ":" in line)
-        next_run = lines.get("Next Run Time", "").strip()
-        return Installation(files=(self._path(),), next_run=next_run or None)
+        properties = dict(line.split(":", 1) for line in result.stdout.splitlines() if ":" in line)
+        next_run = properties.get("Next Run Time", "").strip()
+        return Installation(files=(self._get_xml_path(),), next_run=next_run or None)
 
     def build_advice(self, plan: SchedulePlan) -> ScheduleAdvice:
-        """See `Scheduler.advice`."""
+        """Return the log location, test command and caveats for a schedule in Task Scheduler."""
         return ScheduleAdvice(
-            log=f"`peer log --as {plan.name}`; that it was called: Event Viewer,"
-            f" TaskScheduler/Operational, task {plan.label}",
+            log=(
+                f"`peer log --as {plan.name}`; for the start times, see Event Viewer, "
+                f"TaskScheduler/Operational, task {plan.label}"
+            ),
             test=subprocess.list2cmdline(plan.test_command),
             notes=("the schedule runs only while you are logged in",),
         )
 
-    def _path(self) -> str:
+    def _get_xml_path(self) -> str:
         return f"{self._folder}/schedule.xml"
 
     def _is_registered(self, label: str) -> bool:
-        return self._machine.run_tool(["schtasks", "/Query", "/TN", label]).exit_code == 0
+        return self._host.run_tool(["schtasks", "/Query", "/TN", label]).exit_code == 0
 
 
-def plan_triggers(slots: tuple[CronFields, ...]) -> list[tuple[Repetition, CronFields]] | None:
-    """The times and days of each trigger; None where they are too many."""
+def plan_triggers(fields: tuple[CronFields, ...]) -> list[tuple[Repetition, CronFields]] | None:
+    """Return the times and days of each Task Scheduler trigger, or None if too many are needed."""
     by_hour = [
         [
-            Repetition(hour * 60 + b.first_minute, b.step_minutes, b.times)
-            for hour in one.hours
-            for b in _split_hour_into_runs(one)
+            Repetition(hour * 60 + run.first_minute, run.step_minutes, run.times)
+            for hour in group.hours
+            for run in _split_hour_into_runs(group)
         ]
-        for one in slots
+        for group in fields
     ]
-    whole = [
-        _split_into_runs(sorted(hour * 60 + minute for hour in one.hours for minute in one.minutes))
-        for one in slots
+    by_day = [
+        _split_into_runs(
+            sorted(hour * 60 + minute for hour in group.hours for minute in group.minutes)
+        )
+        for group in fields
     ]
-    for way in (by_hour, whole):
-        found = [(b, one) for one, beats in zip(slots, way, strict=True) for b in beats]
-        if sum(_count_day_rules(one) for _, one in found) <= MAX_TRIGGERS:
-            return found
+    for layout in (by_hour, by_day):
+        triggers = [
+            (run, group) for group, runs in zip(fields, layout, strict=True) for run in runs
+        ]
+        if sum(_count_day_rules(group) for _, group in triggers) <= MAX_TRIGGERS:
+            return triggers
     return None
 
 
 def render_task_xml(plan: SchedulePlan) -> str:
-    """The XML of a task, elements in the order of the schema."""
+    """Return the Task Scheduler XML for a plan, with elements in the schema's order."""
     task = ElementTree.Element("Task", {"version": "1.2", "xmlns": NAMESPACE})
-    about = ElementTree.SubElement(task, "RegistrationInfo")
-    _add_text_element(about, "Description", plan.description)
+    registration = ElementTree.SubElement(task, "RegistrationInfo")
+    _add_text_element(registration, "Description", plan.description)
     _add_triggers(ElementTree.SubElement(task, "Triggers"), plan)
     principal = ElementTree.SubElement(
         ElementTree.SubElement(task, "Principals"), "Principal", {"id": "Author"}
@@ -164,8 +172,8 @@ def render_task_xml(plan: SchedulePlan) -> str:
     _add_text_element(action, "Command", _prefer_pythonw(plan.command[0]))
     _add_text_element(action, "Arguments", subprocess.list2cmdline(plan.command[1:]))
     ElementTree.indent(task)
-    head = '<?xml version="1.0" encoding="UTF-16"?>\n'
-    return head + ElementTree.tostring(task, encoding="unicode") + "\n"
+    declaration = '<?xml version="1.0" encoding="UTF-16"?>\n'
+    return declaration + ElementTree.tostring(task, encoding="unicode") + "\n"
 
 
 def _add_settings(parent: ElementTree.Element, plan: SchedulePlan) -> None:
@@ -184,21 +192,21 @@ def _add_triggers(parent: ElementTree.Element, plan: SchedulePlan) -> None:
     if plan.is_daemon:
         _add_text_element(ElementTree.SubElement(parent, "LogonTrigger"), "Enabled", "true")
         return
-    for beats, slots in plan_triggers(plan.expand_cron()) or []:
-        if slots.days is None and slots.weekdays is None and slots.months is None:
-            day = ElementTree.SubElement(_add_calendar_trigger(parent, beats), "ScheduleByDay")
+    for run, fields in plan_triggers(plan.expand_cron()) or []:
+        if fields.days is None and fields.weekdays is None and fields.months is None:
+            day = ElementTree.SubElement(_add_calendar_trigger(parent, run), "ScheduleByDay")
             _add_text_element(day, "DaysInterval", "1")
             continue
-        if slots.days is not None or slots.weekdays is None:
-            month = ElementTree.SubElement(_add_calendar_trigger(parent, beats), "ScheduleByMonth")
-            _add_days_of_month(month, slots)
-            _add_months(month, slots)
-        if slots.weekdays is not None:
-            _add_weekdays(_add_calendar_trigger(parent, beats), slots)
+        if fields.days is not None or fields.weekdays is None:
+            month = ElementTree.SubElement(_add_calendar_trigger(parent, run), "ScheduleByMonth")
+            _add_days_of_month(month, fields)
+            _add_months(month, fields)
+        if fields.weekdays is not None:
+            _add_weekdays(_add_calendar_trigger(parent, run), fields)
 
 
 def _add_calendar_trigger(parent: ElementTree.Element, run: Repetition) -> ElementTree.Element:
-    """What all triggers have: the first beat of a day, and how it is repeated."""
+    """Add a trigger with its start time and repetition. The caller adds the days."""
     trigger = ElementTree.SubElement(parent, "CalendarTrigger")
     _add_text_element(trigger, "Enabled", "true")
     _add_text_element(
@@ -209,26 +217,26 @@ def _add_calendar_trigger(parent: ElementTree.Element, run: Repetition) -> Eleme
     if run.times > 1:
         repetition = ElementTree.SubElement(trigger, "Repetition")
         _add_text_element(repetition, "Interval", f"PT{run.step_minutes}M")
-        # Half a minute more than up to the last: at an end of its own nothing is promised.
+        # A run exactly at the end of the duration is not guaranteed, so add 30 seconds.
         _add_text_element(repetition, "Duration", f"PT{run.step_minutes * (run.times - 1)}M30S")
         _add_text_element(repetition, "StopAtDurationEnd", "false")
     return trigger
 
 
-def _add_days_of_month(parent: ElementTree.Element, slots: CronFields) -> None:
+def _add_days_of_month(parent: ElementTree.Element, fields: CronFields) -> None:
     days = ElementTree.SubElement(parent, "DaysOfMonth")
-    for day in slots.days or range(1, 32):
+    for day in fields.days or range(1, 32):
         _add_text_element(days, "Day", str(day))
 
 
-def _add_months(parent: ElementTree.Element, slots: CronFields) -> None:
+def _add_months(parent: ElementTree.Element, fields: CronFields) -> None:
     months = ElementTree.SubElement(parent, "Months")
-    for month in slots.months or range(1, 13):
+    for month in fields.months or range(1, 13):
         ElementTree.SubElement(months, MONTHS[month - 1])
 
 
-def _add_weekdays(trigger: ElementTree.Element, slots: CronFields) -> None:
-    if slots.months is None:
+def _add_weekdays(trigger: ElementTree.Element, fields: CronFields) -> None:
+    if fields.months is None:
         week = ElementTree.SubElement(trigger, "ScheduleByWeek")
         _add_text_element(week, "WeeksInterval", "1")
     else:
@@ -237,43 +245,40 @@ def _add_weekdays(trigger: ElementTree.Element, slots: CronFields) -> None:
         for number in ("1", "2", "3", "4", "Last"):
             _add_text_element(weeks, "Week", number)
     days = ElementTree.SubElement(week, "DaysOfWeek")
-    for day in slots.weekdays or ():
+    for day in fields.weekdays or ():
         ElementTree.SubElement(days, DAYS[day])
-    if slots.months is not None:
-        _add_months(week, slots)
+    if fields.months is not None:
+        _add_months(week, fields)
 
 
 def _prefer_pythonw(program: str) -> str:
-    """The Python that opens no console, where it stands beside the other one.
-
-    A task of a user who is logged in runs on the screen, where each beat would show a window.
-    """
+    """Return `pythonw.exe` if it is next to `python.exe`, so that ticks open no console window."""
     folder, name = os.path.split(program)
-    other = os.path.join(folder, "pythonw.exe")
-    return other if name.lower() == "python.exe" and os.path.exists(other) else program
+    pythonw = os.path.join(folder, "pythonw.exe")
+    return pythonw if name.lower() == "python.exe" and os.path.exists(pythonw) else program
 
 
-def _count_day_rules(slots: CronFields) -> int:
-    """How many triggers each time needs: two where cron means either day."""
-    return 2 if slots.days is not None and slots.weekdays is not None else 1
+def _count_day_rules(fields: CronFields) -> int:
+    """Return the triggers needed per time: two if both the day and the weekday are restricted."""
+    return 2 if fields.days is not None and fields.weekdays is not None else 1
 
 
-def _split_hour_into_runs(slots: CronFields) -> list[Repetition]:
-    return _split_into_runs(slots.minutes)
+def _split_hour_into_runs(fields: CronFields) -> list[Repetition]:
+    return _split_into_runs(fields.minutes)
 
 
 def _split_into_runs(minutes: Sequence[int]) -> list[Repetition]:
-    """Ascending minutes as few runs of equal steps, each as long as it can be."""
-    found = list[Repetition]()
-    rest = list(minutes)
-    while rest:
-        step = rest[1] - rest[0] if len(rest) > 1 else 1
+    """Split ascending minutes greedily into runs of evenly spaced values."""
+    runs = list[Repetition]()
+    remaining = list(minutes)
+    while remaining:
+        step = remaining[1] - remaining[0] if len(remaining) > 1 else 1
         count = 1
-        while count < len(rest) and rest[count] - rest[count - 1] == step:
+        while count < len(remaining) and remaining[count] - remaining[count - 1] == step:
             count += 1
-        found.append(Repetition(rest[0], step, count))
-        del rest[:count]
-    return found
+        runs.append(Repetition(remaining[0], step, count))
+        del remaining[:count]
+    return runs
 
 
 def _add_text_element(parent: ElementTree.Element, name: str, text: str) -> None:
