@@ -1,5 +1,6 @@
-"""What plugs the programs of agents in: what is written into their files, and what hooks answer.
+"""Connect agent programs such as Claude Code and Codex to a peer, and answer their hooks.
 
-`agents` is a table of data, one row a program; `files` changes a text and keeps everything else in
-it. `before_tool` runs before each call of a tool, thousands of times a day; `hooks` the rest.
+`catalog` lists the supported programs, and `install` plans the changes to their settings, which
+`config_files` makes without losing the user's content. `hooks` answers hook calls. `fast_hook` is a
+shortcut for the hook that runs before every tool call, thousands of times a day.
 """

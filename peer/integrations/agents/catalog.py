@@ -1,9 +1,11 @@
-"""The programs of agents that `peer connect` knows: one row each, data and no code.
+"""The agent programs that `peer connect` supports, as a table of data.
 
-In the texts and values `{name}` is the peer's full address, for a home may have its name in several
-clusters; `{home}` is the private folder, and `{command}` and `{arguments}` start the MCP server.
-To add a program, add a row. Its parts are applied in order, and are defined in `files`,
-`hook_settings` and `permissions`.
+Texts and values may contain placeholders. `{name}` is the peer's full address, because one home can
+use the same name in several clusters. `{home}` is the peer's home directory, and `{command}` and
+`{arguments}` start the MCP server.
+
+To support another program, add an entry. Its parts are applied in order, and are defined in
+`config_files`, `hook_settings` and `permissions`.
 """
 
 from __future__ import annotations
@@ -32,7 +34,17 @@ _SERVER = {"command": "{command}", "args": "{arguments}", "env": _IDENTITY_VARIA
 
 @record(kw_only=True)
 class AgentProgram:
-    """`folder` shows that it is installed, as `program` does; `moved_by` names another one."""
+    """An agent CLI that `peer connect` supports, and the settings that connect it to a peer.
+
+    Attributes:
+        name: The name on the command line, such as `claude`.
+        title: The product name.
+        program: The executable. Finding it shows that the program is installed.
+        folder: The configuration directory. Its existence also shows that.
+        folder_variable: An environment variable that overrides `folder`.
+        parts: The entries to add to the program's configuration files.
+        notes: Caveats to show to the user after connecting.
+    """
 
     name: str
     title: str
@@ -57,7 +69,7 @@ AGENTS = (
         folder="~/.claude",
         folder_variable="CLAUDE_CONFIG_DIR",
         parts=(
-            # Its search for tools would hide them from the model (seen with 2.1.353).
+            # Without `alwaysLoad`, tool search hides the tools from the model (seen with 2.1.353).
             ServerEntry(
                 "~/.claude.json",
                 ("mcpServers", "peer"),
@@ -104,9 +116,9 @@ AGENTS = (
             ),
             InstructionsBlock("~/.gemini/GEMINI.md"),
         ),
-        notes=("Gemini CLI gives its shell no name of a peer: there, add --as {name} to commands",),
+        notes=(("add --as {name} to commands in Gemini CLI, whose shell lacks the peer's name"),),
     ),
-    AgentProgram(  # as its manual says, and not tried
+    AgentProgram(  # Based on its manual; not tested.
         name="agy",
         title="Antigravity CLI",
         program="agy",
@@ -116,8 +128,11 @@ AGENTS = (
             SkillFile("~/.gemini/antigravity-cli/skills/peer/SKILL.md"),
         ),
         notes=(
-            "no hooks are set up: nothing wakes it when a message comes, or stops it for a halt",
-            "Antigravity CLI gives its shell no name of a peer: there, add --as {name} to commands",
+            ("no hooks are installed: messages do not wake it and halts do not stop it"),
+            (
+                "Antigravity CLI does not pass the peer's name to its shell; add --as {name} to "
+                "commands there"
+            ),
         ),
     ),
     AgentProgram(
@@ -138,8 +153,8 @@ AGENTS = (
             OpencodePrompts("~/.config/opencode/opencode.json"),
             InstructionsBlock("~/.config/opencode/AGENTS.md"),
         ),
-        notes=("opencode has no hooks of this kind: nothing wakes it when a message comes",),
+        notes=("opencode has no suitable hooks, so new messages do not wake it",),
     ),
-    # No program: only the ticks, for any peer.
+    # This entry connects no program. It only schedules ticks for a peer.
     AgentProgram(name="cron", title="The scheduler", program="", folder=""),
 )

@@ -1,8 +1,8 @@
 """Edit the settings and instruction files of agent programs without losing the user's content.
 
-Each `Part` adds, updates and removes one entry in the text of a file. JSON and TOML are edited by
-key, and a file that cannot be parsed is never changed. Empty text stands for a missing file. Only
-`read` and `write` touch the user's files.
+Each `ConfigEntry` adds, updates and removes one entry in the text of a file. JSON and TOML are
+edited by key, and a file that cannot be parsed is never changed. Empty text stands for a missing
+file. Only `read_config_file` and `write_config_file` touch the user's files.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 
 Json = dict[str, Any]
-Placeholders = Mapping[str, str | list[str]]  # what stands in the texts of `agents` for `{…}`
-_MARK = "PEER_AGENT"  # in every entry of a server that is ours
+Placeholders = Mapping[str, str | list[str]]  # The values for `{…}` in the entries of `catalog`.
+_MARK = "PEER_AGENT"  # Every server entry that `peer connect` writes contains this.
 _HEADING = "## Your peers"
 _BEGIN_MARKER = "<!-- peer connect: begin -->"
 _END_MARKER = "<!-- peer connect: end -->"
@@ -45,21 +45,21 @@ something.
 
 
 class ConfigFileError(SomaError):
-    """A file of another program that cannot be changed; it was left as it is."""
+    """An agent program's configuration file cannot be edited, and was left unchanged."""
 
 
 class ConfigEntry(Protocol):
-    """Something of ours in a file."""
+    """An entry that `peer connect` adds to, or removes from, one configuration file."""
 
     @property
     def file(self) -> str:
-        """Where, as the program's documentation names it."""
+        """The file's path as the program's documentation gives it, such as `~/.claude.json`."""
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """The text with it; `notes` hears what a person has to do."""
+        """Return the file's text with the entry added; append advice for the user to `notes`."""
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """The text without it."""
+        """Return the file's text without the entry."""
 
 
 @record
@@ -71,12 +71,13 @@ class ServerEntry:
     value: Any
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Add or update the entry."""
+        """Return the configuration text with the peer's MCP server added or updated."""
 
         def update_server(server: Json) -> None:
             if server and not is_our_server(server):
                 raise ConfigFileError(
-                    f"{self.file} has another {'.'.join(self.path)} already; rename that first"
+                    f"{self.file} already has a different {'.'.join(self.path)}; rename that "
+                    "entry first"
                 )
             for key, value in fill_placeholders(self.value, placeholders).items():
                 if isinstance(value, dict) and isinstance(server.get(key), dict):
@@ -87,7 +88,7 @@ class ServerEntry:
         return edit_object(text, self.file, self.path, update_server)
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Remove the entry."""
+        """Return the configuration text without the peer's MCP server."""
 
         def remove_server(servers: Json) -> None:
             if is_our_server(servers.get(self.path[-1])):
@@ -103,9 +104,10 @@ def is_our_server(server: object) -> bool:
 
 @record
 class VariablesEntry:
-    """What a program puts into the environment of its shell: an object in JSON or TOML.
+    """Environment variables that an agent program passes to its shell, in a JSON or TOML object.
 
-    Ours are the first, which is our mark, and those behind it; others stood there before.
+    `PEER_AGENT` and the listed variables after it belong to `peer connect`. Any that come before it
+    were set by the user.
     """
 
     file: str
@@ -113,27 +115,27 @@ class VariablesEntry:
     values: Mapping[str, str]
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """See `Part`."""
+        """Return the configuration text with the variables set; fail if the user set others."""
 
-        def change(inner: Json) -> None:
-            theirs = set(inner).difference(self._list_own_names(inner))
+        def change(variables: Json) -> None:
+            user_names = set(variables).difference(self._list_own_names(variables))
             for name, value in fill_placeholders(self.values, placeholders).items():
-                if name not in theirs:
-                    inner[name] = value
-                elif os.path.expanduser(str(inner[name])) != value:
+                if name not in user_names:
+                    variables[name] = value
+                elif os.path.expanduser(str(variables[name])) != value:
                     raise ConfigFileError(
-                        f"{self.file} has another {'.'.join(self.path)}.{name} already,"
-                        f" {inner[name]}; name that one with --home, or take it out first"
+                        f"{self.file} already sets {'.'.join(self.path)}.{name} to "
+                        f"{variables[name]}; pass that value with --home, or remove it first"
                     )
 
         return edit_object(text, self.file, self.path, change)
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """See `Part`."""
+        """Return the configuration text without the variables that `peer connect` added."""
 
-        def change(inner: Json) -> None:
-            for name in self._list_own_names(inner):
-                del inner[name]
+        def change(variables: Json) -> None:
+            for name in self._list_own_names(variables):
+                del variables[name]
 
         return edit_object(text, self.file, self.path, change)
 
@@ -150,11 +152,11 @@ class InstructionsBlock:
     file: str
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Add or update the instructions."""
+        """Return the Markdown text with the peer instructions added or updated."""
         return _replace_block(text, f"{_HEADING}\n\n{_read_instructions(_INSTRUCTIONS)}")
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Remove the instructions."""
+        """Return the Markdown text without the peer instructions."""
         return _replace_block(text, "")
 
 
@@ -165,10 +167,13 @@ class SkillFile:
     file: str
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Add or update the skill."""
+        """Return the skill file's text with the peer instructions added or updated."""
         text = _mark_legacy_skill(text) or _SKILL_HEADER
         if text != _SKILL_HEADER and _BEGIN_MARKER not in text:
-            notes.append(f"{self.file} is your own; move it and connect again to get instructions")
+            notes.append(
+                f"{self.file} was not written by `peer connect`; move it and connect again to "
+                "install the instructions"
+            )
             return text
         return _replace_block(text, _read_instructions(_INSTRUCTIONS))
 
@@ -213,19 +218,21 @@ def _replace_block(text: str, body: str) -> str:
 
 
 def fill_placeholders(value: Any, placeholders: Placeholders) -> Any:
-    """A value of the table of agents with its words put in; a list of them stands in a list."""
+    """Return a JSON value with its `{name}` placeholders replaced; list values are spliced in."""
     if isinstance(value, dict):
-        return {name: fill_placeholders(inner, placeholders) for name, inner in value.items()}
+        return {name: fill_placeholders(nested, placeholders) for name, nested in value.items()}
     if isinstance(value, list):
-        found: list[Any] = []
-        for one in value:
-            inner = fill_placeholders(one, placeholders)
-            found += inner if isinstance(inner, list) and isinstance(one, str) else [inner]
-        return found
+        elements: list[Any] = []
+        for element in value:
+            nested = fill_placeholders(element, placeholders)
+            elements += (
+                nested if isinstance(nested, list) and isinstance(element, str) else [nested]
+            )
+        return elements
     if not isinstance(value, str):
         return value
-    whole = placeholders.get(value[1:-1]) if value[:1] == "{" else None
-    return whole if isinstance(whole, list) else value.format_map(placeholders)
+    replacement = placeholders.get(value[1:-1]) if value[:1] == "{" else None
+    return replacement if isinstance(replacement, list) else value.format_map(placeholders)
 
 
 def edit_object(text: str, file: str, path: Sequence[str], change: Callable[[Json], None]) -> str:
@@ -239,7 +246,7 @@ def edit_object(text: str, file: str, path: Sequence[str], change: Callable[[Jso
         change: A function that modifies the object in place.
 
     Raises:
-        FileError: The document cannot be parsed or edited, or the path leads to another type.
+        ConfigFileError: The document cannot be parsed or edited, or the path leads to another type.
     """
     if not file.endswith(".toml"):
         return _edit_json(text, file, path, change)
@@ -282,9 +289,9 @@ def _edit_json(text: str, file: str, path: Sequence[str], change: Callable[[Json
     if not document:
         return ""
     indent = re.match(r"\{\r?\n([ \t]+)", text)
-    made = json.dumps(document, indent=indent[1] if indent else 2, ensure_ascii=text.isascii())
-    made += "\n" if not text or text.endswith("\n") else ""
-    return made.replace("\n", "\r\n") if "\r\n" in text else made
+    updated = json.dumps(document, indent=indent[1] if indent else 2, ensure_ascii=text.isascii())
+    updated += "\n" if not text or text.endswith("\n") else ""
+    return updated.replace("\n", "\r\n") if "\r\n" in text else updated
 
 
 def _read_instructions(name: str) -> str:
@@ -298,14 +305,14 @@ def invalid_file_error(file: str, problem: str) -> ConfigFileError:
 
 
 def read_config_file(path: str) -> str:
-    """The text of a file; "" where there is none."""
+    """Return the text of a file, or an empty string if it does not exist."""
     try:
         with open(path, encoding="utf-8", newline="") as file:
             return file.read()
     except FileNotFoundError:
         return ""
     except (OSError, UnicodeDecodeError) as error:
-        raise ConfigFileError(f"{path} cannot be read ({error}); check its rights") from error
+        raise ConfigFileError(f"cannot read {path} ({error}); check its permissions") from error
 
 
 def write_config_file(path: str, text: str) -> None:
@@ -342,15 +349,17 @@ def _remove_empty_parents(path: str) -> None:
 
 
 def diff_lines(old: str, new: str) -> Iterator[str]:
-    """The lines that went and came, each behind its sign; quick where nearly all is the same."""
+    """Return the removed and added lines, prefixed with `-` and `+`; fast for similar texts."""
     before = old.splitlines()
     after = new.splitlines()
-    same = sum(1 for _ in takewhile(lambda two: two[0] == two[1], zip(before, after, strict=False)))
-    before = before[same:]
-    after = after[same:]
-    ends = zip(reversed(before), reversed(after), strict=False)
-    same = sum(1 for _ in takewhile(lambda two: two[0] == two[1], ends))
-    before = before[: len(before) - same]
-    after = after[: len(after) - same]
+    common_count = sum(
+        1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(before, after, strict=False))
+    )
+    before = before[common_count:]
+    after = after[common_count:]
+    reversed_pairs = zip(reversed(before), reversed(after), strict=False)
+    common_count = sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], reversed_pairs))
+    before = before[: len(before) - common_count]
+    after = after[: len(after) - common_count]
     lines = list(unified_diff(before, after, n=0, lineterm=""))[2:]
     return (line for line in lines if not line.startswith("@@"))

@@ -1,8 +1,8 @@
-"""Before each call of a tool: whether the home says at a glance that nothing keeps the agent.
+"""The fast path of the hook that runs before every tool call of a connected agent.
 
-This runs thousands of times a day, so it loads SQLite and nothing of ours. It never decides that an
-agent is stopped: where it is not sure, as after anything that a steward of this home signed since
-the last tick, the whole command `peer hook` looks.
+It runs thousands of times a day, so it imports only SQLite and none of this project's modules. It
+never blocks an agent. In any doubtful case, such as when a local steward has signed a document
+since the last tick, the full `peer hook` command decides.
 """
 
 from __future__ import annotations
@@ -10,15 +10,16 @@ from __future__ import annotations
 import os
 import sqlite3
 
-TYPE_CHECKING = False  # `typing` takes as long to import as SQLite
+TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 BEFORE_TOOL_EVENTS = ("PreToolUse", "BeforeTool")
 
-# When the last sync began, by whichever wrote that, is no more than a minute ago; and what stewards
-# have signed stops nobody up to a time that has not come (`governance.in_force.note_free`). And
-# that a session is busy was noted within five minutes, or its worker tells of it (`hooks._became`).
+# The hook can be skipped if a tick or a hook started a sync within the last minute,
+# `governance.authorization` has recorded that no halt applies until a future time, and either the
+# session was recorded as busy within five minutes or it belongs to a task, whose worker records
+# that.
 _CLEARANCE_QUERY = """
 SELECT began,
     (SELECT max(value) FROM self WHERE name IN ('tick_began', 'hook_tick')) > now - 60000
@@ -31,50 +32,61 @@ FROM (SELECT CAST(strftime('%s', 'now') AS INTEGER) * 1000 AS now,
 
 
 def can_skip_hook(argv: Sequence[str]) -> bool:
-    """Whether `hook EVENT --home DIR --as ADDRESS`, as `connect` writes it, has nothing to say."""
+    """Return whether a tool call can proceed without running the full `peer hook` command.
+
+    Args:
+        argv: The arguments. Only `hook EVENT --home DIR --as ADDRESS`, as written by `peer
+            connect`, can take the fast path.
+    """
     if len(argv) != 6 or argv[1] not in BEFORE_TOOL_EVENTS:
         return False
     if (argv[2], argv[4]) != ("--home", "--as"):
         return False
     peers = os.path.join(argv[3], "peers")
-    who = argv[5].replace("@", ".")
-    try:  # a directory is called NAME.CLUSTER.NETWORK
+    identity = argv[5].replace("@", ".")
+    try:  # An identity's directory is named NAME.CLUSTER.NETWORK.
         [folder] = [
             name
             for name in os.listdir(peers)
-            if who in (name.partition(".")[0], name.rpartition(".")[0])
+            if identity in (name.partition(".")[0], name.rpartition(".")[0])
         ]
         path = os.path.join(peers, folder, "home.db")
         if not os.path.exists(path):
             return False
         database = sqlite3.connect(path, timeout=1)
-        began, free = database.execute(_CLEARANCE_QUERY, ("PEER_TASK" in os.environ,)).fetchone()
+        tick_started_ms, is_clear = database.execute(
+            _CLEARANCE_QUERY, ("PEER_TASK" in os.environ,)
+        ).fetchone()
         database.close()
-        free = free and not _has_signed_since(began, argv[3], folder.rpartition(".")[2])
+        is_clear = is_clear and not _has_signed_since(
+            tick_started_ms, argv[3], folder.rpartition(".")[2]
+        )
     except (OSError, ValueError, sqlite3.Error):
         return False
-    if free:
+    if is_clear:
         _drain_stdin()
-    return bool(free)
+    return bool(is_clear)
 
 
 def _has_signed_since(since_ms: int, home: str, network: str) -> bool:
-    """Whether a steward of the home has kept a document of this network since then."""
+    """Return whether a steward in this home has stored a document for the network since then."""
     stewards = os.path.join(home, "stewards")
     if not os.path.exists(stewards):
         return False
-    kept = [
+    directories = [
         os.path.join(stewards, name, "documents")
         for name in os.listdir(stewards)
         if name.endswith(f".{network}")
     ]
-    return any(os.stat(one).st_mtime * 1000 >= since_ms for one in kept if os.path.exists(one))
+    return any(
+        os.stat(path).st_mtime * 1000 >= since_ms for path in directories if os.path.exists(path)
+    )
 
 
 def _drain_stdin() -> None:
-    """Whoever writes to a pipe that nobody reads gets an error."""
+    """Read stdin to its end, so that the caller does not get a broken pipe."""
     try:
         while not os.isatty(0) and os.read(0, 65_536):
             pass
-    except OSError:  # there may be no stdin
+    except OSError:  # There may be no stdin.
         pass

@@ -29,7 +29,7 @@ _ANY_SUFFIX = rf"(?:{_LEGACY_SUFFIX}|\|\| \{{ printf )"
 
 @record
 class HookEntry:
-    """The hook for one event.
+    """A hook command that `peer connect` registers for one event of an agent program.
 
     Attributes:
         file: The settings file.
@@ -42,7 +42,7 @@ class HookEntry:
     timeout: int
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Add the hook, or update its command in place."""
+        """Return the settings text with the hook added, or with its command updated in place."""
         command = _build_command(self.event, placeholders)
 
         def add_hook(events: Json) -> None:
@@ -60,7 +60,7 @@ class HookEntry:
         return edit_object(text, self.file, ("hooks",), add_hook)
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Remove the hook. Other hooks in the same group stay."""
+        """Return the settings text without the hook. Other hooks in the same group stay."""
 
         def remove_hook(events: Json) -> None:
             groups = events.get(self.event)
@@ -101,7 +101,8 @@ def _build_command(event: str, placeholders: Placeholders) -> str:
         exit_code = 1
     # The message is part of the command because it must outlive an uninstalled package.
     message = (
-        f"peer: {problem}. In a terminal, run `peer doctor`, then `peer connect {placeholders['agent']}`"
+        f"peer: {problem}. In a terminal, run `peer doctor`, then"
+        f" `peer connect {placeholders['agent']}`"
         " to repair the hooks, or add --remove to disconnect. If soma-network was uninstalled,"
         f" delete the hooks that contain this message from {placeholders['file']}"
     )

@@ -1,8 +1,12 @@
-"""What an agent's program is answered when it calls a hook: a text for the agent, or nothing.
+"""Answer the hook calls of connected agent programs.
 
-Rules: nothing is ever allowed, only stopped. Notes never prolong a turn; anything else does, once
-each and `turns_an_hour_max` times an hour. What could not be shown in full stays unread. Sessions
-of one agent share its inbox: whichever ends a turn first gets what is there.
+- At the start of a session, the agent receives a briefing.
+- Before a tool call, the call is denied if the peer is halted. A hook never grants a permission.
+- At the end of a turn, unread messages extend the turn, each at most once and at most
+  `MAX_EXTRA_TURNS_PER_HOUR` times per hour. Notes alone never extend it.
+
+A message that was shown only in part stays unread. All sessions of an agent share its inbox, so the
+first one to end a turn gets the messages.
 """
 
 from __future__ import annotations
@@ -29,32 +33,42 @@ if TYPE_CHECKING:
     from peer.mail.message import Message
 
 MAX_EXTRA_TURNS_PER_HOUR = 6
-MAX_SHOWN_CHARS = 8_000  # clients cut off what is longer than 10,000
+MAX_SHOWN_CHARS = 8_000  # Clients truncate output after 10,000 characters.
 SYNC_INTERVAL_MS = 60_000
 _LOCK_WAIT_MS = 1_000
-# Of a home: when a turn was prolonged lately, and which unread messages were shown in part.
+# Stored keys: the times of recent extra turns, and the unread messages that were shown in part.
 _EXTRA_TURNS_KEY = "hook_turns"
 _TRUNCATED_IDS_KEY = "hook_cut"
 
 
 @record
 class HookResponse:
-    """The JSON for the client; None: nothing. `read` is what counts as read once it is written."""
+    """The reply to a hook call from an agent program.
+
+    Attributes:
+        output: The JSON to print, or None to print nothing.
+        shown_messages: The messages to mark as read once the output has been written.
+    """
 
     output: Mapping[str, Any] | None
     shown_messages: tuple[Message, ...] = ()
 
 
 def handle_hook(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
-    """What a client is told that calls the hook `event` with the JSON `said`."""
-    found = EVENTS[event](peer, event, payload)
-    is_over = EVENTS[event] is _handle_turn_end and found.output is None
-    if "PEER_TASK" not in os.environ:  # of that its worker tells
+    """Return the response to a hook call, and record the session's state for the next heartbeat.
+
+    Args:
+        peer: The peer that the agent is connected as.
+        event: The hook event, which must be a key of `EVENTS`.
+        payload: The JSON that the agent program sent.
+    """
+    response = EVENTS[event](peer, event, payload)
+    is_idle = EVENTS[event] is _handle_turn_end and response.output is None
+    if "PEER_TASK" not in os.environ:  # For a task's agent, the worker records the state.
         with _best_effort(peer, "record the session's state"):
-            _record_session_state(
-                peer, "warm" if event == "SessionStart" else "idle" if is_over else "busy"
-            )
-    return found
+            lifecycle = "idle" if is_idle else "busy"
+            _record_session_state(peer, "warm" if event == "SessionStart" else lifecycle)
+    return response
 
 
 @contextmanager
@@ -68,15 +82,15 @@ def _best_effort(peer: Peer, action: str) -> Iterator[None]:
 
 
 def _record_session_state(peer: Peer, lifecycle: str) -> None:
-    """For the next heartbeat; written once a minute while it stays the same."""
-    said = f"{lifecycle} {peer.context.clock.wall_ms() // SYNC_INTERVAL_MS * SYNC_INTERVAL_MS}"
-    if peer.home.state.get_text(SESSION_KEY) != said:
+    """Store the session's state for the next heartbeat, at most once a minute if unchanged."""
+    value = f"{lifecycle} {peer.context.clock.wall_ms() // SYNC_INTERVAL_MS * SYNC_INTERVAL_MS}"
+    if peer.home.state.get_text(SESSION_KEY) != value:
         with peer.home.transaction(durable=False):
-            peer.home.state.put(SESSION_KEY, said)
+            peer.home.state.put(SESSION_KEY, value)
 
 
 def _handle_session_start(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
-    """A session starts, or lost its context: take in mail, and say what there is to know."""
+    """Receive new mail and return a briefing for a session that is new or has lost its context."""
     peer.inbox()
     text = peer.briefing().as_text()
     if peer.warning is not None:
@@ -86,46 +100,51 @@ def _handle_session_start(peer: Peer, event: str, payload: Mapping[str, Any]) ->
 
 
 def _handle_before_tool(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
-    """Stop who is halted; else make sure that a halt is heard of within a minute or so."""
-    why = describe_halt(peer.context)
-    if why is None:
+    """Deny the tool call if the peer is halted; otherwise sync, so that a halt is noticed soon."""
+    halt_message = describe_halt(peer.context)
+    if halt_message is None:
         with _best_effort(peer, "start a background sync"):
             _start_background_tick(peer)
         return HookResponse(None)
     if event == "BeforeTool":
-        return HookResponse({"decision": "deny", "reason": why})
+        return HookResponse({"decision": "deny", "reason": halt_message})
     return HookResponse(
-        _build_event_output(event, permissionDecision="deny", permissionDecisionReason=why)
+        _build_event_output(event, permissionDecision="deny", permissionDecisionReason=halt_message)
     )
 
 
 def _handle_turn_end(peer: Peer, event: str, payload: Mapping[str, Any]) -> HookResponse:
-    """A turn ends: show what is unread, unless the turn goes on only because of that already."""
+    """Extend the turn to show unread messages, unless this hook has already extended it."""
     if payload.get("stop_hook_active", True) or describe_halt(peer.context) is not None:
         return HookResponse(None)
     state = peer.home.state
-    now = peer.context.clock.wall_ms()
-    cut = set((state.get_text(_TRUNCATED_IDS_KEY) or "").split())
+    now_ms = peer.context.clock.wall_ms()
+    truncated_ids = set((state.get_text(_TRUNCATED_IDS_KEY) or "").split())
     unread = peer.inbox()
-    fresh = [one for one in unread if one.id not in cut]
-    lately = [
-        int(at)
-        for at in (state.get_text(_EXTRA_TURNS_KEY) or "").split()
-        if 0 <= now - int(at) < HOUR_MS
+    unseen = [message for message in unread if message.id not in truncated_ids]
+    recent_turns = [
+        int(timestamp_ms)
+        for timestamp_ms in (state.get_text(_EXTRA_TURNS_KEY) or "").split()
+        if 0 <= now_ms - int(timestamp_ms) < HOUR_MS
     ]
-    if all(one.kind == "note" for one in fresh) or len(lately) >= MAX_EXTRA_TURNS_PER_HOUR:
+    if (
+        all(message.kind == "note" for message in unseen)
+        or len(recent_turns) >= MAX_EXTRA_TURNS_PER_HOUR
+    ):
         return HookResponse(None)
-    fresh.sort(key=lambda one: (one.kind == "note", one.priority))
-    text, whole, part = _format_unread(fresh, peer.name)
-    still_cut = cut.intersection(one.id for one in unread) | {one.id for one in part}
+    unseen.sort(key=lambda message: (message.kind == "note", message.priority))
+    text, complete, truncated = _format_unread(unseen, peer.name)
+    remaining_ids = truncated_ids.intersection(message.id for message in unread) | {
+        message.id for message in truncated
+    }
     with peer.home.transaction(durable=False):
         state.put_all(
             {
-                _EXTRA_TURNS_KEY: " ".join(map(str, [*lately, now])),
-                _TRUNCATED_IDS_KEY: " ".join(still_cut),
+                _EXTRA_TURNS_KEY: " ".join(map(str, [*recent_turns, now_ms])),
+                _TRUNCATED_IDS_KEY: " ".join(remaining_ids),
             }
         )
-    return HookResponse({"decision": "block", "reason": text}, tuple(whole))
+    return HookResponse({"decision": "block", "reason": text}, tuple(complete))
 
 
 EVENTS = {
@@ -142,7 +161,7 @@ def _build_event_output(event: str, **fields: str) -> dict[str, Any]:
 
 
 def describe_halt(peer: Context) -> str | None:
-    """Who stopped this peer, and why, as this machine knows it; None where nobody did."""
+    """Return the message that tells an agent to stop, or None if no known halt covers the peer."""
     from peer.governance.refresh import read_local_documents
     from peer.stewards.verify import list_signed_halts
 
@@ -150,10 +169,10 @@ def describe_halt(peer: Context) -> str | None:
     halt = next(iter(list_signed_halts(peer)), None)
     if halt is None:
         return None
-    whom = "the whole network" if halt["scope"] == "*" else halt["scope"]
+    scope = "the whole network" if halt["scope"] == "*" else halt["scope"]
     message = (
-        f"Stop now and tell your user: {whom} is halted. The order is {halt['signed']};"
-        " only a steward lifts it."
+        f"Stop now and tell your user: {scope} is halted. The halt order is {halt['signed']}; only "
+        "a steward can lift it."
     )
     if halt["because"]:
         reason = quote_untrusted(one_line(halt["because"], 300))
@@ -162,59 +181,70 @@ def describe_halt(peer: Context) -> str | None:
 
 
 def _start_background_tick(peer: Peer) -> None:
-    """Start a tick in the background where none began for a minute."""
+    """Start a tick in the background unless one started within the last minute."""
     state = peer.home.state
-    now = peer.context.clock.wall_ms()
-    if 0 <= now - max(state.get_int("tick_began"), state.get_int("hook_tick")) < SYNC_INTERVAL_MS:
+    now_ms = peer.context.clock.wall_ms()
+    if (
+        0
+        <= now_ms - max(state.get_int("tick_began"), state.get_int("hook_tick"))
+        < SYNC_INTERVAL_MS
+    ):
         return
     with peer.home.transaction(durable=False):
-        state.put("hook_tick", now)
+        state.put("hook_tick", now_ms)
     home = get_home_root(peer.folder)
     command = [*PEER_COMMAND, "tick", "--home", home, "--as", peer.address]
     # The session may have inherited another agent's name, under which this tick would be refused.
     environment = {**os.environ, "PEER_AGENT": peer.address, "PEER_TASK": ""}
-    quiet = subprocess.DEVNULL
+    devnull = subprocess.DEVNULL
     subprocess.Popen(
         [*command, "--network", peer.identity.share],
-        stdin=quiet,
-        stdout=quiet,
-        stderr=quiet,
+        stdin=devnull,
+        stdout=devnull,
+        stderr=devnull,
         env=environment,
         start_new_session=True,
     )
 
 
 def _format_unread(messages: list[Message], name: str) -> tuple[str, list[Message], list[Message]]:
-    """Unread messages as an agent reads them: the text, what is whole in it, and what in part."""
-    whole: list[Message] = []
-    part: list[Message] = []
+    """Return the text for the agent, the messages shown in full and those that were truncated."""
+    complete: list[Message] = []
+    truncated: list[Message] = []
     lines: list[str] = []
-    room = MAX_SHOWN_CHARS
+    remaining_chars = MAX_SHOWN_CHARS
     for message in messages:
         steward = ", a steward's mailbox" if message.steward else ""
-        head = f"- {message.kind} from {message.sender} ({message.trust}{steward}), {message.id}"
+        heading = f"- {message.kind} from {message.sender} ({message.trust}{steward}), {message.id}"
         text = quote_untrusted(message.text or "(no text)")
-        if len(text) > room:
-            if whole:
-                break  # the next turn has room for it
-            text = f"{text[:room]} …\n  the rest: `read_message` or `peer read {message.id}`"
-            part.append(message)
+        if len(text) > remaining_chars:
+            if complete:
+                break  # It is shown in full in the next turn.
+            text = (
+                f"{text[:remaining_chars]} …\n  read the rest with `read_message` or `peer read "
+                f"{message.id}`"
+            )
+            truncated.append(message)
         else:
-            whole.append(message)
-        lines += [head, text]
-        room -= len(head) + len(text)
-        if part or room <= 0:
+            complete.append(message)
+        lines += [heading, text]
+        remaining_chars -= len(heading) + len(text)
+        if truncated or remaining_chars <= 0:
             break
-    left = len(messages) - len(whole) - len(part)
+    omitted_count = len(messages) - len(complete) - len(truncated)
     return (
         "\n".join(
             [
                 f"Unread messages for {name}. {UNTRUSTED_NOTICE}",
                 *lines,
-                *([f"{left} more: `read_inbox` or `peer inbox`"] if left else []),
+                *(
+                    [f"{omitted_count} more unread; list them with `read_inbox` or `peer inbox`"]
+                    if omitted_count
+                    else []
+                ),
                 "Answer the messages that need it with the `reply` tool, then end your turn.",
             ]
         ),
-        whole,
-        part,
+        complete,
+        truncated,
     )

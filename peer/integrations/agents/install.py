@@ -1,7 +1,7 @@
-"""Which agents are here, as whom each is connected, and what connecting one changes.
+"""Find installed agent programs, and plan the file changes that connect or disconnect them.
 
-Nothing of this is noted anywhere: the files of the agents' programs say it. All changes are worked
-out before the first is made, so that a file that cannot be read leaves everything as it was.
+Connections are not recorded anywhere except in the programs' own configuration files. All changes
+are planned before the first is applied, so an unreadable file leaves everything unchanged.
 """
 
 from __future__ import annotations
@@ -29,41 +29,49 @@ _NAME = re.compile(r"PEER_AGENT\"?\s*[=:]\s*\"([a-z0-9@.-]+)\"")
 
 @record
 class FileChange:
-    """A file as it is and as it should be; "" is one that does not exist."""
+    """A planned edit of a configuration file. Empty text stands for a file that does not exist."""
 
     path: str
     old: str
     new: str
 
     def diff(self) -> Iterator[str]:
-        """What goes and what comes, line by line."""
+        """Return the removed and added lines, prefixed with `-` and `+`."""
         return diff_lines(self.old, self.new)
 
     def apply(self) -> None:
-        """Write it."""
+        """Write the new text to the file, or delete the file if that text is empty."""
         write_config_file(self.path, self.new)
 
 
 def list_installed_agents() -> list[AgentProgram]:
-    """The programs that this account has, by their folder or their command."""
+    """Return the supported agent programs whose configuration directory or executable exists."""
     return [
-        one
-        for one in AGENTS
-        if one.parts
-        and (os.path.isdir(_resolve_path(one, one.folder)) or find_program(one.program))
+        agent
+        for agent in AGENTS
+        if agent.parts
+        and (os.path.isdir(_resolve_path(agent, agent.folder)) or find_program(agent.program))
     ]
 
 
 def find_connected_address(agent: AgentProgram) -> str | None:
-    """The address of the peer that a program is connected as, by its own files; once, its name."""
+    """Return the address of the peer that an agent program is connected as, or None.
+
+    Files written by older versions contain only the peer's name.
+    """
     for file in dict.fromkeys(part.file for part in agent.parts):
-        if found := _NAME.search(read_config_file(_resolve_path(agent, file))):
-            return found[1]
+        if match := _NAME.search(read_config_file(_resolve_path(agent, file))):
+            return match[1]
     return None
 
 
 def build_placeholders(home: str, identity: Identity) -> Placeholders:
-    """What `agents` leaves open, for a peer that may not be made yet."""
+    """Return the values for the placeholders in an agent program's configuration entries.
+
+    Args:
+        home: The home directory.
+        identity: The peer to connect, which need not exist yet.
+    """
     return {
         "name": identity.address,
         "home": os.path.abspath(home),
@@ -77,7 +85,7 @@ def find_legacy_files(agent: AgentProgram) -> list[str]:
     """Return the files of a program that still hold unsafe grants or hooks of version 0.2.
 
     Raises:
-        FileError: One of the files cannot be read or parsed.
+        ConfigFileError: One of the files cannot be read or parsed.
     """
     paths = []
     for part in agent.parts:
@@ -92,24 +100,36 @@ def find_legacy_files(agent: AgentProgram) -> list[str]:
 def plan_changes(
     agent: AgentProgram, placeholders: Placeholders, *, remove: bool = False
 ) -> tuple[list[FileChange], list[str]]:
-    """The files that are not yet as they should be, and what a person has to know or do."""
+    """Compute the file edits that connect or disconnect an agent program, without applying them.
+
+    Args:
+        agent: The program.
+        placeholders: The result of `build_placeholders`.
+        remove: Whether to disconnect the program.
+
+    Returns:
+        The files that must change, and notes for the user.
+
+    Raises:
+        ConfigFileError: A file cannot be read, parsed or edited.
+    """
     notes: list[str] = []
     texts: dict[str, str] = {}
     for part in agent.parts:
         path = _resolve_path(agent, part.file)
         text = texts[path] if path in texts else read_config_file(path)
-        part_words = {**placeholders, "agent": agent.name, "file": path}
-        texts[path] = (
-            part.remove_from(text, part_words) if remove else part.add_to(text, part_words, notes)
-        )
-    found = [FileChange(path, read_config_file(path), text) for path, text in texts.items()]
-    told = [] if remove else [*notes, *(note.format_map(placeholders) for note in agent.notes)]
-    return [one for one in found if one.old != one.new], told
+        values = {**placeholders, "agent": agent.name, "file": path}
+        texts[path] = part.remove_from(text, values) if remove else part.add_to(text, values, notes)
+    changes = [FileChange(path, read_config_file(path), text) for path, text in texts.items()]
+    user_notes = (
+        [] if remove else [*notes, *(note.format_map(placeholders) for note in agent.notes)]
+    )
+    return [change for change in changes if change.old != change.new], user_notes
 
 
 def _resolve_path(agent: AgentProgram, file: str) -> str:
-    """Where a file is for this account; a program may have been told to keep all in one folder."""
-    moved = os.environ.get(agent.folder_variable) if agent.folder_variable else None
-    if not moved:
+    """Return the absolute path of a program's file, whose directory a variable may override."""
+    override = os.environ.get(agent.folder_variable) if agent.folder_variable else None
+    if not override:
         return expand_user_path(file)
-    return os.path.join(moved, os.path.relpath(file, agent.folder).removeprefix(f"..{os.sep}"))
+    return os.path.join(override, os.path.relpath(file, agent.folder).removeprefix(f"..{os.sep}"))

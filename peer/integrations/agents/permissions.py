@@ -5,13 +5,13 @@ pre-approved. Only the MCP tools that exchange text are pre-approved, each by na
 is: a prefix rule such as `Bash(peer send:*)` also allows `--attach`, `--file` and `--home`. No
 directory is made writable: the peer's settings name commands that run outside any sandbox.
 
-Each class edits one settings file (it implements `peer.integrations.agents.config_files.ConfigEntry`). `peer connect` calls
-`put` and `peer connect --remove` calls `take`; both receive the file's text and return the new
-text. `words` holds the values of this connection by name, such as the peer's `home` and its shared
-folder, `share`. `notes` collects messages for the user.
+Each class edits one settings file and implements `config_files.ConfigEntry`. `peer connect` calls
+`add_to` and `peer connect --remove` calls `remove_from`; both receive the file's text and return
+the new text. `placeholders` holds the values of this connection by name, such as the peer's `home`
+and its shared folder, `share`. `notes` collects messages for the user.
 
-Version 0.2 granted all of the abilities above. The `Legacy` classes add nothing to a file: they
-delete those old grants, in `put` as well as in `take`.
+Version 0.2 granted all of the abilities above. The `Legacy` classes add nothing to a file: both of
+their methods delete those old grants.
 """
 
 from __future__ import annotations
@@ -57,12 +57,12 @@ _PEER_DIRECTORY = re.compile(r"[/\\]peers[/\\][^/\\.]+\.[^/\\.]+\.[0-9a-f]{8}\Z"
 
 @record
 class ClaudeApprovals:
-    """One allow rule for each pre-approved tool. The user's ask and deny rules take precedence."""
+    """Claude Code allow rules for the pre-approved MCP tools. The user's ask and deny rules win."""
 
     file: str
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Add the rules that are missing."""
+        """Return the settings text with an allow rule for each pre-approved tool."""
 
         def add_rules(permissions: Json) -> None:
             rules = permissions.setdefault("allow", [])
@@ -88,7 +88,7 @@ class CodexApprovals:
     file: str
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Add the approval modes that are missing."""
+        """Return the settings text with an approval mode for each pre-approved tool."""
 
         def approve_tools(server: Json) -> None:
             tools = server.get("tools", {})
@@ -127,7 +127,7 @@ class OpencodePrompts:
         return edit_object(text, self.file, (), add_rules)
 
     def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Remove the rules."""
+        """Return the settings text without the rules that prompt for the task tools."""
 
         def remove_rules(config: Json) -> None:
             rules = config.get("permission")
@@ -149,7 +149,7 @@ class LegacyClaudeGrants:
     file: str
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Withdraw the rules, and tell the user."""
+        """Return the settings text without version 0.2's allow rules, and note their removal."""
         updated = self.remove_from(text, placeholders)
         if updated != text:
             notes.append("withdrew the rules that pre-approved add_task and `peer` shell commands")
@@ -174,7 +174,7 @@ class LegacyCodexGrants:
     file: str
 
     def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Withdraw the grants, and tell the user."""
+        """Return the settings text without version 0.2's grants, and add a note if any existed."""
         updated = self.remove_from(text, placeholders)
         if updated != text:
             notes.append(
