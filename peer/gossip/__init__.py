@@ -1,1 +1,13 @@
-"""Links: knowledge and messages cross between clusters, by members who belong to both."""
+"""Gossip: forwarding of knowledge and direct messages between clusters.
+
+A *bridge* is a pair of identities in one home that are members of two different clusters. It copies
+signed pages from one cluster to the other inside `Relay` items, so every receiver can verify the
+original author's signature.
+
+- `forward` gossips published knowledge, within a budget.
+- `routing` forwards direct messages hop by hop.
+- `erasure` forwards erasures.
+- `ingest` accepts the items that a bridge has forwarded.
+- `audit` and `review` check other bridges and the claims that are about to be forwarded.
+- `status` creates links and reports their state.
+"""

@@ -1,4 +1,4 @@
-"""What its author erased is taken back wherever I carried it."""
+"""Gossip erasures to every cluster that received the erased item over a local link."""
 
 from __future__ import annotations
 
@@ -8,26 +8,39 @@ from soma_protocol.messages import Erasure
 
 
 def forward_erasures(link: Link) -> int:
-    """What its author erased over there I take back here, and bring the rest of its page anew.
+    """Erase the local relays that contain items which their author has erased.
 
-    Returns how many relays that were.
+    The other items in those relays are published again in new relays.
+
+    Returns:
+        The number of relays erased.
     """
     home = link.peer.home
-    name = f"link-erased:{link.source}"
+    cursor_key = f"link-erased:{link.source}"
     today = link.remote.home.state.age_days
-    gone = set(link.remote.home.erasures.list_erased_since(min(home.state.get_int(name), today)))
-    gone -= {n.id for n in link.remote.home.knowledge.get_many(gone).values() if has_body(n)}
-    relays = home.relays.find_relays(gone, link.peer.address) if gone else []
-    if relays or home.state.get_int(name) != today:
-        rest = {id_ for relay in relays for id_ in home.relays.list_relay_items(relay)} - gone
-        bundles, _ = link.build_relays(link.remote.home.knowledge.get_many(rest).values())
-        hashes = [digest for one in relays if (digest := home.erasures.get_item_hash(one))]
+    erased_ids = set(
+        link.remote.home.erasures.list_erased_since(min(home.state.get_int(cursor_key), today))
+    )
+    erased_ids -= {
+        node.id
+        for node in link.remote.home.knowledge.get_many(erased_ids).values()
+        if has_body(node)
+    }
+    relays = home.relays.find_relays(erased_ids, link.peer.address) if erased_ids else []
+    if relays or home.state.get_int(cursor_key) != today:
+        surviving_ids = {
+            item_id for relay in relays for item_id in home.relays.list_relay_items(relay)
+        } - erased_ids
+        bundles, _ = link.build_relays(link.remote.home.knowledge.get_many(surviving_ids).values())
+        hashes = [
+            digest for relay_id in relays if (digest := home.erasures.get_item_hash(relay_id))
+        ]
         with home.transaction():
-            for at in range(0, len(hashes), limits.erased_max):
-                part = tuple(hashes[at : at + limits.erased_max])
-                erasure = link.compose(Erasure(items=part))
+            for start in range(0, len(hashes), limits.erased_max):
+                batch = tuple(hashes[start : start + limits.erased_max])
+                erasure = link.compose(Erasure(items=batch))
                 link.publish(bundles, [erasure] if erasure else [])
                 bundles = []
             home.erasures.erase(link.peer.address, hashes, home.state.age_days, is_local=True)
-            home.state.put(name, today)
+            home.state.put(cursor_key, today)
     return len(relays)

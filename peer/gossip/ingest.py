@@ -1,9 +1,9 @@
-"""Taking in what a member of two clusters brought, as the word of who wrote it."""
+"""Accept the items that a bridge has gossiped, attributing them to their original authors."""
 
 from __future__ import annotations
 
 from peer.core.context import Context
-from peer.gossip.budget import get_forwarding_budget
+from peer.gossip.forward import get_forwarding_budget
 from peer.governance.authorization import get_authorization
 from peer.storage import ingest
 from soma_protocol.effect import Effect, Publish, Send
@@ -12,51 +12,58 @@ from soma_protocol.messages import Answer, Item, Relay
 from soma_protocol.page import ALL
 from soma_protocol.relay import cluster_of, list_knowledge_items, verify_feed_relay
 
-INGEST_BUDGET_DAYS = 38  # a week and a day, and what waits for a newcomer in feeds of a month
+# Covers a week and a day, plus the month of feed pages that a new member reads at once.
+INGEST_BUDGET_DAYS = 38
 
 
 def ingest_relay(peer: Context, relay: Item) -> list[Item]:
-    """The items in a relay that are new here; inside a transaction.
+    """Verify a relay from a bridge and return the items in it that are new to this home.
 
-    RuleError where it does not count: LINK-1, LINK-2, LINK-12, or what the page in it breaks.
+    Must be called inside a transaction.
+
+    Raises:
+        RuleError: The sender is not a bridge for that cluster or has exceeded its budget, or the
+            enclosed page is invalid (LINK-1, LINK-2, LINK-12).
     """
     assert isinstance(relay.body, Relay)
-    holds = get_authorization(peer)
-    by = relay.head.author
-    carrier = holds.find_member(peer.short_name(by))
-    page, source = verify_feed_relay(relay.body, carrier.roles if carrier else ())
+    authorization = get_authorization(peer)
+    sender = relay.head.author
+    bridge = authorization.find_member(peer.short_name(sender))
+    page, source = verify_feed_relay(relay.body, bridge.roles if bridge else ())
     items = [
-        one
-        for one in list_knowledge_items(page)
-        if cluster_of(one.head.author) != peer.identity.cluster
+        item
+        for item in list_knowledge_items(page)
+        if cluster_of(item.head.author) != peer.identity.cluster
     ]
     day = peer.home.state.age_days
-    brought = peer.home.relays.count_forwarded(by, source, day - 7) + len(items)
-    if brought > get_forwarding_budget(holds, source, days=INGEST_BUDGET_DAYS):
-        raise RuleError("LINK-12", f"{by} brings more than its part from {source}")
-    ids = [one.id for one in items]
-    known = peer.home.knowledge.get_many(ids)
-    were_here = peer.home.relays.filter_seen(ids)
-    peer.home.relays.record_forwarded(ids, page.header.key, relay.id, by, source, day)
-    for one in items:
-        if one.id in were_here and one.id not in known:  # it is back, and was answered before
-            ingest.ingest_knowledge(peer, one, ALL)
-    new = [one for one in items if one.id not in known and one.id not in were_here]
-    for one in new:
-        if isinstance(one.body, Answer) and one.head.re and peer.home.sent.is_local(one.head.re):
-            peer.home.received.add_answer(one, peer.address, peer.clock.wall_ms())
-    return new
+    forwarded_count = peer.home.relays.count_forwarded(sender, source, day - 7) + len(items)
+    if forwarded_count > get_forwarding_budget(authorization, source, days=INGEST_BUDGET_DAYS):
+        raise RuleError("LINK-12", f"bridge {sender} exceeded its forwarding budget for {source}")
+    ids = [item.id for item in items]
+    stored = peer.home.knowledge.get_many(ids)
+    seen_ids = peer.home.relays.filter_seen(ids)
+    peer.home.relays.record_forwarded(ids, page.header.key, relay.id, sender, source, day)
+    for item in items:
+        # The item was handled before, so store it without running its handler again.
+        if item.id in seen_ids and item.id not in stored:
+            ingest.ingest_knowledge(peer, item, ALL)
+    new_items = [item for item in items if item.id not in stored and item.id not in seen_ids]
+    for item in new_items:
+        if isinstance(item.body, Answer) and item.head.re and peer.home.sent.is_local(item.head.re):
+            peer.home.received.add_answer(item, peer.address, peer.clock.wall_ms())
+    return new_items
 
 
 def convert_answers_to_broadcasts(effects: list[Effect]) -> list[Effect]:
-    """What follows from an item of another cluster: an answer is published, and carried back.
+    """Adapt a handler's effects to an item that was gossiped from another cluster.
 
-    Nothing else can reach its author.
+    An answer is published instead of sent, so that a bridge forwards it back. Other direct messages
+    are dropped, because they cannot reach the author.
     """
-    return [
-        Publish(body=effect.body)
-        if isinstance(effect, Send) and isinstance(effect.body, Answer)
-        else effect
-        for effect in effects
-        if not isinstance(effect, Send) or isinstance(effect.body, Answer)
-    ]
+    converted: list[Effect] = []
+    for effect in effects:
+        if not isinstance(effect, Send):
+            converted.append(effect)
+        elif isinstance(effect.body, Answer):
+            converted.append(Publish(body=effect.body))
+    return converted

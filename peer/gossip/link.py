@@ -1,4 +1,4 @@
-"""A link in one direction: from my identity in one cluster to the one that publishes here."""
+"""One direction of a gossip link, between a bridge's identities in two clusters."""
 
 from __future__ import annotations
 
@@ -21,7 +21,13 @@ from soma_protocol.relay import build_relay
 
 
 class RelayBundle(NamedTuple):
-    """A relay, the key that signed the page in it, and the items that go along."""
+    """A relay item that is ready to be published, with its contents.
+
+    Attributes:
+        relay: The relay, which encloses one signed page.
+        key: The public key that signed the enclosed page.
+        items: The items of that page that the relay forwards.
+    """
 
     relay: Item
     key: str
@@ -29,7 +35,13 @@ class RelayBundle(NamedTuple):
 
 
 class Link:
-    """From `other`, my identity in the cluster `source`, to `peer`, for the length of a tick."""
+    """One direction of a gossip link between two clusters, open for one tick.
+
+    Attributes:
+        peer: The bridge's identity in the destination cluster, which publishes the relays.
+        remote: The bridge's identity in the source cluster.
+        source: The name of the source cluster.
+    """
 
     def __init__(self, peer: Context, remote: Context) -> None:
         self.peer = peer
@@ -37,30 +49,44 @@ class Link:
         self.source = remote.identity.cluster
 
     def build_relays(self, nodes: Iterable[KnowledgeNode]) -> tuple[list[RelayBundle], list[str]]:
-        """A relay for each page, and the ids of what stands in no page so far."""
+        """Wrap items in relays, one for each signed page that contains them.
+
+        Returns:
+            The relays, and the ids of the items that are not in a signed page yet.
+        """
         pages: dict[ItemSource, list[KnowledgeNode]] = defaultdict(list)
-        unready = []
+        unpaged_ids = []
         for node in nodes:
-            found = self.remote.home.relays.get_source(node.id)
-            if found is None:
-                unready.append(node.id)
+            item_source = self.remote.home.relays.get_source(node.id)
+            if item_source is None:
+                unpaged_ids.append(node.id)
             else:
-                pages[found].append(node)
-        made = []
-        for source, inside in pages.items():
+                pages[item_source].append(node)
+        bundles = []
+        for source, page_nodes in pages.items():
             page = canonical.decode(source.page)
             path = tuple[str, ...]()
             if source.bridge is not None:
-                page, path = page["body"]["page"], (*page["body"].get("path", ()), source.bridge)
-            items = {item_hash(n.data): n.data for n in inside}
+                path = (*page["body"].get("path", ()), source.bridge)
+                page = page["body"]["page"]
+            items = {item_hash(node.data): node.data for node in page_nodes}
             relay = self.compose(build_relay(page, items, path[-limits.path_max :]))
             if relay is not None:
                 key = page["signed"]["key"]
-                made.append(RelayBundle(relay, key, [node.item for node in inside]))
-        return made, unready
+                bundles.append(RelayBundle(relay, key, [node.item for node in page_nodes]))
+        return bundles, unpaged_ids
 
     def compose(self, body: Body, re: str | None = None, thread: str | None = None) -> Item | None:
-        """An item of mine; None where it would be too large, as a relay of a large page is."""
+        """Build an automatic item authored by the bridge.
+
+        Args:
+            body: The body of the item.
+            re: The id of the item that it replies to.
+            thread: The id of its thread.
+
+        Returns:
+            The item, or None if it would exceed the size limit, as the relay of a large page does.
+        """
         head = ItemHead(
             author=self.peer.address,
             kind=body.kind,
@@ -76,42 +102,44 @@ class Link:
             return None
 
     def may_publish(self, kind: str) -> bool:
-        """Whether the charter of my cluster lets me; nobody is asked for what carries itself."""
+        """Return whether the destination's charter allows publishing this kind without approval."""
         return policy.evaluate_policy(self.peer, [kind], ALL).verdict in ("free", "notice")
 
     def publish(self, bundles: Iterable[RelayBundle], extra_items: Iterable[Item] = ()) -> None:
-        """Put relays, and what else there is to say, into my feed; inside a transaction."""
+        """Add relays and other items to the bridge's feed. Must be called inside a transaction."""
         home = self.peer.home
         relays = [bundle.relay for bundle in bundles]
         home.sent.add([*relays, *extra_items], ALL, self.peer.clock.wall_ms())
         for relay, key, items in bundles:
             ids = [item.id for item in items]
-            by = self.peer.address
+            bridge = self.peer.address
             day = home.state.age_days
-            home.relays.record_forwarded(ids, key, relay.id, by, self.source, day)
+            home.relays.record_forwarded(ids, key, relay.id, bridge, self.source, day)
             for item in items:
                 ingest.ingest_knowledge(self.peer, item, ALL)
 
 
 @contextmanager
 def open_linked_identity(peer: Context, cluster: str) -> Iterator[Context | None]:
-    """My identity in another cluster whose steward lets it carry, too; None: there is none.
+    """Open the bridge's identity in another cluster for the duration of a `with` block.
 
-    It is open for as long as the block runs.
+    Yields:
+        The identity, or None if the home has none that the other cluster's roster links to the
+        cluster of `peer`.
     """
     if peer.folder is None:
-        other = peer.linked.get(cluster)
-        yield other if other is not None and _is_linked(other, peer) else None
+        remote = peer.linked.get(cluster)
+        yield remote if remote is not None and _is_linked(remote, peer) else None
         return
     for folder, identity in list_identities(get_home_root(peer.folder), "peers", errors=[]):
         if identity.cluster == cluster:
-            other = open_peer(folder, identity, clock=peer.clock, entropy=peer.entropy)
+            remote = open_peer(folder, identity, clock=peer.clock, entropy=peer.entropy)
             try:
-                if _is_linked(other, peer):
-                    yield other
+                if _is_linked(remote, peer):
+                    yield remote
                     return
             finally:
-                other.home.close()
+                remote.home.close()
     yield None
 
 
@@ -120,10 +148,10 @@ def _is_linked(remote: Context, peer: Context) -> bool:
 
 
 def has_body(node: KnowledgeNode) -> bool:
-    """Whether an item says what it said: an opinion that was erased has lost its words."""
+    """Return whether a stored item still has its body; an erased opinion does not."""
     return "body" in canonical.decode(node.data)
 
 
 def get_target_id(node: KnowledgeNode) -> str:
-    """The id of what an item speaks of; empty where it speaks of none."""
+    """Return the id of the item that this one replies to, or an empty string."""
     return str(canonical.decode(node.data).get("re") or "")

@@ -1,4 +1,4 @@
-"""The few claims whose judgement tells most: what is disputed, and of whom least is known."""
+"""Select the claims that a bridge's owner should review before they are gossiped."""
 
 from __future__ import annotations
 
@@ -15,32 +15,38 @@ MAX_REVIEW_CLAIMS = 3
 def select_claims_to_review(
     peer: Context, max_claims: int = MAX_REVIEW_CLAIMS
 ) -> list[KnowledgeNode]:
-    """Claims of my cluster that I shall carry soon, and on which I have said nothing.
+    """Return the soon-to-be-forwarded claims that this bridge has not endorsed or disputed.
 
-    Who carries vouches, so its word decides what other clusters hear.
+    A bridge vouches for the claims that it forwards, so its opinion decides what other clusters
+    receive. Disputed claims and those by little-known authors come first.
     """
-    waiting: set[str] = set()
+    pending_ids: set[str] = set()
     for cluster in get_authorization(peer).linked_clusters:
-        with open_linked_identity(peer, cluster) as other:
-            crossings = other.home.relays.list_pending() if other else []
-            waiting |= {one.id for source, one in crossings if source == peer.identity.cluster}
-    nodes = peer.home.knowledge.get_many(waiting)
-    said = peer.home.knowledge.get_incoming_links(list(nodes))
-    open_ = [
+        with open_linked_identity(peer, cluster) as remote:
+            pending_forwards = remote.home.relays.list_pending() if remote else []
+            pending_ids |= {
+                pending.id
+                for source, pending in pending_forwards
+                if source == peer.identity.cluster
+            }
+    nodes = peer.home.knowledge.get_many(pending_ids)
+    edges_by_id = peer.home.knowledge.get_incoming_links(list(nodes))
+    unreviewed = [
         node
         for node in nodes.values()
         if node.kind in CLAIM_KINDS
         and node.author != peer.address
-        and not any(one.author == peer.address for one in said.get(node.id, ()))
+        and not any(edge.author == peer.address for edge in edges_by_id.get(node.id, ()))
     ]
-    known = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+    beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
 
-    def order(node: KnowledgeNode) -> tuple[int, float, int]:
+    def sort_key(node: KnowledgeNode) -> tuple[int, float, int]:
         disputes = [
-            known.get_trust(one.author) for one in said.get(node.id, ()) if one.link == "refutes"
+            beliefs.get_trust(edge.author)
+            for edge in edges_by_id.get(node.id, ())
+            if edge.link == "refutes"
         ]
-        return *review_sort_key(
-            disputes, known.evidence.get_author_reputation(node.author)
-        ), -node.row_id
+        reputation = beliefs.evidence.get_author_reputation(node.author)
+        return *review_sort_key(disputes, reputation), -node.row_id
 
-    return sorted(open_, key=order)[:max_claims]
+    return sorted(unreviewed, key=sort_key)[:max_claims]

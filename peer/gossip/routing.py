@@ -1,11 +1,12 @@
-"""Messages for others that my other identity was given: the next one on their way gets them here.
+"""Route direct messages between clusters, hop by hop over gossip links.
 
-Each is handed on once, by the link that leads closest to its reader: to the reader itself, or to a
-member who leads on; when it comes again, to the next one. Whoever wrote one tries again until the
-reader's receipt is back, and the reader knows it by its place in its stream.
+A bridge forwards each relay once, over the link that leads closest to the recipient. The next hop
+is the recipient or another bridge; a retry goes to the next candidate. The author retries until the
+recipient's receipt arrives, and the recipient discards duplicates by their position in the stream.
 
-Rules: what was handed on and how far I have looked are one transaction. Of one author no more is
-handed on in a day than `handed_daily_max`, and no more than a cluster's part of who brought it.
+Forwarded relays and the scan position are committed in one transaction. Forwarding is rate limited
+per day: to `limits.handed_daily_max` for each author, and to `limits.cluster_daily_max` for each
+previous hop.
 """
 
 from __future__ import annotations
@@ -29,191 +30,217 @@ from soma_protocol.messages import Item, Note, Relay, load_stored_item
 from soma_protocol.page import Page
 from soma_protocol.relay import RelayedMail, cluster_of, route_sort_key
 
-MAX_RELAYS_PER_TICK = 1_000  # at relays, in a tick
-_HOP_OVERHEAD_BYTES = 512  # what one more member in its path, and its term, may take in a relay
+MAX_RELAYS_PER_TICK = 1_000
+_HOP_OVERHEAD_BYTES = 512  # Space for one more path entry and an expiry time.
 
 
 def route_messages(link: Link) -> int:
-    """Hand on what came to my other identity since I looked last; how many that were."""
+    """Forward the direct messages that the linked identity has received since the last scan.
+
+    Returns:
+        The number of relays forwarded or delivered.
+    """
     state = link.peer.home.state
     epoch = link.remote.home.state.epoch
-    name = FORWARD_CURSOR_PREFIX + link.source
-    known, _, after = (state.get_text(name) or "").partition(" ")
+    cursor_key = FORWARD_CURSOR_PREFIX + link.source
+    cursor_epoch, _, after = (state.get_text(cursor_key) or "").partition(" ")
     relays = link.remote.home.relays.list_direct_relays(
-        link.remote.address, int(after) if known == epoch else 0, MAX_RELAYS_PER_TICK
+        link.remote.address, int(after) if cursor_epoch == epoch else 0, MAX_RELAYS_PER_TICK
     )
     if not relays:
         return 0
-    found = [
+    relays_with_keys = [
         (load_stored_item(data, understood=True), key or link.remote.signer.key)
         for _, data, key in relays
     ]
-    with_files = [relay for relay, _ in found if relay.head.attachments]
+    with_files = [relay for relay, _ in relays_with_keys if relay.head.attachments]
     _copy_attachments(link, with_files)
     with link.peer.home.transaction():
-        count = sum(_route_relay(link, relay, key) for relay, key in found)
-        state.put(name, f"{epoch} {relays[-1][0]}")
-    if with_files:  # else those for others would fill up the room for mine
+        count = sum(_route_relay(link, relay, key) for relay, key in relays_with_keys)
+        state.put(cursor_key, f"{epoch} {relays[-1][0]}")
+    # Release forwarded attachments, or they would use up the identity's storage quota.
+    if with_files:
         with link.remote.home.transaction(durable=False):
             link.remote.home.attachments.release([relay.id for relay in with_files])
     return count
 
 
 def _copy_attachments(link: Link, relays: Iterable[Item]) -> None:
-    """Have in my home what my other one has of files; not in a transaction that others wait for."""
-    for file in {one.sha256: None for relay in relays for one in relay.head.attachments}:
-        if link.peer.blobs.get_size(file) is None and link.remote.blobs.get_size(file) is not None:
-            link.peer.blobs.put(link.remote.blobs.read_chunks(file))
+    """Copy attachments from the linked identity's home. Too slow to run in a transaction."""
+    for digest in {
+        attachment.sha256: None for relay in relays for attachment in relay.head.attachments
+    }:
+        if (
+            link.peer.blobs.get_size(digest) is None
+            and link.remote.blobs.get_size(digest) is not None
+        ):
+            link.peer.blobs.put(link.remote.blobs.read_chunks(digest))
 
 
 def _route_relay(link: Link, relay: Item, key: str) -> bool:
-    """Whether a relay was for me to hand on, and is; inside a transaction."""
+    """Forward a relay if this link is its next hop. Must be called inside a transaction."""
     peer = link.peer
-    here = link.peer.identity.cluster
+    local_cluster = link.peer.identity.cluster
     assert isinstance(relay.body, Relay)
     try:
         mail = cross_cluster.open_relayed_mail(link.remote, relay, key)
     except RuleError:
-        return False  # my other identity told of it when it came
-    by = relay.head.author
-    to = cluster_of(mail.to)
+        return False  # The linked identity reported the error on arrival.
+    sender = relay.head.author
+    destination = cluster_of(mail.to)
     path = relay.body.path
-    if by != mail.author:
-        path = (*path, by)
-    been = {link.source, *map(cluster_of, (mail.author, *path))}
-    what = _compute_mail_key(mail)
-    thread = what + relay.id[len(what) :]  # so my own items tell how often it came before
+    if sender != mail.author:
+        path = (*path, sender)
+    visited = {link.source, *map(cluster_of, (mail.author, *path))}
+    mail_key = _compute_mail_key(mail)
+    # The shared prefix lets the bridge count earlier attempts among its own items.
+    thread = mail_key + relay.id[len(mail_key) :]
     if (
-        to == link.source
+        destination == link.source
         or len(path) > limits.path_max
         or len(relay.data) > limits.item_bytes_max - _HOP_OVERHEAD_BYTES
         or _is_blocked(link, mail)
-        or _select_next_cluster(link, to, been, relay.id) != here
+        or _select_next_cluster(link, destination, visited, relay.id) != local_cluster
         or peer.home.relays.count_own_replies(thread)
-        or not _consume_rate_limit(link, mail.author, by)
+        or not _consume_rate_limit(link, mail.author, sender)
     ):
         return False
     if mail.to == peer.address:
         return _deliver_locally(link, mail, relay)
-    if to == here:
-        ways = [mail.to] if get_authorization(peer).admits(mail.to) else []
+    if destination == local_cluster:
+        next_hops = [mail.to] if get_authorization(peer).admits(mail.to) else []
     else:
-        ways = cross_cluster.rank_bridges(peer, mail.to, been | {here}, what)
-    if not ways:
+        next_hops = cross_cluster.rank_bridges(peer, mail.to, visited | {local_cluster}, mail_key)
+    if not next_hops:
         _report_unreachable(link, mail)
         return False
     if any(peer.blobs.get_size(file.sha256) != file.size for file in relay.head.attachments):
-        return False  # its author tries again
-    if peer.address in ways:  # a third identity of mine shows on what I know
+        return False  # An attachment is missing; the author will retry.
+    # A third identity in this home is the next hop and passes the roster on.
+    if peer.address in next_hops:
         fetch_remote_roster(peer, cluster_of(mail.author), peer.address)
-    ends = relay.head.expires
+    expires_ms = relay.head.expires
     cross_cluster.queue_relay(
         peer,
-        _select_next_hop(link, ways, what),
+        _select_next_hop(link, next_hops, mail_key),
         relay.body.page,
         path=path,
         card=relay.body.card,
         files=relay.head.attachments,
         thread=thread,
-        ttl_ms=None if ends is None else max(ends - relay.head.at, 1),
+        ttl_ms=None if expires_ms is None else max(expires_ms - relay.head.at, 1),
     )
     return True
 
 
 def _select_next_hop(link: Link, next_hops: list[str], mail_key: str) -> str:
-    """Who gets it this time; nobody who seems dead, while there is another one."""
+    """Choose the next hop round-robin, skipping dead peers unless all of them are dead."""
     peer = link.peer
     if len(next_hops) > 1:
-        dead = {name for name, one in peer.home.neighbours.all().items() if one.state == "dead"}
-        next_hops = [one for one in next_hops if peer.short_name(one) not in dead] or next_hops
+        dead = {name for name, row in peer.home.neighbours.all().items() if row.state == "dead"}
+        next_hops = [hop for hop in next_hops if peer.short_name(hop) not in dead] or next_hops
     return next_hops[peer.home.relays.count_own_replies(mail_key) % len(next_hops)]
 
 
 def _compute_mail_key(mail: RelayedMail) -> str:
-    """Half an id, the same for each try of a page, or of a receipt that says no more."""
-    said = mail.document
-    place = said.digest if isinstance(said, Page) else [one.received for one in said.streams]
-    return canonical.encode_base32(sha256(f"{mail.author} {mail.to} {place}".encode()).digest()[:8])
+    """Return a half-length id that is equal for all retries of a page or an unchanged receipt."""
+    document = mail.document
+    identity = (
+        document.digest
+        if isinstance(document, Page)
+        else [stream.received for stream in document.streams]
+    )
+    return canonical.encode_base32(
+        sha256(f"{mail.author} {mail.to} {identity}".encode()).digest()[:8]
+    )
 
 
 def _is_blocked(link: Link, mail: RelayedMail) -> bool:
-    """Whether the charter over there forbids that it leaves, or I want to hear nothing of it."""
+    """Return whether the author is muted or the source's charter forbids forwarding the mail."""
     items = mail.document.items if isinstance(mail.document, Page) else ()
-    rule = get_authorization(link.remote).policy.evaluate
+    evaluate = get_authorization(link.remote).policy.evaluate
     return is_muted(link.peer.home, mail.author, []) or any(
-        isinstance(one, Item) and rule("carry", one.head.kind).verdict == "forbidden"
-        for one in items
+        isinstance(item, Item) and evaluate("carry", item.head.kind).verdict == "forbidden"
+        for item in items
     )
 
 
 def _select_next_cluster(
     link: Link, destination: str, visited: set[str], tie_breaker: str
 ) -> str | None:
-    """Which of my other identity's links leads closest to a cluster; of equal ones one in turn."""
+    """Return the linked cluster that is closest to the destination, breaking ties by hash."""
     links = set(get_authorization(link.remote).linked_clusters) - visited
 
-    def order(one: str) -> tuple[tuple[int, int], bytes]:
-        return route_sort_key(one, destination, link.source), sha256(
-            f"{tie_breaker} {one}".encode()
-        ).digest()
+    def sort_key(cluster: str) -> tuple[tuple[int, int], bytes]:
+        digest = sha256(f"{tie_breaker} {cluster}".encode()).digest()
+        return route_sort_key(cluster, destination, link.source), digest
 
-    return min(links, key=order, default=None)
+    return min(links, key=sort_key, default=None)
 
 
 def _consume_rate_limit(link: Link, author: str, sender: str) -> bool:
-    """Whether one more may be handed on today; then it counts.
+    """Count one message against today's rate limits, or return False if one is reached.
 
-    Days without any add up for a week: a stick may come on Fridays only.
+    Unused days accumulate for up to a week, because a removable drive may be connected only weekly.
     """
     state = link.peer.home.state
     today = state.age_days
-    last, _, days = (state.get_text(LAST_FORWARD_DAY_KEY) or f"{today - 1}").partition(" ")
-    is_first = int(last) != today
-    if is_first:
-        days = str(min(today - int(last), 7))
-    most = {
+    last_day, _, days = (state.get_text(LAST_FORWARD_DAY_KEY) or f"{today - 1}").partition(" ")
+    is_new_day = int(last_day) != today
+    if is_new_day:
+        days = str(min(today - int(last_day), 7))
+    daily_limits = {
         sender: limits.cluster_daily_max * int(days),
         author: limits.handed_daily_max * int(days),
     }
     counts = {}
-    for one in most:
-        day, _, count = (state.get_text(FORWARD_COUNT_PREFIX + one) or "").partition(" ")
-        counts[one] = int(count) + 1 if day == str(today) else 1
-    if any(counts[one] > most[one] for one in most):
+    for address in daily_limits:
+        day, _, count = (state.get_text(FORWARD_COUNT_PREFIX + address) or "").partition(" ")
+        counts[address] = int(count) + 1 if day == str(today) else 1
+    if any(counts[address] > daily_limits[address] for address in daily_limits):
         return False
-    if is_first:
-        for one in state.list_suffixes(FORWARD_COUNT_PREFIX):
-            state.delete(FORWARD_COUNT_PREFIX + one)
+    if is_new_day:
+        for address in state.list_suffixes(FORWARD_COUNT_PREFIX):
+            state.delete(FORWARD_COUNT_PREFIX + address)
         state.put(LAST_FORWARD_DAY_KEY, f"{today} {days}")
-    state.put_all({FORWARD_COUNT_PREFIX + one: f"{today} {count}" for one, count in counts.items()})
+    state.put_all(
+        {FORWARD_COUNT_PREFIX + address: f"{today} {count}" for address, count in counts.items()}
+    )
     return True
 
 
 def _deliver_locally(link: Link, mail: RelayedMail, relay: Item) -> bool:
-    """It is for myself."""
+    """Ingest mail that is addressed to the bridge itself, or quarantine it if it is invalid."""
     peer = link.peer
     try:
         cross_cluster.ingest_remote_mail(peer, mail, relay, peer.address)
     except RuleError as error:
-        now = peer.clock.wall_ms()
-        peer.home.quarantine.add(f"item:{relay.id}", relay.data, error, now, author=mail.author)
+        now_ms = peer.clock.wall_ms()
+        peer.home.quarantine.add(f"item:{relay.id}", relay.data, error, now_ms, author=mail.author)
         return False
     return True
 
 
 def _report_unreachable(link: Link, mail: RelayedMail) -> None:
-    """One note that nobody here is called so. It proves nothing, and no other one answers it."""
+    """Send the author one automatic note that the recipient cannot be reached.
+
+    The note is only a hint: it proves nothing and causes no automatic reply.
+    """
     peer = link.peer
-    here = link.peer.identity.cluster
+    cluster = link.peer.identity.cluster
     items = mail.document.items if isinstance(mail.document, Page) else ()
     for item in items:
         if isinstance(item, Item) and not item.head.auto:
             if peer.home.relays.count_own_replies(item.id):
-                continue  # its author tries again and again
-            is_here = cluster_of(mail.to) == here
-            why = (
-                f"{here} has no member of that name" if is_here else f"no link leads on from {here}"
+                continue  # The author keeps retrying, but is notified only once.
+            is_destination = cluster_of(mail.to) == cluster
+            reason = (
+                f"{cluster} has no member of that name"
+                if is_destination
+                else f"{cluster} has no link towards that cluster"
             )
-            note = link.compose(Note(text=f"{mail.to} cannot be reached: {why}"), item.id, item.id)
+            note = link.compose(
+                Note(text=f"{mail.to} cannot be reached: {reason}"), item.id, item.id
+            )
             assert note is not None
             peer.home.sent.add([note], mail.author, peer.clock.wall_ms())

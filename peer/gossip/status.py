@@ -1,7 +1,8 @@
-"""The ends of this home's links: who brings what where, what is missing, and what waits.
+"""Create gossip links and report the state of each direction.
 
-A link is two peers of one private folder, each a member of another cluster. Each remembers who is
-its other end; whether it may carry the members' list of its cluster says, and nothing else.
+A link consists of two identities in one home, each a member of a different cluster. Each identity
+stores which cluster it has asked to be linked with. Only the roster of its own cluster decides
+whether it may forward.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from peer.core.context import Context, open_peer
 from peer.core.shared_folder import fetch_marker
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.key_state import PENDING_LINK_PREFIX, load_pending_key
-from peer.gossip.budget import get_forwarding_budget
+from peer.gossip.forward import get_forwarding_budget
 from peer.gossip.review import select_claims_to_review
 from peer.governance.authorization import get_authorization
 from peer.governance.pinning import format_root_fingerprint
@@ -29,22 +30,30 @@ from soma_protocol.errors import ShareError, UsageError
 from soma_protocol.records import record, replace
 from soma_protocol.relay import linked_clusters
 
-MAX_LISTED_PENDING = 20  # items that are listed
+MAX_LISTED_PENDING = 20
 
 
 @record
 class LinkStatus(JsonModel):
-    """What `carrier`, a peer of this home, brings into its `cluster` from the cluster `source`.
+    """The state of one direction of a gossip link between two clusters.
 
-    `admit` is what a steward of `cluster` has to run first, None where it may carry. `last`: when
-    it brought something last. `left`: how many items it may bring yet, after those of the last
-    week. `waiting`: what may follow, each with its `id`, `text`, `until` and `because`; `more` are
-    left out. `others` carry from there, too. `fault`: why the shared folder cannot be looked at;
-    `away`: since when, as far as ticks have seen it.
-    `carries`: its other end may carry, too, so that something crosses (LINK-8). `judge` is the
-    command that vouches for the claim on which a word of mine tells most, so that it goes sooner.
-    `here`: else `carrier` is of another home, of which no more is known than that it may. `prove`
-    is what a steward of `cluster` has to run before messages and receipts from `source` count.
+    Attributes:
+        source: The cluster that items are forwarded from.
+        cluster: The cluster that items are forwarded to.
+        carrier: The bridge's name in `cluster`.
+        admit: The command that a steward of `cluster` must run first, or None if it is authorized.
+        last: When the bridge last forwarded an item.
+        left: How many more items this week's budget allows.
+        waiting: Queued items, each with `id`, `kind`, `text`, `until` and `because`.
+        more: The number of queued items omitted from `waiting`.
+        others: Other bridges from the same source.
+        fault: The error that makes the shared folder unavailable, if any.
+        carries: Whether both directions are authorized, so that items are forwarded (LINK-8).
+        judge: A command that endorses the queued claim most worth reviewing, which speeds it up.
+        here: Whether the bridge is in this home. If not, only its authorization is known.
+        prove: The command that a steward of `cluster` must run before messages and receipts from
+            `source` can be verified.
+        away: When a tick first found the shared folder unavailable.
     """
 
     source: str
@@ -65,32 +74,54 @@ class LinkStatus(JsonModel):
 
 
 def create_link(home: str, local: tuple[str, Identity], path: str, name: str | None) -> JoinResult:
-    """Join the network in `path` as the other end of the peer `mine`; again is harmless.
+    """Join another cluster as a bridge and request a link in both directions.
 
-    It is called `name`, else by the first word of my cluster's name. No charter binds a steward's
-    mailbox, so it carries nothing: a peer beside it does, which is made here. UsageError where
-    the two clusters cannot be linked, and whatever `join` raises.
+    Idempotent. A steward's mailbox is not bound by a charter and must not forward, so for a mailbox
+    a separate bridge identity is created in its cluster.
+
+    Args:
+        home: The home directory.
+        local: The directory and identity of the peer in the local cluster.
+        path: The shared folder of the other cluster.
+        name: The bridge's name in the other cluster. Defaults to the name of an existing bridge, or
+            else to the first label of the local cluster's name.
+
+    Raises:
+        UsageError: The two clusters cannot be linked. Errors of `join_network` also propagate.
     """
-    me = local[1]
+    local_identity = local[1]
     cluster, _ = open_marker(fetch_marker(path), None)
-    if cluster == me.cluster:
+    if cluster == local_identity.cluster:
         raise UsageError(
-            f"the cluster in {path} is called {cluster}, as that of {me.name} is, and a link needs"
-            " two names; one of the two has to begin anew: `peer network create DIR --cluster NAME`"
+            f"the cluster in {path} and the cluster of {local_identity.name} are both called "
+            f"{cluster}, but a link needs two different names; recreate one with `peer network "
+            "create DIR --cluster NAME`"
         )
-    for source, own in ((cluster, me.cluster), (me.cluster, cluster)):
-        make_link_role(source, own)
+    for source, destination in (
+        (cluster, local_identity.cluster),
+        (local_identity.cluster, cluster),
+    ):
+        make_link_role(source, destination)
     if _is_mailbox(*local):
-        beside = _find_bridge_name(home, cluster, me.cluster) or cluster.partition(".")[0]
-        me = _join_for_link(home, me.share, beside, me.network).identity
-        local = _get_identity_dir(home, me), me
-    name = name or _find_bridge_name(home, me.cluster, cluster) or me.cluster.partition(".")[0]
+        bridge_name = (
+            _find_bridge_name(home, cluster, local_identity.cluster) or cluster.partition(".")[0]
+        )
+        local_identity = _join_for_link(
+            home, local_identity.share, bridge_name, local_identity.network
+        ).identity
+        local = _get_identity_dir(home, local_identity), local_identity
+    name = (
+        name
+        or _find_bridge_name(home, local_identity.cluster, cluster)
+        or local_identity.cluster.partition(".")[0]
+    )
     joined = _join_for_link(home, path, name)
-    there = _get_identity_dir(home, joined.identity), joined.identity
-    for (folder, identity), other in ((local, joined.identity), (there, me)):
+    remote = _get_identity_dir(home, joined.identity), joined.identity
+    for (folder, identity), counterpart in ((local, joined.identity), (remote, local_identity)):
         with _open_identity(folder, identity) as peer, peer.home.transaction():
             peer.home.state.put(
-                PENDING_LINK_PREFIX + other.cluster, format_root_fingerprint(other.network)
+                PENDING_LINK_PREFIX + counterpart.cluster,
+                format_root_fingerprint(counterpart.network),
             )
     return joined
 
@@ -106,12 +137,12 @@ def _get_identity_dir(home: str, identity: Identity) -> str:
 def _is_mailbox(folder: str, identity: Identity) -> bool:
     with _open_identity(folder, identity) as peer:
         with suppress(ShareError):
-            refresh_documents(peer, fail_fast=True)  # it may never have looked so far
+            refresh_documents(peer, fail_fast=True)  # The identity may not have ticked yet.
         return get_authorization(peer).is_mailbox
 
 
 def _find_bridge_name(home: str, linked_cluster: str, member_cluster: str) -> str | None:
-    """The name in the cluster `there` of who is linked with `cluster` already; None: nobody."""
+    """Return the name of the home's bridge to `linked_cluster` in `member_cluster`, if any."""
     for folder, identity in list_identities(home, "peers", errors=[]):
         if identity.cluster == member_cluster:
             with _open_identity(folder, identity) as peer:
@@ -121,33 +152,38 @@ def _find_bridge_name(home: str, linked_cluster: str, member_cluster: str) -> st
 
 
 def list_link_statuses(home: str) -> list[LinkStatus]:
-    """Every end of the links of a home; then who else may carry into its clusters."""
-    found = []
-    elsewhere = dict[tuple[str, str], list[str]]()
+    """Return the status of each link direction in a home, then of bridges in other homes."""
+    statuses = []
+    external_bridges = dict[tuple[str, str], list[str]]()
     with ExitStack() as stack:
-        mine = list_identities(home, "peers", errors=[])
-        opened = [stack.enter_context(_open_identity(*one)) for one in mine]
+        identities = list_identities(home, "peers", errors=[])
+        opened = [stack.enter_context(_open_identity(*entry)) for entry in identities]
         peers = [peer for peer in opened if not peer.home.state.get_int("left")]
         for peer in peers:
-            fault = None
+            folder_error = None
             try:
-                refresh_documents(peer, fail_fast=True)  # a steward may have said yes just now
+                # A steward may have approved the link since the last tick.
+                refresh_documents(peer, fail_fast=True)
             except ShareError as error:
-                fault = str(error)
+                folder_error = str(error)
             _clear_approved_requests(peer)
             roster = get_authorization(peer).roster
             for member in roster.members if roster else ():
                 for source in linked_clusters(member.roles) if member.active else ():
-                    elsewhere[source, peer.identity.cluster] = _list_bridges(peer, source)
+                    external_bridges[source, peer.identity.cluster] = _list_bridges(peer, source)
             for source in _list_source_clusters(peer):
-                there = [one for one in peers if one.identity.cluster == source]
-                found.append(_build_status(peer, source, there, fault))
-    may = {(end.source, end.cluster) for end in found if end.admit is None}
-    for end in found:
-        elsewhere.pop((end.source, end.cluster), None)
+                remote_identities = [other for other in peers if other.identity.cluster == source]
+                statuses.append(_build_status(peer, source, remote_identities, folder_error))
+    authorized = {(status.source, status.cluster) for status in statuses if status.admit is None}
+    for status in statuses:
+        external_bridges.pop((status.source, status.cluster), None)
     return [
-        replace(end, carries={(end.source, end.cluster), (end.cluster, end.source)} <= may)
-        for end in found
+        replace(
+            status,
+            carries={(status.source, status.cluster), (status.cluster, status.source)}
+            <= authorized,
+        )
+        for status in statuses
     ] + [
         LinkStatus(
             source=source,
@@ -162,34 +198,43 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
             fault=None,
             here=False,
         )
-        for (source, cluster), names in sorted(elsewhere.items())
+        for (source, cluster), names in sorted(external_bridges.items())
     ]
 
 
 def cancel_link_request(home: str, first_cluster: str, second_cluster: str) -> bool:
-    """No peer of a home waits to carry between two clusters any more; False: none did."""
-    found = False
+    """Cancel the pending requests to link two clusters, in both directions.
+
+    Args:
+        home: The home directory.
+        first_cluster: The name of one cluster.
+        second_cluster: The name of the other cluster.
+
+    Returns:
+        False if no request was pending.
+    """
+    was_pending = False
     for folder, identity in list_identities(home, "peers", errors=[]):
         if identity.cluster in (first_cluster, second_cluster):
             source = second_cluster if identity.cluster == first_cluster else first_cluster
             with _open_identity(folder, identity) as peer:
                 if source in peer.home.state.list_suffixes(PENDING_LINK_PREFIX):
-                    found = True
+                    was_pending = True
                     with peer.home.transaction():
                         peer.home.state.delete(PENDING_LINK_PREFIX + source)
-    return found
+    return was_pending
 
 
 def list_unused_bridges(home: str) -> list[str]:
-    """The addresses of the peers of a home that joined for links which are no more."""
-    found = []
+    """Return the addresses of a home's bridge identities whose links no longer exist."""
+    addresses = []
     for folder, identity in list_identities(home, "peers", errors=[]):
         if identity.for_link:
             with _open_identity(folder, identity) as peer:
                 is_needed = _list_source_clusters(peer) or _is_mailbox(folder, identity)
                 if not is_needed and not peer.home.state.get_int("left"):
-                    found.append(identity.address)
-    return found
+                    addresses.append(identity.address)
+    return addresses
 
 
 @contextmanager
@@ -200,7 +245,7 @@ def _open_identity(folder: str, identity: Identity) -> Iterator[Context]:
 
 
 def _list_source_clusters(peer: Context) -> list[str]:
-    """The clusters from which a peer may carry, or waits to."""
+    """Return the clusters that a peer may forward from or has asked to forward from."""
     return sorted(
         {
             *get_authorization(peer).linked_clusters,
@@ -210,72 +255,78 @@ def _list_source_clusters(peer: Context) -> list[str]:
 
 
 def _clear_approved_requests(peer: Context) -> None:
-    """What a steward said yes to is waited for no more: should it be taken back, it is over."""
-    heard = {*get_authorization(peer).linked_clusters}.intersection(
+    """Delete approved link requests, so that a link that is revoked later is not pending again."""
+    approved = {*get_authorization(peer).linked_clusters}.intersection(
         peer.home.state.list_suffixes(PENDING_LINK_PREFIX)
     )
-    if heard:
+    if approved:
         with peer.home.transaction():
-            for source in heard:
+            for source in approved:
                 peer.home.state.delete(PENDING_LINK_PREFIX + source)
 
 
 def _list_bridges(peer: Context, source: str) -> list[str]:
-    """The members of a peer's cluster who may carry from another one."""
+    """Return the members of the peer's cluster that may forward from `source`."""
     roster = get_authorization(peer).roster
     return [
-        one.name
-        for one in (roster.members if roster else ())
-        if one.active and source in linked_clusters(one.roles)
+        member.name
+        for member in (roster.members if roster else ())
+        if member.active and source in linked_clusters(member.roles)
     ]
 
 
 def _build_status(
     peer: Context, source: str, remote_identities: list[Context], folder_error: str | None
 ) -> LinkStatus:
-    holds = get_authorization(peer)
+    authorization = get_authorization(peer)
     home = peer.home
-    carriers = _list_bridges(peer, source)
+    bridges = _list_bridges(peer, source)
     command = f"peer admit {peer.name} --link {source}"
     if remote_identities:
         command += f" --root {format_root_fingerprint(remote_identities[0].identity.network)}"
-    may = holds.member is not None and peer.name in carriers
-    known = "" if holds.member else f" --fingerprint {peer.fingerprint}"
-    is_proved = holds.roster is not None and holds.roster.get_linked_root(source) is not None
-    last = home.relays.get_last_forward_ms(peer.address)
+    is_authorized = authorization.member is not None and peer.name in bridges
+    fingerprint_option = "" if authorization.member else f" --fingerprint {peer.fingerprint}"
+    is_root_pinned = (
+        authorization.roster is not None
+        and authorization.roster.get_linked_root(source) is not None
+    )
+    last_forward_ms = home.relays.get_last_forward_ms(peer.address)
     outage = outages.get_outage(home.state)
-    brought = home.relays.count_forwarded(peer.address, source, home.state.age_days - 7)
-    waiting = [one for from_, one in home.relays.list_pending() if from_ == source]
-    listed = [one.id for one in waiting[:MAX_LISTED_PENDING]]
+    used = home.relays.count_forwarded(peer.address, source, home.state.age_days - 7)
+    queued = [pending for cluster, pending in home.relays.list_pending() if cluster == source]
+    listed_ids = [pending.id for pending in queued[:MAX_LISTED_PENDING]]
     nodes = [
-        node for one in remote_identities for node in one.home.knowledge.get_many(listed).values()
+        node
+        for remote in remote_identities
+        for node in remote.home.knowledge.get_many(listed_ids).values()
     ]
-    said = {node.id: node.text for node in nodes}
+    texts = {node.id: node.text for node in nodes}
     kinds = {node.id: node.kind for node in nodes}
+    pin_command = None
+    if is_authorized and remote_identities and not is_root_pinned:
+        pin_command = command if load_pending_key(peer) is None else f"{command} --rekey"
     return LinkStatus(
         source=source,
         cluster=peer.identity.cluster,
         carrier=peer.name,
-        admit=None if may else command + known,
-        prove=command + " --rekey" * (load_pending_key(peer) is not None)
-        if may and remote_identities and not is_proved
-        else None,
-        last=None if last is None else format_timestamp(last),
-        left=max(get_forwarding_budget(holds, source) - brought, 0) if may else 0,
+        admit=None if is_authorized else command + fingerprint_option,
+        prove=pin_command,
+        last=None if last_forward_ms is None else format_timestamp(last_forward_ms),
+        left=max(get_forwarding_budget(authorization, source) - used, 0) if is_authorized else 0,
         waiting=tuple(
-            {"id": one.id, "kind": kinds.get(one.id), "text": said.get(one.id, "")}
-            | _describe_delay(peer, one)
-            for one in waiting[:MAX_LISTED_PENDING]
+            {"id": pending.id, "kind": kinds.get(pending.id), "text": texts.get(pending.id, "")}
+            | _describe_delay(peer, pending)
+            for pending in queued[:MAX_LISTED_PENDING]
         ),
-        more=max(len(waiting) - MAX_LISTED_PENDING, 0),
-        others=tuple(name for name in carriers if name != peer.name),
+        more=max(len(queued) - MAX_LISTED_PENDING, 0),
+        others=tuple(name for name in bridges if name != peer.name),
         fault=folder_error,
         away=format_timestamp(outage.since_ms) if folder_error and outage else None,
         judge=next(
             (
-                f"peer knowledge endorse {node.id[:8]} --as {one.address}"
-                for one in (remote_identities if waiting else ())
-                for node in select_claims_to_review(one, 1)
+                f"peer knowledge endorse {node.id[:8]} --as {remote.address}"
+                for remote in (remote_identities if queued else ())
+                for node in select_claims_to_review(remote, 1)
             ),
             None,
         ),
@@ -283,25 +334,36 @@ def _build_status(
 
 
 def _describe_delay(peer: Context, pending: PendingForward) -> Row:
-    """When a peer looks again at what it may bring, and what for."""
-    at = peer.clock.wall_ms() - peer.age_ms + pending.due_ms
-    return {"until": format_timestamp(at), "because": pending.reason or "the next tick looks at it"}
+    """Return when a queued item is due (`until`) and why it was deferred (`because`)."""
+    due_wall_ms = peer.clock.wall_ms() - peer.age_ms + pending.due_ms
+    return {
+        "until": format_timestamp(due_wall_ms),
+        "because": pending.reason or "it will be checked in the next tick",
+    }
 
 
 def list_forward_destinations(home: str, cluster: str, item_id: str) -> tuple[Row, ...]:
-    """Where peers of this home brought something of `cluster`, or may still bring it.
+    """List the clusters to which this home has forwarded an item or may still forward it.
 
-    Each has `to`, a cluster; of what may follow it also says `until` when it waits, and `because`.
+    Args:
+        home: The home directory.
+        cluster: The cluster in which the item is stored.
+        item_id: The full id of the item.
+
+    Returns:
+        One row per cluster (`to`). `until` and `because` are None unless the item is still queued.
     """
-    found: list[Row] = []
+    destinations: list[Row] = []
     for folder, identity in list_identities(home, "peers", errors=[]):
         if identity.cluster != cluster:
             with _open_identity(folder, identity) as peer:
-                to = {"to": identity.cluster, "until": None, "because": None}
-                waits = [
-                    one for from_, one in peer.home.relays.list_pending(item_id) if from_ == cluster
+                destination = {"to": identity.cluster, "until": None, "because": None}
+                queued = [
+                    pending
+                    for source, pending in peer.home.relays.list_pending(item_id)
+                    if source == cluster
                 ]
-                found += [to | _describe_delay(peer, one) for one in waits]
+                destinations += [destination | _describe_delay(peer, pending) for pending in queued]
                 if peer.address in peer.home.knowledge.get_bridges([item_id]).get(item_id, ()):
-                    found.append(to)
-    return tuple(found)
+                    destinations.append(destination)
+    return tuple(destinations)
