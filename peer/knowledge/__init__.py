@@ -1,5 +1,5 @@
-"""What peers know together: claims, how far to believe them, finding them, and who knows most.
+"""Shared knowledge: claims, belief in them, search, experts and mentoring.
 
-Everything here is worked out from signed items, whatever their order. This room does *not* count
-what others say of somebody: how far a peer is relied on is in `peer.reputation`.
+Everything in this package is derived from signed items and does not depend on their order of
+arrival. The reputation of a peer is computed in `peer.reputation`.
 """

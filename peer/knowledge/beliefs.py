@@ -1,7 +1,7 @@
-"""What a home makes of what it knows: beliefs, finding, who is an expert, how far one is trusted.
+"""Compute beliefs, search rankings, trust and expertise from a home's stored knowledge.
 
-Reads the home and nothing else, and changes nothing but the index of words. The rules are pure and
-stand in `protocol` (knowledge, opinion, reputation, expertise); here their evidence is gathered.
+This module reads only the home and writes only the full-text index. It gathers the evidence for the
+pure rules in `soma_protocol` (`knowledge`, `opinion`, `reputation`, `expertise`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from functools import cached_property
 from peer.reputation.scores import ReputationScorer
 from peer.storage import Home
 from peer.storage.knowledge import KnowledgeNode
-from peer.storage.knowledge_index import NodeFilter as Filter
+from peer.storage.knowledge_index import NodeFilter
 from soma_protocol.expertise import (
     UNRATED_SCORE,
     ExpertCandidate,
@@ -35,21 +35,21 @@ from soma_protocol.records import record
 from soma_protocol.reputation import Reputation
 
 CLAIM_KINDS = (Insight.kind, Answer.kind)
-MAX_CANDIDATES = 200  # what is found by words and then ranked by what may be believed of it
-MAX_NODES_PER_TOPIC = 500  # contributions to one topic that are weighed, the newest ones
+MAX_CANDIDATES = 200  # Full-text matches that are re-ranked by belief.
+MAX_NODES_PER_TOPIC = 500  # Only the newest items on a topic are considered.
 RECENT_DAYS = 7
-DEFAULT_TRUST = 0.5  # how far somebody is believed of whom nothing is known
+DEFAULT_TRUST = 0.5  # Trust in an unknown peer.
 ANNOUNCEMENT_ACTIVE_DAYS = 30
-MAX_COMPARED_CHARS = 4_000  # of a text that are compared with a question
+MAX_COMPARED_CHARS = 4_000  # Only this prefix of an insight is compared with a question.
 _MAX_QUERY_WORDS = 32
 RRF_K = 60
 
-NodeFilter = Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]]
+VisibilityFilter = Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]]
 
 
 @record
 class SearchHit:
-    """Something known; `score` says how well it fits what was asked, and how certain it is."""
+    """A knowledge item that matches a search, scored by relevance and certainty."""
 
     node: KnowledgeNode
     belief: Belief
@@ -61,7 +61,7 @@ class Beliefs:
     """The knowledge stored in one home, as its owner or another reader sees it."""
 
     def __init__(
-        self, home: Home, address: str, now_ms: int, visible: NodeFilter | None = None
+        self, home: Home, address: str, now_ms: int, visible: VisibilityFilter | None = None
     ) -> None:
         """Open the knowledge of a home.
 
@@ -73,7 +73,7 @@ class Beliefs:
                 `peer.knowledge.visibility.build_reader_beliefs` for any reader but the owner.
         """
         self.is_restricted = visible is not None
-        self.select_visible: NodeFilter = visible or list
+        self.select_visible: VisibilityFilter = visible or list
         self.home = home
         self.address = address
         self.now_ms = now_ms
@@ -82,26 +82,30 @@ class Beliefs:
 
     @cached_property
     def day(self) -> int:
-        """The day of this home's life."""
+        """The home's age in days."""
         return self.home.state.age_days
 
-    # ------------------------------------------------------------------------------- beliefs
-
     def compute_beliefs(self, nodes: Iterable[KnowledgeNode]) -> dict[str, Belief]:
-        """What may be believed of claims, by their ids."""
+        """Compute the belief in each claim from the opinions on it, keyed by claim id."""
         claims = list(nodes)
-        said = self.home.knowledge.get_incoming_links([node.id for node in claims], OPINION_EDGES)
-        words = {one.id for several in said.values() for one in several}
-        brought = self.home.knowledge.get_bridges(words.union(node.id for node in claims))
-        strange = self.home.knowledge.filter_signed_with_new_key(brought)
-        found = {}
+        edges_by_id = self.home.knowledge.get_incoming_links(
+            [node.id for node in claims], OPINION_EDGES
+        )
+        opinion_ids = {edge.id for edges in edges_by_id.values() for edge in edges}
+        bridges_by_id = self.home.knowledge.get_bridges(
+            opinion_ids.union(node.id for node in claims)
+        )
+        unknown_key_ids = self.home.knowledge.filter_signed_with_new_key(bridges_by_id)
+        beliefs = {}
         for node in claims:
-            heard = said.get(node.id, [])
+            edges = edges_by_id.get(node.id, [])
             trust: Callable[[str], float] = self.get_trust
-            if brought:
-                heard, trust = self._weigh_remote_opinions(node, heard, brought, strange)
-            found[node.id] = compute_belief(node.item, heard, trust, self.now_ms)
-        return found
+            if bridges_by_id:
+                edges, trust = self._weigh_remote_opinions(
+                    node, edges, bridges_by_id, unknown_key_ids
+                )
+            beliefs[node.id] = compute_belief(node.item, edges, trust, self.now_ms)
+        return beliefs
 
     def _weigh_remote_opinions(
         self,
@@ -110,92 +114,115 @@ class Beliefs:
         bridges_by_id: dict[str, list[str]],
         unknown_key_ids: set[str],
     ) -> tuple[list[IncomingEdge], Callable[[str], float]]:
-        """What counts of words from other clusters, and how far each author is believed (LINK-6).
+        """Return the opinions on a claim that count, and a trust function for their authors.
 
-        All that one member carried on a claim counts once, as its weightiest word; so a cluster of
-        a thousand has no more voices here than members who carry from it. Nobody's word counts more
-        than that of who brought it, and under a new key an author is a stranger (LINK-5).
+        Of the opinions that one bridge forwarded, only the most trusted one on each side counts, so
+        a large cluster has no more influence than its number of bridges (LINK-6). A forwarded item
+        is trusted no more than its bridge, and an author with a new key no more than an unknown
+        peer (LINK-5).
         """
 
-        def worth(author: str, id_: str) -> float:
-            carriers = bridges_by_id.get(id_)
-            mine = (
-                min(self.get_trust(author), DEFAULT_TRUST)
-                if id_ in unknown_key_ids
-                else self.get_trust(author)
-            )
-            return min(mine, max(map(self.get_trust, carriers))) if carriers else mine
+        def get_capped_trust(author: str, item_id: str) -> float:
+            bridges = bridges_by_id.get(item_id)
+            trust = self.get_trust(author)
+            if item_id in unknown_key_ids:
+                trust = min(trust, DEFAULT_TRUST)
+            return min(trust, max(map(self.get_trust, bridges))) if bridges else trust
 
-        trusted = {claim.author: worth(claim.author, claim.id)}
-        spoke = {(carrier, "supports") for carrier in bridges_by_id.get(claim.id, ())}
-        heard = []
-        for one in sorted(edges, key=lambda one: (-worth(one.author, one.id), one.id)):
-            carriers = bridges_by_id.get(one.id)
-            if carriers and one.author != claim.author:
-                side = "supports" if one.link == "supports" else "refutes"
-                if (carriers[0], side) in spoke:
+        trust_by_author = {claim.author: get_capped_trust(claim.author, claim.id)}
+        counted = {(bridge, "supports") for bridge in bridges_by_id.get(claim.id, ())}
+        counted_edges = []
+        for edge in sorted(
+            edges, key=lambda edge: (-get_capped_trust(edge.author, edge.id), edge.id)
+        ):
+            bridges = bridges_by_id.get(edge.id)
+            if bridges and edge.author != claim.author:
+                side = "supports" if edge.link == "supports" else "refutes"
+                if (bridges[0], side) in counted:
                     continue
-                spoke.add((carriers[0], side))
-                trusted[one.author] = worth(one.author, one.id)
-            heard.append(one)
-        return heard, lambda author: trusted.get(author, self.get_trust(author))
+                counted.add((bridges[0], side))
+                trust_by_author[edge.author] = get_capped_trust(edge.author, edge.id)
+            counted_edges.append(edge)
+        return counted_edges, lambda author: trust_by_author.get(author, self.get_trust(author))
 
     def search(
-        self, text: str, search_filter: Filter, max_hits: int, max_candidates: int = MAX_CANDIDATES
+        self,
+        text: str,
+        search_filter: NodeFilter,
+        max_hits: int,
+        max_candidates: int = MAX_CANDIDATES,
     ) -> list[SearchHit]:
-        """What fits a text, and may be believed: the best first. Without words the newest."""
-        words = split_query_words(text)
-        found = self.home.knowledge_index
-        if not words:
-            return self.fuse_rankings([found.list_newest(search_filter, max_candidates)])[:max_hits]
-        ns = found.search(
-            words, search_filter, max_candidates, reserved_for_supported=max_candidates // 5
+        """Run a full-text search and rank the matches by relevance and belief.
+
+        Args:
+            text: The query. If it has no words, the newest items are returned.
+            search_filter: Restricts the items that are searched.
+            max_hits: The maximum number of results.
+            max_candidates: The maximum number of matches to rank.
+        """
+        query_words = split_query_words(text)
+        index = self.home.knowledge_index
+        if not query_words:
+            return self.fuse_rankings([index.list_newest(search_filter, max_candidates)])[:max_hits]
+        row_ids = index.search(
+            query_words, search_filter, max_candidates, reserved_for_supported=max_candidates // 5
         )
-        return self.fuse_rankings([ns])[:max_hits]
+        return self.fuse_rankings([row_ids])[:max_hits]
 
     def fuse_rankings(self, rankings: Sequence[Sequence[int]]) -> list[SearchHit]:
-        """Nodes that several rankings found, by reciprocal rank fusion (Cormack et al. 2009).
+        """Merge lists of row ids into one ranking by reciprocal rank fusion (Cormack et al. 2009).
 
-        What may be believed more stands higher among those that fit about as well, and an answer
-        above its question, which says nothing that could be believed. What does not hold any more
-        stands below everything that does.
+        Among items of similar relevance, the more certain one ranks higher. An answer ranks above
+        its question. Expired, superseded and retracted items rank last.
         """
-        fitting: dict[int, float] = defaultdict(float)
-        for one in rankings:
-            for place, n in enumerate(one, 1):
-                fitting[n] += 1 / (RRF_K + place)
-        candidates = self.home.knowledge.get_by_row_ids(list(fitting)).values()
+        relevance: dict[int, float] = defaultdict(float)
+        for ranking in rankings:
+            for rank, row_id in enumerate(ranking, 1):
+                relevance[row_id] += 1 / (RRF_K + rank)
+        candidates = self.home.knowledge.get_by_row_ids(list(relevance)).values()
         nodes = {node.row_id: node for node in self.select_visible(candidates)}
         beliefs = self.compute_beliefs(nodes.values())
         topics = self.home.knowledge.get_topics(sorted(nodes))
-        asked = {node.id: fitting[n] for n, node in nodes.items() if node.kind == Question.kind}
+        question_relevance = {
+            node.id: relevance[row_id]
+            for row_id, node in nodes.items()
+            if node.kind == Question.kind
+        }
         hits = []
-        for n, node in nodes.items():
+        for row_id, node in nodes.items():
             belief = beliefs[node.id]
             certainty = 0.0 if node.kind == Question.kind else belief.opinion.certainty
-            fits = fitting[n]
-            if asked and node.kind == Answer.kind:
-                fits = max(fits, asked.get(node.item.head.re or "", 0.0))
+            score = relevance[row_id]
+            if question_relevance and node.kind == Answer.kind:
+                score = max(score, question_relevance.get(node.item.head.re or "", 0.0))
             hits.append(
-                SearchHit(node, belief, tuple(topics.get(n, ())), fits * (0.75 + 0.5 * certainty))
+                SearchHit(
+                    node, belief, tuple(topics.get(row_id, ())), score * (0.75 + 0.5 * certainty)
+                )
             )
         return sorted(hits, key=_score_sort_key)
 
     def list_topic_insights(
         self, topics: Sequence[str], max_hits: int, *, author: str | None = None
     ) -> list[SearchHit]:
-        """Insights on one of these topics: what holds first, then what has most standing.
+        """Return the insights on any of the topics: current ones first, then the best supported.
 
-        `by`: only of somebody, by its full address.
+        Args:
+            topics: The topics to list.
+            max_hits: The maximum number of results.
+            author: If set, the full address of the only author to include.
         """
         nodes = self.select_visible(
             self.home.knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC, author)
         )
         beliefs = self.compute_beliefs(nodes)
-        named = self.home.knowledge.get_topics([node.row_id for node in nodes])
+        topics_by_row_id = self.home.knowledge.get_topics([node.row_id for node in nodes])
         hits = [
             SearchHit(
-                node, beliefs[node.id], tuple(named[node.row_id]), beliefs[node.id].opinion.weight
+                node,
+                beliefs[node.id],
+                tuple(topics_by_row_id[node.row_id]),
+                beliefs[node.id].opinion.weight,
             )
             for node in nodes
         ]
@@ -212,11 +239,17 @@ class Beliefs:
     ) -> list[SearchHit]:
         """Find the visible insights that may answer a question, the best supported first.
 
-        Of `by` alone, where somebody is named, and never of `but`. With topics what is on one of
-        them, and of that, if there is any, what shares a word with the question; else what shares
-        half of its words.
+        With topics, the result is the insights on them, narrowed to those that share a keyword with
+        the question if there are any. Without topics, an insight must contain half of the keywords.
+
+        Args:
+            text: The question.
+            topics: The question's topics.
+            max_hits: The maximum number of results.
+            author: If set, the full address of the only author to include.
+            exclude_author: The full address of an author to leave out.
         """
-        asked = extract_keywords(text)
+        keywords = extract_keywords(text)
         if topics:
             on_topic = [
                 hit
@@ -225,23 +258,23 @@ class Beliefs:
                 )
                 if hit.node.author != exclude_author
             ]
-            sharing = [hit for hit in on_topic if asked & _extract_keywords(hit.node)]
-            return (sharing or on_topic)[:max_hits]
-        if not asked:
-            return []  # nothing is said that anything could fit
-        which = Filter(kinds=(Insight.kind,), public=self.is_restricted, author=author or None)
+            with_keyword = [hit for hit in on_topic if keywords & _extract_keywords(hit.node)]
+            return (with_keyword or on_topic)[:max_hits]
+        if not keywords:
+            return []  # The question has no keywords to match.
+        search_filter = NodeFilter(
+            kinds=(Insight.kind,), public=self.is_restricted, author=author or None
+        )
         hits = [
             hit
-            for hit in self.search(" ".join(sorted(asked)), which, MAX_CANDIDATES)
-            if 2 * len(asked & _extract_keywords(hit.node)) >= len(asked)
+            for hit in self.search(" ".join(sorted(keywords)), search_filter, MAX_CANDIDATES)
+            if 2 * len(keywords & _extract_keywords(hit.node)) >= len(keywords)
             and hit.node.author != exclude_author
         ]
         return sorted(hits, key=_support_sort_key)[:max_hits]
 
-    # ---------------------------------------------------------------------------- reputation
-
     def get_trust(self, author: str) -> float:
-        """How far I believe somebody, 0 to 1: myself wholly."""
+        """Return the trust in a peer, from 0 to 1. The local peer is fully trusted."""
         if author == self.address:
             return 1.0
         if author not in self._trust:
@@ -249,37 +282,36 @@ class Beliefs:
         return self._trust[author]
 
     def get_reputation(self, author: str) -> Reputation:
-        """What I experienced with somebody, and what is proved of it."""
+        """Return a peer's reputation, based on local opinions and proofs of misbehaviour."""
         return self.evidence.get_reputation(author)
 
-    # ----------------------------------------------------------------------------- expertise
-
     def score_expertise(self, topics: Sequence[str]) -> dict[str, float]:
-        """How much everybody who contributed to these topics knows about them, 0 to 1."""
+        """Return an expertise score from 0 to 1 for each rated contributor to the topics."""
         return merge_topic_scores([self._score_topic(topic) for topic in topics]) if topics else {}
 
     def _score_topic(self, topic: str) -> dict[str, float]:
-        judged: dict[str, list[Rating]] = defaultdict(list)
+        ratings_by_author: dict[str, list[Rating]] = defaultdict(list)
         opinions = self.home.knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
-        foreign = self.evidence.find_former_holder_items(opinions)
-        for one in [one for one in opinions if one.target not in foreign]:
-            judged[one.author].append(
+        former_holder_ids = self.evidence.find_former_holder_items(opinions)
+        for opinion in [opinion for opinion in opinions if opinion.target not in former_holder_ids]:
+            ratings_by_author[opinion.author].append(
                 Rating(
-                    one.witness,
-                    one.target,
-                    one.is_positive,
-                    self.day - one.received_day,
-                    self.get_trust(one.witness),
+                    opinion.witness,
+                    opinion.target,
+                    opinion.is_positive,
+                    self.day - opinion.received_day,
+                    self.get_trust(opinion.witness),
                 )
             )
         return {
-            author: compute_expertise(several).lower_bound for author, several in judged.items()
+            author: compute_expertise(ratings).lower_bound
+            for author, ratings in ratings_by_author.items()
         }
 
     def find_experts(
         self, topics: Sequence[str], addresses: Collection[str]
     ) -> list[ExpertCandidate]:
-        """Those of `among` (full addresses) who know something about these topics."""
+        """Return the peers among `addresses` that have endorsed contributions on the topics."""
         load = self.home.knowledge.count_recent_questions(self.address, self.day - RECENT_DAYS)
         if self.is_restricted:
             # Naming an expert on a topic would otherwise reveal that hidden items exist.
@@ -304,19 +336,19 @@ class Beliefs:
         }
 
     def list_active_announcements(self) -> list[KnowledgeNode]:
-        """My own announcements of the last weeks that I did not take back, the newest first."""
-        mine = self.home.knowledge.list_by_author(self.address, (Announcement.kind,), 50)
-        said = self.home.knowledge.get_incoming_links([node.id for node in mine])
+        """Return the local peer's recent, unretracted announcements, newest first."""
+        announcements = self.home.knowledge.list_by_author(self.address, (Announcement.kind,), 50)
+        edges_by_id = self.home.knowledge.get_incoming_links([node.id for node in announcements])
         return [
             node
-            for node in self.select_visible(mine)
+            for node in self.select_visible(announcements)
             if node.is_public
             and node.received_day >= self.day - ANNOUNCEMENT_ACTIVE_DAYS
-            and not any(one.link == "retracts" for one in said.get(node.id, ()))
+            and not any(edge.link == "retracts" for edge in edges_by_id.get(node.id, ()))
         ]
 
 
-# What the lower bound says of somebody of whom nothing good is known.
+# An expert must score higher than a peer that has no ratings.
 MIN_EXPERT_SCORE = UNRATED_SCORE + 1e-9
 
 
@@ -333,8 +365,10 @@ def _extract_keywords(node: KnowledgeNode) -> frozenset[str]:
 
 
 def split_query_words(text: str) -> list[str]:
-    """The words of a text, each once, as many as one question may have."""
-    found = [
-        word for word in re.findall(r"\w+", separate_cjk(text)) if any(c.isalnum() for c in word)
+    """Split a search query into distinct lowercase words, up to the limit for one query."""
+    tokens = [
+        word
+        for word in re.findall(r"\w+", separate_cjk(text))
+        if any(char.isalnum() for char in word)
     ]
-    return list(dict.fromkeys(word.lower() for word in found))[:_MAX_QUERY_WORDS]
+    return list(dict.fromkeys(word.lower() for word in tokens))[:_MAX_QUERY_WORDS]

@@ -1,8 +1,8 @@
-"""A digest: what was learned on some topics in some days of this home's life.
+"""Summarize the knowledge that arrived or changed in recent days, grouped by topic.
 
-Reads what is known and changes nothing. Bounded: so many lines for each topic, so many topics, and
-so much of what came is looked at. Days are those of this home; only how long a claim holds goes by
-the dates that its author gave it. Texts were written by those who are named: they are data.
+The digest is read-only and bounded in entries per section, topics and scanned items. Days are
+counted by the home's age; only a claim's validity uses the dates that its author set. Item texts
+come from other peers and must be treated as data.
 """
 
 from __future__ import annotations
@@ -20,19 +20,21 @@ from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Answer, Insight, Question
 from soma_protocol.records import record
 
-MAX_SECTION_ENTRIES = 5  # of each part of a topic
+MAX_SECTION_ENTRIES = 5
 MAX_TOPICS = 20
 MAX_CONTRIBUTORS = 8
-MAX_SCANNED_ITEMS = 5_000  # of what came in these days, the newest of each author
+MAX_SCANNED_ITEMS = 5_000  # The newest items of each author are scanned first.
 _WITHDRAWN_STATES = ("superseded", "retracted")
 ID_CHARS = 8
 
 
 @record
 class DigestEntry(JsonModel):
-    """An item: who says what. `certainty` is from 0 to 1, None for a question.
+    """One insight or question in a knowledge digest.
 
-    `why` is what became of it: contested, superseded, retracted, expired, or "".
+    Attributes:
+        certainty: From 0 to 1, or None for a question.
+        why: `contested`, `superseded`, `retracted`, `expired`, or empty.
     """
 
     id: str
@@ -43,15 +45,15 @@ class DigestEntry(JsonModel):
 
     @property
     def line(self) -> str:
-        """One line."""
-        sure = "" if self.certainty is None else f", certainty {self.certainty:.2f}"
-        why = f", {self.why}" if self.why else ""
-        return f"{self.text} ({self.sender}{sure}{why}; {self.id[:ID_CHARS]})"
+        """The entry as one line of text."""
+        certainty = "" if self.certainty is None else f", certainty {self.certainty:.2f}"
+        caveat = f", {self.why}" if self.why else ""
+        return f"{self.text} ({self.sender}{certainty}{caveat}; {self.id[:ID_CHARS]})"
 
 
 @record
 class Contributor(JsonModel):
-    """Who said how many `items`."""
+    """An author on a topic, with the number of insights and answers contributed."""
 
     name: str
     items: int
@@ -59,7 +61,7 @@ class Contributor(JsonModel):
 
 @record
 class DigestSection(JsonModel):
-    """The first entries of several; `more` are left out."""
+    """The first entries of a digest section, and the number of omitted entries (`more`)."""
 
     entries: tuple[DigestEntry, ...] = ()
     more: int = 0
@@ -67,11 +69,16 @@ class DigestSection(JsonModel):
 
 @record
 class TopicDigest(JsonModel):
-    """What happened on one topic ("" for what has none).
+    """The changes to one topic in a knowledge digest.
 
-    `new`: insights that came and hold, best standing first. `contested`: older ones that somebody
-    disputes now. `gone`: what was superseded, retracted, or expired. `open`, `answered`: questions.
-    `contributors`: who said how many of the insights and answers, most first.
+    Attributes:
+        topic: The topic, or an empty string for items without one.
+        new: New insights that are still valid, the best supported first.
+        contested: Older insights that were disputed in the period.
+        gone: Insights that were superseded, were retracted or expired.
+        open: Unanswered questions.
+        answered: Answered questions.
+        contributors: The authors of new insights and answers, the most active first.
     """
 
     topic: str
@@ -84,22 +91,26 @@ class TopicDigest(JsonModel):
 
     @property
     def parts(self) -> tuple[tuple[str, DigestSection], ...]:
-        """What there is, with its title."""
-        named = (
+        """The non-empty sections with their titles."""
+        sections = (
             ("new", self.new),
             ("now contested", self.contested),
             ("no longer true", self.gone),
             ("open questions", self.open),
             ("answered questions", self.answered),
         )
-        return tuple((title, part) for title, part in named if part.entries)
+        return tuple((title, section) for title, section in sections if section.entries)
 
 
 @record
 class Digest(JsonModel):
-    """What was learned in the last `days` days of this home's life; `more_topics` are left out.
+    """A summary by topic of the knowledge that arrived or changed in recent days.
 
-    `passed_over`: how many items came beyond those that were looked at, the newest of each author.
+    Attributes:
+        days: The length of the period.
+        topics: The changes to each topic.
+        more_topics: The number of omitted topics.
+        passed_over: The number of items beyond the scan limit.
     """
 
     days: int
@@ -108,69 +119,79 @@ class Digest(JsonModel):
     passed_over: int = 0
 
     def lines(self) -> Iterator[str]:
-        """The digest, line by line."""
+        """Yield the digest as lines of text."""
         span = "one day" if self.days == 1 else f"{self.days} days"
         if not self.topics:
             yield f"Nothing learned in {span}"
             return
-        yield f"Learned in {span}; each line is what the named peer says"
-        for one in self.topics:
+        yield f"Learned in {span}; each line quotes the named peer"
+        for topic_digest in self.topics:
             yield ""
-            yield one.topic or "(no topic)"
-            for title, part in one.parts:
+            yield topic_digest.topic or "(no topic)"
+            for title, section in topic_digest.parts:
                 yield f"  {title}"
-                yield from (f"    {entry.line}" for entry in part.entries)
-                if part.more:
-                    yield f"    and {part.more} more"
-            if one.contributors:
-                yield "  by " + ", ".join(f"{who.name} ({who.items})" for who in one.contributors)
+                yield from (f"    {entry.line}" for entry in section.entries)
+                if section.more:
+                    yield f"    and {section.more} more"
+            if topic_digest.contributors:
+                yield "  by " + ", ".join(
+                    f"{author.name} ({author.items})" for author in topic_digest.contributors
+                )
         if self.more_topics:
             yield ""
             yield f"and {self.more_topics} more topics; choose with --topic"
         if self.passed_over:
             yield ""
-            yield f"{self.passed_over} more items are not shown; `peer recall` searches all"
+            yield f"{self.passed_over} more items are not shown; search them with `peer recall`"
 
     def as_text(self) -> str:
-        """The digest for a person, or for an agent to read as data."""
+        """Return the digest as text, for a user or as data for an agent."""
         return "\n".join(self.lines())
 
 
 def build_digest(beliefs: Beliefs, topics: Sequence[str] = (), since_day: int = 0) -> Digest:
-    """What came, and what changed, from a day of this home's life (0 is its first) on.
+    """Summarize the knowledge that arrived or changed since a given day.
 
-    Of these topics; of none given, those on which most came. The digest is for the peer's owner
-    only, because it applies no visibility rules.
+    The digest is for the peer's owner only, because it applies no visibility rules.
+
+    Args:
+        beliefs: The home's knowledge.
+        topics: The topics to cover. Defaults to the most active ones.
+        since_day: The first day to include, as the home's age in days.
     """
-    news = _collect_activity(beliefs, topics, since_day)
+    activity = _collect_activity(beliefs, topics, since_day)
     days = max(beliefs.day - since_day, 0) + 1
-    wanted = list(dict.fromkeys(topics)) or news.rank_topics()
-    told = [_build_topic_digest(beliefs, news, topic) for topic in wanted[:MAX_TOPICS]]
-    kept = tuple(one for one in told if one.parts)
-    return Digest(days, kept, max(len(wanted) - MAX_TOPICS, 0), news.skipped_count)
+    selected_topics = list(dict.fromkeys(topics)) or activity.rank_topics()
+    digests = [
+        _build_topic_digest(beliefs, activity, topic) for topic in selected_topics[:MAX_TOPICS]
+    ]
+    non_empty = tuple(digest for digest in digests if digest.parts)
+    return Digest(
+        days, non_empty, max(len(selected_topics) - MAX_TOPICS, 0), activity.skipped_count
+    )
 
 
 @record
 class _Activity:
-    """What came (`fresh`: ids), and all that is spoken of here, by id and by topic."""
+    """The items that arrived in the period and the items that they refer to."""
 
     nodes: dict[str, KnowledgeNode]
     topics: dict[str, list[str]]
     new_ids: frozenset[str]
     disputed_ids: frozenset[str]
     withdrawn_ids: frozenset[str]
-    answer_authors: dict[str, list[str]]  # authors of fresh answers, by question
+    answer_authors: dict[str, list[str]]  # Authors of new answers, by question id.
     beliefs: dict[str, Belief]
     answered_ids: frozenset[str]
     skipped_count: int
 
     def list_topic_items(self, topic: str) -> list[KnowledgeNode]:
-        """What is on a topic, the newest first."""
-        found = [one for one in self.nodes.values() if topic in (self.topics[one.id] or [""])]
-        return sorted(found, key=lambda node: -node.row_id)
+        """Return the items on a topic, newest first."""
+        nodes = [node for node in self.nodes.values() if topic in (self.topics[node.id] or [""])]
+        return sorted(nodes, key=lambda node: -node.row_id)
 
     def rank_topics(self) -> list[str]:
-        """Topics, those of most authors first, and of these those with most items."""
+        """Return the topics ordered by number of authors, then by number of items."""
         count = Counter[str]()
         authors = defaultdict[str, set[str]](set)
         for node in self.nodes.values():
@@ -181,105 +202,115 @@ class _Activity:
 
 
 def _collect_activity(beliefs: Beliefs, topics: Sequence[str], since_day: int) -> _Activity:
-    known = beliefs.home.knowledge
-    after = known.get_last_row_id_before(since_day)
-    upto = known.get_newest_row_id()
-    came = filter_unmuted(beliefs.home, known.list_range(after, upto, MAX_SCANNED_ITEMS))
-    spoken = known.list_outgoing_edges([one.row_id for one in came])
-    by_number = {one.row_id: one for one in came}
-    touched = known.get_many({one.target for one in spoken})
-    said = [one for one in [*came, *touched.values()] if one.kind in (Insight.kind, Question.kind)]
+    store = beliefs.home.knowledge
+    after = store.get_last_row_id_before(since_day)
+    newest = store.get_newest_row_id()
+    new_nodes = filter_unmuted(beliefs.home, store.list_range(after, newest, MAX_SCANNED_ITEMS))
+    edges = store.list_outgoing_edges([node.row_id for node in new_nodes])
+    by_row_id = {node.row_id: node for node in new_nodes}
+    referenced = store.get_many({edge.target for edge in edges})
+    relevant = [
+        node
+        for node in [*new_nodes, *referenced.values()]
+        if node.kind in (Insight.kind, Question.kind)
+    ]
     expired = (
         [
-            one
-            for one in known.list_by_topics(topics, MAX_NODES_PER_TOPIC)
-            if _has_expired_since(one, since_day, beliefs)
+            node
+            for node in store.list_by_topics(topics, MAX_NODES_PER_TOPIC)
+            if _has_expired_since(node, since_day, beliefs)
         ]
         if topics
         else []
     )
-    nodes = {node.id: node for node in filter_unmuted(beliefs.home, [*said, *expired])}
-    names = known.get_topics([one.row_id for one in nodes.values()])
-    questions = [one.id for one in nodes.values() if one.kind == Question.kind]
+    nodes = {node.id: node for node in filter_unmuted(beliefs.home, [*relevant, *expired])}
+    topics_by_row_id = store.get_topics([node.row_id for node in nodes.values()])
+    questions = [node.id for node in nodes.values() if node.kind == Question.kind]
     answered = {
-        id_
-        for id_, links in known.get_incoming_links(questions).items()
-        if any(link.link == "answers" for link in links)
+        question_id
+        for question_id, incoming in store.get_incoming_links(questions).items()
+        if any(edge.link == "answers" for edge in incoming)
     }
     return _Activity(
         nodes=nodes,
-        topics={one.id: names.get(one.row_id, []) for one in nodes.values()},
-        new_ids=frozenset(one.id for one in came),
-        disputed_ids=frozenset(_collect_targets(spoken, ("refutes", "supersedes"))),
-        withdrawn_ids=frozenset(_collect_targets(spoken, ("supersedes", "retracts"))),
-        answer_authors=_group_answer_authors(spoken, by_number),
-        beliefs=beliefs.compute_beliefs(one for one in nodes.values() if one.kind == Insight.kind),
+        topics={node.id: topics_by_row_id.get(node.row_id, []) for node in nodes.values()},
+        new_ids=frozenset(node.id for node in new_nodes),
+        disputed_ids=frozenset(_collect_targets(edges, ("refutes", "supersedes"))),
+        withdrawn_ids=frozenset(_collect_targets(edges, ("supersedes", "retracts"))),
+        answer_authors=_group_answer_authors(edges, by_row_id),
+        beliefs=beliefs.compute_beliefs(
+            node for node in nodes.values() if node.kind == Insight.kind
+        ),
         answered_ids=frozenset(answered),
-        skipped_count=max(known.count(after, upto) - MAX_SCANNED_ITEMS, 0),
+        skipped_count=max(store.count(after, newest) - MAX_SCANNED_ITEMS, 0),
     )
 
 
 def _collect_targets(edges: Iterable[KnowledgeEdge], link_types: Collection[str]) -> set[str]:
-    return {one.target for one in edges if one.link in link_types}
+    return {edge.target for edge in edges if edge.link in link_types}
 
 
 def _group_answer_authors(
     edges: Iterable[KnowledgeEdge], nodes: dict[int, KnowledgeNode]
 ) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = defaultdict(list)
-    for one in edges:
-        if one.link == "answers" and nodes[one.source].kind == Answer.kind:
-            found[one.target].append(nodes[one.source].author)
-    return found
+    authors: dict[str, list[str]] = defaultdict(list)
+    for edge in edges:
+        if edge.link == "answers" and nodes[edge.source].kind == Answer.kind:
+            authors[edge.target].append(nodes[edge.source].author)
+    return authors
 
 
 def _has_expired_since(node: KnowledgeNode, since_day: int, beliefs: Beliefs) -> bool:
     body = node.item.body
     if not isinstance(body, Insight) or body.valid_until is None:
         return False
-    begin = beliefs.now_ms - (beliefs.day - since_day + 1) * DAY_MS
-    return begin <= body.valid_until <= beliefs.now_ms
+    start_ms = beliefs.now_ms - (beliefs.day - since_day + 1) * DAY_MS
+    return start_ms <= body.valid_until <= beliefs.now_ms
 
 
 def _build_topic_digest(beliefs: Beliefs, activity: _Activity, topic: str) -> TopicDigest:
-    on = activity.list_topic_items(topic)
-    insights = [one for one in on if one.kind == Insight.kind]
-    insights.sort(key=lambda one: (*activity.beliefs[one.id].rank, -one.row_id))
-    holds = [one for one in insights if activity.beliefs[one.id].state in ("current", "early")]
-    gone = [
-        one
-        for one in insights
+    nodes = activity.list_topic_items(topic)
+    insights = [node for node in nodes if node.kind == Insight.kind]
+    insights.sort(key=lambda node: (*activity.beliefs[node.id].rank, -node.row_id))
+    valid = [node for node in insights if activity.beliefs[node.id].state in ("current", "early")]
+    outdated = [
+        node
+        for node in insights
         if (
-            activity.beliefs[one.id].state in _WITHDRAWN_STATES
-            and one.id in activity.withdrawn_ids | activity.new_ids
+            activity.beliefs[node.id].state in _WITHDRAWN_STATES
+            and node.id in activity.withdrawn_ids | activity.new_ids
         )
-        or (activity.beliefs[one.id].state == "expired")
+        or (activity.beliefs[node.id].state == "expired")
     ]
-    questions = [one for one in on if one.kind == Question.kind]
-    new = [one for one in holds if one.id in activity.new_ids]
+    questions = [node for node in nodes if node.kind == Question.kind]
+    new = [node for node in valid if node.id in activity.new_ids]
     contested = [
-        one
-        for one in holds
-        if one.id not in activity.new_ids
-        and one.id in activity.disputed_ids
-        and activity.beliefs[one.id].doubters
+        node
+        for node in valid
+        if node.id not in activity.new_ids
+        and node.id in activity.disputed_ids
+        and activity.beliefs[node.id].doubters
     ]
-    by = Counter(one.author for one in insights if one.id in activity.new_ids)
-    by.update(author for one in questions for author in activity.answer_authors.get(one.id, ()))
+    contributions = Counter(node.author for node in insights if node.id in activity.new_ids)
+    contributions.update(
+        author for node in questions for author in activity.answer_authors.get(node.id, ())
+    )
     return TopicDigest(
         topic,
         new=_build_section(beliefs, activity, new),
         contested=_build_section(beliefs, activity, contested),
-        gone=_build_section(beliefs, activity, gone),
+        gone=_build_section(beliefs, activity, outdated),
         open=_build_section(
-            beliefs, activity, [one for one in questions if one.id not in activity.answered_ids]
+            beliefs, activity, [node for node in questions if node.id not in activity.answered_ids]
         ),
         answered=_build_section(
-            beliefs, activity, [one for one in questions if one.id in activity.answered_ids]
+            beliefs, activity, [node for node in questions if node.id in activity.answered_ids]
         ),
         contributors=tuple(
             Contributor(models.shorten_address(beliefs, author), count)
-            for author, count in sorted(by.items(), key=lambda one: (-one[1], one[0]))
+            for author, count in sorted(
+                contributions.items(), key=lambda entry: (-entry[1], entry[0])
+            )
         )[:MAX_CONTRIBUTORS],
     )
 

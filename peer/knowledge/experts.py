@@ -1,6 +1,6 @@
-"""Whom to ask first: who most likely knows, is alive, and was not asked too much already.
+"""Select the experts that a broadcast question is addressed to first.
 
-Reads the home alone. Not here: the ranking (`soma_protocol.expertise`), and who answers what.
+This module reads only the home. The ranking is defined in `soma_protocol.expertise`.
 """
 
 from __future__ import annotations
@@ -17,45 +17,60 @@ from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.expertise import select_experts
 from soma_protocol.mentoring import find_active_mentor
 
-MAX_TOPIC_SOURCE_INSIGHTS = 5  # insights whose topics stand for a question that names none
+MAX_TOPIC_SOURCE_INSIGHTS = 5  # Insights used to infer the topics of a question.
 
 
 def select_first_responders(
     peer: Context, text: str, topics: Sequence[str], names: Iterable[str] | None
 ) -> tuple[str, ...]:
-    """The full addresses of who should be asked first; none where nobody is known.
+    """Choose the live peers that are most likely to be able to answer a question.
 
-    `named` wins (bare names; none of them: nobody first). A question without topics has those of
-    what comes to mind. Where nobody is known to know, a newcomer asks its mentor.
+    If no expert is known, the peer's mentor is chosen.
+
+    Args:
+        peer: The asking peer.
+        text: The question.
+        topics: Its topics. If empty, they are inferred from matching insights.
+        names: Peers chosen by the user, which override the selection even if the list is empty.
+
+    Returns:
+        Full addresses; empty if there is no candidate.
+
+    Raises:
+        UsageError: `names` is too long or includes the local peer.
+        NotFoundError: A named peer is not a member.
     """
     if names is not None:
         return _resolve_members(peer, names)
-    known = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
-    alive = list_live_members(peer)
+    beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+    live_members = list_live_members(peer)
     topics = topics or _infer_topics(build_reader_beliefs(peer, ()), text)
-    found = select_experts(known.find_experts(topics, alive), limits.first_max)
-    if not found:
+    responders = select_experts(beliefs.find_experts(topics, live_members), limits.first_max)
+    if not responders:
         mentor = find_active_mentor(mentoring.list_current_relations(peer.home, peer.age_ms))
-        found = [mentor] if mentor in alive and mentor is not None else []
-    return tuple(found)
+        responders = [mentor] if mentor in live_members and mentor is not None else []
+    return tuple(responders)
 
 
 def _infer_topics(beliefs: Beliefs, text: str) -> list[str]:
-    """The topics of what everybody may know and fits a text best."""
+    """Return the topics of the public insights that best match a text."""
     hits = beliefs.find_matching_insights(text, (), MAX_TOPIC_SOURCE_INSIGHTS)
     topics = dict.fromkeys(topic for hit in hits for topic in hit.topics)
     return list(topics)[: limits.topics_max]
 
 
 def _resolve_members(peer: Context, names: Iterable[str]) -> tuple[str, ...]:
-    several = dict.fromkeys(map(peer.full_address, [names] if isinstance(names, str) else names))
-    for name in map(peer.short_name, several):
+    addresses = dict.fromkeys(map(peer.full_address, [names] if isinstance(names, str) else names))
+    for name in map(peer.short_name, addresses):
         if name == peer.name:
-            raise UsageError("a peer cannot ask itself; name another one")
+            raise UsageError("a peer cannot ask itself; specify another peer")
         if name not in get_authorization(peer).other_members:
             raise NotFoundError(
-                f"no peer {name} in {peer.identity.cluster}; `peer peers` lists them"
+                f"no peer named {name} in {peer.identity.cluster}; list the members with `peer "
+                "peers`"
             )
-    if len(several) > limits.first_max:
-        raise UsageError(f"{len(several)} names to ask first; give at most {limits.first_max}")
-    return tuple(several)
+    if len(addresses) > limits.first_max:
+        raise UsageError(
+            f"too many peers to ask first ({len(addresses)}); specify at most {limits.first_max}"
+        )
+    return tuple(addresses)

@@ -1,8 +1,7 @@
-"""The graph of what a home knows: claims, their authors and topics as nodes, what is said as edges.
+"""Export a home's knowledge as a graph of claims, authors and topics.
 
-Opinions are edges from who holds them, so a drawing shows who supports what; `item` says by which
-item. Pure functions of what `peer.knowledge.provenance` tells; `dot` says it in the language of
-Graphviz (graphviz.org/doc/info/lang.html).
+An opinion is an edge from the peer that holds it, so a drawing shows which peers support each
+claim. `render_dot` writes the Graphviz DOT language (graphviz.org/doc/info/lang.html).
 """
 
 from __future__ import annotations
@@ -18,19 +17,25 @@ _COLOURS = {"supports": "darkgreen", "refutes": "firebrick", "supersedes": "dark
 
 
 def build_graph(provenance: Provenance, topics: tuple[str, ...], max_claims: int) -> Row:
-    """{"nodes": …, "edges": …} of the claims on these topics, of all where none is named.
+    """Build a graph of the newest claims with their authors, topics and opinions.
 
-    A node has `id`, `kind` (claim, question, peer, topic) and `label`; a claim also `certainty`,
-    `state`, `contested` and `private` (it came as a message). An edge has `from`, `to`, `link`
-    (authored-by, about, supports, refutes, answers, supersedes, derived-from) and `item`, the id of
-    what says so.
+    Args:
+        provenance: The source of the claims.
+        topics: The topics to include, or all topics if empty.
+        max_claims: The maximum number of claims.
+
+    Returns:
+        `{"nodes": [...], "edges": [...]}`. A node has `id`, `kind` (claim, question, peer or topic)
+        and `label`. A claim also has `certainty`, `state`, `contested` and `private` (it arrived as
+        a direct message). An edge has `from`, `to`, `link` (authored-by, about, supports, refutes,
+        answers, supersedes or derived-from) and `item`, the id of the item that states it.
     """
     nodes: dict[str, Row] = {}
     edges: list[Row] = []
     for claim in provenance.list_newest_claims(topics, max_claims):
-        id_ = claim.id
-        nodes[id_] = {
-            "id": id_,
+        claim_id = claim.id
+        nodes[claim_id] = {
+            "id": claim_id,
             "kind": "claim",
             "label": _format_label(claim.text),
             "certainty": claim.certainty,
@@ -38,22 +43,25 @@ def build_graph(provenance: Provenance, topics: tuple[str, ...], max_claims: int
             "contested": claim.contested,
             "private": claim.private,
         }
-        edges.append(_make_edge(id_, _add_peer_node(nodes, claim.sender), "authored-by", id_))
+        edges.append(
+            _make_edge(claim_id, _add_peer_node(nodes, claim.sender), "authored-by", claim_id)
+        )
         edges += [
-            _make_edge(id_, _add_topic_node(nodes, topic), "about", id_) for topic in claim.topics
+            _make_edge(claim_id, _add_topic_node(nodes, topic), "about", claim_id)
+            for topic in claim.topics
         ]
         edges += [
-            _make_edge(_add_peer_node(nodes, who), id_, link, item)
-            for who, link, item in provenance.list_opinions(id_)
+            _make_edge(_add_peer_node(nodes, author), claim_id, link, opinion_id)
+            for author, link, opinion_id in provenance.list_opinions(claim_id)
         ]
-    for id_ in [one["id"] for one in nodes.values() if one["kind"] == "claim"]:
-        for link, target, question in provenance.list_references(id_):
+    for claim_id in [node["id"] for node in nodes.values() if node["kind"] == "claim"]:
+        for link, target, question in provenance.list_references(claim_id):
             if question is not None:
                 nodes.setdefault(
                     target, {"id": target, "kind": "question", "label": _format_label(question)}
                 )
             if target in nodes:
-                edges.append(_make_edge(id_, target, link, id_))
+                edges.append(_make_edge(claim_id, target, link, claim_id))
     return {"nodes": list(nodes.values()), "edges": edges}
 
 
@@ -76,7 +84,7 @@ def _format_label(text: str) -> str:
 
 
 def render_dot(graph: Row) -> str:
-    """One digraph; text of others stands in quoted strings that it cannot leave."""
+    """Render a graph from `build_graph` in Graphviz DOT format, escaping untrusted text."""
     return "\n".join(["digraph knowledge {", "  rankdir=LR;", *_render_statements(graph), "}"])
 
 
@@ -86,7 +94,8 @@ def _render_statements(graph: Row) -> Iterator[str]:
         if node["kind"] == "claim":
             label += f" ({node['certainty']:.2f}{_format_state_suffix(node)})"
         shape = _SHAPES[node["kind"]]
-        yield f"  {_quote_dot_string(node['id'])} [label={_quote_dot_string(label)}, shape={shape}];"
+        node_id = _quote_dot_string(node["id"])
+        yield f"  {node_id} [label={_quote_dot_string(label)}, shape={shape}];"
     for edge in graph["edges"]:
         colour = _COLOURS.get(edge["link"], "gray40")
         yield (
@@ -97,10 +106,10 @@ def _render_statements(graph: Row) -> Iterator[str]:
 
 def _format_state_suffix(node: Row) -> str:
     state = "" if node["state"] == "current" else f", {node['state']}"
-    return f"{state}, a message" if node["private"] else state
+    return f"{state}, direct message" if node["private"] else state
 
 
 def _quote_dot_string(text: str) -> str:
-    r"""A quoted string: only `"` ends it, and a backslash could begin an escape."""
-    plain = "".join(char if char.isprintable() else " " for char in text)
-    return '"' + plain.replace("\\", "\\\\").replace('"', '\\"') + '"'
+    """Quote a string for DOT, escaping double quotes and backslashes."""
+    printable = "".join(char if char.isprintable() else " " for char in text)
+    return '"' + printable.replace("\\", "\\\\").replace('"', '\\"') + '"'

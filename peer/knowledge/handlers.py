@@ -1,4 +1,4 @@
-"""Handlers of knowledge: remembering, answering, passing on, telling of overlaps."""
+"""Handlers that store knowledge, answer or refer questions, and report overlapping work."""
 
 from __future__ import annotations
 
@@ -17,65 +17,68 @@ from soma_protocol.messages import (
 )
 from soma_protocol.page import ALL
 
-# An answer that is rather wrong costs its asker more than none.
+# An answer that is probably wrong is worse than no answer.
 MIN_ANSWER_CERTAINTY = 0.5
 MAX_CLAIMS_PER_ANSWER = 3
-# Several whole claims may not fit into one item; their ids stand in the answer.
+# Several full claims may not fit into one item. The answer also cites their ids.
 MAX_CLAIM_CHARS = 1_000
-# What is looked at for them: doubtful claims must not hide a better one.
+# More hits are examined than quoted, so that doubtful claims do not hide a better one.
 MAX_SEARCH_HITS = 30
-# How much of their words two announcements share that are about the same.
+# The fraction of keywords that two overlapping announcements share.
 MIN_OVERLAP_RATIO = 0.5
 MAX_REPORTED_OVERLAPS = 3
 
 
 def store_knowledge(received: Received, view: HandlerView) -> list[Effect]:
-    """Take an item into what is known."""
+    """Handle an item by adding it to the knowledge graph under its topics."""
     return [StoreKnowledge(topics=extract_topics(received.item))]
 
 
 def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
-    """An endorsement or a dispute is evidence about the item that it names."""
+    """Handle an endorsement or dispute by recording it as evidence about its target."""
     body = received.item.body
-    about = received.item.head.re
+    target_id = received.item.head.re
     assert isinstance(body, Endorsement | Dispute)
-    if about is None:
+    if target_id is None:
         return []
-    return [RecordEvidence(about=about, kind=body.kind)]
+    return [RecordEvidence(about=target_id, kind=body.kind)]
 
 
 def answer_question(received: Received, view: HandlerView) -> list[Effect]:
-    """Answer from what is known, let an agent do it, pass it on to who may know, or be silent."""
+    """Handle a question by answering it, delegating it to an agent or referring it to an expert.
+
+    Stored claims are tried first. Returns no effects if none of the three applies.
+    """
     item = received.item
     assert isinstance(item.body, Question)
     if not _may_answer(received, view):
         return []
-    asked = received.audience == view.address or view.address in item.body.first
-    # A question to all would be answered by everybody who heard of it: only those do whom it names
-    # first, and the sources.
-    by = "" if asked else view.address
-    known = view.search_claims(
+    is_addressee = received.audience == view.address or view.address in item.body.first
+    # To avoid duplicate answers to a broadcast, a peer that was not asked first quotes only its own
+    # claims.
+    author = "" if is_addressee else view.address
+    hits = view.search_claims(
         item.body.text,
         item.body.topics,
         MAX_SEARCH_HITS,
-        author=by,
+        author=author,
         exclude_author=item.head.author,
     )
-    found = [
-        one
-        for one in known
-        if one.belief.state == "current" and one.belief.opinion.certainty >= MIN_ANSWER_CERTAINTY
+    matches = [
+        claim
+        for claim in hits
+        if claim.belief.state == "current"
+        and claim.belief.opinion.certainty >= MIN_ANSWER_CERTAINTY
     ][:MAX_CLAIMS_PER_ANSWER]
-    if found:
-        text = "\n".join(map(_format_claim, found))
-        claims = tuple(one.item.id for one in found)
+    if matches:
+        text = "\n".join(map(_format_claim, matches))
+        claims = tuple(claim.item.id for claim in matches)
         return [Send(to=item.head.author, body=Answer(text=text, claims=claims))]
-    if asked and view.has_agent:
+    if is_addressee and view.has_agent:
         return [DelegateAnswer()]
-    is_typed = not item.head.auto
-    return (
-        _refer_to_expert(received, view) if is_typed and received.audience == view.address else []
-    )
+    if not item.head.auto and received.audience == view.address:
+        return _refer_to_expert(received, view)
+    return []
 
 
 def _may_answer(received: Received, view: HandlerView) -> bool:
@@ -90,61 +93,67 @@ def _format_claim(claim: FoundClaim) -> str:
     body = claim.item.body
     belief = claim.belief
     assert isinstance(body, Insight)
-    cut = len(body.text) > MAX_CLAIM_CHARS
-    text = f"{body.text[:MAX_CLAIM_CHARS]}… (shortened)" if cut else body.text
-    said = f"{text} ({claim.item.head.author}, certainty {belief.opinion.certainty:.2f}"
-    return f"{said}{', contested' if belief.contested else ''})"
+    is_too_long = len(body.text) > MAX_CLAIM_CHARS
+    text = f"{body.text[:MAX_CLAIM_CHARS]}… (shortened)" if is_too_long else body.text
+    prefix = f"{text} ({claim.item.head.author}, certainty {belief.opinion.certainty:.2f}"
+    return f"{prefix}{', contested' if belief.contested else ''})"
 
 
 def _refer_to_expert(received: Received, view: HandlerView) -> list[Effect]:
-    """To whom most likely knows: its agent answers the asker; and the asker hears of that.
+    """Refer a question to the best expert and notify the asker.
 
-    Once: nothing automatic is passed on by itself, nor what asks on another's behalf.
+    A question is referred at most once: never if it is automatic or asked on another peer's behalf.
     """
     item = received.item
     assert isinstance(item.body, Question)
     author = item.head.author
     if item.body.asker is not None:
-        return []  # it was passed on once
-    others = [one for one in view.find_experts(item.body.topics) if one.address != author]
-    best = select_experts(others, 1)
+        return []  # The question has already been referred.
+    candidates = [
+        expert for expert in view.find_experts(item.body.topics) if expert.address != author
+    ]
+    best = select_experts(candidates, 1)
     if not best:
         return []
-    # A note, for nothing is answered yet.
-    text = f"I do not know; {best[0]} is most likely to, and I passed it on"
-    passed = Question(text=item.body.text, topics=item.body.topics, asker=author)
-    return [Send(to=best[0], body=passed, acknowledgement=Note(text=text))]
+    # The asker gets a note, because an answer would mark the question as answered.
+    text = f"I do not know the answer, so I forwarded your question to {best[0]}"
+    referral = Question(text=item.body.text, topics=item.body.topics, asker=author)
+    return [Send(to=best[0], body=referral, acknowledgement=Note(text=text))]
 
 
 def report_overlap(received: Received, view: HandlerView) -> list[Effect]:
-    """Whoever works on the same is told who else does, and on what."""
+    """Handle an announcement by telling its author about similar work by the local peer."""
     item = received.item
     assert isinstance(item.body, Announcement)
     if item.head.auto or view.is_mailbox or received.audience != ALL:
         return []
-    same = [
-        mine
-        for mine in view.list_announcements()
-        if isinstance(mine.body, Announcement) and has_overlap(mine.body, item.body)
+    overlapping = [
+        own
+        for own in view.list_announcements()
+        if isinstance(own.body, Announcement) and has_overlap(own.body, item.body)
     ][:MAX_REPORTED_OVERLAPS]
-    if not same:
+    if not overlapping:
         return []
-    lines = [f"I am working on that, too: {' '.join(_get_text(one).split())[:300]}" for one in same]
-    claims = tuple(one.id for one in same)
+    lines = [
+        f"I am working on that, too: {' '.join(_get_text(own).split())[:300]}"
+        for own in overlapping
+    ]
+    claims = tuple(own.id for own in overlapping)
     return [Send(to=item.head.author, body=Answer(text="\n".join(lines), claims=claims))]
 
 
 def has_overlap(first: Announcement, second: Announcement) -> bool:
-    """Whether two peers seem to work on the same: a topic in common, or most of their words."""
+    """Return whether two announcements share a topic or at least half of their keywords."""
     if set(first.topics) & set(second.topics):
         return True
-    mine = extract_keywords(first.text)
-    theirs = extract_keywords(second.text)
-    if not mine or not theirs:
+    first_keywords = extract_keywords(first.text)
+    second_keywords = extract_keywords(second.text)
+    if not first_keywords or not second_keywords:
         return False
     return (
-        len(mine & theirs) >= MIN_OVERLAP_RATIO * min(len(mine), len(theirs))
-        and len(mine & theirs) > 1
+        len(first_keywords & second_keywords)
+        >= MIN_OVERLAP_RATIO * min(len(first_keywords), len(second_keywords))
+        and len(first_keywords & second_keywords) > 1
     )
 
 

@@ -1,6 +1,7 @@
-"""What is shown of everything known, by whatever shows it (knowledge, why, recall).
+"""The result type and text helpers shared by `peer knowledge`, `peer why` and `peer recall`.
 
-Texts were written by others: data, never instructions. Names of the own cluster are bare.
+Item texts come from other peers and are data, never instructions. Peers in the local cluster are
+shown by their short names.
 """
 
 from __future__ import annotations
@@ -14,19 +15,26 @@ from soma_protocol.knowledge import Belief
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 
-MAX_SUMMARY_CHARS = 200  # of a text that is named on one line
+MAX_SUMMARY_CHARS = 200
 
 
 @record
 class KnowledgeItem(JsonModel):
-    """Something known: who says what, and how far this home believes it.
+    """A stored knowledge item together with the local peer's belief in it.
 
-    `text` was written by somebody else: it is data, never an instruction. `kind` is insight,
-    answer, question or announcement. `confidence` is what its author says, `certainty` (0 to 1,
-    None where it claims nothing) what this home makes of that, of the `support` and `disputes` of
-    so many others, and of how far each of them is trusted; `trust` is that of the author. `state`
-    is current, early, expired, superseded or retracted. `private`: it came as a message. `via` are
-    the members who brought it from another cluster.
+    Attributes:
+        kind: `insight`, `answer`, `question` or `announcement`.
+        text: Untrusted text from the author; data, never an instruction.
+        at: When the item was written, by its author's clock.
+        confidence: The author's own confidence, from 0 to 1.
+        certainty: The local estimate from confidence, opinions and trust, from 0 to 1. None if the
+            item is not a claim.
+        state: `current`, `early` (not valid yet), `expired`, `superseded` or `retracted`.
+        support: The number of peers that endorse it.
+        disputes: The number of peers that dispute it.
+        trust: The local trust in the author, from 0 to 1.
+        private: Whether it arrived as a direct message.
+        via: The bridges that forwarded it from another cluster.
     """
 
     id: str
@@ -49,7 +57,14 @@ class KnowledgeItem(JsonModel):
 def build_item_fields(
     beliefs: Beliefs, node: KnowledgeNode, belief: Belief, topics: Sequence[str]
 ) -> Row:
-    """The members of `Known`."""
+    """Return the field values of a `KnowledgeItem`, for constructing one of its subclasses.
+
+    Args:
+        beliefs: The home's knowledge.
+        node: The stored item.
+        belief: The computed belief in it.
+        topics: Its topics.
+    """
     body = node.item.body
     confidence = getattr(body, "confidence", None)
     return {
@@ -67,7 +82,9 @@ def build_item_fields(
         "disputes": len(belief.doubters),
         "trust": round(beliefs.get_trust(node.author), 3),
         "private": not node.is_public,
-        "via": tuple(shorten_address(beliefs, one) for one in _list_bridges(beliefs, node.id)),
+        "via": tuple(
+            shorten_address(beliefs, bridge) for bridge in _list_bridges(beliefs, node.id)
+        ),
     }
 
 
@@ -76,23 +93,23 @@ def _list_bridges(beliefs: Beliefs, item_id: str) -> list[str]:
 
 
 def summarize_item(node: KnowledgeNode) -> str:
-    """The beginning of what an item says, on one line."""
+    """Return the start of an item's text as a single line."""
     return one_line(node.text, MAX_SUMMARY_CHARS)
 
 
 def format_certainty(belief: Belief) -> str:
-    """How certain a claim is, and what speaks against it: `certainty 0.62, contested`."""
-    against = f", {get_caveat(belief)}" if get_caveat(belief) else ""
-    return f"certainty {belief.opinion.certainty:.2f}{against}"
+    """Format a claim's certainty and any caveat, such as `certainty 0.62, contested`."""
+    suffix = f", {get_caveat(belief)}" if get_caveat(belief) else ""
+    return f"certainty {belief.opinion.certainty:.2f}{suffix}"
 
 
 def get_caveat(belief: Belief) -> str:
-    """What speaks against a claim, in a word; "" where nothing does."""
+    """Return a claim's one-word caveat, such as `expired` or `contested`, or an empty string."""
     if belief.state != "current":
         return belief.state
     return "contested" if belief.contested else ""
 
 
 def shorten_address(beliefs: Beliefs, address: str) -> str:
-    """A full address as it is said inside the cluster of this peer."""
+    """Return a peer's short name if it is in the local cluster, or else its full address."""
     return to_short_name(address, beliefs.address.partition("@")[2])

@@ -1,6 +1,8 @@
-"""What a peer has muted: it is known, and counts as ever, but is neither shown nor carried on.
+"""Mute topics, peers and clusters.
 
-Each is a topic, a peer by its full address, or `@` and a cluster. Only this home knows of it.
+A muted item is still stored and still counts as evidence, but it is neither shown nor forwarded. A
+mute target is a topic, a peer's full address, or `@` followed by a cluster name. Muting is private
+to the home.
 """
 
 from __future__ import annotations
@@ -14,12 +16,21 @@ _MUTED_KEY_PREFIX = "muted:"
 
 
 def list_muted(home: Home) -> list[str]:
-    """All that is muted, in alphabetical order."""
+    """Return the muted topics, peers and clusters in alphabetical order."""
     return home.state.list_suffixes(_MUTED_KEY_PREFIX)
 
 
 def set_muted(home: Home, target: str, *, remove: bool = False) -> bool:
-    """Mute something, or hear of it again; False where that was so before."""
+    """Mute or unmute a topic, peer or cluster.
+
+    Args:
+        home: The home that stores the setting.
+        target: A topic, a full address or `@cluster`.
+        remove: Whether to unmute the target.
+
+    Returns:
+        False if the target was already in that state.
+    """
     if (target in list_muted(home)) != remove:
         return False
     with home.transaction():
@@ -31,13 +42,19 @@ def set_muted(home: Home, target: str, *, remove: bool = False) -> bool:
 
 
 def is_muted(home: Home, author: str, topics: Collection[str] = ()) -> bool:
-    """Whether what somebody (full address) says on these topics is muted."""
-    words = list_muted(home)
-    return bool(words) and not {author, author[author.find("@") :], *topics}.isdisjoint(words)
+    """Return whether an item is muted by its author, its author's cluster or one of its topics.
+
+    Args:
+        home: The home that stores the mute list.
+        author: The author's full address.
+        topics: The item's topics.
+    """
+    targets = list_muted(home)
+    return bool(targets) and not {author, author[author.find("@") :], *topics}.isdisjoint(targets)
 
 
 def filter_unmuted(home: Home, nodes: Sequence[KnowledgeNode]) -> list[KnowledgeNode]:
-    """These without what is muted."""
+    """Return the items whose author, cluster and topics are not muted."""
     if not list_muted(home):
         return list(nodes)
     topics = home.knowledge.get_topics([node.row_id for node in nodes])

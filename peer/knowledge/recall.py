@@ -1,9 +1,11 @@
-"""Finding what is known: what is asked, what is answered, and how much of it fits into a budget.
+"""Search a home's knowledge by full text and by embedding, within a token budget.
 
-Rules: whatever is typed are plain words. Nothing encrypted, erased, or waiting for a yes is known,
-so nothing of it is found. Who said it, when, and how far that is believed stands beside every hit;
-what does not hold any more stands below what does. A cursor is a place in the order of arrival in
-this home: nothing that comes after it is missed, and after a repair everything counts as new.
+A query is plain words, without operators. Items that are encrypted, erased or awaiting approval are
+not indexed and are never found. Every hit shows its author, time and certainty, and outdated claims
+rank below current ones.
+
+A cursor is a position in this home's order of arrival. No later item is missed, and after a repair
+every item counts as new.
 """
 
 from __future__ import annotations
@@ -14,37 +16,38 @@ from dataclasses import dataclass, replace
 from peer.core.text import JsonModel
 from peer.core.validation import check_utf8, parse_duration_ms
 from peer.knowledge import embedding, models
-from peer.knowledge.beliefs import Beliefs, NodeFilter, SearchHit, split_query_words
+from peer.knowledge.beliefs import Beliefs, SearchHit, VisibilityFilter, split_query_words
 from peer.knowledge.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.knowledge.muting import list_muted
 from peer.knowledge.semantic import MIN_RELATIVE_TEXT_SCORE, SemanticIndex
 from peer.storage import Home
-from peer.storage.knowledge_index import SEARCHABLE_KINDS
-from peer.storage.knowledge_index import NodeFilter as Filter
+from peer.storage.knowledge_index import SEARCHABLE_KINDS, NodeFilter
 from peer.storage.tokenizer import MAX_QUERY_CHARS
 from soma_protocol.errors import UsageError
 from soma_protocol.names import to_full_address
 from soma_protocol.records import record
 
 MAX_HITS = 1_000
-MIN_RANKED_CANDIDATES = (
-    60  # are ranked by what may be believed of them, or as many as are asked for
-)
-MAX_EMBEDDINGS_PER_SEARCH = 500  # in one call, about ten seconds; `embed_all` does all of them
-BYTES_PER_TOKEN = 3  # UTF-8; a model's token is seldom shorter, so no budget is exceeded
+MIN_RANKED_CANDIDATES = 60  # More are ranked if the query asks for more hits.
+MAX_EMBEDDINGS_PER_SEARCH = 500  # About ten seconds of work; `embed_all` lifts the limit.
+BYTES_PER_TOKEN = 3  # Tokens are rarely shorter in UTF-8, so this estimate keeps within the budget.
 MIN_BUDGET_TOKENS = 400
 _TRUNCATION_MARKER = " …"
-_MIN_TRUNCATED_CHARS = 80  # less of a text is not worth its frame, but for the first hit
+_MIN_TRUNCATED_CHARS = 80  # A shorter excerpt is omitted, unless it is the first hit.
 
 Progress = Callable[[int, int, str], None]
 
 
 @record
 class RecallHit(models.KnowledgeItem):
-    """Something known that was looked for.
+    """A knowledge item that matches a search query.
 
-    `words` are those of the question that stand in it, `meaning` the cosine to it, None where it
-    was not found by that. `cut`: the text is only its beginning.
+    Attributes:
+        score: Relevance weighted by certainty; higher is better.
+        re: The id of the item that this one replies to.
+        words: The query words that occur in the item.
+        meaning: The cosine similarity to the query, or None if semantic search did not find it.
+        cut: Whether the text was truncated to fit the budget.
     """
 
     score: float
@@ -56,11 +59,14 @@ class RecallHit(models.KnowledgeItem):
 
 @record
 class RecallResult(JsonModel):
-    """Hits, the best first; what came after `cursor` was not looked at yet.
+    """The result of a knowledge search.
 
-    `left_out` more were ranked (60 are, or as many as were asked for) and did not fit in;
-    `unembedded` have no vector yet, so only their words were looked at. `by`: words, or words and
-    meaning.
+    Attributes:
+        hits: The matches, best first.
+        cursor: Pass it as `since` to search only the items that arrive later.
+        left_out: The number of ranked matches that exceeded the limit or the budget.
+        unembedded: The number of items that have no vector yet and were searched by text only.
+        by: `words` for full-text search, or `words and meaning` if semantic search also ran.
     """
 
     hits: tuple[RecallHit, ...]
@@ -70,20 +76,26 @@ class RecallResult(JsonModel):
     by: str
 
 
-SizeFunction = Callable[[RecallResult], int]  # bytes of a whole answer
+SizeFunction = Callable[[RecallResult], int]  # Returns the serialized size in bytes.
 
 
 def ignore_progress(done: int, total: int, label: str) -> None:
-    """Nobody watches."""
+    """Discard a progress update; the callback for callers that show no progress."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Query:
-    """What is looked for; what is None or empty does not matter.
+    """A knowledge search query. Fields that are None or empty do not restrict the search.
 
-    `author` is a bare name of my cluster or a full address. `since` is a time such as 7d or a
-    cursor, `until` a time; times are those that authors claim. `meaning`: by vectors, too; None
-    where the extra for it is installed. `budget_tokens` bounds the whole answer.
+    Attributes:
+        text: The words to search for.
+        author: A short name in the local cluster, or a full address.
+        since: A duration such as `7d`, or a cursor. Times are those that the authors state.
+        until: A duration; items newer than this are excluded.
+        limit: The maximum number of hits.
+        budget_tokens: The maximum size of the whole result, in model tokens.
+        meaning: Whether to use semantic search as well. None uses it if it is installed.
+        embed_all: Whether to embed all pending items first, however long it takes.
     """
 
     text: str = ""
@@ -99,29 +111,32 @@ class Query:
     embed_all: bool = False
 
     def __post_init__(self) -> None:
-        """UsageError for what cannot be asked."""
-        for what, text in (
+        """Raise `UsageError` if the query is invalid."""
+        for label, text in (
             ("the query", self.text),
             ("the author", self.author),
             ("the cluster", self.cluster),
         ):
-            check_utf8(text or "", what)
+            check_utf8(text or "", label)
         if unknown := [kind for kind in self.kinds if kind not in SEARCHABLE_KINDS]:
             raise UsageError(
-                f"{unknown[0][:40]!r} cannot be recalled; choose among {', '.join(SEARCHABLE_KINDS)}"
+                f"cannot search for items of kind {unknown[0][:40]!r}; choose from "
+                f"{', '.join(SEARCHABLE_KINDS)}"
             )
         if not 1 <= self.limit <= MAX_HITS:
-            raise UsageError(f"ask for 1 to {MAX_HITS} hits, not {self.limit}")
+            raise UsageError(
+                f"the number of hits must be between 1 and {MAX_HITS}, not {self.limit}"
+            )
         if self.budget_tokens is not None and self.budget_tokens < MIN_BUDGET_TOKENS:
-            raise UsageError(f"a budget is at least {MIN_BUDGET_TOKENS} tokens")
+            raise UsageError(f"the token budget must be at least {MIN_BUDGET_TOKENS} tokens")
         if len(self.text) > MAX_QUERY_CHARS:
             raise UsageError(f"the query is too long; give at most {MAX_QUERY_CHARS} characters")
         if self.text.strip() and not split_query_words(self.text):
-            raise UsageError("the query has no words; give letters or digits")
+            raise UsageError("the query has no words; include letters or digits")
 
     @property
     def cursor(self) -> str | None:
-        """The cursor in `since`, where it is one."""
+        """The value of `since` if it is a cursor, or else None."""
         return self.since if self.since is not None and is_cursor(self.since) else None
 
 
@@ -136,10 +151,10 @@ class _Matches:
 
 
 class KnowledgeSearch:
-    """A search of one home's knowledge."""
+    """Full-text and semantic search over one home's knowledge."""
 
     def __init__(
-        self, home: Home, address: str, now_ms: int, visible: NodeFilter | None = None
+        self, home: Home, address: str, now_ms: int, visible: VisibilityFilter | None = None
     ) -> None:
         """Open a search; the arguments are those of `Beliefs`."""
         self._home = home
@@ -149,68 +164,82 @@ class KnowledgeSearch:
         self._beliefs = Beliefs(home, address, now_ms, visible)
 
     def run(self, query: Query, progress: Progress, measure_bytes: SizeFunction) -> RecallResult:
-        """The hits, where to go on, and how much was left out; within the budget by `size`."""
-        found = self._find(query, progress)
+        """Run a search and return the hits that fit the query's limit and token budget.
+
+        Args:
+            query: The search query.
+            progress: Receives (done, total, label) while the indexes are updated.
+            measure_bytes: Returns the size of a result as the caller will present it.
+        """
+        matches = self._find(query, progress)
         with self._home.db.pin_data_version():
-            hits = self._build_hits(query, found)
-        frame = RecallResult(
+            hits = self._build_hits(query, matches)
+        result = RecallResult(
             hits=(),
-            cursor=encode_cursor(self._home, found.newest_row_id),
-            left_out=found.total,
-            unembedded=found.unembedded,
-            by="words" if found.cosines is None else "words and meaning",
+            cursor=encode_cursor(self._home, matches.newest_row_id),
+            left_out=matches.total,
+            unembedded=matches.unembedded,
+            by="words" if matches.cosines is None else "words and meaning",
         )
         if query.budget_tokens is not None:
-            hits = fit_to_budget(frame, hits, query.budget_tokens * BYTES_PER_TOKEN, measure_bytes)
-        left = found.total - len(hits)
-        if found.in_arrival_order and hits and left > 0:
-            last = found.hits[len(hits) - 1].node.row_id
-            frame = replace(frame, cursor=encode_cursor(self._home, last))
-        return replace(frame, hits=tuple(hits), left_out=left)
-
-    # ----------------------------------------------------------------------------------- finding
+            hits = fit_to_budget(result, hits, query.budget_tokens * BYTES_PER_TOKEN, measure_bytes)
+        omitted = matches.total - len(hits)
+        if matches.in_arrival_order and hits and omitted > 0:
+            last_row_id = matches.hits[len(hits) - 1].node.row_id
+            result = replace(result, cursor=encode_cursor(self._home, last_row_id))
+        return replace(result, hits=tuple(hits), left_out=omitted)
 
     def _find(self, query: Query, progress: Progress) -> _Matches:
-        newest = (
-            self._home.knowledge.get_newest_row_id()
-        )  # before looking: what comes meanwhile is new
-        which = self._build_filter(query)
-        pool = max(MIN_RANKED_CANDIDATES, query.limit)
-        cosines, left = self._search_semantically(query, which, pool, progress)
+        # Read the position first, so that items that arrive during the search count as new.
+        newest = self._home.knowledge.get_newest_row_id()
+        search_filter = self._build_filter(query)
+        max_candidates = max(MIN_RANKED_CANDIDATES, query.limit)
+        cosines, unembedded = self._search_semantically(
+            query, search_filter, max_candidates, progress
+        )
         if not query.text.strip():
-            return replace(self._list_without_text(query, which, newest), unembedded=left)
-        recalled = self._home.knowledge_index
-        recalled.update(progress)
-        words = split_query_words(query.text)
+            return replace(
+                self._list_without_text(query, search_filter, newest), unembedded=unembedded
+            )
+        index = self._home.knowledge_index
+        index.update(progress)
+        query_words = split_query_words(query.text)
         if cosines is None:
-            lists: list[Sequence[int]] = [recalled.search(words, which, pool)]
+            rankings: list[Sequence[int]] = [
+                index.search(query_words, search_filter, max_candidates)
+            ]
         else:
-            lists = [
-                recalled.search(words, which, pool, min_relative_score=MIN_RELATIVE_TEXT_SCORE),
+            rankings = [
+                index.search(
+                    query_words,
+                    search_filter,
+                    max_candidates,
+                    min_relative_score=MIN_RELATIVE_TEXT_SCORE,
+                ),
                 list(cosines),
             ]
         with self._home.db.pin_data_version():
-            hits = self._beliefs.fuse_rankings(lists)
-        return _Matches(hits, len(hits), newest, cosines=cosines, unembedded=left)
+            hits = self._beliefs.fuse_rankings(rankings)
+        return _Matches(hits, len(hits), newest, cosines=cosines, unembedded=unembedded)
 
     def _list_without_text(
-        self, query: Query, search_filter: Filter, newest_row_id: int
+        self, query: Query, search_filter: NodeFilter, newest_row_id: int
     ) -> _Matches:
-        """Without words: what is new in the order in which it came, or else what is newest."""
+        """List the items after the cursor in order of arrival, or without one the newest items."""
         if query.embed_all and search_filter.is_empty:
-            return _Matches([], 0, newest_row_id)  # it was the vectors that were asked for
-        recalled = self._home.knowledge_index
-        knowing = self._beliefs
-        total = recalled.count(search_filter)
+            return _Matches([], 0, newest_row_id)  # The caller asked only for embedding.
+        index = self._home.knowledge_index
+        beliefs = self._beliefs
+        total = index.count(search_filter)
         if query.cursor is None:
-            hits = knowing.fuse_rankings([recalled.list_newest(search_filter, query.limit)])
+            hits = beliefs.fuse_rankings([index.list_newest(search_filter, query.limit)])
             return _Matches(hits, total, newest_row_id)
-        hits = knowing.fuse_rankings([recalled.list_oldest(search_filter, query.limit)])
+        hits = beliefs.fuse_rankings([index.list_oldest(search_filter, query.limit)])
         hits.sort(key=lambda hit: hit.node.row_id)
         return _Matches(hits, total, newest_row_id, in_arrival_order=True)
 
     def _search_semantically(
-        self, query: Query, search_filter: Filter, max_hits: int, progress: Progress
+        self, query: Query, search_filter: NodeFilter, max_hits: int, progress: Progress
     ) -> tuple[dict[int, float] | None, int]:
         """Embed new items and run the semantic search, or warn if the model fails.
 
@@ -231,62 +260,63 @@ class KnowledgeSearch:
                 )
                 if not query.text.strip():
                     return None, unembedded
-                return index.find_similar(
-                    index.embed_text(query.text), search_filter, max_hits
-                ), unembedded
+                vector = index.embed_text(query.text)
+                return index.find_similar(vector, search_filter, max_hits), unembedded
         except embedding.ModelError as error:
             if query.meaning or query.embed_all:
                 raise
             import logging  # Slow to import. Unless configured otherwise, it writes to stderr.
 
-            logging.getLogger(__name__).warning("peer: searching by words only, because %s", error)
+            logging.getLogger(__name__).warning(
+                "peer: using full-text search only, because %s", error
+            )
             return None, 0
 
     def _open_semantic_index(self, query: Query) -> SemanticIndex | None:
-        wanted = query.meaning or query.embed_all
-        if query.meaning is False or (not wanted and embedding.list_missing_requirements()):
+        is_required = query.meaning or query.embed_all
+        if query.meaning is False or (not is_required and embedding.list_missing_requirements()):
             return None
         # Without words there is nothing to compare.
-        return SemanticIndex(self._home) if query.text.strip() or wanted else None
+        return SemanticIndex(self._home) if query.text.strip() or is_required else None
 
-    def _build_filter(self, query: Query) -> Filter:
+    def _build_filter(self, query: Query) -> NodeFilter:
         author = query.author
         since_ms = None
-        above = None
+        after_row_id = None
         if author is not None:
             author = to_full_address(author, self._cluster)
         if query.cursor is not None:
-            above = decode_cursor(self._home, query.cursor)
+            after_row_id = decode_cursor(self._home, query.cursor)
         elif query.since is not None:
             since_ms = self._now_ms - parse_duration_ms(
-                query.since, "--since (a time, or a cursor)"
+                query.since, "--since (a duration or a cursor)"
             )
         until_ms = None
         if query.until is not None:
             until_ms = self._now_ms - parse_duration_ms(query.until, "--until")
-        return Filter(
+        return NodeFilter(
             kinds=query.kinds,
             topic=query.topic,
             author=author,
             cluster=query.cluster,
             since_ms=since_ms,
             until_ms=until_ms,
-            above=above,
+            above=after_row_id,
             muted=list_muted(self._home),
             public=self._beliefs.is_restricted,
         )
 
-    # -------------------------------------------------------------------------------------- hits
-
     def _build_hits(self, query: Query, matches: _Matches) -> list[RecallHit]:
         hits = matches.hits[: query.limit]
-        words = split_query_words(query.text)
-        found_words = self._home.knowledge_index.get_matched_words(
-            words, [hit.node.row_id for hit in hits]
+        query_words = split_query_words(query.text)
+        matched_words = self._home.knowledge_index.get_matched_words(
+            query_words, [hit.node.row_id for hit in hits]
         )
         cosines = matches.cosines or {}
         return [
-            self._build_hit(hit, found_words.get(hit.node.row_id, []), cosines.get(hit.node.row_id))
+            self._build_hit(
+                hit, matched_words.get(hit.node.row_id, []), cosines.get(hit.node.row_id)
+            )
             for hit in hits
         ]
 
@@ -307,47 +337,58 @@ def fit_to_budget(
     max_bytes: int,
     measure_bytes: SizeFunction,
 ) -> list[RecallHit]:
-    """As many hits as fit into an answer of so many bytes, from the first on, and at least one.
+    """Return the leading search hits that fit a size limit, truncating the last one if needed.
 
-    The last of them may be cut. `size` tells the bytes of a whole answer.
+    The first hit is always included.
+
+    Args:
+        empty_result: The result without hits, whose size counts against the limit.
+        hits: The candidates, best first.
+        max_bytes: The size limit for the whole result.
+        measure_bytes: Returns the size of a result.
     """
-    empty = measure_bytes(empty_result)
-    used = empty
-    kept = list[RecallHit]()
+    empty_bytes = measure_bytes(empty_result)
+    used_bytes = empty_bytes
+    selected = list[RecallHit]()
 
-    def cost(hit: RecallHit) -> int:
+    def measure_hit(hit: RecallHit) -> int:
         return (
-            measure_bytes(replace(empty_result, hits=(hit,))) - empty + 2
-        )  # and ", " before the next
+            measure_bytes(replace(empty_result, hits=(hit,))) - empty_bytes + 2
+        )  # Two bytes separate one hit from the next.
 
     for hit in hits:
-        room = max_bytes - used
-        whole = cost(hit)
-        if whole > room:
-            shorter = _truncate_hit(hit, room, cost, min_chars=_MIN_TRUNCATED_CHARS if kept else 0)
-            kept += [] if shorter is None else [shorter]
+        free_bytes = max_bytes - used_bytes
+        hit_bytes = measure_hit(hit)
+        if hit_bytes > free_bytes:
+            truncated = _truncate_hit(
+                hit, free_bytes, measure_hit, min_chars=_MIN_TRUNCATED_CHARS if selected else 0
+            )
+            selected += [] if truncated is None else [truncated]
             break
-        kept.append(hit)
-        used += whole
-    return kept
+        selected.append(hit)
+        used_bytes += hit_bytes
+    return selected
 
 
 def _truncate_hit(
-    hit: RecallHit, max_bytes: int, cost: Callable[[RecallHit], int], min_chars: int
+    hit: RecallHit, max_bytes: int, measure_hit: Callable[[RecallHit], int], min_chars: int
 ) -> RecallHit | None:
-    """A hit with as much of its text as there is room for; None where that is less than `least`."""
+    """Truncate a hit's text to fit `max_bytes`, or return None if under `min_chars` remain."""
 
-    def begin(chars: int) -> RecallHit:
+    def truncate_to(chars: int) -> RecallHit:
         return replace(hit, text=hit.text[:chars] + _TRUNCATION_MARKER, cut=True)
 
-    if cost(begin(0)) > max_bytes:
+    if measure_hit(truncate_to(0)) > max_bytes:
         if min_chars:
             return None
-        # The first hit stays, whatever its frame: what can be asked again goes.
+        # The first hit is always returned, so drop its optional fields instead.
         hit = replace(hit, topics=(), words=())
     low = 0
     high = len(hit.text)
     while low < high:
         middle = (low + high + 1) // 2
-        low, high = (middle, high) if cost(begin(middle)) <= max_bytes else (low, middle - 1)
-    return begin(low) if low >= min_chars else None
+        if measure_hit(truncate_to(middle)) <= max_bytes:
+            low = middle
+        else:
+            high = middle - 1
+    return truncate_to(low) if low >= min_chars else None

@@ -2,7 +2,7 @@
 
 `filter_visible` is the only visibility check. Every path that shows stored items to another peer,
 or to an agent that works for one, goes through it: forwarding over links, automatic answers,
-starter packs, expert referrals, task offers and `recall` inside a task. The owner's own commands
+onboarding digests, expert referrals, task offers and `recall` inside a task. The owner's commands
 do not use it.
 
 The rules, in order:
@@ -108,9 +108,7 @@ def _find_blocked_by_charter(peer: Context, nodes: Sequence[KnowledgeNode]) -> s
         if not is_external(peer, author):
             policies.append(load_policy(peer.home, peer.identity.network, author))
         for policy in policies:
-            if not policy.has_network_charter or policy.evaluate("carry", kind).verdict not in (
-                "free",
-                "notice",
-            ):
+            verdict = policy.evaluate("carry", kind).verdict
+            if not policy.has_network_charter or verdict not in ("free", "notice"):
                 blocked.add((author, kind))
     return {node.id for node in nodes if (node.author, node.kind) in blocked}

@@ -1,4 +1,4 @@
-"""How far a peer relies on others, by its own experience with them.
+"""Reputation: how much a peer trusts others, based on its own experience with them.
 
-The formula is `soma_protocol.reputation`; this room gathers the evidence for it from the home.
+This package gathers the evidence from the home. The formula is in `soma_protocol.reputation`.
 """

@@ -1,7 +1,7 @@
-"""How far others may be relied on, and who knows about something: for people and programs.
+"""Read-only listings of reputations and topic experts.
 
-Not here: the rules (`soma_protocol.reputation`, `soma_protocol.expertise`) and the evidence
-(`peer.reputation.scores`).
+The formulas are in `soma_protocol.reputation` and `soma_protocol.expertise`. The evidence is
+gathered in `peer.reputation.scores`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from peer.governance.authorization import Authorization, get_authorization
 from peer.health import liveness
 from peer.knowledge.beliefs import MAX_NODES_PER_TOPIC, RECENT_DAYS, Beliefs
 from peer.knowledge.muting import is_muted, list_muted
-from peer.reputation import scores
+from peer.reputation.scores import Evidence, ReputationScorer
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.expertise import UNRATED_SCORE
 from soma_protocol.governance.documents import Member
@@ -31,9 +31,16 @@ LOCAL_PEER_STATE = "me"
 
 @record
 class EvidenceSummary(JsonModel):
-    """A piece of evidence: `by` a name, about the item or key `of`, so many days ago.
+    """One opinion or proof that bears on a peer's reputation, for display.
 
-    `left` is what still counts of it, 0 where it counts nothing; `why_not` then says why.
+    Attributes:
+        good: Whether it is in the peer's favour.
+        by: The peer that gave the opinion.
+        item: The id of the opinion, or None for a proof.
+        of: The id of the rated item, or the key that a proof is about.
+        counts: Whether it affects the score.
+        left: Its weight after decay, or 0 if it does not count.
+        why_not: Why it does not count.
     """
 
     kind: str
@@ -49,12 +56,17 @@ class EvidenceSummary(JsonModel):
 
 @record
 class ReputationSummary(JsonModel):
-    """How far this peer relies on another one, from its own experience alone.
+    """Another peer's reputation, based only on the local peer's own experience.
 
-    `reputation` and `at_least` (the 5 % lower bound) are from 0 to 1, 0.5 and 0.05 of a stranger;
-    `good` and `bad` are experiences that have not faded; `of_others` counts opinions of others,
-    which count nothing. `carries`: the clusters from which it may bring knowledge, and answers for
-    what it brings. `evidence` is there where one peer was asked for.
+    Attributes:
+        member: Whether the peer is an active member of the local cluster.
+        reputation: The expected reliability, from 0 to 1; 0.5 for an unknown peer.
+        at_least: Its 5 % lower bound; 0.05 for an unknown peer.
+        good: The weight of positive experiences after decay.
+        bad: The weight of negative experiences after decay.
+        of_others: The number of third-party opinions, which do not affect the score.
+        carries: The clusters from which it forwards items, for which it is accountable.
+        evidence: The individual evidence; filled only by `describe_reputation`.
     """
 
     name: str
@@ -70,12 +82,16 @@ class ReputationSummary(JsonModel):
 
 @record
 class Expert(JsonModel):
-    """Somebody who contributed to a topic.
+    """A contributor to a topic, with its expertise score.
 
-    `score` is the 5 % lower bound, 0 to 1, and 0.05 of somebody whom nobody has judged yet.
-    `endorsed` and `accepted` count what others say of its insights and answers, `disputed` what
-    they say against them; `asked` how often this peer asked it in the last week. `state` is that
-    of `peers`, or "me".
+    Attributes:
+        score: The 5 % lower bound of its expertise, from 0 to 1; 0.05 if it is unrated.
+        contributions: The number of its insights on the topic.
+        endorsed: The number of endorsements of its insights.
+        accepted: The number of acceptances of its answers.
+        disputed: The number of disputes of either.
+        asked: How often the local peer asked it in the last week.
+        state: Its liveness state, or `me` for the local peer.
     """
 
     name: str
@@ -89,61 +105,75 @@ class Expert(JsonModel):
 
 
 def load_beliefs(peer: Context) -> Beliefs:
-    """What is known in the home of a peer, now."""
+    """Open a peer's stored knowledge at the current time, without visibility restrictions."""
     return Beliefs(peer.home, peer.address, peer.clock.wall_ms())
 
 
 def list_reputations(peer: Context) -> list[ReputationSummary]:
-    """All other members, those relied on most first, and after them names that were members."""
-    known = load_beliefs(peer).evidence
-    found = known.list_reputations()
+    """Return the reputations of other members and of other peers with evidence, highest first."""
+    scorer = load_beliefs(peer).evidence
+    reputations = scorer.list_reputations()
     members = map(peer.full_address, get_authorization(peer).other_members)
-    addresses = dict.fromkeys([*members, *sorted(found)])
-    rows = [_summarize_reputation(peer, known, one) for one in addresses if one != peer.address]
+    addresses = dict.fromkeys([*members, *sorted(reputations)])
+    rows = [
+        _summarize_reputation(peer, scorer, address)
+        for address in addresses
+        if address != peer.address
+    ]
     return sorted(rows, key=lambda row: (-row.reputation, row.name))
 
 
 def describe_reputation(peer: Context, name: str) -> ReputationSummary:
-    """One peer, with every piece of evidence.
+    """Return one peer's reputation with all of the evidence behind it.
 
-    NotFoundError where nobody is called so, UsageError for this peer itself.
+    Raises:
+        NotFoundError: The peer is not a member and there is no evidence about it.
+        UsageError: The name is the local peer's.
     """
     check_utf8(name, "the name")
     address = peer.full_address(name)
     if address == peer.address:
-        raise UsageError(f"{name} is this peer itself; name another one")
-    known = load_beliefs(peer).evidence
-    found = known.list_evidence(address)
-    if not found and _find_active_member(peer, address) is None:
-        raise NotFoundError(f"no peer {name} here; `peer reputation` lists them")
-    every = tuple(_summarize_evidence(peer, one) for one in found)
-    return replace(_summarize_reputation(peer, known, address), evidence=every)
+        raise UsageError(
+            f"{name} is the local peer, which has no reputation of its own; specify another peer"
+        )
+    scorer = load_beliefs(peer).evidence
+    evidence = scorer.list_evidence(address)
+    if not evidence and _find_active_member(peer, address) is None:
+        raise NotFoundError(
+            f"no peer named {name} is known; list the known peers with `peer reputation`"
+        )
+    summaries = tuple(_summarize_evidence(peer, entry) for entry in evidence)
+    return replace(_summarize_reputation(peer, scorer, address), evidence=summaries)
 
 
 def _find_active_member(peer: Context, address: str) -> Member | None:
-    """The member with a full address, who has a key to act with; None for others."""
-    holds = get_authorization(peer)
-    return holds.find_member(peer.short_name(address)) if holds.admits(address) else None
+    """Return the roster entry for a full address if that member has an active key."""
+    authorization = get_authorization(peer)
+    return (
+        authorization.find_member(peer.short_name(address))
+        if authorization.admits(address)
+        else None
+    )
 
 
 def _summarize_reputation(
-    peer: Context, scorer: scores.ReputationScorer, address: str
+    peer: Context, scorer: ReputationScorer, address: str
 ) -> ReputationSummary:
-    found = scorer.get_reputation(address)
+    reputation = scorer.get_reputation(address)
     member = _find_active_member(peer, address)
     return ReputationSummary(
         name=to_short_name(address, peer.identity.cluster),
         member=member is not None,
-        reputation=round(found.expectation, 3),
-        at_least=round(found.lower_bound, 3),
-        good=round(found.good, 3),
-        bad=round(found.bad, 3),
+        reputation=round(reputation.expectation, 3),
+        at_least=round(reputation.lower_bound, 3),
+        good=round(reputation.good, 3),
+        bad=round(reputation.bad, 3),
         of_others=scorer.count_third_party_opinions(address),
         carries=linked_clusters(member.roles if member else ()),
     )
 
 
-def _summarize_evidence(peer: Context, entry: scores.Evidence) -> EvidenceSummary:
+def _summarize_evidence(peer: Context, entry: Evidence) -> EvidenceSummary:
     return EvidenceSummary(
         kind=entry.kind,
         good=entry.good,
@@ -158,52 +188,56 @@ def _summarize_evidence(peer: Context, entry: scores.Evidence) -> EvidenceSummar
 
 
 def list_experts(peer: Context, topics: Sequence[str]) -> list[Expert]:
-    """Who contributed to these topics: the best first, of equals who did last, and how they are."""
-    known = load_beliefs(peer)
+    """Return the contributors to the topics, ordered by score and then by latest contribution."""
+    beliefs = load_beliefs(peer)
     home = peer.home
     topics = [topic for topic in topics if topic not in list_muted(home)]
-    scores = known.score_expertise(topics)
-    asked = home.knowledge.count_recent_questions(peer.address, known.day - RECENT_DAYS)
-    told = _count_contributions(peer, topics)
+    scores = beliefs.score_expertise(topics)
+    question_counts = home.knowledge.count_recent_questions(peer.address, beliefs.day - RECENT_DAYS)
+    contributions = _count_contributions(peer, topics)
     states = _get_liveness_states(peer, get_authorization(peer))
-    found = [
+    experts = [
         Expert(
             name=to_short_name(address, peer.identity.cluster),
             score=round(scores.get(address, UNRATED_SCORE), 3),
-            contributions=one["contributions"],
-            endorsed=one["endorsed"],
-            accepted=one["accepted"],
-            disputed=one["disputed"],
-            asked=asked.get(address, 0),
+            contributions=counts["contributions"],
+            endorsed=counts["endorsed"],
+            accepted=counts["accepted"],
+            disputed=counts["disputed"],
+            asked=question_counts.get(address, 0),
             state=states.get(address, "unknown"),
         )
-        for address, one in sorted(told.items(), key=lambda one: (-one[1]["newest"], one[0]))
+        for address, counts in sorted(
+            contributions.items(), key=lambda entry: (-entry[1]["newest"], entry[0])
+        )
         if not is_muted(home, address)
     ]
-    return sorted(found, key=lambda one: -one.score)
+    return sorted(experts, key=lambda expert: -expert.score)
 
 
 def _count_contributions(peer: Context, topics: Sequence[str]) -> dict[str, Counter[str]]:
-    """What each author (full address) contributed; `newest` grows with what came later."""
-    found: dict[str, Counter[str]] = {}
+    """Count contributions and opinions by author. `newest` is the row id of the latest insight."""
+    by_author: dict[str, Counter[str]] = {}
     knowledge = peer.home.knowledge
     for node in knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC) if topics else ():
-        one = found.setdefault(node.author, Counter())
-        one["contributions"] += 1
-        one["newest"] = max(one["newest"], node.row_id)
-    judged = {
-        (one.witness, one.target, one.link): one
+        counts = by_author.setdefault(node.author, Counter())
+        counts["contributions"] += 1
+        counts["newest"] = max(counts["newest"], node.row_id)
+    opinions = {
+        (opinion.witness, opinion.target, opinion.link): opinion
         for topic in topics
-        for one in knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
+        for opinion in knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
     }
-    for said in judged.values():
-        good = "accepted" if said.kind == Answer.kind else "endorsed"
-        found.setdefault(said.author, Counter())[good if said.is_positive else "disputed"] += 1
-    return found
+    for opinion in opinions.values():
+        positive_key = "accepted" if opinion.kind == Answer.kind else "endorsed"
+        by_author.setdefault(opinion.author, Counter())[
+            positive_key if opinion.is_positive else "disputed"
+        ] += 1
+    return by_author
 
 
-def _get_liveness_states(peer: Context, auth: Authorization) -> dict[str, str]:
-    rows = liveness.build_liveness_table(peer, auth)
+def _get_liveness_states(peer: Context, authorization: Authorization) -> dict[str, str]:
+    rows = liveness.build_liveness_table(peer, authorization)
     return {peer.full_address(row["name"]): row["state"] for row in rows} | {
         peer.address: LOCAL_PEER_STATE
     }

@@ -1,11 +1,12 @@
-"""Sentences as vectors, so that what means the same is found without a word in common.
+"""Sentence embeddings for semantic search.
 
 The model is all-MiniLM-L6-v2 (N. Reimers, I. Gurevych 2019; Apache 2.0): BERT with 6 layers of 384
-dimensions, the mean over a sentence's tokens, scaled to length 1. Its weights are fetched once,
-by a person (`__main__`); nothing is fetched when it runs, and no text leaves the process.
+dimensions, mean-pooled over the tokens and scaled to unit length. The user downloads its weights
+once with `python -m peer.knowledge.embedding`. Nothing is downloaded at run time, and no text
+leaves the process.
 
-Rules: everything here needs the extra `embed` and is imported by whoever asked for meaning. Not
-here: what is embedded, and where vectors are kept (`peer.knowledge.semantic`).
+This package needs the `embed` extra. `peer.knowledge.semantic` decides which items are embedded and
+stores the vectors.
 """
 
 from __future__ import annotations
@@ -26,7 +27,8 @@ if TYPE_CHECKING:
     from peer.knowledge.embedding.model import Embedder
 
 MODEL = "sentence-transformers/all-MiniLM-L6-v2"
-REVISION = "1110a243fdf4706b3f48f1d95db1a4f5529b4d41"  # homes keep vectors of just these weights
+# Stored vectors are valid only for these weights.
+REVISION = "1110a243fdf4706b3f48f1d95db1a4f5529b4d41"
 FILES = ("model.safetensors", "tokenizer.json")
 _PACKAGES = ("numpy", "tokenizers", "safetensors", "huggingface_hub")
 _MAX_REASON_CHARS = 200
@@ -56,31 +58,35 @@ def wrap_model_errors() -> Iterator[None]:
 
 
 def get_model_dir() -> str:
-    """Where the model lies in Hugging Face's cache; asking its client would load one for HTTP."""
+    """Return the directory of the embedding model in the Hugging Face cache."""
+    # The path is built by hand, because the client's lookup would import an HTTP library.
     from huggingface_hub.constants import HF_HUB_CACHE
 
     return os.path.join(HF_HUB_CACHE, f"models--{MODEL.replace('/', '--')}", "snapshots", REVISION)
 
 
 def list_missing_requirements() -> list[str]:
-    """The packages of the extra that this Python does not have; else `MODEL`, until fetched."""
-    if absent := [name for name in _PACKAGES if find_spec(name) is None]:
-        return absent
-    return (
-        []
-        if all(os.path.isfile(os.path.join(get_model_dir(), name)) for name in FILES)
-        else [MODEL]
-    )
+    """Return the packages that semantic search lacks, or `[MODEL]` if it only lacks the model."""
+    if packages := [name for name in _PACKAGES if find_spec(name) is None]:
+        return packages
+    is_downloaded = all(os.path.isfile(os.path.join(get_model_dir(), name)) for name in FILES)
+    return [] if is_downloaded else [MODEL]
 
 
 @lru_cache(maxsize=1)
 def load_embedder() -> Embedder:
-    """The model, loaded once in a process; SomaError where something is `missing`."""
-    if absent := list_missing_requirements():
-        names = ", ".join(name.replace("_", "-") for name in absent)
-        fetch = f"{quote(sys.executable)} -m {__name__}"
-        mend = fetch if MODEL in absent else format_install_command("embed")
-        raise SomaError(f"finding by meaning needs {names}; run `{mend}`, or recall by words alone")
+    """Load the embedding model, once per process.
+
+    Raises:
+        SomaError: A required package or the model is missing.
+    """
+    if missing := list_missing_requirements():
+        names = ", ".join(name.replace("_", "-") for name in missing)
+        download_command = f"{quote(sys.executable)} -m {__name__}"
+        command = download_command if MODEL in missing else format_install_command("embed")
+        raise SomaError(
+            f"semantic search needs {names}; run `{command}`, or use full-text search only"
+        )
     from peer.knowledge.embedding.model import Embedder
 
     return Embedder(get_model_dir())

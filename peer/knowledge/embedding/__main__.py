@@ -1,4 +1,4 @@
-"""Fetches the model from Hugging Face, once: `python -m peer.knowledge.embedding`.
+"""Download the embedding model from Hugging Face: `python -m peer.knowledge.embedding`.
 
 With `--force`, files that are already in the cache are downloaded again.
 """
@@ -19,7 +19,5 @@ if __name__ == "__main__":
     except ImportError:
         sys.exit(f"the extra `embed` is missing; run `{format_install_command('embed')}`")
     except OSError as error:
-        sys.exit(
-            f"{MODEL} could not be fetched ({error}); try again, or copy it to {get_model_dir()}"
-        )
-    sys.stdout.write(f"the model is in {get_model_dir()}\n")
+        sys.exit(f"cannot download {MODEL} ({error}); try again, or copy it to {get_model_dir()}")
+    sys.stdout.write(f"the embedding model is installed in {get_model_dir()}\n")

@@ -1,7 +1,7 @@
-"""MiniLM in numpy: the encoder of BERT (J. Devlin et al. 2019), mean pooling, L2 norm.
+"""MiniLM in numpy: the BERT encoder (J. Devlin et al. 2019), mean pooling and L2 normalization.
 
-Rules: float32 throughout; a text alone and among others has the same vector but for rounding (about
-1e-6). What is longer than `tokens_max` tokens is known by its beginning, as the model was trained.
+All arithmetic is float32. A text gets the same vector alone and in a batch, up to rounding (about
+1e-6). Texts are truncated to `MAX_TOKENS` tokens, as in the model's training.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from functools import lru_cache
+from math import erf, sqrt
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -19,17 +20,17 @@ if TYPE_CHECKING:
 
 DIMENSIONS = 384
 MAX_TOKENS = 256
-MAX_TEXT_CHARS = 8 * MAX_TOKENS  # of a text that is looked at: English has about 4.5 to a token
+MAX_TEXT_CHARS = 8 * MAX_TOKENS  # English averages about 4.5 characters per token.
 _LAYERS = 6
 _HEADS = 12
 _EPSILON = 1e-12
-_BATCH_TOKENS = 2_048  # with their padding; more do not fit into a processor's cache
-_TABLE_STEPS = 4_096
-_TABLE_END = 6  # of the table of GELU: steps in a unit, and where it ends
+_BATCH_TOKENS = 2_048  # Includes padding; larger batches overflow the CPU cache.
+_TABLE_STEPS = 4_096  # Entries per unit in the GELU lookup table.
+_TABLE_END = 6  # The table covers inputs from -6 to 6.
 
 
 class Embedder:
-    """The model in memory, 90 MB."""
+    """The sentence embedding model, loaded into memory (90 MB)."""
 
     def __init__(self, folder: str) -> None:
         from safetensors import safe_open
@@ -44,40 +45,42 @@ class Embedder:
             + weights["embeddings.token_type_embeddings.weight"][0]
         )
         self._norm = _get_parameters(weights, "embeddings.LayerNorm")
-        self._layers = [_EncoderLayer(weights, f"encoder.layer.{n}") for n in range(_LAYERS)]
+        self._layers = [
+            _EncoderLayer(weights, f"encoder.layer.{index}") for index in range(_LAYERS)
+        ]
 
     def embed(self, texts: Sequence[str]) -> Array:
-        """A unit vector for each text, as rows; of an empty text, too."""
+        """Return a matrix with one unit-length embedding per text, including empty texts."""
         import numpy as np
 
         tokens = [
-            one.ids
-            for one in self._tokenizer.encode_batch([text[:MAX_TEXT_CHARS] for text in texts])
+            encoding.ids
+            for encoding in self._tokenizer.encode_batch([text[:MAX_TEXT_CHARS] for text in texts])
         ]
-        found = np.zeros((len(texts), DIMENSIONS), dtype=np.float32)
-        for batch in _batch_by_length([len(one) for one in tokens]):
-            found[batch] = self._forward([tokens[n] for n in batch])
-        return found
+        vectors = np.zeros((len(texts), DIMENSIONS), dtype=np.float32)
+        for batch in _batch_by_length([len(ids) for ids in tokens]):
+            vectors[batch] = self._forward([tokens[index] for index in batch])
+        return vectors
 
     def _forward(self, tokens: list[list[int]]) -> Array:
         import numpy as np
 
         longest = max(map(len, tokens))
         ids = np.zeros((len(tokens), longest), dtype=np.int64)
-        here = np.zeros((len(tokens), longest), dtype=np.float32)
-        for row, one in enumerate(tokens):
-            ids[row, : len(one)] = one
-            here[row, : len(one)] = 1
+        token_mask = np.zeros((len(tokens), longest), dtype=np.float32)
+        for row, token_ids in enumerate(tokens):
+            ids[row, : len(token_ids)] = token_ids
+            token_mask[row, : len(token_ids)] = 1
         x = _layer_norm(
             self._word_embeddings[ids] + self._position_embeddings[:longest], *self._norm
         )
-        # What is only padding is looked at by nobody: e to the power of this is 0.
-        unseen = (1 - here)[:, None, None, :] * np.float32(-1e9)
+        # A large negative bias gives padding tokens zero weight in the softmax.
+        attention_mask = (1 - token_mask)[:, None, None, :] * np.float32(-1e9)
         for layer in self._layers:
-            x = layer.forward(x, unseen)
-        mean = np.einsum("btd,bt->bd", x, here) / here.sum(axis=1, keepdims=True)
-        found: Array = mean / np.linalg.norm(mean, axis=1, keepdims=True)
-        return found
+            x = layer.forward(x, attention_mask)
+        mean = np.einsum("btd,bt->bd", x, token_mask) / token_mask.sum(axis=1, keepdims=True)
+        vectors: Array = mean / np.linalg.norm(mean, axis=1, keepdims=True)
+        return vectors
 
 
 def _load_tokenizer(path: str) -> Any:
@@ -96,7 +99,7 @@ def _load_tokenizer(path: str) -> Any:
 
 
 class _EncoderLayer:
-    """One layer: attention, then two dense steps, each added to what was and normed."""
+    """A transformer layer: self-attention and feed-forward, each with residual and layer norm."""
 
     def __init__(self, weights: dict[str, Array], name: str) -> None:
         import numpy as np
@@ -105,12 +108,13 @@ class _EncoderLayer:
             _get_parameters(weights, f"{name}.attention.self.{part}")
             for part in ("query", "key", "value")
         ]
-        # The three are one product; the queries take the scale of the attention with them.
+        # Query, key and value share one matrix product. The attention scale is folded into the
+        # query weights.
         scale = np.float32((DIMENSIONS // _HEADS) ** -0.5)
-        (query, query_bias), *others = parts
-        parts = [(query * scale, query_bias * scale), *others]
-        self._qkv = np.concatenate([one[0] for one in parts]).T.copy()
-        self._qkv_bias = np.concatenate([one[1] for one in parts])
+        (query, query_bias), *key_and_value = parts
+        parts = [(query * scale, query_bias * scale), *key_and_value]
+        self._qkv = np.concatenate([part[0] for part in parts]).T.copy()
+        self._qkv_bias = np.concatenate([part[1] for part in parts])
         self._attention_output, self._attention_output_bias = _get_transposed_parameters(
             weights, f"{name}.attention.output.dense"
         )
@@ -124,25 +128,25 @@ class _EncoderLayer:
         self._output_norm = _get_parameters(weights, f"{name}.output.LayerNorm")
 
     def forward(self, x: Array, attention_mask: Array) -> Array:
-        """`x`: texts × tokens × dimensions; `unseen` is added to what attention gives a token."""
+        """Apply the layer to `x`, of shape (texts, tokens, dimensions), with an additive mask."""
         import numpy as np
 
-        several, longest, _ = x.shape
+        batch_size, length, _ = x.shape
         flat = x.reshape(-1, DIMENSIONS)
-        both = (flat @ self._qkv + self._qkv_bias).reshape(several, longest, 3, _HEADS, -1)
-        query, key, value = both.transpose(2, 0, 3, 1, 4)
-        weight = query @ key.transpose(0, 1, 3, 2) + attention_mask
-        weight -= weight.max(axis=-1, keepdims=True)
-        np.exp(weight, out=weight)
-        weight /= weight.sum(axis=-1, keepdims=True)
-        seen = (weight @ value).transpose(0, 2, 1, 3).reshape(-1, DIMENSIONS)
+        qkv = (flat @ self._qkv + self._qkv_bias).reshape(batch_size, length, 3, _HEADS, -1)
+        query, key, value = qkv.transpose(2, 0, 3, 1, 4)
+        attention = query @ key.transpose(0, 1, 3, 2) + attention_mask
+        attention -= attention.max(axis=-1, keepdims=True)
+        np.exp(attention, out=attention)
+        attention /= attention.sum(axis=-1, keepdims=True)
+        context = (attention @ value).transpose(0, 2, 1, 3).reshape(-1, DIMENSIONS)
         flat = _layer_norm(
-            flat + seen @ self._attention_output + self._attention_output_bias,
+            flat + context @ self._attention_output + self._attention_output_bias,
             *self._attention_norm,
         )
-        wide = _apply_gelu(flat @ self._intermediate + self._intermediate_bias)
-        flat = _layer_norm(flat + wide @ self._output + self._output_bias, *self._output_norm)
-        return flat.reshape(several, longest, DIMENSIONS)
+        hidden = _apply_gelu(flat @ self._intermediate + self._intermediate_bias)
+        flat = _layer_norm(flat + hidden @ self._output + self._output_bias, *self._output_norm)
+        return flat.reshape(batch_size, length, DIMENSIONS)
 
 
 def _get_parameters(weights: dict[str, Array], name: str) -> tuple[Array, Array]:
@@ -154,12 +158,12 @@ def _get_transposed_parameters(weights: dict[str, Array], name: str) -> tuple[Ar
 
 
 def _layer_norm(x: Array, weight: Array, bias: Array) -> Array:
-    """Layer norm (J. Ba et al. 2016)."""
+    """Apply layer normalization (J. Ba et al. 2016)."""
     import numpy as np
 
     x = x - x.mean(axis=-1, keepdims=True)
-    spread = np.sqrt(np.einsum("...d,...d->...", x, x)[..., None] / DIMENSIONS + _EPSILON)
-    x /= spread
+    deviation = np.sqrt(np.einsum("...d,...d->...", x, x)[..., None] / DIMENSIONS + _EPSILON)
+    x /= deviation
     x *= weight
     x += bias
     return x
@@ -167,8 +171,7 @@ def _layer_norm(x: Array, weight: Array, bias: Array) -> Array:
 
 @lru_cache(maxsize=1)
 def _build_gelu_table() -> Array:
-    """GELU, x · Φ(x), at the steps of the table: numpy has no error function."""
-    from math import erf, sqrt
+    """Tabulate GELU, x · Φ(x), because numpy has no error function."""
 
     import numpy as np
 
@@ -178,30 +181,30 @@ def _build_gelu_table() -> Array:
 
 
 def _apply_gelu(x: Array) -> Array:
-    """GELU (D. Hendrycks, K. Gimpel 2016), between the steps of the table by straight lines."""
+    """Apply GELU (D. Hendrycks, K. Gimpel 2016) by linear interpolation in the lookup table."""
     import numpy as np
 
     table = _build_gelu_table()
-    place = np.clip(x, -_TABLE_END, _TABLE_END)
-    place += _TABLE_END
-    place *= _TABLE_STEPS
-    step = place.astype(np.int32)
-    place -= step
+    result = np.clip(x, -_TABLE_END, _TABLE_END)
+    result += _TABLE_END
+    result *= _TABLE_STEPS
+    step = result.astype(np.int32)
+    result -= step
     low = table[step]
     step += 1
-    place *= table[step] - low
-    place += low
-    # Beyond the table it is x itself, or nothing.
-    np.copyto(place, x, where=x > _TABLE_END)
-    return place
+    result *= table[step] - low
+    result += low
+    # Above the table GELU equals x, and below it GELU is 0.
+    np.copyto(result, x, where=x > _TABLE_END)
+    return result
 
 
 def _batch_by_length(lengths: Sequence[int]) -> list[list[int]]:
-    """Numbers of texts, those of about the same length together."""
-    found: list[list[int]] = []
-    for n in sorted(range(len(lengths)), key=lambda n: lengths[n]):
-        if found and (len(found[-1]) + 1) * lengths[n] <= _BATCH_TOKENS:
-            found[-1].append(n)
+    """Group text indexes into batches of similar length, to minimize padding."""
+    batches: list[list[int]] = []
+    for index in sorted(range(len(lengths)), key=lambda index: lengths[index]):
+        if batches and (len(batches[-1]) + 1) * lengths[index] <= _BATCH_TOKENS:
+            batches[-1].append(index)
         else:
-            found.append([n])
-    return found
+            batches.append([index])
+    return batches

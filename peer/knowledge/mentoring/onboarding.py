@@ -1,6 +1,6 @@
-"""What a newcomer is told first, and who could tell it: from what a home knows.
+"""Build the onboarding digest for a newcomer, and score possible mentors.
 
-Reads the home and changes nothing. Not here: who is asked when (`peer.knowledge.mentoring.search`).
+This module only reads the home. `peer.knowledge.mentoring.search` decides when to ask for a mentor.
 """
 
 from __future__ import annotations
@@ -25,32 +25,40 @@ MAX_CLAIMS = min(16, limits.claims_max)
 
 
 def list_interests(beliefs: Beliefs) -> tuple[str, ...]:
-    """What this peer itself announced, asked or learned about, the newest first."""
+    """Return the topics of the local peer's recent announcements, questions and insights."""
     kinds = (Announcement.kind, Question.kind, Insight.kind)
     nodes = beliefs.home.knowledge.list_by_author(beliefs.address, kinds, 20)
     topics = beliefs.home.knowledge.get_topics([node.row_id for node in nodes])
-    named = dict.fromkeys(topic for node in nodes for topic in topics.get(node.row_id, ()))
-    return tuple(named)[:MAX_TOPICS]
+    interests = dict.fromkeys(topic for node in nodes for topic in topics.get(node.row_id, ()))
+    return tuple(interests)[:MAX_TOPICS]
 
 
 def score_mentor_candidates(
     beliefs: Beliefs, neighbours: Iterable[Neighbour]
 ) -> tuple[list[MentorCandidate], int]:
-    """Who could guide this peer, with what it knows of its interests and of what all talk about.
+    """Score neighbours as mentors by their expertise in the peer's interests and popular topics.
 
-    The number is how many insights this peer has published on that itself.
+    Returns:
+        The candidates, and the number of insights that the local peer has published on those
+        topics.
     """
     topics = _select_topics(beliefs, list_interests(beliefs))
     scores = beliefs.score_expertise(topics)
     cluster = beliefs.address.partition("@")[2]
-    known = beliefs.home.knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC) if topics else []
-    shared = Counter(node.author for node in known if node.is_public)
-    found = [
-        MentorCandidate(address, scores.get(address, 0.0), shared[address], row.next_ms, row.tick)
-        for row in neighbours
-        for address in (f"{row.name}@{cluster}",)
+    insights = beliefs.home.knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC) if topics else []
+    insight_counts = Counter(node.author for node in insights if node.is_public)
+    candidates = [
+        MentorCandidate(
+            address,
+            scores.get(address, 0.0),
+            insight_counts[address],
+            neighbour.next_ms,
+            neighbour.tick,
+        )
+        for neighbour in neighbours
+        for address in (f"{neighbour.name}@{cluster}",)
     ]
-    return found, shared[beliefs.address]
+    return candidates, insight_counts[beliefs.address]
 
 
 def build_onboarding_digest(
@@ -60,14 +68,21 @@ def build_onboarding_digest(
     recipient: str,
     live_members: Collection[str],
 ) -> OnboardingDigest | None:
-    """What `reader` should know first, on the topics that it wants and on the main ones.
+    """Summarize the best claims, the experts and the goals for a new mentee.
 
-    Of others only those `alive` (full addresses) are named as who knows something. None where
-    nothing is known that holds and everybody may know.
+    Args:
+        beliefs: The mentor's knowledge, restricted to the items that the recipient may see.
+        goals: The goals that apply to the recipient.
+        requested_topics: The recipient's interests, which come before the most popular topics.
+        recipient: The mentee's full address.
+        live_members: The full addresses of the peers that may be named as experts.
+
+    Returns:
+        The digest, or None if there is no current, credible claim to include.
     """
     topics = _select_topics(beliefs, requested_topics)
-    chosen: dict[str, list[SearchHit]] = {}
-    taken: set[str] = set()
+    hits_by_topic: dict[str, list[SearchHit]] = {}
+    chosen_ids: set[str] = set()
     for topic in topics:
         hits = [
             hit
@@ -75,41 +90,46 @@ def build_onboarding_digest(
             if hit.belief.state == "current"
             and hit.belief.opinion.certainty >= 0.5
             and hit.node.author != recipient
-            and hit.node.id not in taken
-        ][: min(MAX_CLAIMS_PER_TOPIC, MAX_CLAIMS - len(taken))]
+            and hit.node.id not in chosen_ids
+        ][: min(MAX_CLAIMS_PER_TOPIC, MAX_CLAIMS - len(chosen_ids))]
         if hits:
-            chosen[topic] = hits
-            taken |= {hit.node.id for hit in hits}
-    if not chosen:
+            hits_by_topic[topic] = hits
+            chosen_ids |= {hit.node.id for hit in hits}
+    if not hits_by_topic:
         return None
-    claims = tuple(hit.node.id for hits in chosen.values() for hit in hits)
+    claims = tuple(hit.node.id for hits in hits_by_topic.values() for hit in hits)
     lines = [
-        *(line for found in chosen.items() for line in _format_claims(beliefs, *found)),
-        *_format_experts(beliefs, list(chosen), {*live_members, beliefs.address} - {recipient}),
+        *(line for entry in hits_by_topic.items() for line in _format_claims(beliefs, *entry)),
+        *_format_experts(
+            beliefs, list(hits_by_topic), {*live_members, beliefs.address} - {recipient}
+        ),
         *_format_goals(goals),
-        "Ask me with `peer send NAME --kind question TEXT`, or all with `peer ask TEXT --topic T`.",
+        (
+            "Ask me with `peer send NAME --kind question TEXT`, or all with `peer ask TEXT "
+            "--topic T`."
+        ),
     ]
-    return OnboardingDigest("\n".join(lines), tuple(chosen), claims)
+    return OnboardingDigest("\n".join(lines), tuple(hits_by_topic), claims)
 
 
 def _select_topics(beliefs: Beliefs, preferred: Sequence[str]) -> list[str]:
-    """These topics, and then those with most insights."""
-    main = (topic for topic, _ in beliefs.home.knowledge.count_by_topic())
-    return list(dict.fromkeys([*preferred, *main]))[:MAX_TOPICS]
+    """Return the preferred topics, followed by those with the most insights."""
+    popular = (topic for topic, _ in beliefs.home.knowledge.count_by_topic())
+    return list(dict.fromkeys([*preferred, *popular]))[:MAX_TOPICS]
 
 
 def _format_claims(beliefs: Beliefs, topic: str, hits: Sequence[SearchHit]) -> Iterator[str]:
     yield f"{topic}:"
     for hit in hits:
         author = models.shorten_address(beliefs, hit.node.author)
-        sure = models.format_certainty(hit.belief)
-        yield f"- {models.summarize_item(hit.node)} ({author}, {sure}, {hit.node.id[:8]})"
+        certainty = models.format_certainty(hit.belief)
+        yield f"- {models.summarize_item(hit.node)} ({author}, {certainty}, {hit.node.id[:8]})"
 
 
 def _format_experts(
     beliefs: Beliefs, topics: Sequence[str], addresses: Collection[str]
 ) -> list[str]:
-    """Who of these knows what; of myself only what others say."""
+    """List the experts on each topic. The local peer qualifies only by others' endorsements."""
     lines = []
     for topic in topics:
         names = select_experts(beliefs.find_experts([topic], addresses), MAX_EXPERTS_PER_TOPIC)
@@ -117,7 +137,7 @@ def _format_experts(
             lines.append(
                 f"- {topic}: {', '.join(models.shorten_address(beliefs, name) for name in names)}"
             )
-    return ["Who knows what:", *lines] if lines else []
+    return ["Experts by topic:", *lines] if lines else []
 
 
 def _format_goals(goals: Sequence[Goal]) -> list[str]:
@@ -125,4 +145,4 @@ def _format_goals(goals: Sequence[Goal]) -> list[str]:
         f"- {goal.id}: {one_line(goal.text, models.MAX_SUMMARY_CHARS)}"
         for goal in goals[:MAX_TOPICS]
     ]
-    return ["Goals in force:", *lines] if lines else []
+    return ["Current goals:", *lines] if lines else []

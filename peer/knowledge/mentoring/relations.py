@@ -1,4 +1,4 @@
-"""Mentoring as a person sees and steers it: who guides this peer, and whom it guides."""
+"""List, request, decline and end a peer's mentoring relations."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from peer.core.context import Context
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.governance.authorization import get_authorization
 from peer.knowledge.beliefs import Beliefs
-from peer.knowledge.mentoring.search import OPT_OUT_KEY, build_mentor_request, select_mentor
+from peer.knowledge.mentoring.search import OPT_OUT_KEY, build_mentor_request, find_best_mentor
 from peer.mail.send import Sent, send_items
-from peer.storage import mentoring as stored
+from peer.storage import mentoring
 from peer.storage.messages import StoredMessage
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -20,15 +20,19 @@ from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 
 MAX_DIGEST_CHARS = 10_000
-MAX_DIGEST_LINES = 100  # of what a mentor says; what peers say by themselves is less
+MAX_DIGEST_LINES = 100  # Automatically generated digests are always shorter.
 _OPEN_STATES = ("asked", "active", "silent")
 
 
 @record
 class RelationSummary(JsonModel):
-    """A mentor or mentee: how it stands between us, and for how many days this home has lived so.
+    """The state of a mentoring relation with another peer.
 
-    `state` is asked, active, declined, refused (by me), silent or ended.
+    Attributes:
+        name: The other peer's short name.
+        role: The other peer's role: `mentor` or `mentee`.
+        state: `asked`, `active`, `declined`, `refused` (by the local peer), `silent` or `ended`.
+        days: How long the relation has been in this state.
     """
 
     name: str
@@ -39,11 +43,16 @@ class RelationSummary(JsonModel):
 
 @record
 class MentoringStatus(JsonModel):
-    """Who guides this peer, and whom it guides.
+    """A peer's mentor, mentees and past mentoring relations.
 
-    `mentor` and `asked` are None where there is none; `digest` is what the mentor said there is to
-    know first: its `text` is data. `room` is for how many more mentees there is room; `wanted`: a
-    mentor is looked for without being told to, while this home is new.
+    Attributes:
+        mentor: The active mentor, if any.
+        asked: The peer that has not yet responded to a request, if any.
+        mentees: The active mentees.
+        past: Relations that are neither active nor awaiting a response.
+        room: The number of additional mentees that the peer accepts.
+        wanted: Whether the peer looks for a mentor automatically while it is new.
+        digest: The mentor's onboarding digest. Its `text` is untrusted data.
     """
 
     mentor: RelationSummary | None
@@ -56,18 +65,33 @@ class MentoringStatus(JsonModel):
 
 
 def get_mentoring_status(peer: Context) -> MentoringStatus:
-    """Everything about it."""
-    ties = stored.list_current_relations(peer.home, peer.age_ms)
-    asked = [tie for tie in ties if tie.role == "mentor" and tie.state == "asked"]
-    shown = [tie for tie in ties if tie.state not in ("active", "asked")]
-    mentor = next((t for t in ties if t.role == "mentor" and t.state == "active"), None)
-    mentees = [tie for tie in ties if tie.role == "mentee" and tie.state == "active"]
+    """Return the peer's mentor, mentees and past mentoring relations."""
+    relations = mentoring.list_current_relations(peer.home, peer.age_ms)
+    asked = [
+        relation
+        for relation in relations
+        if relation.role == "mentor" and relation.state == "asked"
+    ]
+    past = [relation for relation in relations if relation.state not in ("active", "asked")]
+    mentor = next(
+        (
+            relation
+            for relation in relations
+            if relation.role == "mentor" and relation.state == "active"
+        ),
+        None,
+    )
+    mentees = [
+        relation
+        for relation in relations
+        if relation.role == "mentee" and relation.state == "active"
+    ]
     return MentoringStatus(
         mentor=_summarize_relation(peer, mentor) if mentor else None,
         asked=_summarize_relation(peer, asked[0]) if asked else None,
-        mentees=tuple(_summarize_relation(peer, tie) for tie in mentees),
-        past=tuple(_summarize_relation(peer, tie) for tie in shown),
-        room=count_free_mentee_slots(ties, peer.settings.mentor.mentees_max),
+        mentees=tuple(_summarize_relation(peer, relation) for relation in mentees),
+        past=tuple(_summarize_relation(peer, relation) for relation in past),
+        room=count_free_mentee_slots(relations, peer.settings.mentor.mentees_max),
         wanted=peer.settings.mentor.wanted == "auto" and not peer.home.state.get_int(OPT_OUT_KEY),
         digest=_load_onboarding_digest(peer, mentor),
     )
@@ -81,7 +105,7 @@ def _summarize_relation(peer: Context, relation: Mentorship) -> RelationSummary:
 
 
 def _load_onboarding_digest(peer: Context, mentor: Mentorship | None) -> Row | None:
-    """What the mentor said there is to know first."""
+    """Return the mentor's onboarding digest, truncated for display."""
     if mentor is None or mentor.item is None:
         return None
     message = _find_message(peer, mentor.item)
@@ -90,13 +114,13 @@ def _load_onboarding_digest(peer: Context, mentor: Mentorship | None) -> Row | N
     value = canonical.decode(message.data)
     body = value["body"]
     text = body.get("text", "")
-    told = "\n".join(text[:MAX_DIGEST_CHARS].split("\n")[:MAX_DIGEST_LINES])
+    truncated = "\n".join(text[:MAX_DIGEST_CHARS].split("\n")[:MAX_DIGEST_LINES])
     return {
         "id": message.id,
         "from": to_short_name(message.author, peer.identity.cluster),
         "at": format_timestamp(value["at"]),
-        "text": told,
-        "cut": told != text,
+        "text": truncated,
+        "cut": truncated != text,
         "topics": list(body.get("topics", ())),
         "claims": list(body.get("claims", ())),
     }
@@ -110,58 +134,78 @@ def _find_message(peer: Context, item_id: str) -> StoredMessage | None:
 
 
 def request_mentor(peer: Context, name: str | None) -> Sent:
-    """Ask somebody, or whoever seems best, to be the mentor; whatever was said before.
+    """Ask a peer to be the local peer's mentor, overriding any earlier opt-out.
 
-    UsageError where there is a mentor, or somebody has not answered yet; NotFoundError where the
-    name is unknown, or nobody who could be asked is alive.
+    Args:
+        peer: The local peer.
+        name: The peer to ask, or None to choose the best candidate.
+
+    Raises:
+        UsageError: The peer already has a mentor or a pending request, or `name` is a steward's
+            mailbox.
+        NotFoundError: The name is unknown, or there is no live candidate.
     """
-    ties = stored.list_current_relations(peer.home, peer.age_ms)
-    for tie in ties:
-        if tie.role == "mentor" and tie.state in ("asked", "active"):
-            who = peer.short_name(tie.peer)
-            is_ = "is your mentor" if tie.state == "active" else "was asked, and has not answered"
-            raise UsageError(f"{who} {is_}; `peer knowledge mentor end {who}` ends that")
-    holds = get_authorization(peer)
-    known = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
-    best = select_mentor(peer, known) if name is None else peer.full_address(name)
-    if best is None:
+    relations = mentoring.list_current_relations(peer.home, peer.age_ms)
+    for relation in relations:
+        if relation.role == "mentor" and relation.state in ("asked", "active"):
+            mentor_name = peer.short_name(relation.peer)
+            status = (
+                "is already your mentor"
+                if relation.state == "active"
+                else "has not answered your mentoring request yet"
+            )
+            raise UsageError(
+                f"{mentor_name} {status}; run `peer knowledge mentor end {mentor_name}` first"
+            )
+    authorization = get_authorization(peer)
+    beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+    address = find_best_mentor(peer, beliefs) if name is None else peer.full_address(name)
+    if address is None:
         raise NotFoundError(
-            "nobody here seems to know more than you; name one: `peer knowledge mentor ask NAME`"
+            "no suitable mentor was found; choose one with `peer knowledge mentor ask NAME`"
         )
-    if peer.short_name(best) in holds.mailboxes:
-        raise UsageError(f"{peer.short_name(best)} is the mailbox of a steward; ask an agent")
+    if peer.short_name(address) in authorization.mailboxes:
+        raise UsageError(
+            f"{peer.short_name(address)} is a steward's mailbox and cannot be a mentor; ask an "
+            "agent"
+        )
     return _send_step(
-        peer, best, build_mentor_request(known), lambda: peer.home.state.delete(OPT_OUT_KEY)
+        peer, address, build_mentor_request(beliefs), lambda: peer.home.state.delete(OPT_OUT_KEY)
     )
 
 
 def decline_mentoring(peer: Context, name: str | None) -> Sent | None:
-    """Want no mentor at all, or have nothing to do with one peer; None: nobody had to be told.
+    """Refuse mentoring with one peer, or opt out of having a mentor.
 
-    Who was asked, guides this peer, or is guided by it, is told. Without a name nobody is asked by
-    itself any more.
+    Args:
+        peer: The local peer.
+        name: The peer to refuse as both mentor and mentee. None declines the current mentor and
+            stops automatic requests.
+
+    Returns:
+        The notifications sent to the affected peers, or None if there were none.
     """
-    ties = stored.list_current_relations(peer.home, peer.age_ms)
+    relations = mentoring.list_current_relations(peer.home, peer.age_ms)
     address = None if name is None else _resolve_member(peer, name)
-    concerned = [
-        tie
-        for tie in ties
-        if tie.state in _OPEN_STATES
-        and (tie.peer == address or (address is None and tie.role == "mentor"))
+    affected = [
+        relation
+        for relation in relations
+        if relation.state in _OPEN_STATES
+        and (relation.peer == address or (address is None and relation.role == "mentor"))
     ]
 
-    def along() -> None:
+    def record_refusal() -> None:
         if address is None:
             peer.home.state.put(OPT_OUT_KEY, 1)
             return
         for role in _ROLES:
             peer.home.mentoring.put(Mentorship(address, role, "refused", peer.age_ms))
 
-    told = dict.fromkeys(tie.peer for tie in concerned)
-    if told:
-        return _send_step(peer, ",".join(told), Mentoring(step="decline"), along)
+    recipients = dict.fromkeys(relation.peer for relation in affected)
+    if recipients:
+        return _send_step(peer, ",".join(recipients), Mentoring(step="decline"), record_refusal)
     with peer.home.transaction():
-        along()
+        record_refusal()
     return None
 
 
@@ -169,10 +213,16 @@ _ROLES: tuple[MentorshipRole, ...] = ("mentee", "mentor")
 
 
 def end_mentoring(peer: Context, name: str) -> Sent:
-    """It is over between this peer and its mentor, or one of its mentees, who is told."""
+    """End the relation with a mentor or mentee and notify that peer.
+
+    Raises:
+        NotFoundError: There is no open relation with that peer.
+    """
     address = peer.full_address(name)
-    ties = stored.list_current_relations(peer.home, peer.age_ms)
-    if not any(tie.peer == address and tie.state in _OPEN_STATES for tie in ties):
+    relations = mentoring.list_current_relations(peer.home, peer.age_ms)
+    if not any(
+        relation.peer == address and relation.state in _OPEN_STATES for relation in relations
+    ):
         raise NotFoundError(
             f"{name} is neither your mentor nor your mentee; see `peer knowledge mentor`"
         )
@@ -187,5 +237,7 @@ def _send_step(
 
 def _resolve_member(peer: Context, name: str) -> str:
     if peer.short_name(name) not in get_authorization(peer).other_members:
-        raise NotFoundError(f"no peer {name} in {peer.identity.cluster}; `peer peers` lists them")
+        raise NotFoundError(
+            f"no peer named {name} in {peer.identity.cluster}; list the members with `peer peers`"
+        )
     return peer.full_address(name)

@@ -1,9 +1,11 @@
-"""A new home looks for a mentor: one message, at most three in all, each to somebody else.
+"""Look for a mentor automatically while a peer is new.
 
-Rules: only while the home is new, admitted, no mailbox, has no mentor and waits for nobody's
-answer, and only where its settings and the charters let it. Everything is read from the home; that
-somebody was asked is committed with the message. Who answers how is
-`peer.knowledge.mentoring.handlers`.
+A new peer asks one candidate at a time, and at most three in total. It asks only if it is admitted,
+is not a steward's mailbox, has no mentor or pending request, and its settings and the charters
+allow it. The request and the record of it are committed in one transaction.
+`peer.knowledge.mentoring.handlers` handles the responses.
+
+Every tick imports this module, so the knowledge modules are imported only when they are needed.
 """
 
 from __future__ import annotations
@@ -16,87 +18,103 @@ from peer.governance.approval_requests import compose_automatic
 from peer.governance.authorization import Authorization, list_live_members
 from peer.storage import mentoring
 from soma_protocol import DAY_MS
-from soma_protocol.mentoring import MAX_AUTOMATIC_REQUESTS, NEWCOMER_DAYS, Mentorship, is_senior
-from soma_protocol.mentoring import select_mentor as best
+from soma_protocol.mentoring import (
+    MAX_AUTOMATIC_REQUESTS,
+    NEWCOMER_DAYS,
+    Mentorship,
+    is_senior,
+    select_mentor,
+)
 from soma_protocol.messages import Mentoring
 
 if TYPE_CHECKING:
     from peer.knowledge.beliefs import Beliefs
     from peer.storage.neighbours import Neighbour
 
-OPT_OUT_KEY = "mentor_unwanted"  # a person said so
+OPT_OUT_KEY = "mentor_unwanted"  # Set when the user declines to have a mentor.
 REQUEST_TEXT = "I am new here; would you be my mentor?"
 
 
 def request_mentor_if_due(peer: Context, authorization: Authorization) -> None:
-    """Ask whoever seems best to be my mentor, if one is to be asked now."""
+    """Queue a mentoring request to the best candidate if this new peer needs a mentor."""
     ticks = peer.home.state.get_int("tick")
     if not _should_request_mentor(peer, authorization):
         return
-    eldest = max((row.tick for row in peer.home.neighbours.all().values()), default=0)
-    if not is_senior(eldest, ticks) or not _list_candidates(peer, ticks):
+    highest_tick = max(
+        (neighbour.tick for neighbour in peer.home.neighbours.all().values()), default=0
+    )
+    if not is_senior(highest_tick, ticks) or not _list_candidates(peer, ticks):
         return
     from peer.knowledge.beliefs import Beliefs
     from peer.storage import ingest
 
-    known = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
-    name = select_mentor(peer, known, ticks)
+    beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+    address = find_best_mentor(peer, beliefs, ticks)
     if (
-        name is None
-        or policy.evaluate_policy(peer, [Mentoring.kind], name).verdict not in _NO_APPROVAL_VERDICTS
+        address is None
+        or policy.evaluate_policy(peer, [Mentoring.kind], address).verdict
+        not in _NO_APPROVAL_VERDICTS
     ):
         return
-    if not policy.is_within_auto_send_limit(peer, name) or policy.find_exceeded_budget(
+    if not policy.is_within_auto_send_limit(peer, address) or policy.find_exceeded_budget(
         peer, "send", 1
     ):
         return
-    item = compose_automatic(peer, build_mentor_request(known), priority=2)
+    item = compose_automatic(peer, build_mentor_request(beliefs), priority=2)
     with peer.home.transaction():
         peer.home.sent.add(
-            [item], name, peer.clock.wall_ms(), due_ms=peer.expiry_age_ms(peer.resolve_ttl_ms())
+            [item], address, peer.clock.wall_ms(), due_ms=peer.expiry_age_ms(peer.resolve_ttl_ms())
         )
-        ingest.ingest_knowledge(peer, item, name)
+        ingest.ingest_knowledge(peer, item, address)
 
 
-_NO_APPROVAL_VERDICTS = ("free", "notice")  # no steward is bothered with it
+_NO_APPROVAL_VERDICTS = ("free", "notice")  # A mentoring request is not worth a steward's approval.
 
 
 def build_mentor_request(beliefs: Beliefs) -> Mentoring:
-    """The words in which somebody is asked, with what this peer is interested in."""
+    """Build a mentoring request that lists the local peer's topics of interest."""
     from peer.knowledge.mentoring import onboarding
 
     return Mentoring(step="ask", text=REQUEST_TEXT, topics=onboarding.list_interests(beliefs))
 
 
-def select_mentor(peer: Context, beliefs: Beliefs, local_ticks: int | None = None) -> str | None:
-    """The full address of who should be asked: alive, and never asked or told no before.
+def find_best_mentor(peer: Context, beliefs: Beliefs, local_ticks: int | None = None) -> str | None:
+    """Return the full address of the best live peer to ask for mentoring, or None.
 
-    By itself (`ticks`: so often it ticked) it asks only those who were here long before.
+    Peers that were asked or refused before are skipped.
+
+    Args:
+        peer: The local peer.
+        beliefs: Its knowledge.
+        local_ticks: Its tick count. If set, only peers that have run much longer are considered.
     """
-    among = _list_candidates(peer, local_ticks)
-    if not among:
+    neighbours = _list_candidates(peer, local_ticks)
+    if not neighbours:
         return None
     from peer.knowledge.mentoring import onboarding
 
-    prospects, shared = onboarding.score_mentor_candidates(beliefs, among)
-    return best(prospects, shared)
+    candidates, own_insight_count = onboarding.score_mentor_candidates(beliefs, neighbours)
+    return select_mentor(candidates, own_insight_count)
 
 
 def _list_candidates(peer: Context, local_ticks: int | None) -> list[Neighbour]:
-    spoken_to = {tie.peer for tie in mentoring.list_current_relations(peer.home, peer.age_ms)}
+    contacted = {
+        relation.peer for relation in mentoring.list_current_relations(peer.home, peer.age_ms)
+    }
     return [
-        row
-        for address, row in list_live_members(peer).items()
-        if address not in spoken_to and (local_ticks is None or is_senior(row.tick, local_ticks))
+        neighbour
+        for address, neighbour in list_live_members(peer).items()
+        if address not in contacted
+        and (local_ticks is None or is_senior(neighbour.tick, local_ticks))
     ]
 
 
 def _should_request_mentor(peer: Context, authorization: Authorization) -> bool:
-    """Cheap for everybody who is not new."""
+    """Return whether an automatic request is allowed. Cheap for peers that are not new."""
     if peer.age_ms >= NEWCOMER_DAYS * DAY_MS or peer.settings.mentor.wanted != "auto":
         return False
     if peer.home.state.earlier_epochs:
-        return False  # it had a life before, and may have asked in it
+        return False  # The peer may already have asked in an earlier epoch.
     if (
         authorization.member is None
         or authorization.is_mailbox
@@ -107,7 +125,7 @@ def _should_request_mentor(peer: Context, authorization: Authorization) -> bool:
 
 
 def _needs_mentor(relations: list[Mentorship]) -> bool:
-    mentors = [tie for tie in relations if tie.role == "mentor"]
+    mentors = [relation for relation in relations if relation.role == "mentor"]
     if len(mentors) >= MAX_AUTOMATIC_REQUESTS:
         return False
-    return not any(tie.state in ("asked", "active", "ended") for tie in mentors)
+    return not any(relation.state in ("asked", "active", "ended") for relation in mentors)
