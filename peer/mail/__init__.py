@@ -1,4 +1,4 @@
-"""What people do with messages: send, read, reply, search, trace, cancel and erase.
+"""User-level messaging: send, read, reply, search, trace, cancel and erase.
 
-This room does *not* care how a message gets there, and that it gets there: see `peer.delivery`.
+Reliable transport is the job of `peer.delivery`.
 """

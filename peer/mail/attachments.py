@@ -1,7 +1,7 @@
-"""Enclosing: a file that somebody names becomes an attachment, durable in the home.
+"""Store files in the home as attachments of outgoing messages.
 
-Rules: a file is read once, a part at a time; one that changes meanwhile is refused, because nobody
-could say what was sent. Only regular files of at most `blob_bytes_max` bytes are taken.
+A file is read once, in chunks. A file that changes meanwhile is rejected, because its sent content
+would be undefined. Only regular files of at most `limits.blob_bytes_max` bytes are accepted.
 """
 
 from __future__ import annotations
@@ -26,7 +26,12 @@ MAX_NAME_CHARS = 200
 
 @record
 class AttachmentSource:
-    """Something to attach: what to call it, and its content, from the beginning at each call."""
+    """A file to attach to a message.
+
+    Attributes:
+        name: The file name that recipients see.
+        read: Returns the content in chunks, from the start on every call.
+    """
 
     name: str
     read: Callable[[], Iterable[bytes]]
@@ -34,39 +39,62 @@ class AttachmentSource:
 
 @record
 class StoredAttachment:
-    """An attachment whose bytes are in the home; `key` is there where they are encrypted."""
+    """An attachment whose content is stored in the home's blob store.
+
+    Attributes:
+        attachment: The public metadata for the item's head.
+        enclosed: The name and key of an encrypted file, which go inside the encrypted body.
+    """
 
     attachment: Attachment
     enclosed: EncryptedAttachment | None
 
 
 def make_file_source(path: str) -> AttachmentSource:
-    """A file of this machine; it is looked at when it is read."""
+    """Return an attachment source for a local file, without opening the file yet."""
     name = os.fsencode(os.path.basename(path)).decode("utf-8", "replace")
-    shown = "".join("_" if ord(c) < 32 or 127 <= ord(c) < 160 else c for c in name)
-    return AttachmentSource(shown[-MAX_NAME_CHARS:], lambda: _read_chunks(path))
+    safe_name = "".join("_" if ord(char) < 32 or 127 <= ord(char) < 160 else char for char in name)
+    return AttachmentSource(safe_name[-MAX_NAME_CHARS:], lambda: _read_chunks(path))
 
 
 def store_attachments(
     peer: Context, sources: Sequence[AttachmentSource], *, encrypted: bool
 ) -> list[StoredAttachment]:
-    """Put every content into the home; UsageError where one cannot be attached."""
+    """Copy files into the home's blob store, so that they can be sent as attachments.
+
+    Args:
+        peer: The sending peer.
+        sources: The files to store.
+        encrypted: Whether to encrypt each file with a fresh key.
+
+    Raises:
+        UsageError: There are too many files, or one is unreadable, too large or being modified.
+    """
     if len(sources) > limits.attachments_max:
         raise UsageError(
-            f"{len(sources)} files; at most {limits.attachments_max} go with a message"
+            f"too many attachments ({len(sources)}); a message can have at most "
+            f"{limits.attachments_max}"
         )
     return [
-        _store_encrypted(peer, one) if encrypted else _store_plain(peer, one) for one in sources
+        _store_encrypted(peer, source) if encrypted else _store_plain(peer, source)
+        for source in sources
     ]
 
 
 def register_attachments(peer: Context, items: Sequence[Item]) -> None:
-    """These items of mine have attachments; inside the transaction that keeps the items."""
+    """Record the attachments of outgoing items, in the transaction that stores the items.
+
+    Raises:
+        HomeError: An attachment is no longer in the blob store.
+    """
     peer.home.attachments.add(items, is_local=True)
     for item in items:
         for file in item.head.attachments:
-            if peer.blobs.get_size(file.sha256) is None:  # taken for a remnant by a tick just now
-                raise HomeError("an attachment vanished from the home; send it again")
+            # A concurrent tick may have deleted the blob as an orphan.
+            if peer.blobs.get_size(file.sha256) is None:
+                raise HomeError(
+                    "an attachment was deleted from the home during sending; send the message again"
+                )
 
 
 def _store_plain(peer: Context, source: AttachmentSource) -> StoredAttachment:
@@ -78,47 +106,54 @@ def _store_encrypted(peer: Context, source: AttachmentSource) -> StoredAttachmen
     from soma_protocol.encryption import EncryptedAttachment, encrypt_parts
 
     key = peer.entropy.random_bytes(32)
-    plain = 0
+    plaintext_bytes = 0
 
-    def counted() -> Iterator[bytes]:
-        nonlocal plain
-        for part in source.read():
-            plain += len(part)
-            yield part
+    def read_and_count() -> Iterator[bytes]:
+        nonlocal plaintext_bytes
+        for chunk in source.read():
+            plaintext_bytes += len(chunk)
+            yield chunk
 
-    sha256, size = peer.blobs.put(_enforce_size_limit(encrypt_parts(key, counted()), source.name))
+    sha256, size = peer.blobs.put(
+        _enforce_size_limit(encrypt_parts(key, read_and_count()), source.name)
+    )
     enclosed = EncryptedAttachment(
-        sha256=sha256, size=plain, name=source.name, key=canonical.encode_base64(key)
+        sha256=sha256, size=plaintext_bytes, name=source.name, key=canonical.encode_base64(key)
     )
     return StoredAttachment(Attachment(sha256=sha256, size=size), enclosed)
 
 
-def _enforce_size_limit(parts: Iterable[bytes], name: str) -> Iterator[bytes]:
+def _enforce_size_limit(chunks: Iterable[bytes], name: str) -> Iterator[bytes]:
     size = 0
-    for part in parts:
-        size += len(part)
+    for chunk in chunks:
+        size += len(chunk)
         if size > limits.blob_bytes_max:
             raise UsageError(
-                f"{name} is larger than {limits.blob_bytes_max >> 20} MiB; send it in parts"
+                f"attachment {name} is larger than {limits.blob_bytes_max >> 20} MiB; send it in "
+                "parts"
             )
-        yield part
+        yield chunk
 
 
 def _read_chunks(path: str) -> Iterator[bytes]:
     try:
-        # Whoever names a FIFO must not wait for its writer.
+        # Without O_NONBLOCK, opening a FIFO would block until it has a writer.
         flags = os.O_RDONLY | getattr(os, "O_NONBLOCK", 0) | getattr(os, "O_BINARY", 0)
         with open(os.open(path, flags), "rb", buffering=0) as file:
             before = os.fstat(file.fileno())
             if not stat.S_ISREG(before.st_mode):
-                raise UsageError(f"{path} is no file that can be attached")
-            read = 0
-            while part := file.read(CHUNK_BYTES):
-                read += len(part)
-                yield part
+                raise UsageError(f"cannot attach {path}: it is not a regular file")
+            bytes_read = 0
+            while chunk := file.read(CHUNK_BYTES):
+                bytes_read += len(chunk)
+                yield chunk
             after = os.fstat(file.fileno())
     except OSError as error:
-        raise UsageError(f"{path} cannot be read ({error.strerror}); check --attach") from error
-    same = (before.st_size, before.st_mtime_ns) == (after.st_size, after.st_mtime_ns)
-    if not same or read != before.st_size:
-        raise UsageError(f"{path} changed while it was read; send it again when it is finished")
+        raise UsageError(
+            f"cannot read {path} ({error.strerror}); check the path given to --attach"
+        ) from error
+    is_unchanged = (before.st_size, before.st_mtime_ns) == (after.st_size, after.st_mtime_ns)
+    if not is_unchanged or bytes_read != before.st_size:
+        raise UsageError(
+            f"{path} changed while it was being read; send it again when it is complete"
+        )

@@ -1,8 +1,8 @@
-"""Taking back a message that nobody has seen, and putting away one that expired.
+"""Cancel a message that has not been sent yet, or dismiss one that has expired.
 
-Rules: only its author can, and only while it is in no page, or is offered no more: a page is signed
-and may have been read. What it said is forgotten; that there was one is known for as long as other
-items are, so that `peer trace` can tell a message that was taken back from a mistyped id.
+Only the author can cancel a message, and only before it is in a page or after it has expired: a
+page is signed and may already have been read. The content is deleted. The id is retained like any
+other, so that `peer trace` can tell a cancelled message from a mistyped id.
 """
 
 from __future__ import annotations
@@ -20,31 +20,38 @@ from soma_protocol.records import record
 
 @record
 class Cancelled(JsonModel):
-    """What `cancel` did: a `queued` message was taken back, or an `expired` one put away."""
+    """The result of cancelling a message: its id and its previous state (`was`)."""
 
     id: str
     was: Literal["queued", "expired"]
 
     def to_json(self) -> Row:
-        """What the command line prints of it with `--json`."""
+        """Return the object that `--json` prints."""
         return JsonModel.to_json(self) | {"state": "cancelled"}
 
 
 def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
-    """Take back the message whose id begins with `prefix`.
+    """Cancel a queued message or dismiss an expired one.
 
-    NotFoundError for an unknown one, UsageError for one of somebody else, SomaError where it is on
-    its way already.
+    Args:
+        home: The author's home.
+        prefix: The start of the message id.
+        now_ms: The current wall-clock time.
+
+    Raises:
+        NotFoundError: No message has that prefix.
+        UsageError: The message is a task offer or was written by another peer.
+        SomaError: The message has already been signed and sent.
     """
     with home.transaction():
         message = home.messages.get(prefix)
-        short = message.id[:8]
+        short_id = message.id[:8]
         if message.kind == TaskOffer.kind:
-            raise UsageError(f"{short} asks to run a task; `peer task stop ID` ends that")
+            raise UsageError(f"{short_id} is a task offer; stop the task with `peer task stop ID`")
         if not message.is_local:
-            raise UsageError(f"{short} is not yours; only its author can take it back")
+            raise UsageError(f"{short_id} is not your message; only its author can cancel it")
         if not home.retention.cancel_item(message.id, now_ms):
-            raise SomaError(f"{short} cannot be taken back, it {_explain_too_late(message, short)}")
+            raise SomaError(f"cannot cancel {short_id}: it {_explain_too_late(message, short_id)}")
         expired = message.state == "expired"
         if message.state == "asked":
             home.approvals.withdraw(message.id, now_ms)
@@ -54,14 +61,14 @@ def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
 
 
 def _explain_too_late(message: StoredMessage, short_id: str) -> str:
-    """Why a message that is in a page stays there, and what its author can do instead."""
+    """Explain why a message in a signed page cannot be cancelled, and suggest an alternative."""
     if message.audience == ALL:
-        return f"is published; `peer erase {short_id}` takes its content away again"
+        return f"is already published; remove its content with `peer erase {short_id}`"
     if message.covered_at is not None or message.processed_at is not None:
-        done = "was received"
+        status = "was already received"
     else:
-        done = "is signed and on its way"
+        status = "was already signed and sent"
     return (
-        f"{done}; write another one (`--reply-to {short_id}`), and next time say `--expires` where it"
-        " need not come late"
+        f"{status}; send a correction with `--reply-to {short_id}`, and use `--expires` for "
+        "messages that must not arrive late"
     )

@@ -1,7 +1,7 @@
-"""Encrypted items at a peer: whose key, and what is in a box that was made for this one.
+"""Look up encryption keys and decrypt the items that are addressed to a peer.
 
-Rules: a home keeps encrypted what came encrypted, and opens it when it is shown or processed; of
-its own it keeps what it wrote. Keys of earlier days open what was encrypted for them.
+A home stores received encrypted items as ciphertext and decrypts them for display or processing. It
+stores the plaintext of its own items. Earlier keys are retained, so that older items stay readable.
 """
 
 from __future__ import annotations
@@ -15,24 +15,31 @@ from soma_protocol.encryption import (
     DecryptedItem,
     DecryptionKey,
     can_encrypt,
+    decrypt_item,
     derive_decryption_key,
     parse_plaintext,
 )
-from soma_protocol.encryption import decrypt_item as decrypt
 from soma_protocol.messages import Item
 
 
 def load_decryption_keys(peer: Context) -> list[DecryptionKey]:
-    """The keys of a peer, newest first."""
-    return (
-        [derive_decryption_key(peer.signer)]
-        if peer.folder is None
-        else keys.load_decryption_keys(peer.folder)
-    )
+    """Return a peer's decryption keys, newest first."""
+    if peer.folder is None:
+        return [derive_decryption_key(peer.signer)]
+    return keys.load_decryption_keys(peer.folder)
 
 
-def decrypt_item(peer: Context, item: Item, audience: str) -> DecryptedItem | None:
-    """What is in an encrypted item that came to `audience`, or that this peer wrote, or None."""
+def decrypt_for_peer(peer: Context, item: Item, audience: str) -> DecryptedItem | None:
+    """Decrypt an item that a peer received or wrote.
+
+    Args:
+        peer: The local peer.
+        item: The encrypted item.
+        audience: The full address that the item was sent to.
+
+    Returns:
+        The decrypted item, or None if none of the peer's keys can decrypt it.
+    """
     return decrypt_with_keys(
         peer.home, item, peer.identity.network, audience, load_decryption_keys(peer)
     )
@@ -41,32 +48,44 @@ def decrypt_item(peer: Context, item: Item, audience: str) -> DecryptedItem | No
 def decrypt_with_keys(
     home: Home, item: Item, network: str, audience: str, decryption_keys: list[DecryptionKey]
 ) -> DecryptedItem | None:
-    """The same for whoever has a home and keys only."""
-    by = load_remote_peer(home.state, item.head.author)
-    network = by.network if by else network
-    plain = home.attachments.get_plaintext(item.id)
-    return (
-        decrypt(item, network, audience, decryption_keys)
-        if plain is None
-        else parse_plaintext(item, plain)
-    )
+    """Decrypt an item with the given keys, or load the stored plaintext of an own item.
+
+    Args:
+        home: The local home.
+        item: The encrypted item.
+        network: The local network id. An author in another cluster uses its own.
+        audience: The full address that the item was sent to.
+        decryption_keys: The keys to try.
+
+    Returns:
+        The decrypted item, or None if no key can decrypt it.
+    """
+    remote_author = load_remote_peer(home.state, item.head.author)
+    network = remote_author.network if remote_author else network
+    plaintext = home.attachments.get_plaintext(item.id)
+    if plaintext is not None:
+        return parse_plaintext(item, plaintext)
+    return decrypt_item(item, network, audience, decryption_keys)
 
 
 def find_encryption_key(peer: Context, address: str) -> str | None:
-    """The key to encrypt with for a member, by the roster in force; None where it names none.
+    """Return the public key for encrypting to a member, or None if no trusted key is known.
 
-    Of a peer of another cluster it is the one that its stewards signed, or that it told me under
-    a key that they signed: any other one may be that of who carries.
+    For a peer in another cluster, the key must be in that cluster's signed roster or be announced
+    under a signing key from it. Any other key could have been substituted by a bridge.
     """
     if "@" in peer.short_name(address):
-        from peer.governance.remote_members import get_remote_member  # few clusters are linked
+        # Deferred: most clusters have no links.
+        from peer.governance.remote_members import get_remote_member
 
-        told = load_remote_peer(peer.home.state, address)
+        remote_peer = load_remote_peer(peer.home.state, address)
         member = get_remote_member(peer, address)
     else:
-        told = None
+        remote_peer = None
         member = authorization.get_authorization(peer).find_member(peer.short_name(address))
-    keys = [one.encryption for one in (member.keys if member else ()) if one.state == "active"]
-    if told and member and member.get_key_state(told.key) == "active":
-        keys.append(told.encryption)
-    return next((key for key in keys if key and can_encrypt(key)), None)
+    candidates = [
+        key.encryption for key in (member.keys if member else ()) if key.state == "active"
+    ]
+    if remote_peer and member and member.get_key_state(remote_peer.key) == "active":
+        candidates.append(remote_peer.encryption)
+    return next((key for key in candidates if key and can_encrypt(key)), None)

@@ -1,8 +1,9 @@
-"""Taking back what was published: it leaves the shared folder, and every home that hears of it.
+"""Erase a published item from the shared folder and from every home that sees the erasure.
 
-Rules: the erasure, and what this home forgets, are one transaction; then pages in the shared folder
-are replaced by the same ones without the item. What cannot be reached now the next ticks replace,
-because its size differs. Nothing can make somebody unread what it has read, or copied.
+The erasure item and the local deletion are committed in one transaction. The pages in the shared
+folder are then replaced by copies without the item. If the folder is unavailable, a later tick
+notices the different size and replaces them. Copies that readers have already made cannot be
+recalled.
 """
 
 from __future__ import annotations
@@ -23,21 +24,33 @@ from soma_protocol.records import record
 
 @record
 class Erased:
-    """What `erase` did; `by` is the item that says so, None where it was erased before."""
+    """The result of erasing a published item.
+
+    Attributes:
+        id: The id of the erased item.
+        by: The id of the erasure item, or None if it had already been erased.
+        state: `delivered` if the shared folder was updated, or `queued` if a later tick will do it.
+    """
 
     id: str
     by: str | None
     state: Literal["queued", "delivered"]
 
-    def as_json(self) -> dict[str, str | None]:
-        """What the command line prints of it with `--json`."""
+    def to_json(self) -> dict[str, str | None]:
+        """Return the object that `--json` prints."""
         return {"id": self.id, "by": self.by, "state": "erased", "share": self.state}
 
 
 def erase_item(peer: Context, prefix: str) -> Erased:
-    """Take back the published item whose id begins with `prefix`.
+    """Erase an item that the local peer published, and tell all peers to delete it.
 
-    NotFoundError for an unknown one, UsageError for what cannot be taken back, and as `send`.
+    Args:
+        peer: The author.
+        prefix: The start of the item's id.
+
+    Raises:
+        NotFoundError: No item has that prefix.
+        UsageError: The item cannot be erased. Errors of `send_items` also propagate.
     """
     message = peer.home.messages.get(prefix)
     _check_erasable(message)
@@ -45,12 +58,12 @@ def erase_item(peer: Context, prefix: str) -> Erased:
     if digest is None:
         return Erased(message.id, None, "delivered")
 
-    def along() -> None:
+    def erase_locally() -> None:
         peer.home.erasures.erase(peer.address, [digest], peer.home.state.age_days, is_local=True)
 
     body = Erasure(items=(digest,))
     sent = send_items(
-        peer, [ALL], [body], re=message.id, thread=message.thread, in_transaction=along
+        peer, [ALL], [body], re=message.id, thread=message.thread, in_transaction=erase_locally
     )
     state: Literal["queued", "delivered"] = "queued" if sent.state == "queued" else "delivered"
     _delete_attachments(peer, message.id)
@@ -64,32 +77,38 @@ def erase_item(peer: Context, prefix: str) -> Erased:
 
 
 def _delete_attachments(peer: Context, item_id: str) -> None:
-    """Its attachments leave this home, where nothing else needs them."""
-    with peer.home.transaction(durable=False):  # whoever sends one meanwhile looks for it in its
-        for name in (
+    """Delete an item's attachments from the home, unless another item needs them."""
+    # The transaction excludes a concurrent send, which checks for its blobs inside its own.
+    with peer.home.transaction(durable=False):
+        for digest in (
             peer.home.attachments.list_for_item(item_id) - peer.home.attachments.list_needed()
         ):
-            peer.blobs.delete(name)
+            peer.blobs.delete(digest)
 
 
 def _check_erasable(message: StoredMessage) -> None:
-    short = message.id[:8]
+    short_id = message.id[:8]
     if message.state in ("asked", "dropped"):
         raise UsageError(
-            f"{short} was never published; where it still waits for a steward's yes"
-            f" `peer outbox cancel {short}` takes it back"
+            f"{short_id} was never published; if it is awaiting approval, cancel it with `peer "
+            f"outbox cancel {short_id}`"
         )
     if not message.is_local:
         raise UsageError(
-            f"{short} is not yours; only its author can take it back. You can contradict it:"
-            f" `peer knowledge dispute {short} --because TEXT`"
+            f"{short_id} is not your item, and only its author can erase it; dispute it with "
+            f"`peer knowledge dispute {short_id} --because TEXT`"
         )
     if message.audience != ALL:
         raise UsageError(
-            f"{short} is a message, which cannot be taken back once it is on its way; while it"
-            f" waits `peer outbox cancel {short}` does"
+            f"{short_id} is a direct message and cannot be erased; if it is still queued, cancel "
+            f"it with `peer outbox cancel {short_id}`"
         )
     if message.kind in (Vote.kind, Certificate.kind):
-        raise UsageError(f"{short} is a vote, and votes stand; the others have counted it")
+        raise UsageError(
+            f"{short_id} is a vote and cannot be erased, because other peers have counted it"
+        )
     if message.kind == Erasure.kind:
-        raise UsageError(f"{short} itself takes something back; publish that again instead")
+        raise UsageError(
+            f"{short_id} is an erasure and cannot be undone; publish the erased content again "
+            "instead"
+        )

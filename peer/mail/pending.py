@@ -1,10 +1,11 @@
-"""Why each of my messages waits, and what to do about it: `peer outbox`.
+"""Explain why each sent message is still unacknowledged, for `peer outbox`.
 
-Rules: read from the home alone, as of the last tick; only where something is not in the shared
-folder yet, and if that is wanted, it is tried whether the folder can be reached. The first cause
-that holds is told, and causes stand in the order in which they must go away: what stops me, what
-stops the reader, what stops the stream, what keeps the page out of the folder, and at last the
-reader's own time.
+The diagnosis uses the home's state as of the last tick. The shared folder is probed only on
+request, and only if a message has not been written to it yet.
+
+The first cause that applies is reported. Causes are checked in the order in which they must be
+resolved: the local peer, the recipient's membership, the stream, writing the page, and finally the
+recipient's own schedule.
 """
 
 from __future__ import annotations
@@ -18,13 +19,14 @@ from peer.core.clock import read_clock
 from peer.core.context import Context
 from peer.core.shared_folder import fetch_marker
 from peer.core.text import format_minute, format_timestamp
+from peer.delivery.cross_cluster import describe_missing_root, rank_bridges
 from peer.delivery.send import has_window_space
 from peer.governance.authorization import get_authorization
 from peer.health.liveness import evaluate_liveness
 from peer.mail.mailbox import Mailbox
 from peer.mail.message import Message
 from peer.storage import statistics
-from peer.storage.messages import StoredMessage as Stored
+from peer.storage.messages import StoredMessage
 from peer.storage.neighbours import Neighbour
 from peer.storage.sent import OutgoingStream
 from soma_protocol import limits
@@ -36,7 +38,13 @@ _SEE_ATTENTION = "see `peer attention`"
 
 
 class DelayCause(NamedTuple):
-    """`reason` is a word that stays, `why` and `next` are for people."""
+    """The reason why a sent message has not been acknowledged.
+
+    Attributes:
+        reason: A stable code for programs.
+        why: An explanation for the user.
+        next: The next step, or what will happen next.
+    """
 
     reason: str
     why: str
@@ -44,87 +52,96 @@ class DelayCause(NamedTuple):
 
 
 def list_pending_messages(peer: Context, *, check_folder: bool = False) -> list[Message]:
-    """What no receipt covers, oldest first, each with `state`, `reason`, `why` and `next`.
+    """Return the unacknowledged messages, oldest first, each with the cause of its delay.
 
-    With `look` the shared folder is looked at where something should be there and is not.
+    Args:
+        peer: The sender.
+        check_folder: Whether to probe the shared folder if a message has not been written to it.
+
+    Returns:
+        Messages with the extra fields `state`, `reason`, `why` and `next`.
     """
-    box = Mailbox(peer.home, peer.identity)
-    readers = dict[str, _RecipientDiagnosis]()
-    stopped = next(_find_local_blockers(peer), None)
-    found = list[tuple[Message, DelayCause]]()
+    mailbox = Mailbox(peer.home, peer.identity)
+    recipients = dict[str, _RecipientDiagnosis]()
+    local_blocker = next(_find_local_blockers(peer), None)
+    diagnosed = list[tuple[Message, DelayCause]]()
     for stored in peer.home.messages.list_unacknowledged():
-        if stored.audience not in readers:
-            readers[stored.audience] = _RecipientDiagnosis(peer, stored.audience)
-        cause = _diagnose_message(stored, stopped, readers[stored.audience])
-        found.append((box.to_pending_message(stored), cause))
-    unsent = check_folder and any(cause.reason == "queued" for _, cause in found)
-    away = _check_shared_folder(peer) if unsent else None
+        if stored.audience not in recipients:
+            recipients[stored.audience] = _RecipientDiagnosis(peer, stored.audience)
+        cause = _diagnose_message(stored, local_blocker, recipients[stored.audience])
+        diagnosed.append((mailbox.to_pending_message(stored), cause))
+    should_probe = check_folder and any(cause.reason == "queued" for _, cause in diagnosed)
+    outage = _check_shared_folder(peer) if should_probe else None
     return [
-        one.with_fields(**(away if away and cause.reason == "queued" else cause)._asdict())
-        for one, cause in found
+        message.with_fields(**(outage if outage and cause.reason == "queued" else cause)._asdict())
+        for message, cause in diagnosed
     ]
 
 
 def _check_shared_folder(peer: Context) -> DelayCause | None:
-    """Why nothing can be put into the shared folder now, where it cannot."""
+    """Return a cause if the shared folder is unavailable."""
     try:
         fetch_marker(peer.identity.share)
     except ShareError as error:
         return DelayCause(
-            "share", f"the shared folder cannot be reached: {error}", "every tick tries again"
+            "share", f"the shared folder cannot be reached: {error}", "each tick will retry"
         )
     return None
 
 
 def _diagnose_message(
-    message: Stored, local_blocker: DelayCause | None, recipient: _RecipientDiagnosis
+    message: StoredMessage, local_blocker: DelayCause | None, recipient: _RecipientDiagnosis
 ) -> DelayCause:
-    short = message.id[:8]
+    short_id = message.id[:8]
     if message.state == "expired":
         return DelayCause(
             "expired",
-            "it expired before it was received",
-            f"send it again, or remove it with `peer outbox cancel {short}`",
+            "the message expired before it was received",
+            f"send it again, or remove it with `peer outbox cancel {short_id}`",
         )
     if message.state == "asked":
         return DelayCause(
             "approval",
-            "a steward has to approve it first",
-            f"a steward runs `peer approve {short}`",
+            "the message needs a steward's approval",
+            f"ask a steward to run `peer approve {short_id}`",
         )
     return local_blocker or recipient.diagnose(message)
 
 
 def _find_local_blockers(peer: Context) -> Iterator[DelayCause]:
-    """What keeps me from sending anything at all."""
+    """Yield the conditions that stop the local peer from sending at all."""
     state = peer.home.state
-    holds = get_authorization(peer)
+    authorization = get_authorization(peer)
     if state.get_text("moved") is not None:
-        yield DelayCause("moved", "this peer has moved to another machine", "use it there")
+        yield DelayCause(
+            "moved", "this peer has moved to another machine", "use the peer on that machine"
+        )
     if state.get_int("left"):
-        back = f"`peer join {quote(peer.identity.share)} --name {peer.name}` brings you back"
-        yield DelayCause("left", "you have left the network", back)
+        remedy = f"rejoin with `peer join {quote(peer.identity.share)} --name {peer.name}`"
+        yield DelayCause("left", "you have left the network", remedy)
     if (paused := state.get_text("paused")) is not None:
         yield DelayCause("paused", f"this peer is paused: {paused}", _SEE_ATTENTION)
-    if holds.member is None:
+    if authorization.member is None:
         yield DelayCause(
             "not-admitted",
             "no steward has admitted you yet",
-            f"a steward runs `peer admit {peer.name}`",
+            f"ask a steward to run `peer admit {peer.name}`",
         )
-    if holds.halts:
-        halts = "; ".join(describe_halts(holds.halts))
+    if authorization.halts:
+        halts = "; ".join(describe_halts(authorization.halts))
         yield DelayCause(
-            "halted", f"a steward has halted you: {halts}", "a steward runs `peer resume`"
+            "halted", f"a steward has halted you: {halts}", "ask a steward to run `peer resume`"
         )
-    if holds.withheld_orders:
+    if authorization.withheld_orders:
         yield DelayCause(
-            "hidden-order", "somebody hides a steward's order in the shared folder", _SEE_ATTENTION
+            "hidden-order",
+            "a halt or resume order is missing from the shared folder",
+            _SEE_ATTENTION,
         )
 
 
 class _RecipientDiagnosis:
-    """What my home knows of one reader."""
+    """Diagnoses delayed messages to one recipient from the state of the local home."""
 
     def __init__(self, peer: Context, address: str) -> None:
         self._peer = peer
@@ -151,171 +168,176 @@ class _RecipientDiagnosis:
 
     @cached_property
     def _stream_blocker(self) -> DelayCause | None:
-        """What stops everything for this reader."""
+        """The cause that blocks all messages to this recipient, if any."""
         name = self._name
-        line = self._stream
+        stream = self._stream
         if self._member is None or not self._member.active:
             return DelayCause(
                 "no-member",
-                f"{name} is no member any more",
-                "ask a steward, or take it back with `peer outbox cancel`",
+                f"{name} is no longer a member",
+                "ask a steward, or cancel the message with `peer outbox cancel`",
             )
-        if line.stopped:
+        if stream.stopped:
             return DelayCause(
-                "stopped", f"nothing is sent to {name} any more: {line.stopped}", _SEE_ATTENTION
+                "stopped", f"delivery to {name} has stopped: {stream.stopped}", _SEE_ATTENTION
             )
         return None
 
     @cached_property
     def _liveness_problem(self) -> DelayCause | None:
-        """Why its reader does not read it, where something is wrong there."""
+        """The cause if the recipient has never ticked, has left, is halted or is overdue."""
         name = self._name
-        row = self._neighbour
+        neighbour = self._neighbour
         peer = self._peer
-        if row is None:
+        if neighbour is None:
             return DelayCause(
                 "unheard",
                 f"{name} has never synced",
                 f"run `peer tick --as {name}` on its machine",
             )
-        if row.lifecycle == "left":
+        if neighbour.lifecycle == "left":
             return DelayCause(
-                "reader-left", f"{name} has left the network", "write to somebody else"
+                "reader-left", f"{name} has left the network", "send the message to another peer"
             )
-        state = evaluate_liveness(peer, get_authorization(peer), row, read_clock(peer.clock))
+        state = evaluate_liveness(peer, get_authorization(peer), neighbour, read_clock(peer.clock))
         if state == "halted":
             return DelayCause(
                 "reader-halted",
                 f"a steward has halted {name}",
-                "a steward runs `peer resume`",
+                "ask a steward to run `peer resume`",
             )
         if state in ("late", "suspect", "dead"):
             return DelayCause(
                 "silent",
-                f"{name} has not synced since {_format_time(row.seen_wall)}, and seems {state}",
-                f"check that the machine of {name} is running",
+                f"{name} has not synced since {_format_time(neighbour.seen_wall)}, and seems "
+                f"{state}",
+                f"check that {name}'s machine is running",
             )
         return None
 
-    def diagnose(self, message: Stored) -> DelayCause:
-        """Why a message that has not expired waits."""
-        files = self._peer.home.attachments.list_for_item(message.id)
-        lost = self._diagnose_lost_attachments(files)
+    def diagnose(self, message: StoredMessage) -> DelayCause:
+        """Return the reason why an unexpired message has not been acknowledged."""
+        digests = self._peer.home.attachments.list_for_item(message.id)
+        lost = self._diagnose_lost_attachments(digests)
         if "@" in self._name:
             return lost or self._diagnose_cross_cluster(message)
-        waits = (
+        cause = (
             self._stream_blocker
             or lost
             or self._diagnose_unwritten(message)
             or self._liveness_problem
         )
-        return waits or self._diagnose_unacknowledged(message, len(files))
+        return cause or self._diagnose_unacknowledged(message, len(digests))
 
-    def _diagnose_cross_cluster(self, message: Stored) -> DelayCause:
-        """Its reader is in another cluster, of which nothing is known here but its receipts."""
-        from peer.delivery.cross_cluster import (
-            describe_missing_root,
-            rank_bridges,  # few clusters are linked
-        )
+    def _diagnose_cross_cluster(self, message: StoredMessage) -> DelayCause:
+        """Diagnose a message to another cluster, whose peers are known only by their receipts."""
 
         peer = self._peer
-        lead = rank_bridges(self._peer, self._address)
-        if not lead:
+        bridges = rank_bridges(self._peer, self._address)
+        if not bridges:
             return DelayCause(
                 "no-link",
-                f"no link leads to {self._name} any more",
-                "a steward makes one; `peer link list` shows those that there are",
+                f"there is no longer a link that leads to {self._name}",
+                "ask a steward to create a link; `peer link list` shows the existing ones",
             )
-        if mend := describe_missing_root(peer, lead[0]):
-            return DelayCause("unproved", f"no receipt of {self._name} can be proved here", mend)
-        for _, said in Mailbox(peer.home, peer.identity).list_replies(message):
-            if said.auto and said.text.startswith(f"{self._address} cannot be reached: "):
+        if remedy := describe_missing_root(peer, bridges[0]):
+            return DelayCause(
+                "unproved", f"receipts from {self._name} cannot be verified in this cluster", remedy
+            )
+        for stored, reply in Mailbox(peer.home, peer.identity).list_replies(message):
+            # Apart from the recipient, only a bridge that has no route replies automatically.
+            if reply.auto and reply.kind == "note" and stored.author != self._address:
                 return DelayCause(
                     "unreachable",
-                    f"{said.sender} says that {self._name} cannot be reached",
-                    f"`peer read {said.id[:8]}` says why; check the address, and send it again",
+                    f"{reply.sender} reports that {self._name} cannot be reached",
+                    f"see `peer read {reply.id[:8]}` for the reason, check the address and send "
+                    "it again",
                 )
         return DelayCause(
             "abroad",
-            f"no receipt of {self._name} has come back yet",
-            f"all who lead there are tried in turn; `peer trace {message.id[:8]}` says who was",
+            f"no receipt from {self._name} has arrived yet",
+            f"each bridge is tried in turn; `peer trace {message.id[:8]}` shows the attempts",
         )
 
     def _diagnose_lost_attachments(self, digests: set[str]) -> DelayCause | None:
-        """Why the reader will never have all of it, where this home cannot give it."""
-        gone = [name[:8] for name in sorted(digests) if self._peer.blobs.get_size(name) is None]
-        if not gone:
+        """Return a cause if attachments of the message are missing from the home."""
+        missing = [
+            digest[:8] for digest in sorted(digests) if self._peer.blobs.get_size(digest) is None
+        ]
+        if not missing:
             return None
         return DelayCause(
             "attachment-lost",
-            f"attached files are missing in this home: {' '.join(gone)}",
-            "send it again, unless they are still in the shared folder",
+            f"attached files are missing from this home: {' '.join(missing)}",
+            "send the message again, unless the files are still in the shared folder",
         )
 
-    def _diagnose_unwritten(self, message: Stored) -> DelayCause | None:
-        """Why it is not in the shared folder, where it is not."""
+    def _diagnose_unwritten(self, message: StoredMessage) -> DelayCause | None:
+        """Return a cause if the message has not been written to the shared folder."""
         page = self._open_pages.get(message.row_id)
-        most = limits.stream_pages_unreceipted_max
-        full = page is None and not has_window_space(self._peer, self._stream)
-        if full or (page is not None and page.rank > most):
-            before = self._stream.open_pages if full else most
+        window_size = limits.stream_pages_unreceipted_max
+        is_full = page is None and not has_window_space(self._peer, self._stream)
+        if is_full or (page is not None and page.rank > window_size):
+            pages_ahead = self._stream.open_pages if is_full else window_size
             return DelayCause(
                 "window",
-                f"{self._name} has not received the {before} batches sent before it",
-                "it is sent as soon as one of them is received",
+                f"{self._name} has not received the {pages_ahead} batches sent before it",
+                "the message will be sent as soon as an earlier batch is received",
             )
         if page is not None and message.placed_at is not None:
             return None
-        fault = self._peer.home.state.get_text("last_tick_fault")
-        if fault:
-            return DelayCause("share", f"the last tick failed: {fault}", "every tick tries again")
+        last_error = self._peer.home.state.get_text("last_tick_fault")
+        if last_error:
+            return DelayCause(
+                "share", f"the last tick failed: {last_error}", "each tick will retry"
+            )
         return DelayCause(
-            "queued", "it is not in the shared folder yet", "`peer tick` puts it there"
+            "queued", "the message is not in the shared folder yet", "run `peer tick` to send it"
         )
 
-    def _diagnose_unacknowledged(self, message: Stored, attachment_count: int) -> DelayCause:
-        """It is in the shared folder, and its reader seems well."""
+    def _diagnose_unacknowledged(self, message: StoredMessage, attachment_count: int) -> DelayCause:
+        """Diagnose a message that is in the shared folder and whose recipient is healthy."""
         name = self._name
-        row = self._neighbour
+        neighbour = self._neighbour
         page = self._open_pages[message.row_id]
-        assert row is not None
-        coming = _format_time(row.seen_wall + row.next_ms)
+        assert neighbour is not None
+        next_tick = _format_time(neighbour.seen_wall + neighbour.next_ms)
         if page.pulled:
-            why = f"the inbox of {name} cannot be written"
+            problem = f"{name}'s inbox is not writable"
             if self._peer.identity.followed:
-                why = f"{name} had not followed to this folder yet, or its inbox is closed to you"
+                problem = f"{name} had not moved to this folder yet, or its inbox is not writable"
             return DelayCause(
                 "pull",
-                f"{why}, so {name} has to fetch it",
-                f"its next tick is expected about {coming}",
+                f"{problem}, so {name} has to fetch the message from your outbox",
+                f"{name}'s next tick is expected at about {next_tick}",
             )
-        # Seen after it was placed may be older than that; by its own clock, then, too.
-        beaten = min(row.seen_wall, row.at) > (message.placed_at or 0)
-        if beaten and attachment_count:
+        # A heartbeat read after the write may be older than it, so check its own timestamp too.
+        has_ticked_since = min(neighbour.seen_wall, neighbour.at) > (message.placed_at or 0)
+        if has_ticked_since and attachment_count:
             return DelayCause(
                 "fetching",
                 f"{name} is still copying the attached files",
-                f"large ones take several ticks; `peer trace {message.id[:8]}` checks now",
+                f"large files take several ticks; check now with `peer trace {message.id[:8]}`",
             )
-        if beaten and self._has_refused_receipt:
+        if has_ticked_since and self._has_refused_receipt:
             return DelayCause(
                 "no-receipt",
-                f"{name} may have it, but a receipt of {name} could not be used",
-                "if it stays so, `peer quarantine list` says why; compare versions, too",
+                f"{name} may have received the message, but its receipt was rejected",
+                "if this persists, see `peer quarantine list` and compare the installed versions",
             )
-        if beaten:
+        if has_ticked_since:
             return DelayCause(
                 "no-receipt",
-                f"{name} has synced since, but has not confirmed this yet",
-                f"the next tick checks again; `peer trace {message.id[:8]}` checks now",
+                f"{name} has synced since you sent this, but has not confirmed it yet",
+                f"the next tick will check again; check now with `peer trace {message.id[:8]}`",
             )
         return DelayCause(
             "under-way",
             f"{name} has not synced since you sent this",
-            f"its next tick is expected about {coming}",
+            f"{name}'s next tick is expected at about {next_tick}",
         )
 
 
 def _format_time(timestamp_ms: int) -> str:
-    """An instant to the minute."""
+    """Format a timestamp to the minute, in UTC."""
     return f"{format_minute(format_timestamp(timestamp_ms))} UTC"

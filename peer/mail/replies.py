@@ -1,4 +1,4 @@
-"""What a person does with messages: answer one, wait for what becomes of one, judge one."""
+"""Act on existing messages: reply, endorse, retract, resolve an alert or wait for delivery."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from peer.core.validation import check_utf8, validate_text
 from peer.delivery.read_receipts import read_receipt
 from peer.governance.authorization import get_authorization
 from peer.mail.cancel import Cancelled, cancel_message
-from peer.mail.encryption import decrypt_item
+from peer.mail.encryption import decrypt_for_peer
 from peer.mail.mailbox import Mailbox
 from peer.mail.send import Sent, build_alert, send_items
 from peer.storage.messages import StoredMessage
@@ -31,11 +31,11 @@ from soma_protocol.names import to_short_name
 from soma_protocol.page import ALL
 
 Stage = Literal["received", "processed", "answer"]
-# A replaced file that is opened more often may be shown old for half a minute (CIFS).
+# On CIFS, a replaced file that is opened more often can appear stale for half a minute.
 POLL_INTERVAL_S = 2.0
 RETRACTABLE_KINDS = ("insight", "answer", "announcement", "question", "endorsement", "dispute")
 
-MAX_QUOTED_CHARS = 500  # of a question that was passed on
+MAX_QUOTED_CHARS = 500  # For quoting a referred question.
 
 
 def send_reply(
@@ -47,17 +47,29 @@ def send_reply(
     auto: bool = False,
     in_transaction: Callable[[], None] | None = None,
 ) -> Sent:
-    """Answer the author of an item in its thread, encrypted if it was; it then counts as read.
+    """Reply to a message in its thread and mark it as read.
 
-    The answer to a question that was passed on goes to who asked it, as its author says, and to who
-    passed it on; with `only` to the latter alone. `auto`: nobody typed it, nor
-    read the item; `along`: see `send`.
+    The reply is encrypted if the message was. The answer to a referred question goes to both the
+    original asker and the referring peer.
+
+    Args:
+        peer: The local peer.
+        prefix: The start of the message id.
+        text: The text of the reply.
+        sender_only: Whether to answer only the referring peer.
+        auto: Whether the reply is automatic, in which case the message stays unread.
+        in_transaction: See `send_items`.
+
+    Raises:
+        UsageError: The message is the peer's own, or a publication from another cluster that is not
+            a question.
     """
     message = peer.home.messages.get(prefix)
     if message.is_local:
-        short = message.id[:8]
+        short_id = message.id[:8]
         raise UsageError(
-            f"{short} is your own; go on with `peer send NAME TEXT --reply-to {short}`"
+            f"{short_id} is your own message; follow up with `peer send NAME TEXT --reply-to "
+            f"{short_id}`"
         )
     depth = message.depth + 1 if auto else 0
     if is_from_other_cluster(peer, message) and message.audience == ALL:
@@ -65,21 +77,23 @@ def send_reply(
     kind = message.kind
     encrypted = message.kind == Encrypted.kind
     if encrypted and message.understood:
-        opened = decrypt_item(
+        decrypted = decrypt_for_peer(
             peer, load_stored_item(message.data, understood=True), message.audience
         )
-        kind = kind if opened is None else opened.item.head.kind
-    to, re = ([message.author], message.id) if sender_only else _resolve_reply_target(peer, message)
-    if len(to) > 1 and not _is_stored_locally(peer, re):
-        # What was asked is known here by somebody's word alone, so it stands beside the answer.
+        kind = kind if decrypted is None else decrypted.item.head.kind
+    recipients, target_id = (
+        ([message.author], message.id) if sender_only else _resolve_reply_target(peer, message)
+    )
+    if len(recipients) > 1 and not _is_stored_locally(peer, target_id):
+        # The referring peer's copy of the question cannot be verified, so quote it in the answer.
         text += _quote_question(peer, message)
         validate_text(text)
     body: Body = Answer(text=text) if kind == "question" else Note(text=text)
     sent = send_items(
         peer,
-        to,
+        recipients,
         [body],
-        re=re,
+        re=target_id,
         thread=message.thread,
         encrypt=encrypted,
         depth=depth,
@@ -99,12 +113,13 @@ def _publish_answer(
     depth: int,
     in_transaction: Callable[[], None] | None,
 ) -> Sent:
-    """Publish an answer to a question from another cluster: it is carried back to who asked."""
-    short = message.id[:8]
+    """Publish the answer to a question from another cluster, so that a bridge forwards it back."""
+    short_id = message.id[:8]
     if message.kind != Question.kind:
         raise UsageError(
-            f"{short} is of another cluster, where only answers to questions get; say what you"
-            f" think of it with `peer knowledge endorse {short}`, or share what you know"
+            f"{short_id} was published in another cluster, and only questions from there can be "
+            f"replied to; endorse it with `peer knowledge endorse {short_id}`, or publish your "
+            "own insight"
         )
     body = Answer(text=text)
     thread = message.thread
@@ -120,10 +135,10 @@ def _publish_answer(
 
 
 def _resolve_reply_target(peer: Context, message: StoredMessage) -> tuple[list[str], str]:
-    """Whom an answer to a message goes to, and which item it answers.
+    """Return the recipients of a reply and the id of the item that it answers.
 
-    Of a question that was passed on the asker knows only the original. Who passes something on by
-    hand, or on behalf of nobody who is here, gets the answer.
+    The asker of a referred question knows only the original's id. If the referral was manual or
+    names an unknown asker, only the sender gets the reply.
     """
     if not message.has_content:
         return [message.author], message.id
@@ -145,7 +160,7 @@ def _is_stored_locally(peer: Context, item_id: str) -> bool:
 
 
 def _contradicts_original(peer: Context, item_id: str, asker: str, referred: Question) -> bool:
-    """Whether a question is known here, and is another one than what was passed on as it."""
+    """Return whether the stored original of a question differs from the referred copy."""
     node = peer.home.knowledge.get(item_id)
     if node is None:
         return False
@@ -153,18 +168,23 @@ def _contradicts_original(peer: Context, item_id: str, asker: str, referred: Que
 
 
 def _quote_question(peer: Context, message: StoredMessage) -> str:
-    """What is answered, for whoever may have asked something else."""
+    """Return a quotation of a referred question, so that the asker can detect a changed text."""
     item = load_stored_item(message.data, understood=True)
     assert isinstance(item.body, Question)
-    by = to_short_name(message.author, peer.identity.cluster)
-    return f"\n\n(asked, as {by} passed it on: {one_line(item.body.text, MAX_QUOTED_CHARS)})"
+    referrer = to_short_name(message.author, peer.identity.cluster)
+    return (
+        f"\n\n(question as forwarded by {referrer}: {one_line(item.body.text, MAX_QUOTED_CHARS)})"
+    )
 
 
 def resolve_opinion_target(peer: Context, prefix: str) -> tuple[list[str], StoredMessage]:
-    """To whom it goes that a person vouches for or contradicts an item, and the item.
+    """Find the item that a user endorses or disputes, and the recipients of that opinion.
 
-    What was published is judged before everybody; an answer that came by message before its author,
-    who alone knows it: vouching for it accepts it.
+    An opinion on a published item is published. An opinion on a direct answer goes only to its
+    author; endorsing such an answer accepts it.
+
+    Returns:
+        The recipients and the item.
     """
     message = peer.home.messages.get(prefix)
     if message.kind == Answer.kind and message.audience == peer.address and not message.is_local:
@@ -175,86 +195,119 @@ def resolve_opinion_target(peer: Context, prefix: str) -> tuple[list[str], Store
 
 
 def is_from_other_cluster(peer: Context, message: StoredMessage) -> bool:
-    """Whether its author is of another cluster, where only what is published gets to."""
+    """Return whether a message's author is outside the peer's cluster."""
     return not message.author.endswith(f"@{peer.identity.cluster}")
 
 
 def get_others_publication(peer: Context, prefix: str) -> StoredMessage:
-    """The publication of somebody else that a person vouches for or contradicts."""
+    """Look up an item by id prefix and check that another peer published it.
+
+    Raises:
+        UsageError: The item is the peer's own or is a direct message.
+    """
     message = peer.home.messages.get(prefix)
     if message.is_local:
-        raise UsageError(f"{message.id[:8]} is your own; only others can endorse or dispute it")
+        raise UsageError(
+            f"{message.id[:8]} is your own item; only other peers can endorse or dispute it"
+        )
     if message.audience != ALL:
         raise UsageError(
-            f"{message.id[:8]} is a message that nobody else can see; answer it with"
-            f" `peer reply {message.id[:8]} TEXT`"
+            f"{message.id[:8]} is a direct message and cannot be endorsed or disputed; reply with "
+            f"`peer reply {message.id[:8]} TEXT`"
         )
     return message
 
 
 def get_retractable_item(peer: Context, prefix: str) -> StoredMessage:
-    """The publication of one's own that a person takes back."""
+    """Look up an item by id prefix and check that the local peer may retract it.
+
+    Raises:
+        UsageError: The item is not knowledge that the local peer published.
+    """
     message = peer.home.messages.get(prefix)
-    short = message.id[:8]
+    short_id = message.id[:8]
     if not message.is_local:
         raise UsageError(
-            f"{short} is not yours; contradict it with"
-            f" `peer knowledge dispute {short} --because TEXT`"
+            f"{short_id} is not your item and you cannot retract it; dispute it with `peer "
+            f"knowledge dispute {short_id} --because TEXT`"
         )
     if message.audience != ALL or message.kind not in RETRACTABLE_KINDS:
         raise UsageError(
-            f"{short} is a {message.kind}, which claims nothing publicly; only knowledge that you"
-            " published can be retracted"
+            f"cannot retract {short_id} (kind {message.kind}); only knowledge that you published "
+            "can be retracted"
         )
     if message.state == "dropped":
-        raise UsageError(f"{short} was never published; there is nothing to retract")
+        raise UsageError(f"{short_id} was never published; there is nothing to retract")
     return message
 
 
 def retract_item(peer: Context, prefix: str, reason: str) -> Sent | Cancelled:
-    """Take back a publication of one's own: before everybody, or quietly while nobody can see it.
+    """Publish a retraction of an own item, or cancel the item if no peer can have seen it.
 
-    What waits for a steward's yes, or for its first page, is known to nobody who could be told.
+    An item is unseen while it awaits approval or is not in a page yet.
+
+    Args:
+        peer: The author.
+        prefix: The start of the item's id.
+        reason: The reason for the retraction; may be empty.
     """
     body = Retraction(because=validate_text(reason) if reason else "")
-    one = get_retractable_item(peer, prefix)
-    if one.state == "asked" or one.id in {item.id for item in peer.home.approvals.list_unpaged()}:
-        return cancel_message(peer.home, one.id, peer.clock.wall_ms())
-    return send_items(peer, [ALL], [body], re=one.id, thread=one.thread)
+    message = get_retractable_item(peer, prefix)
+    if message.state == "asked" or message.id in {
+        item.id for item in peer.home.approvals.list_unpaged()
+    }:
+        return cancel_message(peer.home, message.id, peer.clock.wall_ms())
+    return send_items(peer, [ALL], [body], re=message.id, thread=message.thread)
 
 
 def resolve_id_prefixes(peer: Context, prefixes: Iterable[str]) -> tuple[str, ...]:
-    """The whole ids of items that are here, each once; NotFoundError for an unknown one."""
-    several = [prefixes] if isinstance(prefixes, str) else list(prefixes)
-    for one in several:
-        check_utf8(one, "an id")
-    return tuple(dict.fromkeys(peer.home.messages.get(one).id for one in several))
+    """Expand id prefixes to the full ids of stored items, without duplicates.
+
+    Raises:
+        NotFoundError: A prefix matches no item.
+    """
+    prefix_list = [prefixes] if isinstance(prefixes, str) else list(prefixes)
+    for prefix in prefix_list:
+        check_utf8(prefix, "an id")
+    return tuple(dict.fromkeys(peer.home.messages.get(prefix).id for prefix in prefix_list))
 
 
 def resolve_alert(peer: Context, prefix: str, text: str) -> Sent:
-    """Tell everybody that a trouble is over; `prefix` names an alert that told of it."""
+    """Publish an all-clear for an alert that the local peer raised.
+
+    Args:
+        peer: The author of the alert.
+        prefix: The start of the id of any alert about the issue.
+        text: The text of the all-clear.
+
+    Raises:
+        UsageError: The item is not an alert that the local peer published.
+    """
     message = peer.home.messages.get(prefix)
-    short = message.id[:8]
+    short_id = message.id[:8]
     if not message.is_local or message.kind != Alert.kind or message.audience != ALL:
         raise UsageError(
-            f"{short} is no alert that you published; `peer feed {peer.name}` has them"
+            f"{short_id} is not an alert that you published; list your alerts with `peer feed "
+            f"{peer.name}`"
         )
-    first = canonical.decode(message.data).get("re") or message.id  # It may have been erased.
+    first_alert_id = (
+        canonical.decode(message.data).get("re") or message.id
+    )  # It may have been erased.
     return send_items(
         peer,
         [ALL],
         [build_alert(text, "info")],
-        re=first,
-        thread=first,
-        in_transaction=lambda: clear_health_issue(peer, first),
+        re=first_alert_id,
+        thread=first_alert_id,
+        in_transaction=lambda: clear_health_issue(peer, first_alert_id),
     )
 
 
 def clear_health_issue(peer: Context, alert_id: str) -> None:
-    """A trouble that a check had found counts as over; a check that finds it still tells anew."""
-    for one in peer.home.health_issues.list_all():
-        if one.alert == alert_id:
-            peer.home.health_issues.delete(one.key)
+    """Delete the health issue and notice behind an alert, so that a new failure alerts again."""
+    for issue in peer.home.health_issues.list_all():
+        if issue.alert == alert_id:
+            peer.home.health_issues.delete(issue.key)
     peer.home.notices.resolve(f"item:{peer.address}:{alert_id}", peer.clock.wall_ms())
 
 
@@ -266,47 +319,56 @@ def wait_for_stage(
     sleep: Callable[[float], None],
     receive: Callable[[], object] = lambda: None,
 ) -> None:
-    """Look at receipts until every message is received, or processed, by its reader, or answered.
+    """Block until every sent message has been received, processed or answered.
 
-    For an answer, or a reader in another cluster, `receive` is to take in what has arrived.
-    TimedOutError after `seconds`, SomaError where a reader refused one; messages stay on their way.
+    Args:
+        peer: The sender.
+        ids: The ids of the messages.
+        stage: The stage that all of them must reach.
+        timeout_s: How long to wait.
+        sleep: Sleeps for a number of seconds between polls.
+        receive: Receives new items. Needed for answers and for recipients in another cluster.
+
+    Raises:
+        TimedOutError: The time ran out. Delivery continues.
+        SomaError: A recipient rejected a message.
     """
-    end = peer.clock.monotonic_ms() + round(timeout_s * 1000)
-    while missing := [
+    deadline_ms = peer.clock.monotonic_ms() + round(timeout_s * 1000)
+    while pending := [
         message
         for message in map(peer.home.messages.get, ids)
         if not _has_reached_stage(peer, message, stage)
     ]:
-        left = (end - peer.clock.monotonic_ms()) / 1000
-        if left <= 0:
-            reader = peer.short_name(missing[0].audience)
-            short = missing[0].id[:8]
-            done = "answered" if stage == "answer" else stage
+        remaining_s = (deadline_ms - peer.clock.monotonic_ms()) / 1000
+        if remaining_s <= 0:
+            recipient = peer.short_name(pending[0].audience)
+            short_id = pending[0].id[:8]
+            stage_text = "answered" if stage == "answer" else stage
             raise TimedOutError(
-                f"{short} was not {done} by {reader} within {timeout_s:g} s; it stays on its way, and"
-                f" `peer trace {short}` shows where it is"
+                f"message {short_id} was not {stage_text} by {recipient} within {timeout_s:g} s; "
+                f"delivery continues, and `peer trace {short_id}` shows its progress"
             )
-        sleep(min(POLL_INTERVAL_S, left))
-        readers = {peer.short_name(message.audience): None for message in missing}
-        if stage == "answer" or any("@" in reader for reader in readers):
-            receive()  # a receipt from another cluster comes as a message, too
+        sleep(min(POLL_INTERVAL_S, remaining_s))
+        recipients = {peer.short_name(message.audience): None for message in pending}
+        if stage == "answer" or any("@" in recipient for recipient in recipients):
+            receive()  # A receipt from another cluster also arrives as a message.
             continue
-        for reader in readers:
-            _poll_receipt(peer, reader)
+        for recipient in recipients:
+            _poll_receipt(peer, recipient)
 
 
 def _poll_receipt(peer: Context, recipient: str) -> None:
     try:
         read_receipt(peer, recipient)
     except ShareError:
-        return  # a drive that is away now may be back before the time is up
+        return  # The drive may become available again before the timeout.
 
 
 def _has_reached_stage(peer: Context, message: StoredMessage, stage: Stage) -> bool:
     if message.refused:
         raise SomaError(
-            f"{peer.short_name(message.audience)} refused {message.id[:8]} by rule {message.refused};"
-            " `peer attention` says what to do"
+            f"{peer.short_name(message.audience)} refused message {message.id[:8]} under rule "
+            f"{message.refused}; see `peer attention` for the next step"
         )
     if stage == "answer":
         return bool(Mailbox(peer.home, peer.identity).list_replies(message))

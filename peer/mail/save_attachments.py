@@ -1,8 +1,8 @@
-"""Saving: the attachments of a message are written out as files, under names that do no harm.
+"""Save the attachments of a message as files with safe names.
 
-Rules: a name that somebody else chose names nothing but one new file in the folder that was asked
-for: no path, no device, nothing hidden, nothing that reads otherwise than it is spelled. What is
-there already stays; a number is added. A file that cannot be written as a whole does not stay.
+A name chosen by another peer can only create one new file in the target folder. It cannot be a
+path, a device or a hidden file, or contain characters that disguise it. Existing files are never
+overwritten; a number is appended instead. A partly written file is deleted.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from peer.core.context import Context
 from peer.core.text import JsonModel
 from peer.delivery.download import download_attachment
-from peer.mail.encryption import decrypt_item
+from peer.mail.encryption import decrypt_for_peer
 from peer.storage.messages import StoredMessage
 from soma_protocol import canonical
 from soma_protocol.encryption import decrypt_parts
@@ -34,7 +34,7 @@ _FORBIDDEN_CHARS = '/\\<>:"|?*'
 
 @record
 class Saved(JsonModel):
-    """A file that was written: what its author calls it, where it is, and its bytes."""
+    """A saved attachment: its original name, its local path and its size in bytes."""
 
     name: str
     path: str
@@ -52,73 +52,88 @@ class _AttachedFile:
 def save_attachments(
     peer: Context, message: StoredMessage, folder: str, name: str | None = None
 ) -> list[Saved]:
-    """Write the attachments of a message into a folder; all, or those called `name`.
+    """Write a message's attachments to a folder, downloading published ones if necessary.
 
-    Published ones are fetched now. NotFoundError where there are none, ShareError where they cannot
-    be had, UsageError where the folder cannot be written.
+    Args:
+        peer: The local peer.
+        message: The message.
+        folder: An existing destination folder.
+        name: If set, only attachments with this name are saved.
+
+    Raises:
+        NotFoundError: There is no such attachment, or it was erased, deleted or cannot be
+            decrypted.
+        ShareError: An attachment cannot be downloaded.
+        UsageError: The folder does not exist or is not writable.
     """
     if message.state == "erased":
-        raise NotFoundError(f"{message.id[:8]} was erased by its author, its attachments, too")
-    files = [one for one in _list_attachments(peer, message) if name is None or one.name == name]
+        raise NotFoundError(f"{message.id[:8]} and its attachments were erased by the author")
+    files = [file for file in _list_attachments(peer, message) if name is None or file.name == name]
     if not files:
-        called = "" if name is None else f" called {name!r}"
-        raise NotFoundError(f"{message.id[:8]} has no attachment{called}; `peer read` lists them")
+        suffix = "" if name is None else f" called {name!r}"
+        raise NotFoundError(
+            f"{message.id[:8]} has no attachment{suffix}; list the attachments with `peer read`"
+        )
     if not os.path.isdir(folder):
-        raise UsageError(f"{folder} is no folder; make it, or name another one with --to")
-    for one in files:
-        if peer.blobs.get_size(one.sha256) is None:
-            _download_attachment(peer, message, one)
-    return [_write_file(folder, one, _read_content(peer, one)) for one in files]
+        raise UsageError(f"{folder} is not a folder; create it, or choose another one with --to")
+    for file in files:
+        if peer.blobs.get_size(file.sha256) is None:
+            _download_attachment(peer, message, file)
+    return [_write_file(folder, file, _read_content(peer, file)) for file in files]
 
 
 def _list_attachments(peer: Context, message: StoredMessage) -> list[_AttachedFile]:
     item = load_stored_item(message.data, bool(message.understood))
     if not isinstance(item.body, Encrypted):
         return [
-            _AttachedFile(one.sha256, one.size, one.name, None) for one in item.head.attachments
+            _AttachedFile(file.sha256, file.size, file.name, None) for file in item.head.attachments
         ]
-    opened = decrypt_item(peer, item, message.audience)
-    if opened is None:
-        raise NotFoundError(f"{message.id[:8]} is encrypted, and no key of this home opens it")
-    stored = {one.sha256: one.size for one in item.head.attachments}
+    decrypted = decrypt_for_peer(peer, item, message.audience)
+    if decrypted is None:
+        raise NotFoundError(
+            f"{message.id[:8]} is encrypted, and none of this peer's keys can decrypt it"
+        )
+    stored_sizes = {file.sha256: file.size for file in item.head.attachments}
     return [
         _AttachedFile(
-            one.sha256, stored[one.sha256], one.name, canonical.decode_base64(one.key, 32)
+            file.sha256, stored_sizes[file.sha256], file.name, canonical.decode_base64(file.key, 32)
         )
-        for one in opened.files
-        if one.sha256 in stored
+        for file in decrypted.files
+        if file.sha256 in stored_sizes
     ]
 
 
 def _download_attachment(peer: Context, message: StoredMessage, file: _AttachedFile) -> None:
     if message.is_local or message.audience != ALL:
         raise NotFoundError(
-            f"{file.name or file.sha256[:8]} is not in this home any more; its message is too old"
+            f"attachment {file.name or file.sha256[:8]} is no longer stored, because its message "
+            "is too old"
         )
     if not download_attachment(
         peer, peer.short_name(message.author), file.sha256, file.stored_bytes
     ):
         raise ShareError(
-            f"{file.name} is damaged in the shared folder; ask {message.author} to send it"
+            f"attachment {file.name} is damaged in the shared folder; ask {message.author} to "
+            "send it again"
         )
 
 
 def _read_content(peer: Context, file: _AttachedFile) -> Iterable[bytes]:
-    parts = peer.blobs.read_chunks(file.sha256)
-    return parts if file.key is None else decrypt_parts(file.key, parts)
+    chunks = peer.blobs.read_chunks(file.sha256)
+    return chunks if file.key is None else decrypt_parts(file.key, chunks)
 
 
-def _write_file(folder: str, file: _AttachedFile, parts: Iterable[bytes]) -> Saved:
+def _write_file(folder: str, file: _AttachedFile, chunks: Iterable[bytes]) -> Saved:
     path, descriptor = _create_unique_file(folder, sanitize_filename(file.name))
     size = 0
     try:
         with open(descriptor, "wb") as out:
-            for part in parts:
-                out.write(part)
-                size += len(part)
+            for chunk in chunks:
+                out.write(chunk)
+                size += len(chunk)
     except OSError as error:
         os.unlink(path)
-        raise UsageError(f"{path} cannot be written ({error.strerror})") from error
+        raise UsageError(f"cannot write {path} ({error.strerror})") from error
     except (HomeError, RuleError):
         os.unlink(path)
         raise
@@ -126,43 +141,46 @@ def _write_file(folder: str, file: _AttachedFile, parts: Iterable[bytes]) -> Sav
 
 
 def _create_unique_file(folder: str, name: str) -> tuple[str, int]:
-    """A new file of this name, or of this name with a number; nothing is ever replaced."""
+    """Create a new file, numbering its name if it exists; return its path and descriptor."""
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_BINARY", 0)
-    for path in (os.path.join(folder, one) for one in _generate_names(name)):
+    for path in (os.path.join(folder, candidate) for candidate in _generate_names(name)):
         try:
             return path, os.open(path, flags, 0o600)
         except FileExistsError:
             continue
         except OSError as error:
-            raise UsageError(f"{path} cannot be written ({error.strerror})") from error
+            raise UsageError(f"cannot write {path} ({error.strerror})") from error
     raise UsageError(
-        f"{folder} holds {MAX_NAME_ATTEMPTS} files called {name} already; name another one"
+        f"{folder} already has {MAX_NAME_ATTEMPTS} files called {name}; choose another folder"
     )
 
 
 def _generate_names(name: str) -> Iterator[str]:
     yield name
-    stem, ending = os.path.splitext(name)
+    stem, extension = os.path.splitext(name)
     for number in range(2, MAX_NAME_ATTEMPTS + 1):
-        yield f"{stem}-{number}{ending}"
+        yield f"{stem}-{number}{extension}"
 
 
 def sanitize_filename(name: str) -> str:
-    """What a file may be called, for whatever its author calls it."""
-    last = re.split(r"[/\\]", name)[-1]
-    shown = "".join("_" if c in _FORBIDDEN_CHARS else c for c in last if _is_visible(c)).strip(" .")
-    stem, ending = os.path.splitext(shown)
-    ending = ending if len(ending.encode()) <= 20 else ""
-    room = MAX_NAME_BYTES - len(ending.encode())
-    kept = (stem if ending else shown).encode()[:room].decode("utf-8", "ignore")
-    cut = kept.rstrip(" .") + ending
-    if not cut.strip("._ "):
+    """Convert an untrusted attachment name into a safe file name without a path."""
+    basename = re.split(r"[/\\]", name)[-1]
+    visible = "".join(
+        "_" if char in _FORBIDDEN_CHARS else char for char in basename if _is_visible(char)
+    ).strip(" .")
+    stem, extension = os.path.splitext(visible)
+    extension = extension if len(extension.encode()) <= 20 else ""
+    max_stem_bytes = MAX_NAME_BYTES - len(extension.encode())
+    short_stem = (
+        (stem if extension else visible).encode()[:max_stem_bytes].decode("utf-8", "ignore")
+    )
+    safe_name = short_stem.rstrip(" .") + extension
+    if not safe_name.strip("._ "):
         return "attachment"
-    return (
-        f"_{cut}" if _match_device_name(cut) or cut[0] in "-~" else cut
-    )  # those mean something to shells
+    # A leading dash or tilde has a special meaning in shell commands.
+    return f"_{safe_name}" if _match_device_name(safe_name) or safe_name[0] in "-~" else safe_name
 
 
 def _is_visible(character: str) -> bool:
-    """Neither a control character, nor one that changes the order or look of others."""
+    """Return False for control characters and those that reorder or hide other characters."""
     return unicodedata.category(character) not in ("Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp")

@@ -1,10 +1,13 @@
-"""Sending: what somebody says becomes an item for each reader, is kept, and goes out if it can.
+"""Validate, store and send the messages and publications that a user writes.
 
-First what was said is made sure of, as the body of an item (UsageError where it cannot be signed).
+The `build_*` functions validate user input and return item bodies. `send_items` then composes one
+item per recipient and body, stores them, and writes them to the shared folder if it is available.
 
-Rules: recipients are members by the roster in force, or nothing is written. One transaction takes
-the item and, where a page can go out at once, its number. What cannot be delivered now is queued;
-every tick tries again. Several processes of one identity may send at once.
+Nothing is stored unless every recipient is in the effective roster. An item and, if it can be sent
+at once, its page number are committed in one transaction. Items that cannot be delivered are
+queued, and every tick retries them. Several processes of one identity may send concurrently.
+
+`peer send` must start quickly, so rarely used modules are imported inside functions.
 """
 
 from __future__ import annotations
@@ -33,8 +36,8 @@ from peer.delivery.send import (
     write_feed_pages,
     write_pages,
 )
-from peer.governance import authorization as governance_authorization
 from peer.governance import policy
+from peer.governance.authorization import Authorization, get_authorization, get_known_paths
 from peer.storage.paths import find_local_steward_documents
 from peer.storage.sent import SentPage
 from soma_protocol import canonical, limits, names, wire
@@ -78,16 +81,27 @@ Kind = Literal["note", "question", "alert"]
 def build_message_body(
     kind: Kind, text: str, topics: Iterable[str] = ()
 ) -> Note | Question | Alert:
-    """A message of a kind; only a question has topics."""
-    said = validate_text(text)
-    about = validate_topics(topics)
+    """Validate user input and build the body of a note, question or alert.
+
+    Args:
+        kind: The kind of message.
+        text: The message text.
+        topics: Topics, which only a question may have.
+
+    Raises:
+        UsageError: The kind, text or topics are invalid.
+    """
+    valid_text = validate_text(text)
+    valid_topics = validate_topics(topics)
     if kind == "question":
-        return Question(text=said, topics=about)
-    if about:
-        raise UsageError("topics belong to a question; publish what you know with `share`")
+        return Question(text=valid_text, topics=valid_topics)
+    if valid_topics:
+        raise UsageError(
+            "only questions can have topics; publish an insight with `peer share` instead"
+        )
     if kind not in ("note", "alert"):
-        raise UsageError(f"{kind!r} is no kind of message; they are note, question and alert")
-    return Alert(text=said) if kind == "alert" else Note(text=said)
+        raise UsageError(f"invalid message kind {kind!r}; choose from note, question, alert")
+    return Alert(text=valid_text) if kind == "alert" else Note(text=valid_text)
 
 
 def build_insight(
@@ -101,19 +115,37 @@ def build_insight(
     supersedes: tuple[str, ...] = (),
     derived: tuple[str, ...] = (),
 ) -> Insight:
-    """Something learned, with a probability from 0 to 1; ids are whole."""
-    about = validate_topics(topics)
-    sure = to_permille(confidence)
+    """Validate user input and build the body of an insight.
+
+    Args:
+        text: The claim.
+        topics: Its topics.
+        confidence: The author's confidence, from 0 to 1.
+        evidence: References that support it, one line each.
+        valid_from_ms: When it becomes valid.
+        valid_until_ms: When it expires.
+        supersedes: The full ids of the insights that it replaces.
+        derived: The full ids of the items that it is derived from.
+
+    Raises:
+        UsageError: An argument is invalid.
+    """
+    valid_topics = validate_topics(topics)
+    permille = to_permille(confidence)
     if valid_from_ms is not None and valid_until_ms is not None and valid_until_ms <= valid_from_ms:
-        raise UsageError("it ends to hold before it begins; change the two times")
-    lines = validate_evidence(evidence)
+        raise UsageError(
+            "the insight's validity would end before it starts; change the start or end time"
+        )
+    evidence_lines = validate_evidence(evidence)
     if max(len(supersedes), len(derived)) > limits.claims_max:
-        raise UsageError(f"name at most {limits.claims_max} insights")
+        raise UsageError(
+            f"an insight can supersede or derive from at most {limits.claims_max} insights"
+        )
     return Insight(
         text=validate_text(text),
-        topics=about,
-        confidence=sure,
-        evidence=lines,
+        topics=valid_topics,
+        confidence=permille,
+        evidence=evidence_lines,
         valid_from=valid_from_ms,
         valid_until=valid_until_ms,
         supersedes=supersedes,
@@ -122,37 +154,60 @@ def build_insight(
 
 
 def build_announcement(text: str, topics: Iterable[str], goals: Iterable[str] = ()) -> Announcement:
-    """What is being worked on, and the ids of the goals that it serves."""
-    about = validate_topics(topics)
-    serves = validate_goal_ids(goals)
-    return Announcement(text=validate_text(text), topics=about, serves=serves)
+    """Validate user input and build an announcement of current work.
+
+    Args:
+        text: A description of the work.
+        topics: Its topics.
+        goals: The ids of the charter goals that it serves.
+    """
+    valid_topics = validate_topics(topics)
+    goal_ids = validate_goal_ids(goals)
+    return Announcement(text=validate_text(text), topics=valid_topics, serves=goal_ids)
 
 
 def build_alert(text: str, severity: Severity) -> Alert:
-    """Trouble of one's own."""
+    """Validate user input and build the body of an alert."""
     if severity not in ("info", "warn", "critical"):
-        raise UsageError(f"{severity!r} is no severity; they are info, warn and critical")
+        raise UsageError(f"invalid severity {severity!r}; choose from info, warn, critical")
     return Alert(text=validate_text(text), severity=severity)
 
 
 def build_dispute(reason: str) -> Dispute:
-    """A contradiction."""
+    """Validate the reason and build the body of an item that disputes a claim."""
     return Dispute(because=validate_text(reason))
 
 
 def validate_proposal(key: str, value: str, reason: str) -> tuple[str, str, str]:
-    """What is to be proposed, why: the key, one line, and a text that may be empty."""
+    """Validate the fields of a proposal for a vote and return them.
+
+    Args:
+        key: The setting to vote on, in the same format as a topic.
+        value: The proposed value, a single line.
+        reason: The justification; may be empty.
+
+    Raises:
+        UsageError: A field is invalid.
+    """
     validate_topics([key])
     check_utf8(value, "the value")
     if not value.strip() or len(value) > limits.line_chars_max or not value.isprintable():
-        raise UsageError(f"a value is one line of 1 to {limits.line_chars_max} characters")
+        raise UsageError(
+            f"a proposed value must be a single line of 1 to {limits.line_chars_max} characters"
+        )
     return key, value, validate_text(reason) if reason else ""
 
 
 def validate_body(body: Body) -> Body:
-    """A body that a program made itself; what nobody would understand is not signed."""
+    """Check that a body built by an API caller is valid on the wire, and return it.
+
+    Raises:
+        UsageError: The body is invalid, or is a proposal, vote or certificate.
+    """
     if isinstance(body, Proposal | Vote | Certificate):
-        raise UsageError(f"{type(body).__name__} is not sent as such; use `propose` and `vote`")
+        raise UsageError(
+            f"a {type(body).__name__} cannot be sent directly; use `propose` or `vote`"
+        )
     try:
         return wire.validate(type(body), canonical.encode(wire.dump(body)), "ITEM-4")
     except (RuleError, TypeError, ValueError) as error:
@@ -161,21 +216,32 @@ def validate_body(body: Body) -> Body:
 
 @record(kw_only=True)
 class ItemOptions:
-    """What all items of one sending have in common; `term_ms`: for how long it is offered."""
+    """The header values that all items of one `send_items` call share.
+
+    Attributes:
+        re: The id of the item that they reply to.
+        priority: From 0 (most urgent) to 4.
+        ttl_ms: The time to live, or None for the default.
+        depth: The number of automatic replies since a user wrote; 0 if a user is writing.
+    """
 
     re: str | None = None
     thread: str | None = None
     priority: int = 2
     ttl_ms: int | None = None
     files: Sequence[StoredAttachment] = ()
-    depth: int = 0  # of automatic replies; 0: a person wrote it
+    depth: int = 0
 
 
 @record
 class ComposedItem:
-    """An item, and of an encrypted one what is in its box, and the thread it belongs to.
+    """An outgoing item that is ready to be stored.
 
-    `kinds` are what policy is asked about: its kind, and that of what is in its box.
+    Attributes:
+        item: The item, which may be encrypted.
+        kinds: The kinds that policy is evaluated for: the outer one and any encrypted inner one.
+        plaintext: The content of an encrypted item.
+        thread: The thread of an encrypted item.
     """
 
     item: Item
@@ -185,21 +251,26 @@ class ComposedItem:
 
 
 def check_encryption(peer: Context, recipients: Sequence[str], *, folder_reachable: bool) -> None:
-    """UsageError or HumanNeededError where something cannot be encrypted for one of these.
+    """Check that a message can be encrypted for every recipient.
 
-    `look`: the shared folder can be asked who belongs to another cluster.
+    Args:
+        peer: The sender.
+        recipients: Full addresses.
+        folder_reachable: Whether remote rosters can be refreshed from the shared folder.
+
+    Raises:
+        UsageError: The message is a broadcast.
+        HumanNeededError: A recipient's encryption key is not known.
     """
     from peer.mail import encryption
 
     if ALL in recipients:
-        raise UsageError(
-            "what goes to all cannot be encrypted; name the readers, or leave out --encrypt"
-        )
+        raise UsageError("broadcasts cannot be encrypted; name the recipients, or remove --encrypt")
     for address in recipients:
         name = peer.short_name(address)
         if "@" in name:
             from peer.delivery.cross_cluster import (
-                describe_missing_encryption_key,  # few clusters are linked
+                describe_missing_encryption_key,
                 refresh_remote_roster,
             )
 
@@ -209,14 +280,23 @@ def check_encryption(peer: Context, recipients: Sequence[str], *, folder_reachab
                 raise HumanNeededError(describe_missing_encryption_key(peer, address))
         elif encryption.find_encryption_key(peer, address) is None:
             raise HumanNeededError(
-                f"no encryption key of {name} is known yet; {name} runs `peer tick`, and then a"
-                f" steward `peer admit {name}` (again)"
+                f"no encryption key is known for {name} yet; {name} must run `peer tick`, then a "
+                f"steward must run `peer admit {name}` again"
             )
 
 
 def compose_item(peer: Context, body: Body, options: ItemOptions) -> ComposedItem:
-    """An item as everybody can read it."""
-    head = _build_head(peer, body, options, tuple(one.attachment for one in options.files))
+    """Build an unencrypted outgoing item.
+
+    Args:
+        peer: The author.
+        body: The item's body.
+        options: Its header values and attachments.
+
+    Raises:
+        UsageError: The item is too large.
+    """
+    head = _build_head(peer, body, options, tuple(file.attachment for file in options.files))
     try:
         return ComposedItem(build_item(head, body), (body.kind,))
     except ValueError as error:
@@ -226,34 +306,46 @@ def compose_item(peer: Context, body: Body, options: ItemOptions) -> ComposedIte
 def compose_encrypted_item(
     peer: Context, body: Body, options: ItemOptions, recipient: str
 ) -> ComposedItem:
-    """An item that only `reader` (a full address) can open; `check_encryption` was asked."""
+    """Build an outgoing item that only one recipient can decrypt.
+
+    Args:
+        peer: The author.
+        body: The item's body.
+        options: Its header values and attachments.
+        recipient: A full address that has passed `check_encryption`.
+
+    Raises:
+        UsageError: The item is too large.
+    """
     from peer.mail import encryption
     from soma_protocol.encryption import encrypt_item
 
     head = _build_head(peer, body, options, ())
     key = encryption.find_encryption_key(peer, recipient)
     assert key is not None
-    files = [(one.enclosed, one.attachment.size) for one in options.files if one.enclosed]
+    files = [(file.enclosed, file.attachment.size) for file in options.files if file.enclosed]
     seed = peer.entropy.random_bytes(32)
     try:
-        item, plain = encrypt_item(head, body, files, peer.identity.network, recipient, key, seed)
+        item, plaintext = encrypt_item(
+            head, body, files, peer.identity.network, recipient, key, seed
+        )
     except ValueError as error:
         raise _make_size_error(error) from error
-    return ComposedItem(item, (item.head.kind, body.kind), plain, options.thread)
+    return ComposedItem(item, (item.head.kind, body.kind), plaintext, options.thread)
 
 
 def _build_head(
     peer: Context, body: Body, options: ItemOptions, attachments: tuple[Attachment, ...]
 ) -> ItemHead:
-    now = peer.clock.wall_ms()
+    now_ms = peer.clock.wall_ms()
     return ItemHead(
         author=peer.address,
         kind=body.kind,
         salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
-        at=now,
+        at=now_ms,
         auto=options.depth > 0,
         depth=options.depth,
-        expires=None if options.ttl_ms is None else now + options.ttl_ms,
+        expires=None if options.ttl_ms is None else now_ms + options.ttl_ms,
         priority=options.priority,
         re=options.re,
         thread=options.thread,
@@ -262,15 +354,22 @@ def _build_head(
 
 
 def _make_size_error(error: ValueError) -> UsageError:
-    return UsageError(f"{error}; shorten it, or send it in parts")
+    return UsageError(f"{error}; shorten the message, or send it in parts")
 
 
 @record
 class Sent:
-    """What `send` did: one id for each recipient and body.
+    """The result of sending or publishing items.
 
-    `flag`: see `Peer.announce`; `first`: see `Peer.ask`. `held`: some of it waits for a steward's
-    approval; `waiting` has the ids of that. `warnings`: why an address abroad may be mistyped.
+    Attributes:
+        ids: One item id for each recipient and body.
+        to: The recipients' short names.
+        state: `delivered` to the shared folder, `queued` for the next tick, or `held` if any item
+            awaits a steward's approval.
+        flag: A warning about the goals of an announcement; see `Peer.announce`.
+        waiting: The ids of the items that await approval.
+        first: The peers that a question was addressed to first; see `Peer.ask`.
+        warnings: Hints that an address in another cluster may be mistyped.
     """
 
     ids: tuple[str, ...]
@@ -296,24 +395,39 @@ def send_items(
     depth: int = 0,
     in_transaction: Callable[[], None] | None = None,
 ) -> Sent:
-    """Write every body, with these files, to every recipient (bare names, or `all`).
+    """Send each body to each recipient, or queue it if the shared folder is unavailable.
 
-    A message is offered for `expires_ms` if that is given, else as the settings say. `depth`:
-    automatic replies since a person wrote; 0: one does. `along` is done in the transaction that
-    keeps the items. Raises NotFoundError for an unknown recipient, HumanNeededError while paused or
-    halted, where the key to encrypt with is not known, or where stewards forbid it, SomaError where
-    it is over their budget, WrongShareError where the folder is another network; then nothing is
-    written.
+    If an exception is raised, no item is stored.
+
+    Args:
+        peer: The sender.
+        to: Short names, full addresses or `all`.
+        bodies: The item bodies.
+        re: The id of the item that they reply to.
+        thread: The id of their thread.
+        priority: From 0 (most urgent) to 4.
+        expires_ms: The time to live. Defaults to the peer's setting.
+        files: Attachments for every item.
+        encrypt: Whether to encrypt each item for its recipient.
+        depth: The number of automatic replies since a user wrote; 0 if a user is writing.
+        in_transaction: A callback to run in the transaction that stores the items.
+
+    Raises:
+        NotFoundError: A recipient is unknown.
+        HumanNeededError: The peer is paused or halted, an encryption key is missing, or policy
+            forbids the item.
+        SomaError: A budget in the charter is exhausted.
+        WrongShareError: The shared folder belongs to another network.
     """
     peer.set_stall_hint(
         "nothing was sent"
-    )  # what is said if a frozen shared folder ends the process
+    )  # The hint is printed if a hung shared folder forces the process to exit.
     try:
         reachable = _refresh_if_reachable(peer)
         with peer.home.db.pin_data_version():
             key_state.require_not_paused(peer)
             authorization = check_may_send(peer)
-            if authorization.member is None:  # stewards made another key mine
+            if authorization.member is None:  # The stewards have admitted this peer's next key.
                 reachable = reachable and key_state.try_rotate_key(peer)
                 authorization = check_may_send(peer)
             recipients = list(
@@ -321,47 +435,66 @@ def send_items(
             )
             if encrypt:
                 check_encryption(peer, recipients, folder_reachable=reachable)
-            kept = _store_files(peer, files, encrypt)
-            term_ms = peer.resolve_ttl_ms(expires_ms)
-            draft = ItemOptions(
-                re=re, thread=thread, priority=priority, ttl_ms=term_ms, files=kept, depth=depth
+            attachments = _store_files(peer, files, encrypt)
+            ttl_ms = peer.resolve_ttl_ms(expires_ms)
+            options = ItemOptions(
+                re=re,
+                thread=thread,
+                priority=priority,
+                ttl_ms=ttl_ms,
+                files=attachments,
+                depth=depth,
             )
-            written = {
-                a: [_compose_for(peer, body, draft, a if encrypt else None) for body in bodies]
-                for a in recipients
+            composed = {
+                address: [
+                    _compose_for(peer, body, options, address if encrypt else None)
+                    for body in bodies
+                ]
+                for address in recipients
             }
-            _check_cross_cluster_size(peer, written)
-            _check_forbidden(peer, written)
-            sent = peer.home.sent
+            _check_cross_cluster_size(peer, composed)
+            _check_forbidden(peer, composed)
+            sent_store = peer.home.sent
             epoch = peer.home.state.epoch
-            full = [a for a in recipients if not has_window_space(peer, sent.get_stream(epoch, a))]
+            full_windows = [
+                address
+                for address in recipients
+                if not has_window_space(peer, sent_store.get_stream(epoch, address))
+            ]
         warnings: tuple[str, ...] = ()
-        if abroad := [a for a in recipients if "@" in peer.short_name(a)]:
-            from peer.delivery.cross_cluster import (
-                describe_unknown_address,  # few clusters are linked
-            )
+        if remote := [address for address in recipients if "@" in peer.short_name(address)]:
+            from peer.delivery.cross_cluster import describe_unknown_address
 
             warnings = tuple(
-                filter(None, (describe_unknown_address(peer, a, refresh=reachable) for a in abroad))
+                filter(
+                    None,
+                    (
+                        describe_unknown_address(peer, address, refresh=reachable)
+                        for address in remote
+                    ),
+                )
             )
-        views = {
-            a: _scan_before_signing(peer, a, a in full) if reachable else None for a in recipients
+        scans = {
+            address: _scan_before_signing(peer, address, address in full_windows)
+            if reachable
+            else None
+            for address in recipients
         }
-        pages, complete, waiting = _store_items(
-            peer, written, views, peer.expiry_age_ms(term_ms), in_transaction
+        pages, complete, held_ids = _store_items(
+            peer, composed, scans, peer.expiry_age_ms(ttl_ms), in_transaction
         )
-        peer.set_stall_hint("what was written is kept, and the next tick sends it")
+        peer.set_stall_hint("the message is stored, and the next tick will send it")
         delivered = [
-            _write_pages(peer, audience, views[audience], pages[audience]) for audience in pages
+            _write_pages(peer, audience, scans[audience], pages[audience]) for audience in pages
         ]
-        if waiting and reachable:
+        if held_ids and reachable:
             _flush_approval_requests(peer)
-        state: Literal["queued", "delivered", "held"] = "held" if waiting else "queued"
-        if not waiting and complete and len(pages) == len(recipients) and all(delivered):
+        state: Literal["queued", "delivered", "held"] = "held" if held_ids else "queued"
+        if not held_ids and complete and len(pages) == len(recipients) and all(delivered):
             state = "delivered"
-        ids = tuple(one.item.id for audience in recipients for one in written[audience])
+        ids = tuple(entry.item.id for audience in recipients for entry in composed[audience])
         to = tuple(peer.short_name(audience) for audience in recipients)
-        return Sent(ids, to, state, waiting=waiting, warnings=warnings)
+        return Sent(ids, to, state, waiting=held_ids, warnings=warnings)
     finally:
         peer.set_stall_hint(DEFAULT_STALL_HINT)
 
@@ -377,60 +510,84 @@ def _store_files(
 
 
 def _flush_approval_requests(peer: Context) -> None:
-    """Bring requests to stewards at once; where that fails the next tick does."""
-    for mailbox in governance_authorization.get_authorization(peer).mailboxes:
+    """Deliver approval requests to the stewards now; on failure the next tick retries."""
+    for mailbox in get_authorization(peer).mailboxes:
         with suppress(ShareError):
             send_messages(peer, peer.full_address(mailbox))
 
 
-def check_may_send(peer: Context) -> governance_authorization.Authorization:
-    """What holds; HumanNeededError where it does not let this peer send."""
-    authorization = governance_authorization.get_authorization(peer)
+def check_may_send(peer: Context) -> Authorization:
+    """Check that the local peer is allowed to send, and return its authorization.
+
+    Raises:
+        HumanNeededError: The peer is not admitted or is halted, or a steward's order is withheld.
+    """
+    authorization = get_authorization(peer)
     if authorization.member is None and not key_state.is_rotation_due(peer):
         raise HumanNeededError(
-            f"{peer.name} is not admitted as far as this home knows; a steward runs"
-            f" `peer admit {peer.name}`, then run `peer tick --as {peer.name}`"
+            f"{peer.name} is not admitted as of its last sync; ask a steward to run `peer admit "
+            f"{peer.name}`, then run `peer tick --as {peer.name}`"
         )
     if authorization.halted:
-        raise HumanNeededError("halted by a steward; nothing is sent until `peer resume`")
+        raise HumanNeededError(
+            "this peer is halted by a steward and cannot send until a steward runs `peer resume`"
+        )
     if authorization.withheld_orders:
-        raise HumanNeededError("an order is hidden in the shared folder; see `peer attention`")
+        raise HumanNeededError(
+            "cannot send while a halt or resume order is missing from the shared folder; see "
+            "`peer attention`"
+        )
     return authorization
 
 
-def resolve_recipient(
-    peer: Context, authorization: governance_authorization.Authorization, name: str
-) -> str:
-    """The full address of a recipient who is a member, or `all`."""
+def resolve_recipient(peer: Context, authorization: Authorization, name: str) -> str:
+    """Resolve a recipient's name to its full address.
+
+    Args:
+        peer: The sender.
+        authorization: Its effective documents.
+        name: A short name, a full address, or `all`, which is returned unchanged.
+
+    Raises:
+        UsageError: The name is malformed or is the sender's own.
+        NotFoundError: There is no such member, or no link to its cluster.
+    """
     if name == ALL:
         return ALL
     address = peer.full_address(name)
     if authorization.admits(address):
         if address == peer.address:
-            raise UsageError("a peer does not write to itself; name another one, or `all`")
+            raise UsageError(
+                "a peer cannot send a message to itself; specify another peer or `all`"
+            )
         return address
     try:
-        to = names.Address.parse(address)
+        parsed = names.Address.parse(address)
     except RuleError as error:
-        raise UsageError(f"{name!r} is no name of a peer: {error.reason}") from error
-    mine = peer.identity.cluster
-    if to.cluster != mine:
-        from peer.delivery.cross_cluster import rank_bridges  # few clusters are linked
+        raise UsageError(f"{name!r} is not a valid peer name: {error.reason}") from error
+    local_cluster = peer.identity.cluster
+    if parsed.cluster != local_cluster:
+        from peer.delivery.cross_cluster import rank_bridges
 
-        if rank_bridges(peer, str(to)):
-            return str(to)
+        if rank_bridges(peer, str(parsed)):
+            return str(parsed)
         raise NotFoundError(
-            f"no link leads from {mine} to {to.cluster}; `peer link add FOLDER` makes one, where"
-            " FOLDER is the shared one of a cluster that leads there"
+            f"no link leads from {local_cluster} to {parsed.cluster}; create one with `peer link "
+            "add FOLDER`, where FOLDER is the shared folder of that cluster or of one linked to "
+            "it"
         )
-    raise NotFoundError(f"no peer {name} in {mine}; `peer peers` lists them")
+    raise NotFoundError(
+        f"no peer named {name} in {local_cluster}; list the members with `peer peers`"
+    )
 
 
 def _refresh_if_reachable(peer: Context) -> bool:
-    """Whether the shared folder is there; then its steward documents are heard first.
+    """Refresh the steward documents and return whether the shared folder is available.
 
-    One that is frozen is not: whoever writes must not wait for it. Another network's folder is an
-    error (WrongShareError), not an absence.
+    A hung folder counts as unavailable, because a sender must not wait for it.
+
+    Raises:
+        WrongShareError: The folder belongs to another network.
     """
     try:
         if _are_documents_current(peer):
@@ -446,59 +603,61 @@ def _refresh_if_reachable(peer: Context) -> bool:
 
 
 def _are_documents_current(peer: Context) -> bool:
-    """Whether this home knows all in the shared folder that is named like a steward document.
+    """Return whether the home already has every steward document in the shared folder.
 
-    Whether those that it knows are whole there, ticks look.
+    Only file names are compared. Ticks check that the known files are intact.
     """
     if peer.should_skip_poll("stewards"):
         return True
-    lately = peer.last_polled_ms.pop("stewards")
-    key_state.require_not_paused(peer)  # who is paused puts nothing back
-    known = governance_authorization.get_known_paths(peer.home)
-    if not known.issuperset(find_local_steward_documents(peer.folder, peer.identity.network)):
+    polled_ms = peer.last_polled_ms.pop("stewards")
+    # A paused peer must not restore documents to the shared folder.
+    key_state.require_not_paused(peer)
+    known_paths = get_known_paths(peer.home)
+    if not known_paths.issuperset(find_local_steward_documents(peer.folder, peer.identity.network)):
         return False
     share = peer.share
     marker = peer.home.state.get_bytes("marker")
 
     def rank(path: str) -> tuple[bool, str]:
-        return path in known, path
+        return path in known_paths, path
 
     def is_known() -> bool:
-        # One look for both: the cache of a frozen drive may still answer for the marker.
+        # Check both under one timeout: a hung drive may still serve the marker from its cache.
         if steward_documents.fetch_marker(share) != marker:
             return False
-        return known.issuperset(steward_documents.list_document_paths(share, len(known) + 1, rank))
+        return known_paths.issuperset(
+            steward_documents.list_document_paths(share, len(known_paths) + 1, rank)
+        )
 
     try:
         if not peer.call_with_timeout(is_known):
             return False
-    except WrongShareError:  # somebody may have deleted the marker
+    except WrongShareError:  # The marker may have been deleted; a full refresh decides.
         return False
-    peer.last_polled_ms["stewards"] = lately
+    peer.last_polled_ms["stewards"] = polled_ms
     return True
 
 
 def _compose_for(
     peer: Context, body: Body, options: ItemOptions, encrypt_for: str | None
 ) -> ComposedItem:
-    return (
-        compose_item(peer, body, options)
-        if encrypt_for is None
-        else compose_encrypted_item(peer, body, options, encrypt_for)
-    )
+    if encrypt_for is None:
+        return compose_item(peer, body, options)
+    return compose_encrypted_item(peer, body, options, encrypt_for)
 
 
 @record
 class _FolderScan:
-    """What a look at the shared folder brought: it can be used, and what lies in the inbox."""
+    """Proof that the shared folder is usable, with the recipient's inbox listing if it has one."""
 
     listing: InboxListing | None
 
 
 def _scan_before_signing(peer: Context, audience: str, is_full: bool) -> _FolderScan | None:
-    """What must be seen before anything is signed, if it was not lately; None: out of reach.
+    """Check for a clone and read the recipient's state, unless that was done recently.
 
-    `is_full`: no further page may be open, unless a receipt has come.
+    If the send window `is_full`, the receipt is always read. Returns None if the shared folder is
+    unavailable.
     """
     try:
         if not peer.should_skip_poll("heartbeat"):
@@ -508,7 +667,7 @@ def _scan_before_signing(peer: Context, audience: str, is_full: bool) -> _Folder
         if audience == ALL or "@" in peer.short_name(audience):
             return _FolderScan(None)
         if peer.should_skip_poll(audience) and not is_full:
-            return _FolderScan({})  # nothing of what is about to be formed lies there
+            return _FolderScan({})  # The pages about to be built cannot be in the inbox yet.
         return _FolderScan(sync_recipient_state(peer, audience))
     except ShareError:
         peer.last_polled_ms.pop(audience, None)
@@ -525,96 +684,107 @@ def _store_items(
     due_ms: int | None,
     in_transaction: Callable[[], None] | None,
 ) -> tuple[dict[str, list[SentPage]], bool, tuple[str, ...]]:
-    """Keep all items in one transaction, and form pages for whoever is in reach.
+    """Store all items in one transaction, and build pages for the reachable recipients.
 
-    Returns the pages, whether every item of theirs is in one, and the ids of what waits for a yes.
+    Returns:
+        The pages by audience, whether they contain all items for those audiences, and the ids of
+        the items that await approval.
     """
     pages: dict[str, list[SentPage]] = {}
-    waiting: list[str] = []
+    held_ids: list[str] = []
     complete = True
-    sent = peer.home.sent
+    sent_store = peer.home.sent
     with peer.home.transaction():
         if in_transaction is not None:
-            in_transaction()  # first: what it takes back must enter no page
+            in_transaction()  # Runs first, so that an item it erases cannot enter a page.
         for audience, composed in composed_by_audience.items():
-            due = None if audience == ALL else due_ms  # a feed has days and pages of its own
-            held = _hold_for_approval(peer, audience, composed, due)
-            waiting += held
-            mine = [one.item for one in composed if one.item.id not in held]
-            if mine and scans[audience] is None:
-                sent.add(mine, audience, peer.clock.wall_ms(), due_ms=due)
-            elif mine:
-                pages[audience], rest = build_pages(peer, audience, mine, due)
-                complete = complete and not rest
-            _index_own_items(peer, audience, mine)
+            audience_due_ms = (
+                None if audience == ALL else due_ms
+            )  # Feeds have their own retention limits.
+            held = _hold_for_approval(peer, audience, composed, audience_due_ms)
+            held_ids += held
+            items = [entry.item for entry in composed if entry.item.id not in held]
+            if items and scans[audience] is None:
+                sent_store.add(items, audience, peer.clock.wall_ms(), due_ms=audience_due_ms)
+            elif items:
+                pages[audience], unpaged = build_pages(peer, audience, items, audience_due_ms)
+                complete = complete and not unpaged
+            _index_own_items(peer, audience, items)
             _register_files(peer, composed)
-        if waiting:
+        if held_ids:
             from peer.governance import approval_requests
 
             approval_requests.send_approval_requests(peer)
-    return pages, complete, tuple(waiting)
+    return pages, complete, tuple(held_ids)
 
 
 def _check_cross_cluster_size(
     peer: Context, composed_by_audience: dict[str, list[ComposedItem]]
 ) -> None:
-    """UsageError where something is too large to be carried to another cluster."""
-    most = max(
+    """Raise `UsageError` if an item is too large to be forwarded to another cluster."""
+    largest = max(
         (
-            len(one.item.data)
-            for a in composed_by_audience
-            if "@" in peer.short_name(a)
-            for one in composed_by_audience[a]
+            len(entry.item.data)
+            for audience in composed_by_audience
+            if "@" in peer.short_name(audience)
+            for entry in composed_by_audience[audience]
         ),
         default=0,
     )
-    if most > limits.carried_bytes_max:
+    if largest > limits.carried_bytes_max:
         raise _make_size_error(
-            ValueError(f"{most} bytes; {limits.carried_bytes_max} may go to another cluster")
+            ValueError(
+                f"the message has {largest} bytes, but the limit between clusters is "
+                f"{limits.carried_bytes_max}"
+            )
         )
 
 
 def _check_forbidden(peer: Context, composed_by_audience: dict[str, list[ComposedItem]]) -> None:
-    """HumanNeededError where stewards forbid some of it; that is counted, whoever tried."""
+    """Count the attempt and raise `HumanNeededError` if policy forbids any of the items."""
     for audience, composed in composed_by_audience.items():
-        for permit in policy.evaluate_policy_batch(peer, [one.kinds for one in composed], audience):
-            if permit.verdict == "forbidden":
+        for decision in policy.evaluate_policy_batch(
+            peer, [entry.kinds for entry in composed], audience
+        ):
+            if decision.verdict == "forbidden":
                 with peer.home.transaction(durable=False):
-                    peer.home.approvals.count_action("forbidden", permit.effect, permit.kind)
-                raise HumanNeededError(f"{permit.rule}; only a steward can change that")
+                    peer.home.approvals.count_action("forbidden", decision.effect, decision.kind)
+                raise HumanNeededError(f"{decision.rule}; only a steward can change that")
 
 
 def _hold_for_approval(
     peer: Context, audience: str, composed: list[ComposedItem], due_ms: int | None
 ) -> list[str]:
-    """Keep what needs a yes, and return the ids of that; SomaError where it is too much."""
-    permits = policy.evaluate_policy_batch(peer, [one.kinds for one in composed], audience)
-    bound = sum(not permit.exempt for permit in permits)
-    if bound and (reason := policy.find_exceeded_budget(peer, permits[0].effect, bound)):
+    """Hold the items that need approval and return their ids; raise if a budget is exceeded."""
+    decisions = policy.evaluate_policy_batch(peer, [entry.kinds for entry in composed], audience)
+    budgeted_count = sum(not decision.exempt for decision in decisions)
+    if budgeted_count and (
+        reason := policy.find_exceeded_budget(peer, decisions[0].effect, budgeted_count)
+    ):
         raise SomaError(reason)
-    held = []
-    for one, permit in zip(composed, permits, strict=True):
-        if permit.verdict == "notice":
-            peer.home.approvals.count_action("notice", permit.effect, permit.kind)
-        if permit.verdict != "approve":
+    held_ids = []
+    for entry, decision in zip(composed, decisions, strict=True):
+        if decision.verdict == "notice":
+            peer.home.approvals.count_action("notice", decision.effect, decision.kind)
+        if decision.verdict != "approve":
             continue
         from peer.governance import approval_requests
 
-        if reason := approval_requests.find_refusal_reason(peer, [one.item]):
+        if reason := approval_requests.find_refusal_reason(peer, [entry.item]):
             raise (
                 HumanNeededError(reason)
                 if approval_requests.is_request_queue_full(peer, 1)
                 else SomaError(reason)
             )
-        approval_requests.hold_for_approval(peer, one.item, audience, permit, due_ms=due_ms)
-        held.append(one.item.id)
-    return held
+        approval_requests.hold_for_approval(peer, entry.item, audience, decision, due_ms=due_ms)
+        held_ids.append(entry.item.id)
+    return held_ids
 
 
 def _write_pages(
     peer: Context, audience: str, scan: _FolderScan | None, pages: list[SentPage]
 ) -> bool:
-    """Put formed pages in the shared folder; whether that worked. The next tick tries again."""
+    """Write pages to the shared folder. Return False on failure; the next tick retries."""
     try:
         if audience == ALL:
             write_feed_pages(peer, pages)
@@ -624,36 +794,34 @@ def _write_pages(
             peer, peer.short_name(audience), pages, scan.listing if scan else None
         ).pulled:
             return True
-        from peer.delivery.write_heartbeat import (
-            publish_heartbeat,  # which says that there is something to fetch
-        )
+        from peer.delivery.write_heartbeat import publish_heartbeat
 
-        publish_heartbeat(peer, "idle")
+        publish_heartbeat(peer, "idle")  # The heartbeat tells readers to fetch the pages.
     except ShareError:
         return False
     return True
 
 
 def _index_own_items(peer: Context, audience: str, items: list[Item]) -> None:
-    """My own insights answer questions too, and my own votes count; inside a transaction."""
+    """Record outgoing knowledge and votes locally. Must be called inside a transaction."""
     for item in items:
-        if not isinstance(item.body, Note):  # which is about nothing
+        if not isinstance(item.body, Note):  # Notes are not knowledge.
             from peer.storage import ingest
 
             ingest.ingest_knowledge(peer, item, audience)
         if audience == ALL and isinstance(item.body, Proposal | Vote | Certificate):
-            from peer.storage import votes  # few items vote
+            from peer.storage import votes
 
             if votes.find_vote_error(peer, item) is None:
                 votes.store_vote(peer, item)
 
 
 def _register_files(peer: Context, composed: list[ComposedItem]) -> None:
-    """What belongs to items and stands beside them; inside the transaction that keeps them."""
-    if attached := [one.item for one in composed if one.item.head.attachments]:
+    """Record attachments and plaintexts, in the transaction that stores the items."""
+    if attached := [entry.item for entry in composed if entry.item.head.attachments]:
         from peer.mail.attachments import register_attachments
 
         register_attachments(peer, attached)
-    for one in composed:
-        if one.plaintext is not None:
-            peer.home.attachments.save_plaintext(one.item.id, one.plaintext, one.thread)
+    for entry in composed:
+        if entry.plaintext is not None:
+            peer.home.attachments.save_plaintext(entry.item.id, entry.plaintext, entry.thread)
