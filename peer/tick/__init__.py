@@ -1,1 +1,1 @@
-"""The tick, one heartbeat session: `session` is the order of its phases."""
+"""The tick: one round of receiving, processing and sending. `phases` defines its order."""

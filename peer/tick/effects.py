@@ -1,12 +1,17 @@
-"""The one place where effects happen, in the transaction that marks their item "processed".
+"""Apply the effects that handlers return, in the transaction that marks the item as processed.
 
-Rules: every chain of automatic items ends. A question is answered, an answer only goes back to who
-waits for it, and nothing follows from anything else that is automatic. Questions go no deeper than
-`auto_depth_max`, a home asks no more than `auto_questions_max` in one conversation, and to one peer
-go at most `auto_sends_hourly_max` items; a person is told of the first that was too much. An agent
-is given nothing that could not be answered at once. What stewards' policy says holds for every
-effect but those that reach a human. An effect that is refused, or that waits for a steward's yes,
-is reported, and the item counts as processed: that is a decision, not a fault.
+These rules guarantee that every chain of automatic items ends:
+
+- An automatic question may be answered, and an answer may be passed back to the peer that waits for
+  it. No other automatic item causes a message.
+- Replies are at most `MAX_AUTO_DEPTH` deep, and a peer asks at most `MAX_AUTO_QUESTIONS` questions
+  per thread.
+- Sends to one peer are rate limited to `MAX_AUTO_SENDS_PER_HOUR`. The user is notified the first
+  time that a limit is hit.
+- A question is delegated to an agent only if an immediate answer would be allowed.
+
+The stewards' policy applies to every effect except those that notify a human. An effect that is
+refused or held for approval is reported, and its item still counts as processed.
 """
 
 from __future__ import annotations
@@ -57,100 +62,115 @@ from soma_protocol.messages import (
 from soma_protocol.page import ALL
 
 MAX_AUTO_DEPTH = 4
-MAX_AUTO_QUESTIONS = 16  # of one home in one conversation
+MAX_AUTO_QUESTIONS = 16  # per peer and thread
 
 
 def apply_effects(
     peer: Context, effects: list[Effect], received: Received, *, encrypted: bool = False
 ) -> list[str]:
-    """Apply the effects of an item, inside a transaction; returns what was refused or waits.
+    """Check and apply the effects of one received item. Must be called inside a transaction.
 
-    `encrypted`: nothing of it may reach anybody but its author, or lie open in the home.
+    Args:
+        peer: The local peer.
+        effects: The effects that the item's handler returned.
+        received: The item.
+        encrypted: Whether the item was encrypted. Its content must then reach only its author and
+            must not be stored in plain text.
+
+    Returns:
+        A description of each effect that was refused or awaits approval.
     """
-    refused: list[str] = []
+    problems: list[str] = []
     item = received.item
-    left = deque(effects)
-    while left:
-        effect = left.popleft()
-        said: Effect = effect
+    queue = deque(effects)
+    while queue:
+        effect = queue.popleft()
+        checked: Effect = effect
         if isinstance(effect, DelegateAnswer):
-            said = Send(to=item.head.author, body=Answer(text=""))
-        reason = _validate_effect(peer, said, received)
+            checked = Send(to=item.head.author, body=Answer(text=""))
+        reason = _validate_effect(peer, checked, received)
         reason = reason or (_check_confidentiality(peer, effect, item) if encrypted else None)
         reason = (
-            reason or _check_rate_limits(peer, said, received) or _check_local_policy(peer, effect)
+            reason
+            or _check_rate_limits(peer, checked, received)
+            or _check_local_policy(peer, effect)
         )
         if reason is None and not isinstance(effect, Send | Publish):
             reason = _apply_local_effect(peer, effect, item, received.audience, encrypted=encrypted)
         if reason is not None:
-            refused.append(f"{effect.name} for item {item.id[:8]} refused: {reason}")
+            problems.append(f"{effect.name} for item {item.id[:8]} refused: {reason}")
         elif isinstance(effect, Send | Publish):
-            gone, kept_back = _queue_reply(peer, effect, received, encrypted=encrypted)
-            refused += kept_back
-            if gone and isinstance(effect, Send) and effect.acknowledgement is not None:
-                left.appendleft(Send(to=item.head.author, body=effect.acknowledgement))
-    return refused
+            is_queued, reply_problems = _queue_reply(peer, effect, received, encrypted=encrypted)
+            problems += reply_problems
+            if is_queued and isinstance(effect, Send) and effect.acknowledgement is not None:
+                queue.appendleft(Send(to=item.head.author, body=effect.acknowledgement))
+    return problems
 
 
 def _check_local_policy(peer: Context, effect: Effect) -> str | None:
-    """What policy says against an effect that writes no item."""
+    """Return the policy rule that forbids storing an item, or None."""
     if not isinstance(effect, StoreKnowledge | RecordEvidence):
         return None
-    permit = policy.evaluate_local_effect(peer, effect.name)
-    if permit.verdict != "free":
-        peer.home.approvals.count_action(permit.verdict, permit.effect, permit.kind)
-    return permit.rule if permit.verdict == "forbidden" else None
+    decision = policy.evaluate_local_effect(peer, effect.name)
+    if decision.verdict != "free":
+        peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
+    return decision.rule if decision.verdict == "forbidden" else None
 
 
 def _queue_reply(
     peer: Context, effect: Send | Publish, received: Received, *, encrypted: bool
 ) -> tuple[bool, list[str]]:
-    """Keep what a handler wants to say, as far as policy lets it.
+    """Queue the item that a handler wants to send, subject to policy.
 
-    Returns whether it goes, and what is to be told where it does not or has to wait.
+    Returns:
+        Whether it was queued, and the problems to report if it was refused or awaits approval.
     """
     item = received.item
-    said = f"{effect.name} for item {item.id[:8]}"
+    label = f"{effect.name} for item {item.id[:8]}"
     audience = effect.to if isinstance(effect, Send) else ALL
     kinds = [effect.body.kind, Encrypted.kind] if encrypted else [effect.body.kind]
-    permit = policy.evaluate_policy(peer, kinds, audience)
-    if permit.verdict in ("forbidden", "notice"):
-        peer.home.approvals.count_action(permit.verdict, permit.effect, permit.kind)
-    if permit.verdict == "forbidden":
-        return False, [f"{said} refused: {permit.rule}"]
+    decision = policy.evaluate_policy(peer, kinds, audience)
+    if decision.verdict in ("forbidden", "notice"):
+        peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
+    if decision.verdict == "forbidden":
+        return False, [f"{label} refused: {decision.rule}"]
     cause = approval_requests.hash_cause(effect, item)
-    if permit.verdict == "approve" and peer.home.approvals.has_request_for(cause):
+    if decision.verdict == "approve" and peer.home.approvals.has_request_for(cause):
         return False, []
-    if not permit.exempt and (reason := policy.find_exceeded_budget(peer, permit.effect, 1)):
-        return False, [f"{said} refused: {reason}"]
-    due = None if audience == ALL else peer.expiry_age_ms(peer.resolve_ttl_ms())
+    if not decision.exempt and (reason := policy.find_exceeded_budget(peer, decision.effect, 1)):
+        return False, [f"{label} refused: {reason}"]
+    due_ms = None if audience == ALL else peer.expiry_age_ms(peer.resolve_ttl_ms())
     try:
-        reply, plain = _compose_reply(
+        reply, plaintext = _compose_reply(
             peer, effect, _get_reply_target(effect, received), encrypted=encrypted
         )
         if "@" in peer.short_name(audience) and len(reply.data) > limits.carried_bytes_max:
-            raise ValueError(f"over {limits.carried_bytes_max} bytes go to no other cluster")
-    except ValueError as error:  # too long: what else the item causes happens all the same
-        return False, [f"{said} refused: {error}"]
-    if permit.verdict != "approve":
-        peer.home.sent.add([reply], audience, peer.clock.wall_ms(), due_ms=due)
+            raise ValueError(
+                f"messages to another cluster are limited to {limits.carried_bytes_max} bytes"
+            )
+    except ValueError as error:  # The reply is too large. The item's other effects still apply.
+        return False, [f"{label} refused: {error}"]
+    if decision.verdict != "approve":
+        peer.home.sent.add([reply], audience, peer.clock.wall_ms(), due_ms=due_ms)
         if not encrypted:
             ingest.ingest_knowledge(peer, reply, audience)
     elif reason := approval_requests.find_refusal_reason(peer, [reply]):
-        return False, [f"{said} refused: {reason}"]
+        return False, [f"{label} refused: {reason}"]
     else:
-        approval_requests.hold_for_approval(peer, reply, audience, permit, due_ms=due, cause=cause)
-    if plain is not None:
-        peer.home.attachments.save_plaintext(reply.id, plain, item.head.thread or item.id)
-    if permit.verdict == "approve":
-        return False, [f"{said} waits for approval {reply.id[:8]}"]
+        approval_requests.hold_for_approval(
+            peer, reply, audience, decision, due_ms=due_ms, cause=cause
+        )
+    if plaintext is not None:
+        peer.home.attachments.save_plaintext(reply.id, plaintext, item.head.thread or item.id)
+    if decision.verdict == "approve":
+        return False, [f"{label} is waiting for approval {reply.id[:8]}"]
     return True, []
 
 
 def _compose_reply(
     peer: Context, effect: Send | Publish, item: Item, *, encrypted: bool
 ) -> tuple[Item, bytes | None]:
-    """The reply, and of one that is encrypted for its reader what is in the box."""
+    """Build the reply item, and also return its plaintext if it is encrypted."""
     head = _build_reply_head(peer, effect.body, item)
     if not encrypted:
         return build_item(head, effect.body), None
@@ -162,59 +182,62 @@ def _compose_reply(
 
 
 def _validate_effect(peer: Context, effect: Effect, received: Received) -> str | None:
+    """Return the reason why a vote or reply is invalid, or None."""
     if isinstance(effect, CountVote):
         return votes.find_vote_error(peer, received.item)
     if not isinstance(effect, Send | Publish):
         return None
     if isinstance(effect.body, Proposal | Vote | Certificate):
-        return "no handler proposes or votes; `peer vote propose` and `peer vote cast` do"
+        return "handlers cannot propose or vote; use `peer vote propose` or `peer vote cast`"
     if isinstance(effect, Send) and not get_authorization(peer).admits(effect.to):
-        wrote_me = effect.to == received.item.head.author and received.audience == peer.address
-        if not wrote_me or "@" not in peer.short_name(effect.to):
-            return f"{effect.to} is no member with an active key"
+        is_reply_to_sender = (
+            effect.to == received.item.head.author and received.audience == peer.address
+        )
+        if not is_reply_to_sender or "@" not in peer.short_name(effect.to):
+            return f"{effect.to} is not a member with an active key"
     return _check_loop_rules(effect, received)
 
 
 def _get_reply_target(effect: Send | Publish, received: Received) -> Item:
-    """What an effect replies to: the item, or of an answer the question for whose sake I asked."""
+    """Return the item that an effect replies to: the received one, or the original question."""
     cause = received.cause
     body = effect.body
     if cause is None or not isinstance(effect, Send):
         return received.item
-    goes_back = isinstance(body, Answer) and effect.to == cause.head.author
-    return cause if goes_back or isinstance(body, Question) else received.item
+    is_for_asker = isinstance(body, Answer) and effect.to == cause.head.author
+    return cause if is_for_asker or isinstance(body, Question) else received.item
 
 
 def _check_loop_rules(effect: Send | Publish, received: Received) -> str | None:
-    """Why nothing of this kind may be written because of this item."""
+    """Return the loop prevention rule that forbids this reply, or None."""
     item = received.item
-    about = _get_reply_target(effect, received)
+    target = _get_reply_target(effect, received)
     if item.head.kind == "note":
-        return "a note never causes a message"
-    if isinstance(effect.body, Answer) and isinstance(about.body, Answer):
-        return "nothing answers an answer by itself"
+        return "a note cannot trigger an automatic message"
+    if isinstance(effect.body, Answer) and isinstance(target.body, Answer):
+        return "an answer cannot be answered automatically"
     if not item.head.auto or _is_mentoring_response(effect, item):
         return None
-    goes_on = isinstance(item.body, Answer) or is_direct_question(received)
-    if goes_on and isinstance(effect, Send):
+    may_continue = isinstance(item.body, Answer) or is_direct_question(received)
+    if may_continue and isinstance(effect, Send):
         if isinstance(effect.body, Question):
             return None
-        if isinstance(effect.body, Answer) and effect.to == about.head.author:
+        if isinstance(effect.body, Answer) and effect.to == target.head.author:
             return None
-    return "of what is automatic only a question is answered, and only to who asked"
+    return "among automatic messages only questions get a reply, and only the asker may receive it"
 
 
 def _check_rate_limits(peer: Context, effect: Effect, received: Received) -> str | None:
-    """Which bound of what happens by itself an effect would break; a person hears of it once."""
+    """Return the limit on automatic messages that an effect would exceed, and open a notice."""
     if not isinstance(effect, Send | Publish):
         return None
-    about = _get_reply_target(effect, received)
-    asks = isinstance(effect.body, Question)
+    target = _get_reply_target(effect, received)
+    is_question = isinstance(effect.body, Question)
     audience = getattr(effect, "to", ALL)
-    thread = about.head.thread or about.id
-    if about.head.depth + asks >= MAX_AUTO_DEPTH:
-        reason = f"automatic replies go at most {MAX_AUTO_DEPTH} deep"
-    elif asks and peer.home.sent.count_automatic_questions(thread) >= MAX_AUTO_QUESTIONS:
+    thread = target.head.thread or target.id
+    if target.head.depth + is_question >= MAX_AUTO_DEPTH:
+        reason = f"automatic replies are limited to a depth of {MAX_AUTO_DEPTH}"
+    elif is_question and peer.home.sent.count_automatic_questions(thread) >= MAX_AUTO_QUESTIONS:
         reason = f"more than {MAX_AUTO_QUESTIONS} automatic questions in one conversation"
     elif not is_within_auto_send_limit(peer, audience):
         reason = f"more than {MAX_AUTO_SENDS_PER_HOUR} automatic sends to {audience} in an hour"
@@ -223,17 +246,17 @@ def _check_rate_limits(peer: Context, effect: Effect, received: Received) -> str
     peer.home.notices.open(
         RATE_LIMIT_NOTICE_KEY,
         "warn",
-        f"this peer did not {effect.name} what a handler wanted to: {reason}",
-        f"`peer thread {thread[:8]}` shows what for; write by hand what is still missing",
+        f"an automatic {effect.name} was suppressed: {reason}",
+        f"review the conversation with `peer thread {thread[:8]}` and reply manually if needed",
         peer.clock.wall_ms(),
     )
     return reason
 
 
 def _is_mentoring_response(effect: Send | Publish, item: Item) -> bool:
-    """MENTOR-2, the only exception: a newcomer that asks by itself hears yes or no, and no more.
+    """Return whether an effect offers or declines mentoring in response to a request.
 
-    Both are steps that nothing answers, so nothing can go round.
+    This is the only exception to the loop rules (MENTOR-2). Neither response is ever answered.
     """
     return (
         isinstance(effect, Send)
@@ -246,17 +269,21 @@ def _is_mentoring_response(effect: Send | Publish, item: Item) -> bool:
 
 
 def _check_confidentiality(peer: Context, effect: Effect, item: Item) -> str | None:
+    """Return the reason why an effect would leak the content of an encrypted item, or None."""
     if isinstance(effect, Publish | StoreKnowledge | RecordEvidence | CountVote | DelegateAnswer):
-        return "what was encrypted is for its reader alone"
+        return "the content of an encrypted message cannot be published, stored or delegated"
     if not isinstance(effect, Send):
         return None
     if isinstance(effect.body, Mentoring):
-        return "nobody is guided encrypted, where it is not kept"
+        return (
+            "mentoring does not work over encrypted messages, because they are not stored as "
+            "knowledge"
+        )
     if effect.to != item.head.author:
-        return "what was encrypted is answered to its author alone"
+        return "a reply to an encrypted message can go only to its author"
     if encryption.find_encryption_key(peer, effect.to) is None:
         return (
-            "the answer cannot be encrypted; a steward runs `peer admit "
+            "the reply cannot be encrypted; ask a steward to run `peer admit "
             f"{peer.short_name(effect.to)}`"
         )
     return None
@@ -265,34 +292,32 @@ def _check_confidentiality(peer: Context, effect: Effect, item: Item) -> str | N
 def _apply_local_effect(
     peer: Context, effect: Effect, item: Item, audience: str, *, encrypted: bool
 ) -> str | None:
-    """Let one happen that writes no item; returns why it did not."""
+    """Apply an effect that sends no item. Return the reason if it was refused."""
     home = peer.home
-    now = peer.clock.wall_ms()
+    now_ms = peer.clock.wall_ms()
     author = item.head.author
     match effect:
         case StoreKnowledge(topics=topics):
             ingest.ingest_knowledge(peer, item, audience, topics)
         case RecordEvidence():
             ingest.ingest_knowledge(peer, item, audience)
-        case Escalate(text=text, remedy=mend, level=level, about=about):
-            if encrypted:  # what it says must not lie open in the home
-                text = f"{author}: encrypted"
-                mend = f"read it with `peer read {item.id[:8]}`"
-            first = (
+        case Escalate(text=text, remedy=remedy, level=level, about=about):
+            if encrypted:  # The content must not be stored in plain text.
+                text = f"{author}: encrypted alert"
+                remedy = f"read it with `peer read {item.id[:8]}`"
+            original_id = (
                 item.id if about is None else _find_original_item(peer, author, about) or item.id
             )
-            key = f"item:{author}:{first}"
-            home.notices.open_or_update(key, level, text, mend, now, item=item.id)
+            key = f"item:{author}:{original_id}"
+            home.notices.open_or_update(key, level, text, remedy, now_ms, item=item.id)
         case ResolveAlert(about=about):
-            home.notices.resolve(f"item:{author}:{about}", now)
-        case RecordEscalation(topic=matter, resolved=over):
-            home.escalations.update_topic(author, matter, item.id, resolved=over, now_ms=now)
+            home.notices.resolve(f"item:{author}:{about}", now_ms)
+        case RecordEscalation(topic=topic, resolved=resolved):
+            home.escalations.update_topic(author, topic, item.id, resolved=resolved, now_ms=now_ms)
         case CountVote():
             votes.store_vote(peer, item)
         case DelegateAnswer():
-            from peer.tasks.auto_answer import (
-                schedule_auto_answer,  # few questions are for an agent
-            )
+            from peer.tasks.auto_answer import schedule_auto_answer
 
             return schedule_auto_answer(peer, item)
         case HandleTask():
@@ -318,12 +343,12 @@ def _handle_task_message(peer: Context, item: Item) -> str | None:
 
 
 def _find_original_item(peer: Context, author: str, item_id: str) -> str | None:
-    """An item that its author speaks of again; None where it is somebody else's.
+    """Return the id that an alert refers to, or None if that item has a different author.
 
-    What never came here counts as its: its end, which it will tell, names it, too.
+    An unknown id is accepted, because the author's all-clear will refer to the same id.
     """
-    by = peer.home.escalations.get_author(item_id)
-    return item_id if by in (None, author) else None
+    stored_author = peer.home.escalations.get_author(item_id)
+    return item_id if stored_author in (None, author) else None
 
 
 def _build_reply_head(peer: Context, body: Body, item: Item) -> ItemHead:

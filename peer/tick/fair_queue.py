@@ -1,10 +1,12 @@
-"""Whose items are processed next: urgent ones sooner, and everybody's in a while.
+"""Order received items for processing by priority, without starving any author.
 
-Rules: in a round every author whose items wait has one turn; the author of the most urgent waiting
-item comes first, and has the longest turn. Inside a turn its stream with the most urgent item comes
-first; inside a stream the order never changes (STREAM-5), so what is urgent brings forward what
-stands before it. Nobody starves: whatever others call urgent, each of them has at most two turns,
-of 64 items, between two of mine, and a turn has at least 4.
+In each round, every author with pending items gets one turn. The author of the most urgent item
+goes first and gets the longest turn. Within a turn, the stream with the most urgent item goes
+first. The order within a stream never changes (STREAM-5), so an urgent item also advances the items
+before it.
+
+Between two turns of one author, every other author gets at most two turns of 64 items. A turn is at
+least 4 items long.
 """
 
 from __future__ import annotations
@@ -14,13 +16,13 @@ from collections.abc import Iterator
 
 from peer.storage.received import ReceivedStore, UnprocessedItem
 
-# By the priority of the most urgent item that an author has waiting, 0 to 4.
+# The turn length, indexed by the priority (0 to 4) of the author's most urgent item.
 ITEMS_PER_TURN = (64, 32, 16, 8, 4)
 _READ_BATCH_SIZE = 100
 
 
 class _StreamQueue:
-    """What waits in one stream, in its order; how many of each priority."""
+    """The pending items of one stream in order, with a count for each priority."""
 
     def __init__(self, store: ReceivedStore, stream: int) -> None:
         self._store = store
@@ -31,13 +33,12 @@ class _StreamQueue:
 
     @property
     def rank(self) -> tuple[int, int]:
-        """Its most urgent priority, and the stream; lower comes first."""
-        return next(
-            (p for p, count in enumerate(self.counts) if count), len(self.counts)
-        ), self._stream
+        """The most urgent pending priority and the stream id; lower sorts first."""
+        priorities = (priority for priority, count in enumerate(self.counts) if count)
+        return next(priorities, len(self.counts)), self._stream
 
     def pop(self) -> UnprocessedItem | None:
-        """The next item, None where none is left."""
+        """Remove and return the next item, or None if the stream is exhausted."""
         if not self._buffer:
             self._buffer.extend(
                 self._store.list_ready_items(self._stream, self._position, _READ_BATCH_SIZE)
@@ -45,20 +46,23 @@ class _StreamQueue:
         if not self._buffer:
             self.counts = [0] * len(self.counts)
             return None
-        new = self._buffer.popleft()
-        self._position = (new.seq, new.position)
-        self.counts[new.priority] -= 1
-        return new
+        item = self._buffer.popleft()
+        self._position = (item.seq, item.position)
+        self.counts[item.priority] -= 1
+        return item
 
 
 def iter_fair_order(store: ReceivedStore) -> Iterator[UnprocessedItem]:
-    """Every item that can be processed now, in the order of acting; each once."""
+    """Yield each item that is ready for processing once, round-robin by author and priority."""
     authors: dict[str, dict[int, _StreamQueue]] = {}
     for stream, author, priority, count in store.count_ready_items():
         queues = authors.setdefault(author, {})
         queues.setdefault(stream, _StreamQueue(store, stream)).counts[priority] = count
     while authors:
-        ranks = {author: min(q.rank for q in queues.values()) for author, queues in authors.items()}
+        ranks = {
+            author: min(queue.rank for queue in queues.values())
+            for author, queues in authors.items()
+        }
         for author in sorted(authors, key=ranks.__getitem__):
             yield from _take_turn(authors[author], ITEMS_PER_TURN[ranks[author][0]])
             if not authors[author]:
@@ -66,12 +70,12 @@ def iter_fair_order(store: ReceivedStore) -> Iterator[UnprocessedItem]:
 
 
 def _take_turn(queues: dict[int, _StreamQueue], max_items: int) -> Iterator[UnprocessedItem]:
-    """At most so many items of one author; queues that are empty go."""
+    """Yield up to `max_items` items of one author, removing the queues that become empty."""
     while queues and max_items:
-        first = min(queues, key=lambda stream: queues[stream].rank)
-        new = queues[first].pop()
-        if new is not None:
+        most_urgent = min(queues, key=lambda stream: queues[stream].rank)
+        item = queues[most_urgent].pop()
+        if item is not None:
             max_items -= 1
-            yield new
-        if not any(queues[first].counts):
-            del queues[first]
+            yield item
+        if not any(queues[most_urgent].counts):
+            del queues[most_urgent]

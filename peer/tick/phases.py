@@ -1,8 +1,16 @@
-"""One tick: wake, check, listen, receive, act, judge neighbours, deliver, heartbeat.
+"""The phases of one tick, in order.
 
-Rules: every phase may be killed anywhere; the next tick finds out from home and share what is
-left to do. A halted peer reads, receipts and beats, and neither acts nor sends. A peer that is
-paused for another reason writes nothing to the shared folder.
+1. Refresh the steward documents and check the peer's key and folders.
+2. Read heartbeats and receive pages.
+3. Run handlers, tally votes and run the self-checks.
+4. Update the neighbours' liveness and expire task leases.
+5. Gossip, deliver, write receipts, apply retention and publish the heartbeat.
+
+The process may be killed at any point; the next tick works out the remaining steps from the home
+and the shared folder. A halted peer still receives and writes receipts and heartbeats, but neither
+processes nor sends. A peer that is paused for another reason writes nothing to the shared folder.
+
+An idle tick must start quickly, so optional phases import their modules only when they run.
 """
 
 from __future__ import annotations
@@ -19,9 +27,13 @@ from peer.delivery.receive import delete_inbox_pages, receive_pages
 from peer.delivery.send import deliver_pending
 from peer.delivery.write_heartbeat import publish_heartbeat
 from peer.delivery.write_receipts import audit_own_receipt, write_due_receipts
-from peer.governance import authorization as governance_authorization
 from peer.governance import refresh
-from peer.governance.authorization import Authorization
+from peer.governance.authorization import (
+    Authorization,
+    cache_halt_status,
+    cache_roster_digest,
+    get_authorization,
+)
 from peer.governance.escalations import send_escalations
 from peer.governance.goals import unflag_announcements
 from peer.health.alerts import run_self_checks
@@ -37,18 +49,22 @@ from soma_protocol.messages import Note
 from soma_registry import peer_folder
 from soma_registry.layout import PageName
 
-LOST_KEY_NOTICE = "lost-key"  # of what a person is told
+LOST_KEY_NOTICE = "lost-key"
 
 
 def run_tick(peer: Context) -> TickReport:
-    """Run one tick; ShareError where the shared folder cannot be used (exit 5).
+    """Run one tick: receive, process and send items, then publish a heartbeat.
 
-    The report's state is `busy` where another tick of this peer runs, and `paused` where the peer
-    may not act; `human` then says what a person must do, where one must.
+    Returns:
+        The report. Its state is `busy` if another tick of this peer is running, and `paused` if the
+        peer may not act. `human` then describes any action that the user must take.
+
+    Raises:
+        ShareError: The shared folder cannot be used (exit code 5).
     """
     report = TickReport(peer.name)
-    with lock.try_acquire(peer.folder) as mine:
-        if mine:
+    with lock.try_acquire(peer.folder) as acquired:
+        if acquired:
             run_locked_tick(peer, report)
         else:
             report.state = "busy"
@@ -56,7 +72,10 @@ def run_tick(peer: Context) -> TickReport:
 
 
 def run_locked_tick(peer: Context, report: TickReport) -> None:
-    """`tick` for whoever holds the lock; what was done before a fault stands in the report."""
+    """Run one tick while the caller holds the tick lock.
+
+    If an exception is raised, `report` still records the work done before it.
+    """
     try:
         _run_phases(peer, report)
     except HumanNeededError as error:
@@ -67,48 +86,51 @@ def run_locked_tick(peer: Context, report: TickReport) -> None:
 
 
 def receive_only(peer: Context) -> bool:
-    """Receive what has arrived and leave the rest to a tick; whether that was all there is.
+    """Receive new pages without processing items or sending receipts.
 
-    Nothing is acted upon, because the next tick may be that of a program with handlers of its own,
-    and nothing is told to anybody. Not while a tick runs.
+    Processing is left to the next tick, which may belong to a program with its own handlers.
+
+    Returns:
+        Whether everything was received. False if a tick is running, the peer is paused, the shared
+        folder failed or a stop was requested.
     """
-    with lock.try_acquire_briefly(peer.folder) as mine:
-        if not mine:
+    with lock.try_acquire_briefly(peer.folder) as acquired:
+        if not acquired:
             return False
         try:
             key_state.require_not_paused(peer)
             refresh.refresh_documents(peer)
             key_state.reload_signing_key(peer)
-            if key_state.is_rotation_due(
-                peer
-            ):  # under the old key I am no member, and read nothing
+            # Under its old key the peer is no longer a member and could not receive.
+            if key_state.is_rotation_due(peer):
                 key_state.rotate_key(peer)
-            governance_authorization.cache_roster_digest(peer)
-            governance_authorization.cache_halt_status(peer)
-            if governance_authorization.get_authorization(peer).member is not None:
+            cache_roster_digest(peer)
+            cache_halt_status(peer)
+            if get_authorization(peer).member is not None:
                 _receive_items(peer, TickReport(peer.name))
         except (HumanNeededError, ShareError):
-            return False  # the next tick says why
+            return False  # The next tick reports the error.
         return peer.should_continue()
 
 
 def _receive_items(
     peer: Context, report: TickReport, *, will_process: bool = False
 ) -> tuple[Authorization, list[PageName]]:
-    """What is new of others; with what stewards say by now, and the messages to be discarded.
+    """Read heartbeats and pages; return the current authorization and the pages to delete.
 
-    Where this peer `acts` notes are processed as they come: only a program's own handler does
-    anything about one.
+    With `will_process`, notes that have no custom handler are marked as processed on arrival.
     """
-    fresh = read_member_heartbeats(peer, governance_authorization.get_authorization(peer), report)
-    authorization = governance_authorization.get_authorization(peer)
-    ignores = partial(_is_unhandled_note, peer) if will_process and authorization.may_act else None
-    return authorization, receive_pages(peer, authorization, report, fresh, ignores)
+    heartbeats = read_member_heartbeats(peer, get_authorization(peer), report)
+    authorization = get_authorization(peer)
+    is_ignored = (
+        partial(_is_unhandled_note, peer) if will_process and authorization.may_act else None
+    )
+    return authorization, receive_pages(peer, authorization, report, heartbeats, is_ignored)
 
 
 def _is_unhandled_note(peer: Context, kind: str) -> bool:
-    """Whether no handler does anything about a kind of message."""
-    from peer.tick.routing import get_handlers  # which an idle tick can spare
+    """Return whether `kind` is a note and no custom handler is registered for notes."""
+    from peer.tick.routing import get_handlers
 
     return kind == Note.kind and kind not in get_handlers(peer)
 
@@ -116,33 +138,33 @@ def _is_unhandled_note(peer: Context, kind: str) -> bool:
 def _run_phases(peer: Context, report: TickReport) -> None:
     _start_tick(peer, report)
     _run_preflight_checks(peer, report)
-    authorization, done = _receive_items(peer, report, will_process=True)
-    watch = _HaltWatcher(peer, authorization)
+    authorization, received_pages = _receive_items(peer, report, will_process=True)
+    watcher = _HaltWatcher(peer, authorization)
     if authorization.may_act:
         unflag_announcements(peer)
         if report.processed:
             peer.progress(report.processed, report.received, "items processed")
         if peer.home.received.count_ready_items():
-            from peer.tick.process import (
-                process_items,  # with all that is known, which an idle tick can spare
-            )
+            from peer.tick.process import process_items
 
-            process_items(peer, report, watch.may_act)
-        if watch.authorization.may_act:
+            process_items(peer, report, watcher.may_act)
+        if watcher.authorization.may_act:
             report.problems += _count_votes(peer)
             run_self_checks(peer, report)
     if not peer.should_continue():
-        report.problems.append("ended before its time, as asked; the next tick goes on from here")
+        report.problems.append(
+            "the tick was stopped early on request; the next tick will continue its work"
+        )
         return
-    update_liveness(peer, watch.authorization, report)
-    if watch.authorization.may_act:
-        request_mentor_if_due(peer, watch.authorization)
-    _sync_remote_tasks(peer, watch.authorization, report)
-    if peer.settings.brain.every and watch.authorization.may_act:
-        from peer.tasks.brain import schedule_cycle  # few peers have one
+    update_liveness(peer, watcher.authorization, report)
+    if watcher.authorization.may_act:
+        request_mentor_if_due(peer, watcher.authorization)
+    _sync_remote_tasks(peer, watcher.authorization, report)
+    if peer.settings.brain.every and watcher.authorization.may_act:
+        from peer.tasks.brain import schedule_cycle
 
         report.problems += filter(None, [schedule_cycle(peer)])
-    _write_results(peer, watch.authorization, report, done)
+    _write_results(peer, watcher.authorization, report, received_pages)
     peer.home.erasures.erase_orphans(peer.home.state.age_days)
     peer.home.erasures.purge_if_needed()
 
@@ -153,29 +175,29 @@ def _start_tick(peer: Context, report: TickReport) -> None:
         key_state.resume_if_invitation_revoked(peer)
     key_state.require_not_paused(peer)
     state = peer.home.state
-    now = peer.clock.wall_ms()
-    behind = state.get_int("last_wall") - now
-    if behind > 60_000:
+    now_ms = peer.clock.wall_ms()
+    behind_ms = state.get_int("last_wall") - now_ms
+    if behind_ms > 60_000:
         report.problems.append(
-            f"the clock is {behind // 1000} s behind the last tick; check it with `peer doctor`"
+            f"the clock is {behind_ms // 1000} s behind the last tick; check it with `peer doctor`"
         )
     with peer.home.transaction(durable=False):
         report.tick = state.get_int("tick") + 1
-        state.put_all({"tick": report.tick, "tick_began": now})
+        state.put_all({"tick": report.tick, "tick_began": now_ms})
 
 
 def _run_preflight_checks(peer: Context, report: TickReport) -> None:
     peer.last_polled_ms.clear()
     report.problems += refresh.refresh_documents(peer)
     if _follow_relocation(peer):
-        report.problems.append(f"the shared folder is {peer.identity.share} from now on")
+        report.problems.append(f"the shared folder has moved to {peer.identity.share}")
         report.problems += refresh.refresh_documents(peer)
     if key_state.is_rotation_due(peer):
         key_state.rotate_key(peer)
     key_state.finish_key_rotation(peer)
-    authorization = governance_authorization.get_authorization(peer)
-    governance_authorization.cache_roster_digest(peer)
-    governance_authorization.cache_halt_status(peer)
+    authorization = get_authorization(peer)
+    cache_roster_digest(peer)
+    cache_halt_status(peer)
     _update_lost_key_notice(peer, authorization)
     if authorization.member is None:
         raise HumanNeededError(_explain_non_membership(peer, authorization))
@@ -191,63 +213,67 @@ def _run_preflight_checks(peer: Context, report: TickReport) -> None:
     probe = canonical.encode_base32(peer.entropy.random_bytes(16)).encode()
     if not peer_folder.probe_write(peer.share, peer.name, probe):
         raise ShareUnavailableError(
-            "the shared folder gave back other bytes than were written; check the drive"
+            "a test file read back from the shared folder differs from the one written; check "
+            "the drive"
         )
 
 
 def _follow_relocation(peer: Context) -> bool:
-    """Whether I go on in another place, because stewards moved the shared folder there."""
-    roster = governance_authorization.get_authorization(peer).roster
+    """Switch to a new shared folder if the stewards moved it; return whether that happened."""
+    roster = get_authorization(peer).roster
     if roster is None or roster.share in (None, peer.identity.followed):
         return False
-    from peer.membership.relocate import follow_relocation  # seldom more than once in a life
+    from peer.membership.relocate import follow_relocation
 
     return follow_relocation(peer)
 
 
 def _explain_non_membership(peer: Context, authorization: Authorization) -> str:
-    lost = key_state.describe_revoked_key(peer)
-    if lost is not None:
-        return f"{lost[0]}: {lost[1]}"
-    return f"{peer.name} is not admitted; a steward runs `{key_state.format_admit_command(peer)}`"
+    revocation = key_state.describe_revoked_key(peer)
+    if revocation is not None:
+        return f"{revocation[0]}: {revocation[1]}"
+    return (
+        f"{peer.name} is not admitted; ask a steward to run "
+        f"`{key_state.format_admit_command(peer)}`"
+    )
 
 
 def _update_lost_key_notice(peer: Context, authorization: Authorization) -> None:
-    """A person hears it once that my key counts no more, and no more when one counts."""
-    lost = key_state.describe_revoked_key(peer)
-    now = peer.clock.wall_ms()
-    if lost is not None:
+    """Open a notice while the peer's key is revoked, and resolve it once a key is valid again."""
+    revocation = key_state.describe_revoked_key(peer)
+    now_ms = peer.clock.wall_ms()
+    if revocation is not None:
         with peer.home.transaction():
-            peer.home.notices.open_or_update(LOST_KEY_NOTICE, "human", *lost, now)
-    elif any(one.key == LOST_KEY_NOTICE for one in peer.home.notices.list_open()):
+            peer.home.notices.open_or_update(LOST_KEY_NOTICE, "human", *revocation, now_ms)
+    elif any(notice.key == LOST_KEY_NOTICE for notice in peer.home.notices.list_open()):
         with peer.home.transaction():
-            peer.home.notices.resolve(LOST_KEY_NOTICE, now)
+            peer.home.notices.resolve(LOST_KEY_NOTICE, now_ms)
 
 
 def _restore_folders(peer: Context, report: TickReport) -> None:
-    """My folders in the shared folder are there and are folders; whatever took their place goes."""
+    """Recreate the peer's folders in the shared folder, removing any file in their place."""
     if not peer_folder.has_required_folders(peer.share, peer.name):
         peer_folder.ensure_peer_folders(peer.share, peer.name)
         report.problems.append(
-            "folders of mine were missing in the shared folder; they were made anew"
+            "this peer's folders were missing from the shared folder and have been recreated"
         )
 
 
 def _queue_receipts_for_new_epoch(peer: Context, authorization: Authorization) -> None:
-    """In a new epoch everybody hears from me what I hold, so that it offers the rest again."""
+    """Schedule a receipt to every member in a new epoch, so that they resend missing pages."""
     if not peer.home.state.get_int("greet") or authorization.roster is None:
         return
     with peer.home.transaction():
         for member in authorization.roster.members:
             if member.active and member.name != peer.name:
                 peer.home.received.schedule_receipt(peer.full_address(member.name))
-                # Mail of a life that was lost may still lie there, to be fetched.
+                # The outbox may still hold mail from the lost epoch.
                 peer.home.state.put(f"mail:{peer.full_address(member.name)}", 1)
         peer.home.state.delete("greet")
 
 
 class _HaltWatcher:
-    """Looks at the orders again, at most once a second, while a long tick acts."""
+    """Re-reads the halt orders during a long tick, at most once a second."""
 
     def __init__(self, peer: Context, authorization: Authorization) -> None:
         self._peer = peer
@@ -255,22 +281,18 @@ class _HaltWatcher:
 
     def may_act(self) -> bool:
         refresh.refresh_documents(self._peer)
-        self.authorization = governance_authorization.get_authorization(self._peer)
+        self.authorization = get_authorization(self._peer)
         return self.authorization.may_act
 
 
 def _sync_remote_tasks(peer: Context, authorization: Authorization, report: TickReport) -> None:
-    """Say in my heartbeat what I do for others, and take back what nobody does for me."""
+    """Record task capacity and leases for the heartbeat, and expire unrenewed leases."""
     member = authorization.member
     in_squad = member is not None and any(
         role.startswith(SQUAD_ROLE_PREFIX) for role in member.roles
     )
     if in_squad or statistics.has_any_task(peer.home.db):
-        from peer.tasks import (
-            assignee,
-            claims,
-            dispatch,  # most peers work for themselves
-        )
+        from peer.tasks import assignee, claims, dispatch
 
         assignee.record_capacity(peer, may_act=authorization.may_act)
         if authorization.may_act:
@@ -293,14 +315,16 @@ def _write_results(
     report.problems += [f"halted: {line}" for line in describe_halts(authorization.halts)]
     if authorization.withheld_orders:
         report.state = "paused"
-        report.problems.append("paused: somebody hides a steward's order; see `peer attention`")
+        report.problems.append(
+            "paused: a halt or resume order is missing from the shared folder; see `peer attention`"
+        )
         return
     if authorization.may_act:
         send_escalations(peer)
         if authorization.linked_clusters or peer.home.state.list_suffixes(
             key_state.LINK_STARTED_PREFIX
         ):
-            from peer.gossip.forward import forward_knowledge  # few members belong to two clusters
+            from peer.gossip.forward import forward_knowledge
 
             forward_knowledge(peer, report)
         if peer.home.state.list_suffixes(MEMBERS_SOURCE_PREFIX):
@@ -312,8 +336,8 @@ def _write_results(
         report.state = "paused"
         if not authorization.halts:
             report.problems.append(
-                "paused: the charter is missing in the shared folder; the tick of whoever knows it"
-                " puts it back"
+                "paused: the charter is missing from the shared folder; any peer that has a copy "
+                "will restore it in its next tick"
             )
     write_due_receipts(peer, report)
     delete_inbox_pages(peer, received_pages, report)
@@ -332,5 +356,5 @@ def _save_report(peer: Context, report: TickReport) -> None:
     with peer.home.transaction(durable=False):
         if peer.home.quarantine.needs_trim:
             peer.home.quarantine.trim(peer.home.state.get_int("tick"))
-        kept = canonical.encode(report.to_stored_json())
-        peer.home.state.put_all({"report": kept, "tick_ended": peer.clock.wall_ms()})
+        encoded = canonical.encode(report.to_stored_json())
+        peer.home.state.put_all({"report": encoded, "tick_ended": peer.clock.wall_ms()})

@@ -1,8 +1,8 @@
-"""Acting: items, in turn and in the order of their streams, become effects.
+"""Run handlers on received items, in fair order, and apply their effects.
 
-Rules: effects and the mark "processed" are one transaction. An item whose handler raises is tried
-three times, in three ticks, and is then set aside where a person can see it; the tick goes on.
-Orders are looked at again between transactions, so a halt stops a long tick too.
+An item's effects and its processed flag are committed in one transaction. An item whose handler
+raises is attempted three times, in three ticks, and is then quarantined; the tick continues. Halt
+orders are checked between transactions, so a halt also stops a long tick.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from soma_protocol.page import ALL
 
 MAX_BATCH_ITEMS = 100
 MAX_BATCH_MS = 2_000
-MAX_LOOKUPS_PER_HOUR = 30  # for one author, and for each process
+MAX_LOOKUPS_PER_HOUR = 30  # Rate limit on searches, per author and process.
 MAX_ITEMS_PER_TICK = 100_000
 MAX_ATTEMPTS = 3
 
@@ -56,21 +56,21 @@ class HomeView:
 
     @property
     def address(self) -> str:
-        """My own full address."""
+        """The local peer's full address."""
         return self._peer.address
 
     @property
     def goals(self) -> tuple[Goal, ...]:
-        """The goals in force for me."""
+        """The charter goals that apply to the local peer."""
         return get_authorization(self._peer).policy.goals
 
     def get_goals(self, address: str) -> tuple[Goal, ...]:
-        """The goals in force for somebody else."""
+        """Return the charter goals that apply to the peer with this full address."""
         return load_policy(self._peer.home, self._peer.identity.network, address).goals
 
     @property
     def is_mailbox(self) -> bool:
-        """Whether I am the mailbox of a steward."""
+        """Whether the local peer is a steward's mailbox."""
         return get_authorization(self._peer).is_mailbox
 
     @property
@@ -86,7 +86,16 @@ class HomeView:
         author: str = "",
         exclude_author: str = "",
     ) -> list[FoundClaim]:
-        """Find the insights that match a text and topics and that the sender may see."""
+        """Find the insights that match a question and that the sender may see.
+
+        Args:
+            text: The question.
+            topics: Its topics.
+            max_hits: The maximum number of results.
+            author: If set, the only author to include.
+            exclude_author: The asker. Its own insights are left out, and the search counts against
+                its rate limit.
+        """
         if exclude_author:
             self._peer.lookup_times_ms.setdefault(exclude_author, []).append(
                 self._peer.clock.monotonic_ms()
@@ -97,47 +106,51 @@ class HomeView:
         return [FoundClaim(hit.node.item, hit.belief) for hit in hits]
 
     def find_experts(self, topics: Sequence[str]) -> list[ExpertCandidate]:
-        """Who knows something about these topics, is a member and seems alive; not myself."""
+        """Return the other live members that have expertise in the topics."""
         return self._beliefs.find_experts(topics, list_live_members(self._peer))
 
     def list_announcements(self) -> list[Item]:
-        """My own announcements that still stand, the newest first."""
+        """Return the local peer's active announcements, newest first."""
         return [node.item for node in self._beliefs.list_active_announcements()]
 
     def list_mentorships(self) -> list[Mentorship]:
-        """Who is my mentor, whom I guide, and how that stands now."""
+        """Return the local peer's relations with mentors and mentees."""
         return mentoring.list_current_relations(self._peer.home, self._peer.age_ms)
 
     @property
     def age_ms(self) -> int:
-        """How long my home has lived."""
+        """The home's monotonic age in milliseconds."""
         return self._peer.age_ms
 
     @property
     def mentees_max(self) -> int:
-        """How many newcomers I am ready to guide at a time."""
+        """The maximum number of mentees that the local peer accepts at a time."""
         return self._peer.settings.mentor.mentees_max
 
     @property
     def has_agent(self) -> bool:
-        """Whether an agent answers here what I cannot."""
+        """Whether an agent is configured to answer questions that stored knowledge cannot."""
         return bool(self._peer.settings.answer.with_)
 
     def may_search_for(self, address: str) -> bool:
-        """Whether so little was looked up for somebody in this hour that there may be more."""
-        since = self._peer.clock.monotonic_ms() - HOUR_MS
-        lately = [at for at in self._peer.lookup_times_ms.get(address, ()) if at > since]
-        self._peer.lookup_times_ms[address] = lately
-        return len(lately) < MAX_LOOKUPS_PER_HOUR
+        """Return whether a peer's questions are still within the hourly rate limit on searches."""
+        window_start_ms = self._peer.clock.monotonic_ms() - HOUR_MS
+        recent = [
+            time_ms
+            for time_ms in self._peer.lookup_times_ms.get(address, ())
+            if time_ms > window_start_ms
+        ]
+        self._peer.lookup_times_ms[address] = recent
+        return len(recent) < MAX_LOOKUPS_PER_HOUR
 
     def may_auto_reply_to(self, address: str) -> bool:
-        """Whether I may still write to somebody by myself in this hour."""
+        """Return whether the hourly rate limit allows another automatic message to a peer."""
         return policy.is_within_auto_send_limit(self._peer, address)
 
     def build_onboarding_digest(
         self, topics: Sequence[str], recipient: str
     ) -> OnboardingDigest | None:
-        """What `reader` (full address) should know first; None where I know nothing."""
+        """Build an onboarding digest for a mentee, or return None if there is nothing to share."""
         # The goals in this network's charters do not apply to a peer of another cluster.
         goals = () if is_external(self._peer, recipient) else self.get_goals(recipient)
         beliefs = build_reader_beliefs(self._peer, {recipient, *self._readers})
@@ -147,73 +160,88 @@ class HomeView:
 
     @property
     def votable_keys(self) -> Collection[str]:
-        """The keys on whose value my cluster may agree, by the charter in force."""
+        """The setting keys on which the charter allows the cluster to vote."""
         return get_votable_keys(self._peer).keys()
 
     @property
     def agreed_values(self) -> Mapping[str, str]:
-        """What my cluster agreed on: key → value."""
-        return {key: one.value for key, one in tally.get_agreed_values(self._peer).items()}
+        """The values that the cluster has agreed on by vote, by key."""
+        return {
+            key: agreement.value for key, agreement in tally.get_agreed_values(self._peer).items()
+        }
 
 
 def process_items(peer: Context, report: TickReport, may_continue: Callable[[], bool]) -> None:
-    """Act on every item that waits, up to `tick_items_max`."""
-    waiting = iter_fair_order(peer.home.received)
-    tried = 0
-    left: list[UnprocessedItem] = []
+    """Run handlers on the pending received items, up to `MAX_ITEMS_PER_TICK`.
+
+    Args:
+        peer: The local peer.
+        report: The tick report to update.
+        may_continue: Called before each batch; returns False once the peer is halted.
+    """
+    ready_items = iter_fair_order(peer.home.received)
+    failure_count = 0
+    leftover: list[UnprocessedItem] = []
     if any(map(peer.home.received.has_unprocessed, (Question.kind, Encrypted.kind, Relay.kind))):
-        peer.home.knowledge_index.update(peer.progress)  # not in a transaction that others wait for
+        # Indexing is slow, so it runs before the transactions that block other commands.
+        peer.home.knowledge_index.update(peer.progress)
     while (
-        report.processed + tried < MAX_ITEMS_PER_TICK and peer.should_continue() and may_continue()
+        report.processed + failure_count < MAX_ITEMS_PER_TICK
+        and peer.should_continue()
+        and may_continue()
     ):
-        batch = left or list(islice(waiting, MAX_BATCH_ITEMS))
+        batch = leftover or list(islice(ready_items, MAX_BATCH_ITEMS))
         if not batch:
             return
-        failed, left = _process_batch(peer, batch, report)
+        failed, leftover = _process_batch(peer, batch, report)
         peer.progress(report.processed, max(report.received, report.processed), "items processed")
-        for new, error in failed:
-            tried += 1
-            _record_failure(peer, new, error, report)
-    if report.processed + tried >= MAX_ITEMS_PER_TICK and (left or next(waiting, None) is not None):
-        report.problems.append("there are more items than I act on in one tick; the next goes on")
+        for pending, error in failed:
+            failure_count += 1
+            _record_failure(peer, pending, error, report)
+    if report.processed + failure_count >= MAX_ITEMS_PER_TICK and (
+        leftover or next(ready_items, None) is not None
+    ):
+        report.problems.append("too many items for one tick; the next tick will process the rest")
 
 
 def _process_batch(
     peer: Context, batch: list[UnprocessedItem], report: TickReport
 ) -> tuple[Failures, list[UnprocessedItem]]:
-    """Act on a batch in one transaction; returns what failed, and what there was no time for.
+    """Process a batch in one transaction; return the failures and the unprocessed remainder.
 
-    Others may choose how much work an item is; other commands of this home wait meanwhile.
+    The time is limited, because senders control how expensive an item is, and the transaction
+    blocks other commands.
     """
     failed: Failures = []
     done: list[UnprocessedItem] = []
     end_ms = peer.clock.monotonic_ms() + MAX_BATCH_MS
     with peer.home.transaction(durable=False):
-        approval_requests.apply_decisions(
-            peer
-        )  # or an answer would tell what a new charter holds back
-        for place, new in enumerate(batch):
-            if place and peer.clock.monotonic_ms() >= end_ms:
+        # Apply decisions first, or an answer could reveal an item that a new charter withholds.
+        approval_requests.apply_decisions(peer)
+        for index, pending in enumerate(batch):
+            if index and peer.clock.monotonic_ms() >= end_ms:
                 break
-            # Whatever a handler raises must not keep other messages waiting; the item is tried
-            # again and then set aside with this very error, so it is not lost from sight.
-            said = call_safely(_process_item, peer, new)
-            if isinstance(said, Exception):
-                failed.append((new, said))
+            # A failing handler must not block other items. The item is retried and finally
+            # quarantined with this error, so the failure stays visible.
+            outcome = call_safely(_process_item, peer, pending)
+            if isinstance(outcome, Exception):
+                failed.append((pending, outcome))
             else:
-                report.problems += said
-                done.append(new)
+                report.problems += outcome
+                done.append(pending)
         peer.home.received.set_item_state(
-            [new.row_id for new in done], "processed", peer.clock.wall_ms()
+            [pending.row_id for pending in done], "processed", peer.clock.wall_ms()
         )
-        for author in sorted({new.author for new in done if new.audience == peer.address}):
+        for author in sorted(
+            {pending.author for pending in done if pending.audience == peer.address}
+        ):
             peer.home.received.schedule_receipt(author)
     report.processed += len(done)
     return failed, batch[len(done) + len(failed) :]
 
 
 def _process_item(peer: Context, pending: UnprocessedItem) -> list[str]:
-    """The effects of one item, all or none; returns what policy refused."""
+    """Apply all effects of one item atomically and return the problems to report."""
     if pending.understood and pending.kind == Encrypted.kind:
         return _process_encrypted(peer, pending)
     if pending.understood and pending.kind == Relay.kind:
@@ -228,25 +256,24 @@ def _process_item(peer: Context, pending: UnprocessedItem) -> list[str]:
 
 
 def _find_original_question(peer: Context, item: Item) -> Item | None:
-    """The question for whose sake I had asked what this item answers, if I did so by myself."""
+    """Return the question that caused the automatic question which this item answers, if any."""
     if not isinstance(item.body, Answer) or item.head.re is None:
         return None
-    mine = peer.home.sent.get_automatic_question(item.head.re, item.head.author)
-    before = None if mine is None else load_stored_item(mine, understood=True).head.re
-    data = None if before is None else peer.home.received.get_question(before)
+    own_question = peer.home.sent.get_automatic_question(item.head.re, item.head.author)
+    original_id = (
+        None if own_question is None else load_stored_item(own_question, understood=True).head.re
+    )
+    data = None if original_id is None else peer.home.received.get_question(original_id)
     return None if data is None else load_stored_item(data, understood=True)
 
 
 def _process_relay(peer: Context, pending: UnprocessedItem) -> list[str]:
-    """The effects of what came from another cluster, all or none."""
+    """Apply the effects of all items in a gossip relay atomically."""
     if pending.audience != ALL:
-        return []  # a message was taken from it when it came, or my other identity takes it on
-    from peer.gossip.ingest import (
-        convert_answers_to_broadcasts,
-        ingest_relay,  # few clusters are linked
-    )
+        return []  # Direct mail was unpacked on arrival, or the linked identity will route it.
+    from peer.gossip.ingest import convert_answers_to_broadcasts, ingest_relay
 
-    said: list[str] = []
+    problems: list[str] = []
     with peer.home.db.savepoint():
         try:
             items = ingest_relay(peer, load_stored_item(pending.data, understood=True))
@@ -258,45 +285,45 @@ def _process_relay(peer: Context, pending: UnprocessedItem) -> list[str]:
                 peer.clock.wall_ms(),
                 author=pending.author,
             )
-            return [f"what {pending.author} brought is not taken in: {error}"]
+            return [f"rejected the items forwarded by {pending.author}: {error}"]
         for item in items:
             received = Received(item, pending.audience)
             handler = get_handlers(peer).get(item.head.kind)
             view = HomeView(peer, received)
-            wanted = (
+            item_effects = (
                 [] if handler is None else convert_answers_to_broadcasts(handler(received, view))
             )
-            said += effects.apply_effects(peer, wanted, received)
-    return said
+            problems += effects.apply_effects(peer, item_effects, received)
+    return problems
 
 
 def _process_encrypted(peer: Context, pending: UnprocessedItem) -> list[str]:
-    opened = encryption.decrypt_item(
+    decrypted = encryption.decrypt_for_peer(
         peer, load_stored_item(pending.data, understood=True), pending.audience
     )
-    if opened is None or opened.item.body is None:
+    if decrypted is None or decrypted.item.body is None:
         return [
-            f"item {pending.id[:8]} of {pending.author} is encrypted, and cannot be understood here"
+            f"encrypted item {pending.id[:8]} from {pending.author} cannot be decrypted or decoded"
         ]
-    item = opened.item
+    item = decrypted.item
     handler = get_handlers(peer).get(item.head.kind)
     with peer.home.db.savepoint():
         peer.home.attachments.set_thread(pending.id, item.head.thread or item.head.re)
         received = Received(item, pending.audience)
-        wanted = [] if handler is None else handler(received, HomeView(peer, received))
-        return effects.apply_effects(peer, wanted, received, encrypted=True)
+        item_effects = [] if handler is None else handler(received, HomeView(peer, received))
+        return effects.apply_effects(peer, item_effects, received, encrypted=True)
 
 
 def _record_failure(
     peer: Context, pending: UnprocessedItem, error: Exception, report: TickReport
 ) -> None:
-    # Whatever a handler says must not end the tick: neither a database nor JSON takes surrogates.
-    said = (
+    # Replace surrogates, which SQLite and JSON reject, so that an error text cannot end the tick.
+    description = (
         type(error).__name__
         if pending.kind == Encrypted.kind
         else f"{type(error).__name__}: {error}"
     )
-    reason = said.encode("utf-8", "replace").decode()
+    reason = description.encode("utf-8", "replace").decode()
     report.problems.append(f"item {pending.id[:8]} failed: {reason}")
     with peer.home.transaction():
         if peer.home.received.record_failure(pending.row_id) < MAX_ATTEMPTS:

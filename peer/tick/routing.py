@@ -1,8 +1,9 @@
-"""Handlers: what a peer does about an item, as pure functions from item and view to effects.
+"""The table that maps each item kind to its handler.
 
-Rules: a handler imports protocol only, reads the world only through its view, and returns values.
-It may see one item twice (after a crash), never half. What may follow from an item by itself stands
-in `effects`. Who adds a kind adds one function and one line of `HANDLERS`.
+A handler is a pure function from an item and a view to a list of effects. It imports only
+`soma_protocol` and reads state only through its view. After a crash it may see an item again, but
+effects are never applied partly. `peer.tick.effects` enforces which effects are allowed. To add a
+kind, write a handler and add it to `HANDLERS`.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from peer.knowledge.mentoring.handlers import handle_mentoring
 from peer.tasks.handlers import handle_task_message
 from soma_protocol.handler import Handler, HandlerView, Received, combine_handlers
 
-__all__ = ["HANDLERS", "Handler", "Received", "HandlerView", "combine_handlers"]
+__all__ = ["HANDLERS", "Handler", "HandlerView", "Received", "combine_handlers"]
 
 HANDLERS: dict[str, Handler] = {
     "question": combine_handlers(store_knowledge, answer_question),
@@ -47,5 +48,5 @@ HANDLERS: dict[str, Handler] = {
 
 
 def get_handlers(peer: Context) -> Mapping[str, Handler]:
-    """What is done about an item, by its kind: the program's own table, or the product's."""
+    """Return the handlers by item kind: the peer's custom table if set, or else the defaults."""
     return HANDLERS if peer.handlers is None else peer.handlers

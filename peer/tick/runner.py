@@ -1,10 +1,12 @@
-"""A tick with everything around it: log, numbers, textfile, and the addresses that watch over it.
+"""Run a tick with monitoring: the log, counters, the metrics textfile and pings.
 
-Rules: `peer tick` and `peer run` come here, and nothing of this can make a tick fail, or hold it up
-for longer than `ping.timeout_s`. What goes wrong here is a warning in the log. Files are written
-under the tick lock, so that two processes of one identity do not meet; addresses are called beside
-the tick and waited for after it. That the folder of a link is away is told to nobody, since it may
-lie on a stick: `peer link` says since when.
+`peer tick` and `peer run` both use this module. Monitoring never fails a tick or delays it for
+longer than `ping.timeout_s`; its own errors are logged as warnings. Files are written under the
+tick lock, so two processes of one identity cannot conflict. Pings run in the background and are
+awaited after the tick.
+
+An unavailable folder of a bridge identity raises no alarm, because it may be on a removable drive.
+`peer link` shows since when it has been unavailable.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from peer.core.clock import Clock
 from peer.core.context import Context
 from peer.core.settings import Settings
 from peer.core.settings_recovery import load_settings_leniently
-from peer.core.shared_folder import WatchdogShare, _ignore_message
+from peer.core.shared_folder import WatchdogShare
 from peer.core.tick_report import TickReport
 from peer.health.log import PeerLog
 from peer.storage import Home, open_home, outages, statistics
@@ -39,55 +41,64 @@ COUNTER_NAMES = ("received", "processed", "quarantined", "delivered", "published
 
 
 def run_monitored_tick(peer: Context, *, wait: bool = True, is_retry: bool = False) -> TickReport:
-    """`peer.tick.phases.run_tick`, told to whoever watches; returns and raises what that does.
+    """Run one tick and record its outcome in the log, the metrics and the monitoring pings.
 
-    With `wait` False calls of addresses may go on for some seconds after the return, which a
-    process that stays can afford. `again`: a try in an outage that is known; that the shared folder
-    still cannot be used is told to nobody.
+    Returns and raises the same as `peer.tick.phases.run_tick`.
+
+    Args:
+        peer: The local peer.
+        wait: Whether to wait for the pings. A long-running process can let them finish later.
+        is_retry: Whether this is a retry during a known outage, whose continuation is not reported.
     """
     report = TickReport(peer.name)
-    watchers = Monitors(peer.folder, peer.name, peer.settings, peer.clock)
+    monitors = Monitors(peer.folder, peer.name, peer.settings, peer.clock)
     try:
-        with lock.try_acquire(peer.folder) as mine:
-            if mine:
-                with _TickRecorder(peer, report, watchers, is_retry=is_retry):
+        with lock.try_acquire(peer.folder) as acquired:
+            if acquired:
+                with _TickRecorder(peer, report, monitors, is_retry=is_retry):
                     run_locked_tick(peer, report)
             else:
                 report.state = "busy"
-                watchers.log.write("debug", "busy")
+                monitors.log.write("debug", "busy")
     finally:
         _start_worker(peer)
         if wait:
-            watchers.wait()
+            monitors.wait()
     return report
 
 
 def _start_worker(peer: Context) -> None:
-    """Tasks are done by a process of their own, which needs no drive: a tick only starts it."""
+    """Start the worker process if there is work. It does not need the shared folder."""
     with suppress(HomeError):
-        asks = peer.settings.telegram.chat or statistics.has_unfinished_tasks(peer.home.db)
-        if peer.folder is not None and asks:
+        has_work = peer.settings.telegram.chat or statistics.has_unfinished_tasks(peer.home.db)
+        if peer.folder is not None and has_work:
             from peer.tasks.launcher import start_worker
 
             start_worker(peer)
 
 
 def record_outage(peer: Context, text: str) -> None:
-    """The shared folder failed between two ticks: a warning, and `status` says since when."""
-    account = _make_recorder(peer)
-    account.monitors.log.write("warning", "away", text=_escape_surrogates(text))
-    account.try_write(lambda: _begin_outage(peer, text, reported=False))
-    account.write_textfile(locked=False)
+    """Record that the shared folder failed between ticks, for the log and `peer status`."""
+    recorder = _make_recorder(peer)
+    recorder.monitors.log.write("warning", "away", text=_escape_surrogates(text))
+    recorder.try_write(lambda: _begin_outage(peer, text, reported=False))
+    recorder.write_textfile(locked=False)
 
 
-def record_failed_tick(peer: Context, error_type: str, text: str, **said: object) -> None:
-    """A beat that could not begin because of the shared folder: told as a tick that failed.
+def record_failed_tick(peer: Context, error_type: str, text: str, **log_fields: object) -> None:
+    """Record a tick that could not start because the shared folder was unavailable.
 
-    Calls of addresses go on after the return.
+    The failure ping continues in the background.
+
+    Args:
+        peer: The local peer.
+        error_type: The error's name, for the log.
+        text: The error message.
+        **log_fields: Additional fields for the log entry.
     """
-    account = _make_recorder(peer)
-    account.record_failure(error_type, text, **said)
-    account.write_textfile(locked=False)
+    recorder = _make_recorder(peer)
+    recorder.record_failure(error_type, text, **log_fields)
+    recorder.write_textfile(locked=False)
 
 
 def record_hang(
@@ -96,36 +107,40 @@ def record_hang(
     should_report: Callable[[Context], bool],
     monitors: Monitors | None = None,
 ) -> None:
-    """The shared folder is frozen and this process will end; said by the thread that ends it.
+    """Report a hung shared folder from the watchdog thread, just before the process exits.
 
-    `is_news` is asked with a home of this thread's own whether there is anything to tell;
-    `watchers` are those of the tick under way, where one is.
+    Args:
+        peer: The local peer.
+        text: The error message.
+        should_report: Returns whether the hang is a new failure. It receives a context with this
+            thread's own database connection.
+        monitors: The monitors of the running tick, if there is one.
     """
-    watch = monitors or _make_recorder(peer).monitors
-    told = False
+    active_monitors = monitors or _make_recorder(peer).monitors
+    was_checked = False
     try:
         with closing(_open_second_connection(peer)) as home:
-            account = _make_recorder(replace(peer, home=home), watch)
-            news = should_report(account.peer)
-            told = True
-            if news:
-                account.record_failure(STALLED, text)
-                account.write_textfile(locked=monitors is not None)
+            recorder = _make_recorder(replace(peer, home=home), active_monitors)
+            is_new = should_report(recorder.peer)
+            was_checked = True
+            if is_new:
+                recorder.record_failure(STALLED, text)
+                recorder.write_textfile(locked=monitors is not None)
     except HomeError:
-        if not told:  # at least the log and the address
-            watch.report_error(STALLED, text, ShareError.exit_code)
-    watch.wait()
+        if not was_checked:  # Without the database, the log and the ping are still possible.
+            active_monitors.report_error(STALLED, text, ShareError.exit_code)
+    active_monitors.wait()
 
 
 def _open_second_connection(peer: Context) -> Home:
-    """A connection of this thread's own; HomeError for a peer in memory, which has no second."""
+    """Open the home for the current thread; raise `HomeError` if it is in memory."""
     if peer.folder is None:
-        raise HomeError("this home is in memory")
+        raise HomeError("cannot open a second connection to an in-memory home")
     return open_home(os.path.join(peer.folder, DATABASE_FILE))
 
 
 def _make_recorder(peer: Context, monitors: Monitors | None = None) -> _TickRecorder:
-    """Of a tick that never was."""
+    """Create a recorder for an event outside a tick."""
     monitors = monitors or Monitors(peer.folder, peer.name, peer.settings, peer.clock)
     return _TickRecorder(peer, TickReport(peer.name), monitors)
 
@@ -137,30 +152,39 @@ def _begin_outage(peer: Context, text: str, *, reported: bool) -> None:
 
 
 def announce_next_tick(peer: Context) -> None:
-    """Let the heartbeats of a tick announce the beat after it; UsageError where none will come.
+    """Set the interval to the next tick that the peer's heartbeats announce, from its schedule.
 
-    Where a resident lives beside this process, what it has announced stands: it beats by that.
+    Does nothing while a daemon is running, because the daemon announces its own interval.
+
+    Raises:
+        UsageError: The schedule has no next tick.
     """
     if not lock.is_held(peer.folder, lock.DAEMON_LOCK):
         schedule = peer.settings.schedule
-        now = peer.clock.wall_ms()
-        peer.next_beat_ms = schedule.announced_interval_ms(peer.address, now)
+        now_ms = peer.clock.wall_ms()
+        peer.next_beat_ms = schedule.announced_interval_ms(peer.address, now_ms)
 
 
 @contextmanager
 def reporting_errors(folder: str, name: str, clock: Clock) -> Iterator[None]:
-    """What ends a tick before it can begin is told as well, by the settings that can be read."""
+    """Log, ping and re-raise a `SomaError` that occurs before a tick can start.
+
+    Args:
+        folder: The identity's directory, whose settings are read as far as they are valid.
+        name: The peer's name.
+        clock: The clock for log timestamps.
+    """
     try:
         yield
     except SomaError as error:
-        watchers = Monitors(folder, name, load_settings_leniently(folder, os.environ), clock)
-        watchers.report_error(type(error).__name__, _escape_surrogates(str(error)), error.exit_code)
-        watchers.wait()
+        monitors = Monitors(folder, name, load_settings_leniently(folder, os.environ), clock)
+        monitors.report_error(type(error).__name__, _escape_surrogates(str(error)), error.exit_code)
+        monitors.wait()
         raise
 
 
 class Monitors:
-    """The log and the addresses of one identity, also for a process that holds no home open."""
+    """The log and the monitoring URLs of one identity; usable without an open home."""
 
     def __init__(self, folder: str | None, name: str, settings: Settings, clock: Clock) -> None:
         self.log = PeerLog(folder, name, settings.log, clock)
@@ -168,30 +192,39 @@ class Monitors:
         self._last_ping: Ping | None = None
 
     def ping(self, event: PingEvent, body: str = "") -> None:
-        """Call the address of an occasion, where there is one, after those called before."""
+        """Call the monitoring URL for an event, if set, in the background after earlier pings."""
         url: str = getattr(self._ping, event)
         if not url:
             return
         from peer.health.dead_mans_switch import Ping
 
-        def tell(what: str) -> None:
-            self.log.write("warning", "ping", text=f"ping.{event} failed: {what}")
+        def log_failure(reason: str) -> None:
+            self.log.write("warning", "ping", text=f"ping.{event} failed: {reason}")
 
-        self._last_ping = Ping(url, self._ping.timeout_s, tell, body, after=self._last_ping)
+        self._last_ping = Ping(url, self._ping.timeout_s, log_failure, body, after=self._last_ping)
 
-    def report_error(self, error_type: str, text: str, exit_code: int, **said: object) -> None:
-        """A tick ended without coming to its end: an error in the log, and `ping.failure`."""
-        self.log.write("error", "fault", error=error_type, text=text, exit=exit_code, **said)
+    def report_error(
+        self, error_type: str, text: str, exit_code: int, **log_fields: object
+    ) -> None:
+        """Log the error that ended a tick and send the failure ping.
+
+        Args:
+            error_type: The error's name.
+            text: The error message.
+            exit_code: The exit code that the error maps to.
+            **log_fields: Additional fields for the log entry.
+        """
+        self.log.write("error", "fault", error=error_type, text=text, exit=exit_code, **log_fields)
         self.ping("failure", text)
 
     def wait(self) -> None:
-        """Come back when every call has ended, or has had its time."""
+        """Block until all pings have finished or timed out."""
         if self._last_ping is not None:
             self._last_ping.wait()
 
 
 class _TickRecorder:
-    """What is told of a tick when it begins and when it ends in whatever way."""
+    """A context manager that reports the start and the outcome of a tick to the monitors."""
 
     def __init__(
         self, peer: Context, report: TickReport, monitors: Monitors, *, is_retry: bool = False
@@ -201,15 +234,14 @@ class _TickRecorder:
         self.monitors = monitors
         self._is_retry = is_retry
         self._started_ms = 0
-        self._previous_hang_callback: Callable[[str], None] = (
-            _ignore_message  # of whoever stays between two ticks
-        )
+        self._previous_hang_callback: Callable[[str], None] = lambda text: None
 
     def __enter__(self) -> Self:
         self._started_ms = self.peer.clock.monotonic_ms()
         if self._is_retry:
             return self
-        if not self.peer.identity.for_link:  # it may not even begin, and that is no failure
+        # A bridge's folder may be absent, which must not look like a failed run.
+        if not self.peer.identity.for_link:
             self.monitors.ping("start")
         if isinstance(self.peer.share, WatchdogShare):
             self._previous_hang_callback = self.peer.share.on_fatal_stall
@@ -236,13 +268,13 @@ class _TickRecorder:
         result = "halted" if report.state == "paused" else "ok"
         if text:
             result = "failed" if error else "paused"
-        took_ms = self.peer.clock.monotonic_ms() - self._started_ms
+        duration_ms = self.peer.clock.monotonic_ms() - self._started_ms
         outage = self._get_outage()
-        self._update_counters(result, text, took_ms, error)
-        ended: dict[str, object] = {}
+        self._update_counters(result, text, duration_ms, error)
+        log_fields: dict[str, object] = {}
         if outage is not None and error is None:
-            ended["away_s"] = max(self.peer.clock.wall_ms() - outage.since_ms, 0) // 1000
-        self._log_tick(result, took_ms, **ended)
+            log_fields["away_s"] = max(self.peer.clock.wall_ms() - outage.since_ms, 0) // 1000
+        self._log_tick(result, duration_ms, **log_fields)
         if error is not None:
             exit_code: int = getattr(error, "exit_code", 1)
             self.monitors.report_error(type(error).__name__, text, exit_code)
@@ -252,16 +284,16 @@ class _TickRecorder:
         if not text:
             self.monitors.ping("success")
 
-    def record_failure(self, error_type: str, text: str, **said: object) -> None:
-        """The shared folder let no tick finish: counted, an error in the log, `ping.failure`.
+    def record_failure(self, error_type: str, text: str, **log_fields: object) -> None:
+        """Record a tick that the shared folder prevented from finishing.
 
-        The log and the address come first: the home may be held by whoever the shared folder holds.
+        The log and the ping come first, because the hung thread may hold the database lock.
         """
         text = _escape_surrogates(text)
         if self.peer.identity.for_link:
             self.try_write(lambda: _begin_outage(self.peer, text, reported=False))
             return
-        self.monitors.report_error(error_type, text, ShareError.exit_code, **said)
+        self.monitors.report_error(error_type, text, ShareError.exit_code, **log_fields)
         self._update_counters("failed", text, 0, ShareError(text))
 
     def _is_expected(self, error: BaseException | None) -> bool:
@@ -276,24 +308,24 @@ class _TickRecorder:
     def _update_counters(
         self, result: str, text: str, duration_ms: int, error: BaseException | None
     ) -> None:
-        """Counters and how it ended, for `status` and `metrics`; can be lost with the power."""
+        """Store the counters and outcome for `status` and `metrics`, without an fsync."""
         home = self.peer.home
         report = self._report
-        now = self.peer.clock.wall_ms()
-        more = {name: int(getattr(report, name)) for name in COUNTER_NAMES}
-        more |= {"problems": len(report.problems), f"ticks-{result}": 1}
-        ended: dict[str, str | int] = {
-            "last_tick_at": now,
+        now_ms = self.peer.clock.wall_ms()
+        increments = {name: int(getattr(report, name)) for name in COUNTER_NAMES}
+        increments |= {"problems": len(report.problems), f"ticks-{result}": 1}
+        last_tick: dict[str, str | int] = {
+            "last_tick_at": now_ms,
             "last_tick_ms": duration_ms,
             "last_tick_result": result,
             "last_tick_fault": text,
         }
         if not text:
-            ended["last_success_at"] = now
+            last_tick["last_success_at"] = now_ms
 
         def write() -> None:
-            statistics.increment_counters(home.state, more)
-            home.state.put_all(ended)
+            statistics.increment_counters(home.state, increments)
+            home.state.put_all(last_tick)
             if error is None:
                 outages.clear_outage(home.state)
             elif isinstance(error, ShareError):
@@ -302,48 +334,48 @@ class _TickRecorder:
         self.try_write(write)
 
     def try_write(self, write: Callable[[], None]) -> None:
-        """Write to the home, where that can be done."""
+        """Run `write` in a transaction, and log a warning if the home is unavailable."""
         try:
             with self.peer.home.transaction(durable=False):
                 write()
         except HomeError as error:
-            self._warn("metrics", f"this tick is not counted: {error}")
+            self._warn("metrics", f"cannot store this tick's metrics: {error}")
 
-    def _log_tick(self, result: str, duration_ms: int, **said: object) -> None:
+    def _log_tick(self, result: str, duration_ms: int, **log_fields: object) -> None:
         report = self._report
-        book = self.monitors.log
+        log = self.monitors.log
         counts = {name: getattr(report, name) for name in COUNTER_NAMES}
         try:
-            number = self.peer.home.state.get_int("tick")
+            tick_number = self.peer.home.state.get_int("tick")
         except HomeError:
-            number = 0
-        book.write(
+            tick_number = 0
+        log.write(
             "info",
             "tick",
-            tick=number,
+            tick=tick_number,
             seq=report.seq,
             result=result,
             took_ms=duration_ms,
             **counts,
             problems=len(report.problems),
-            **said,
+            **log_fields,
         )
         for problem in report.problems[:MAX_LOGGED_PROBLEMS]:
-            book.write("warning", "problem", tick=number, text=problem)
-        if (more := len(report.problems) - MAX_LOGGED_PROBLEMS) > 0:
-            book.write("warning", "problem", tick=number, text=f"and {more} more problems")
+            log.write("warning", "problem", tick=tick_number, text=problem)
+        if (omitted := len(report.problems) - MAX_LOGGED_PROBLEMS) > 0:
+            log.write("warning", "problem", tick=tick_number, text=f"and {omitted} more problems")
 
     def write_textfile(self, *, locked: bool = True) -> None:
-        """For a collector; without the tick lock only where it can be had: else a tick does it."""
+        """Write the metrics textfile. If the tick lock is held elsewhere, leave it to that tick."""
         if locked or not self.peer.settings.metrics.textfile:
             self._write_textfile()
             return
         try:
-            with lock.try_acquire(self.peer.folder) as mine:
-                if mine:
+            with lock.try_acquire(self.peer.folder) as acquired:
+                if acquired:
                     self._write_textfile()
         except HomeError as error:
-            self._warn("metrics", f"metrics.textfile is not written: {error}")
+            self._warn("metrics", f"cannot write metrics.textfile: {error}")
 
     def _write_textfile(self) -> None:
         path = self.peer.settings.metrics.textfile
@@ -356,18 +388,18 @@ class _TickRecorder:
                 self.peer, os.path.join(self.peer.folder or "", os.path.expanduser(path))
             )
         except OSError as error:
-            self._warn("metrics", f"metrics.textfile is not written: {error.strerror or error}")
+            self._warn("metrics", f"cannot write metrics.textfile: {error.strerror or error}")
         except HomeError as error:
-            self._warn("metrics", f"metrics.textfile is not written: {error}")
+            self._warn("metrics", f"cannot write metrics.textfile: {error}")
 
     def _warn(self, event: str, text: str) -> None:
         self.monitors.log.write("warning", event, text=text)
 
     def _on_hang(self, text: str) -> None:
-        """The last words of a process that is frozen inside this tick."""
-        record_hang(self.peer, text, lambda own: True, self.monitors)
+        """Report that the shared folder hung during this tick, just before the process exits."""
+        record_hang(self.peer, text, lambda context: True, self.monitors)
 
 
 def _escape_surrogates(text: str) -> str:
-    """What a path that is not UTF-8 may have brought in cannot be stored."""
+    """Escape the surrogates from non-UTF-8 paths, which cannot be stored."""
     return text.encode(errors="backslashreplace").decode()
