@@ -1,1 +1,1 @@
-"""Simulated networks: real peers on a drive and on clocks that do not exist (see README.md)."""
+"""Deterministic simulation of a peer network with fault injection (see README.md)."""

@@ -1,13 +1,13 @@
-"""The simulated drive: what really lies in the shared folder, and what each machine sees of it.
+"""The simulated shared drive and each machine's view of it.
 
-`Drive` is the truth, a `MemoryShare`. A `View` is the shared folder as one machine has it mounted:
-it may see a change late, keep a replaced file or a missing name in a cache, be cut off with some
-others (then they share a copy of their own until the sides are joined again), or be in any other
-trouble. Every call of a view is a step at which its machine may die or something else may happen
-first.
+`Drive` holds the true contents in a `MemoryShare`. A `DriveView` is the shared folder as one
+machine has it mounted. A view can show changes late, cache replaced files and missing names, fail
+through interceptors, or be partitioned onto a separate copy of the drive. Every call on a view is a
+step at which the process can be killed or another action can be interleaved.
 
-Rules: a peer only ever touches its view. Faults act on the drive and on views, never on peers'
-homes. Time is the world's. The port's rules (`soma_registry.interface`) hold, but for what a fault changes.
+Peers access only their own view. Drive faults act on the drive and the views, never on homes. Time
+is the world's simulated time. Views follow the contract of `soma_registry.interface` except where a
+fault breaks it.
 """
 
 from __future__ import annotations
@@ -26,25 +26,36 @@ HEARTBEAT = "heartbeat.json"
 CALL_MS = 3
 _UNLIMITED = 1 << 30
 
-# What is about to happen in a call: ("before" | "after", operation, path, data to be placed).
+# Called at each step with ("before" or "after", operation, path, data to be written).
 StepHook = Callable[[str, str, str, bytes], None]
 
 
 class StaleEntry(NamedTuple):
-    """What a machine still sees at a path: an old node (None: nothing), until when, and where."""
+    """An outdated node that a machine still sees at a path.
+
+    Attributes:
+        node: The old content, or None if the path did not exist.
+        until_ms: The simulated time at which the view catches up.
+        in_listings: Whether directory listings show the old state.
+        in_reads: Whether reads return the old state.
+    """
 
     node: Node
     until_ms: int
-    in_listings: bool  # listings show it so
-    in_reads: bool  # reads show it so
+    in_listings: bool
+    in_reads: bool
 
 
 @record
 class Lag:
-    """How a machine sees the changes that others make: each up to `ms_max` late.
+    """A delay with which one machine sees the changes that other machines make.
 
-    `new`: names that were not there; `replaced`: contents, and removals. `listed`, `read`: by which
-    calls the old state is seen.
+    Attributes:
+        max_ms: The maximum delay; each change draws its own.
+        new: Whether new files are delayed.
+        replaced: Whether overwrites and removals are delayed.
+        in_listings: Whether directory listings show the old state.
+        in_reads: Whether reads return the old state.
     """
 
     max_ms: int
@@ -54,7 +65,7 @@ class Lag:
     in_reads: bool
 
 
-# How the drive of a scenario shows changes to other machines, when nothing is wrong.
+# The normal propagation delays of each drive type, without any fault.
 DRIVE_LAGS: dict[str, tuple[Lag, ...]] = {
     "direct": (),
     "synced": (Lag(max_ms=600_000, new=True, replaced=True, in_listings=True, in_reads=True),),
@@ -66,7 +77,13 @@ DRIVE_LAGS: dict[str, tuple[Lag, ...]] = {
 
 
 class Drive:
-    """What really lies there; `past` are contents that were replaced or removed, newest last."""
+    """The true contents of the simulated shared folder, and the views mounted on it.
+
+    Attributes:
+        changes: The number of changes so far.
+        history: (path, content) of replaced and removed files, newest last.
+        partitions: The separate copy used by isolated machines, if there is one.
+    """
 
     def __init__(self, now: Callable[[], int], advance_time: Callable[[int], None]) -> None:
         self.store = MemoryShare()
@@ -79,22 +96,33 @@ class Drive:
         self._files_at_split: dict[str, bytes] = {}
 
     def mount(self, owner: str, rng: SeededRng) -> DriveView:
-        """The shared folder as one more machine sees it: each trouble and lag that all have."""
+        """Create a machine's view, inheriting the lags and interceptors common to all views."""
         view = DriveView(self, owner, rng)
-        all_ = [*self.views.values()]
-        for first in all_[:1]:
-            had = first.interceptors.items()
+        views = [*self.views.values()]
+        for first in views[:1]:
+            existing = first.interceptors.items()
             view.interceptors.update(
-                {k: t for k, t in had if all(v.interceptors.get(k) is t for v in all_)}
+                {
+                    key: interceptor
+                    for key, interceptor in existing
+                    if all(other.interceptors.get(key) is interceptor for other in views)
+                }
             )
-            view.lags = [lag for lag in first.lags if all(lag in v.lags for v in all_)]
+            view.lags = [lag for lag in first.lags if all(lag in other.lags for other in views)]
         self.views[owner] = view
         return view
 
     def record_change(
         self, view: DriveView | None, store: MemoryShare, path: str, before: Node
     ) -> None:
-        """Somebody changed a path: who is slow still sees what was there before."""
+        """Record a change to a path, so that lagging views keep showing the old content.
+
+        Args:
+            view: The view that made the change, or None for an external change.
+            store: The partition of the drive to change.
+            path: The path in the shared folder.
+            before: The node that was at the path before the change.
+        """
         self.changes += 1
         if isinstance(before, bytes):
             self.history.append((path, before))
@@ -105,14 +133,14 @@ class Drive:
                 other.delay_change(path, before)
 
     def write_external(self, path: str, data: bytes) -> None:
-        """Somebody or something other than a peer writes a file; its folder is made."""
+        """Write a file as an external actor (not a peer), creating its folder if needed."""
         before = peek_node(self.store, path)
         folder, _, name = path.rpartition("/")
         ensure_folder(self.store, folder)[name] = data
         self.record_change(None, self.store, path, before)
 
     def remove_external(self, path: str) -> None:
-        """Somebody or something other than a peer removes what stands at a path, if it does."""
+        """Remove a path, if it exists, as an external actor (not a peer)."""
         before = peek_node(self.store, path)
         folder, _, name = path.rpartition("/")
         try:
@@ -122,24 +150,24 @@ class Drive:
         self.record_change(None, self.store, path, before)
 
     def list_files(self, below: str = "") -> dict[str, bytes]:
-        """Every regular file below a folder, by path."""
+        """Return the content of every regular file under a folder, keyed by path."""
         return dict(walk_files(self.store, below))
 
-    # ---------------------------------------------------------------------------- sides
+    # ---------------------------------------------------------------------------- partitions
 
     def split(self, isolated: Sequence[str]) -> None:
-        """Cut some machines off, together: what they write and see is their own from now on."""
+        """Partition the drive: move the named views to a separate copy that only they share."""
         if self.partitions:
             return
         side = MemoryShare()
         copy_tree(self.store, side)
         self._files_at_split = self.list_files()
         self.partitions = [side]
-        for who in isolated:
-            self.views[who].store = side
+        for owner in isolated:
+            self.views[owner].store = side
 
     def heal_partition(self, rng: SeededRng) -> None:
-        """Bring the sides together as tools that synchronise folders do."""
+        """Merge the partitioned copy back into the drive, as a file sync tool would."""
         for side in self.partitions:
             self._merge(side, rng)
         self.partitions = []
@@ -147,33 +175,43 @@ class Drive:
             view.store = self.store
 
     def _merge(self, side: MemoryShare, rng: SeededRng) -> None:
-        there = dict(walk_files(side, ""))
-        here = self.list_files()
-        cut = self._files_at_split
+        """Merge one copy three ways, keeping the loser of each conflict as a conflict copy."""
+        side_files = dict(walk_files(side, ""))
+        main_files = self.list_files()
+        base_files = self._files_at_split
         copy_folders(side, self.store)
-        for path in sorted(there.keys() | cut.keys()):
-            theirs = there.get(path)
-            ours = here.get(path)
-            common = cut.get(path)
-            if theirs in (common, ours):
+        for path in sorted(side_files.keys() | base_files.keys()):
+            side_data = side_files.get(path)
+            main_data = main_files.get(path)
+            base_data = base_files.get(path)
+            if side_data in (base_data, main_data):
                 continue
-            if theirs is None:
-                if ours == common:  # deleted there, untouched here; else modification wins
+            if side_data is None:
+                # A deletion applies only if the other side did not modify the file.
+                if main_data == base_data:
                     self.remove_external(path)
             elif "/" in path and not isinstance(
                 peek_node(self.store, path.rpartition("/")[0]), dict
             ):
-                continue  # a file stands here where a folder stands there
-            elif ours is None or ours == common:
-                self.write_external(path, theirs)
+                continue  # The main side has a file where this side has a folder.
+            elif main_data is None or main_data == base_data:
+                self.write_external(path, side_data)
             else:
-                winner, loser = (theirs, ours) if rng.roll_permille(500) else (ours, theirs)
+                winner, loser = (
+                    (side_data, main_data) if rng.roll_permille(500) else (main_data, side_data)
+                )
                 self.write_external(path, winner)
                 self.write_external(make_conflict_name(path, rng), loser)
 
 
 class DriveView:
-    """The shared folder as one machine sees it; a `Share`."""
+    """One machine's view of the simulated drive; implements the `Share` interface.
+
+    Attributes:
+        step: Called before every call and after every write.
+        skip: Asked whether a batch of reads may count as that many steps at once.
+        on_write: Called with the path and content of every written file.
+    """
 
     def __init__(self, drive: Drive, owner: str, rng: SeededRng) -> None:
         self.drive = drive
@@ -182,24 +220,24 @@ class DriveView:
         self.lags: list[Lag] = []
         self.interceptors = Interceptors()
         self.step: StepHook | None = None
-        self.skip: Callable[[int], bool] | None = None  # so many steps at one go
+        self.skip: Callable[[int], bool] | None = None
         self.on_write: Callable[[str, bytes], None] | None = None
         self.calls = self.read_bytes = self.written_bytes = 0
         self._rng = rng
         self._stale: dict[str, dict[str, StaleEntry]] = {}
 
-    # ---------------------------------------------------------------------------- the port
+    # ---------------------------------------------------------------------------- Share interface
 
     def read(self, path: str, bytes_max: int) -> bytes:
         self._begin_call("read", path)
-        late = self._get_stale_entry(path) if self._stale else None
-        if late is None or not late.in_reads:
+        stale = self._get_stale_entry(path) if self._stale else None
+        if stale is None or not stale.in_reads:
             data = self.store.read(path, bytes_max)
-        elif isinstance(late.node, bytes):
-            data = late.node
+        elif isinstance(stale.node, bytes):
+            data = stale.node
             if len(data) > bytes_max:
                 raise OversizedError(f"{path}: more than {bytes_max} bytes")
-        elif late.node is None:
+        elif stale.node is None:
             raise MissingError(f"{path}: no such name; it may appear later")
         else:
             raise SpecialFileError(f"{path}: not a regular file")
@@ -209,8 +247,8 @@ class DriveView:
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
-        harmed = self.interceptors or self._stale
-        if harmed or self.skip is None or not self.skip(len(paths)):
+        is_faulty = self.interceptors or self._stale
+        if is_faulty or self.skip is None or not self.skip(len(paths)):
             return read_sequentially(self.read, paths, bytes_max, known)
         self.calls += len(paths)
         self.drive.advance_time(CALL_MS * len(paths))
@@ -226,31 +264,31 @@ class DriveView:
 
     def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
         self._begin_call("entries", folder)
-        late = self._get_stale_listing(folder)
-        if not late:
+        stale = self._get_stale_listing(folder)
+        if not stale:
             return self.store.list_entries(folder, names_max, rank)
-        found = dict(self.store.list_entries(folder, _UNLIMITED))
-        for name, (node, _, _, _) in late.items():
+        sizes = dict(self.store.list_entries(folder, _UNLIMITED))
+        for name, (node, _, _, _) in stale.items():
             if node is None:
-                found.pop(name, None)
+                sizes.pop(name, None)
             elif is_listed(name):
-                found[name] = len(node) if isinstance(node, bytes) else None
+                sizes[name] = len(node) if isinstance(node, bytes) else None
         return [
-            Entry(name, found[name]) for name in select_names(found, names_max, rank, is_listed)
+            Entry(name, sizes[name]) for name in select_names(sizes, names_max, rank, is_listed)
         ]
 
     def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
         self._begin_call("names", folder)
-        late = self._get_stale_listing(folder)
-        if not late:
+        stale = self._get_stale_listing(folder)
+        if not stale:
             return self.store.list_names(folder, names_max, rank)
-        found = set(self.store.list_names(folder, _UNLIMITED))
-        for name, (node, _, _, _) in late.items():
+        names = set(self.store.list_names(folder, _UNLIMITED))
+        for name, (node, _, _, _) in stale.items():
             if node is None:
-                found.discard(name)
+                names.discard(name)
             elif is_listed(name):
-                found.add(name)
-        return select_names(found, names_max, rank, is_listed)
+                names.add(name)
+        return select_names(names, names_max, rank, is_listed)
 
     def write(self, path: str, data: bytes) -> None:
         self._begin_call("place", path, data)
@@ -277,87 +315,96 @@ class DriveView:
         self._begin_call("make_folder", path)
         self.store.make_folder(path, shared)
 
-    # ---------------------------------------------------------------------------- what it sees
+    # ---------------------------------------------------------------------------- visibility
 
     def delay_change(self, path: str, before: Node) -> None:
-        """Another machine changed a path: go on seeing what was there, as my lags say."""
+        """Keep showing the old node at a path that another machine changed, if a lag applies."""
         if isinstance(before, dict):
             return
         folder, _, name = path.rpartition("/")
         for lag in self.lags:
             if lag.new if before is None else lag.replaced:
-                known = self._stale.setdefault(folder, {}).get(name)
-                now = self.drive.now()
-                node = before if known is None or known.until_ms <= now else known.node
-                until = now + 1 + self._rng.randrange(lag.max_ms)
-                self._stale[folder][name] = StaleEntry(node, until, lag.in_listings, lag.in_reads)
+                existing = self._stale.setdefault(folder, {}).get(name)
+                now_ms = self.drive.now()
+                node = before if existing is None or existing.until_ms <= now_ms else existing.node
+                until_ms = now_ms + 1 + self._rng.randrange(lag.max_ms)
+                self._stale[folder][name] = StaleEntry(
+                    node, until_ms, lag.in_listings, lag.in_reads
+                )
                 return
 
     def catch_up(self) -> None:
-        """See everything as it is from now on."""
+        """Remove all lags and stale entries, so that the view shows the true contents."""
         self.lags.clear()
         self._stale.clear()
 
     def peek_file(self, path: str) -> bytes | None:
-        """The file that a read would give now, with no call counted; None where it gives none."""
-        late = self._get_stale_entry(path)
-        node = late.node if late is not None and late.in_reads else peek_node(self.store, path)
+        """Return the content that a read would return now, or None, without counting a call."""
+        stale = self._get_stale_entry(path)
+        node = stale.node if stale is not None and stale.in_reads else peek_node(self.store, path)
         return node if isinstance(node, bytes) else None
 
     def peek_heartbeats(self) -> dict[str, bytes]:
-        """The heartbeats that reads would give now, by whose folder they lie in; not counted."""
+        """Return the heartbeat that a read would return for each peer, without counting calls."""
         try:
             folders = self.store.get_folder_nodes("peers")
         except ShareError:
             return {}
-        found = {}
-        for name, inside in folders.items():
-            node = inside.get(HEARTBEAT) if isinstance(inside, dict) else None
+        heartbeats = {}
+        for name, children in folders.items():
+            node = children.get(HEARTBEAT) if isinstance(children, dict) else None
             if isinstance(node, bytes):
-                found[name] = node
+                heartbeats[name] = node
         for folder in [folder for folder in self._stale if folder.startswith("peers/")]:
             data = self.peek_file(f"{folder}/{HEARTBEAT}")
             name = folder.removeprefix("peers/")
             if data is not None:
-                found[name] = data
+                heartbeats[name] = data
             else:
-                found.pop(name, None)
-        return found
+                heartbeats.pop(name, None)
+        return heartbeats
 
     def peek_names(self, folder: str) -> list[str]:
-        """The names that a listing would give now, with no call counted."""
+        """Return the names that a listing would return now, without counting a call."""
         try:
-            found = set(self.store.list_names(folder, _UNLIMITED))
+            names = set(self.store.list_names(folder, _UNLIMITED))
         except ShareError:
             return []
-        for name, late in self._get_stale_listing(folder).items():
-            found.discard(name) if late.node is None else found.add(name)
-        return sorted(found)
+        for name, stale in self._get_stale_listing(folder).items():
+            if stale.node is None:
+                names.discard(name)
+            else:
+                names.add(name)
+        return sorted(names)
 
     def list_refreshed_since(self, at_ms: int) -> list[str]:
-        """The paths that were seen old then, and are seen as they are by now."""
+        """Return the paths that were stale at simulated time `at_ms` and are now up to date."""
         now = self.drive.now()
-        late = [(where, *one) for where, names in self._stale.items() for one in names.items()]
-        return [f"{a}/{b}".lstrip("/") for a, b, one in late if at_ms < one.until_ms <= now]
+        return [
+            f"{folder}/{name}".lstrip("/")
+            for folder, entries in self._stale.items()
+            for name, entry in entries.items()
+            if at_ms < entry.until_ms <= now
+        ]
 
     def _get_stale_entry(self, path: str) -> StaleEntry | None:
         if not self._stale:
             return None
         folder, _, name = path.rpartition("/")
-        late = self._stale.get(folder, {}).get(name)
-        if late is not None and late.until_ms <= self.drive.now():
+        stale = self._stale.get(folder, {}).get(name)
+        if stale is not None and stale.until_ms <= self.drive.now():
             del self._stale[folder][name]
             return None
-        return late
+        return stale
 
     def _get_stale_listing(self, folder: str) -> dict[str, StaleEntry]:
-        late = self._stale.get(folder)
-        if not late:
+        stale = self._stale.get(folder)
+        if not stale:
             return {}
         now = self.drive.now()
-        for name in [name for name, one in late.items() if one.until_ms <= now]:
-            del late[name]
-        return {name: one for name, one in late.items() if one.in_listings}
+        for name in [name for name, entry in stale.items() if entry.until_ms <= now]:
+            del stale[name]
+        return {name: entry for name, entry in stale.items() if entry.in_listings}
 
     def _begin_call(self, op: str, path: str, data: bytes = b"") -> None:
         self.calls += 1
@@ -370,7 +417,8 @@ class DriveView:
     def _end_write(self, op: str, path: str, data: bytes, before: Node) -> None:
         if self._stale:
             folder, _, name = path.rpartition("/")
-            self._stale.get(folder, {}).pop(name, None)  # my own change I see at once
+            # A machine sees its own change immediately.
+            self._stale.get(folder, {}).pop(name, None)
         self.written_bytes += len(data)
         self.drive.record_change(self, self.store, path, before)
         if op == "place" and self.on_write is not None:
@@ -380,7 +428,7 @@ class DriveView:
 
 
 def peek_node(store: MemoryShare, path: str) -> Node:
-    """What stands at a path, None where nothing (or something special) does."""
+    """Return the file content or folder at a path, or None if it is missing or special."""
     folder, _, name = path.rpartition("/")
     try:
         return store.get_folder_nodes(folder).get(name)
@@ -389,73 +437,77 @@ def peek_node(store: MemoryShare, path: str) -> Node:
 
 
 def walk_files(store: MemoryShare, below: str) -> Iterator[tuple[str, bytes]]:
-    """(path, content) of every regular file below a folder, in the order of their folders."""
+    """Yield (path, content) for every regular file under a folder, breadth first."""
     try:
-        left = [(below, store.get_folder_nodes(below))]
+        pending = [(below, store.get_folder_nodes(below))]
     except ShareError:
         return
-    for where, nodes in left:
+    for folder, nodes in pending:
         for name, node in nodes.items():
-            path = f"{where}/{name}" if where else name
+            path = f"{folder}/{name}" if folder else name
             if isinstance(node, dict):
-                left.append((path, node))
+                pending.append((path, node))
             elif isinstance(node, bytes):
                 yield path, node
 
 
 def count_files(store: MemoryShare) -> int:
-    """How many regular files there are."""
-    found = 0
-    left = [store.get_folder_nodes("")]
-    for nodes in left:
+    """Count the regular files in an in-memory shared folder."""
+    count = 0
+    pending = [store.get_folder_nodes("")]
+    for nodes in pending:
         for node in nodes.values():
             if isinstance(node, dict):
-                left.append(node)
+                pending.append(node)
             elif node is not None:
-                found += 1
-    return found
+                count += 1
+    return count
 
 
 def ensure_folder(store: MemoryShare, folder: str) -> dict[str, Node]:
-    """A folder, made where it is missing, also under names that the port refuses.
+    """Return a folder's nodes, creating it if needed, even with names that `Share` rejects.
 
-    SpecialFileError where something else stands on the way.
+    Raises:
+        SpecialFileError: A path component exists and is not a folder.
     """
     nodes = store.get_folder_nodes("")
     for name in folder.split("/") if folder else ():
-        inside = nodes.setdefault(name, {})
-        if not isinstance(inside, dict):
+        child = nodes.setdefault(name, {})
+        if not isinstance(child, dict):
             raise SpecialFileError(f"{folder}: not a folder")
-        nodes = inside
+        nodes = child
     return nodes
 
 
 def copy_tree(source: MemoryShare, target: MemoryShare) -> None:
-    """Make `target` the same as `source`; contents are shared, folders are not."""
+    """Replace the contents of `target` with a copy of the folder tree in `source`."""
 
-    def copied(nodes: dict[str, Node]) -> dict[str, Node]:
-        return {n: copied(node) if isinstance(node, dict) else node for n, node in nodes.items()}
+    def copy_nodes(nodes: dict[str, Node]) -> dict[str, Node]:
+        return {
+            name: copy_nodes(node) if isinstance(node, dict) else node
+            for name, node in nodes.items()
+        }
 
     target.get_folder_nodes("").clear()
-    target.get_folder_nodes("").update(copied(source.get_folder_nodes("")))
+    target.get_folder_nodes("").update(copy_nodes(source.get_folder_nodes("")))
 
 
 def copy_folders(source: MemoryShare, target: MemoryShare) -> None:
-    """Every folder of `source` exists in `target` too, where nothing else stands."""
-    left = [("", source.get_folder_nodes(""))]
-    for where, nodes in left:
+    """Create every folder of `source` in `target`, unless a file is in the way."""
+    pending = [("", source.get_folder_nodes(""))]
+    for folder, nodes in pending:
         for name, node in nodes.items():
             if isinstance(node, dict):
-                path = f"{where}/{name}" if where else name
-                if isinstance(target.get_folder_nodes(where).setdefault(name, {}), dict):
-                    left.append((path, node))
+                path = f"{folder}/{name}" if folder else name
+                if isinstance(target.get_folder_nodes(folder).setdefault(name, {}), dict):
+                    pending.append((path, node))
 
 
 def make_conflict_name(path: str, rng: SeededRng) -> str:
-    """What a sync tool calls the copy that lost: a date, a time and a machine in the name."""
+    """Return the name that Syncthing would give to the conflict copy of a file."""
     stem, dot, extension = path.rpartition(".")
-    mark = f".sync-conflict-20261121-{rng.randrange(10**6):06d}-N3EJAFG"
-    return f"{stem}{mark}{dot}{extension}" if dot else path + mark
+    suffix = f".sync-conflict-20261121-{rng.randrange(10**6):06d}-N3EJAFG"
+    return f"{stem}{suffix}{dot}{extension}" if dot else path + suffix
 
 
 Interceptor = Callable[[str, str], None]
@@ -464,11 +516,12 @@ READ_OPERATIONS = ("read", "entries", "names")
 
 
 class Interceptors(dict[str, Interceptor]):
-    """The troubles of a view, by key; each is asked before every call of the shared folder.
+    """The fault callbacks that run before every call on one view, keyed by fault.
 
-    `unseen` are the paths that a process of the machine could not see as its view showed them
-    when it began: reading them failed or never ended, something changed them because they were to
-    be read, or a call took so long that the view shows something else by now.
+    Attributes:
+        hidden_paths: The paths that the current process could not see as they were when it started.
+            Either the read failed or hung, a fault changed the path as it was being read, or a slow
+            call let the view catch up in the meantime.
     """
 
     def __init__(self) -> None:
@@ -476,14 +529,20 @@ class Interceptors(dict[str, Interceptor]):
         self.hidden_paths: set[str] = set()
 
     def intercept(self, view: DriveView, op: str, path: str) -> None:
-        """A call is about to be made."""
+        """Run all interceptors before a call and record the paths that they hide.
+
+        Args:
+            view: The view on which the call is made.
+            op: The name of the drive operation.
+            path: The path in the shared folder.
+        """
         drive = view.drive
-        for trouble in [*self.values()]:
+        for interceptor in [*self.values()]:
             at_ms = drive.now()
             changes = drive.changes
             try:
-                trouble(op, path)
-            except BaseException:  # a death is one: a call that hangs
+                interceptor(op, path)
+            except BaseException:  # This includes `Killed`, which ends a hung call.
                 if op in READ_OPERATIONS:
                     self.hidden_paths.add(path)
                 raise
@@ -494,8 +553,8 @@ class Interceptors(dict[str, Interceptor]):
                 self.hidden_paths.update(view.list_refreshed_since(at_ms))
 
     def was_hidden(self, path: str) -> bool:
-        """Whether a path, or a folder above it, was among the unseen."""
+        """Return whether a fault hid a path, or a parent folder, from the current process."""
         if not self.hidden_paths:
             return False
         parts = path.split("/")
-        return any("/".join(parts[:n]) in self.hidden_paths for n in range(len(parts) + 1))
+        return any("/".join(parts[:depth]) in self.hidden_paths for depth in range(len(parts) + 1))

@@ -1,13 +1,15 @@
-"""A shared folder that fails on command: any other shared folder, and a list of faults to inject.
+"""A `Share` wrapper that injects a given list of faults.
 
-A `Fault` is data: which calls it meets (operation, path, the how-manieth) and the name of what then
-happens. Every call is counted, so a test can run once without faults, look at `calls`, and then
-kill at each of them. A fault counts every call that it matches; the first fault of the list whose
-turn it is decides what happens, and `struck` tells that it did.
-`read_many` is as many reads as it has paths: one path of a thousand fails, as on real drives.
-There is no clock, no randomness and no state but the counters and what "stale" remembers: the same
-calls and faults give the same results. A new fault is a function and its line in `_faults`.
-It does *not* keep the rules of the port where a fault says so; that is its use.
+A `Fault` is plain data that selects calls (by operation, path and position) and names the failure.
+Every call is recorded, so a test can run once without faults, inspect `calls`, and then kill the
+process at each call in turn. Each fault counts every call that it matches. If several are due, the
+first in the list applies and is recorded in `injected`.
+
+`read_many` counts as one read per path, so one path in a thousand can fail, as on real drives.
+
+The wrapper is deterministic: it has no clock or randomness, and its only state is the counters and
+the history for "stale". It deliberately violates the `Share` contract where a fault says so. To add
+a fault, write a function and list it in `_FAULT_TYPES`.
 """
 
 from __future__ import annotations
@@ -32,15 +34,15 @@ _FILE_WRITES = ("place", "place_file")
 _WRITES = (*_FILE_WRITES, "remove", "make_folder")
 _LISTINGS = ("entries", "names")
 OPERATIONS = ("read", "read_part", *_LISTINGS, *_WRITES)
-CONFLICT_SUFFIX = ".sync-conflict-20261121-015315-N3EJAFG"  # as Syncthing names a copy
+CONFLICT_SUFFIX = ".sync-conflict-20261121-015315-N3EJAFG"  # Syncthing's format.
 
 
 class Killed(BaseException):
-    """The process died here. No Exception: nothing may survive it by catching errors."""
+    """Simulated process death; derives from `BaseException` so that handlers cannot catch it."""
 
 
 class Call(NamedTuple):
-    """One call of a method of the port; the path of the root is empty."""
+    """One recorded call on a `Share`; the path of the root folder is empty."""
 
     op: str
     path: str
@@ -48,12 +50,16 @@ class Call(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
-    """Let `name` happen to the calls that match.
+    """A failure to inject into the matching calls on a `FaultyShare`.
 
-    `op` is one of `operations`; None is every one that the fault can happen to. `path` is a pattern
-    of `fnmatch`, in which `*` matches slashes too; None is every path. `at` is the matching call it
-    strikes first, from 1; `times` the number of calls from there on, -1 for ever. `seconds` is for
-    "slow". "hidden" leaves the matching names out of listings and counts those that showed one.
+    Attributes:
+        name: The type of failure, one of `FAULT_NAMES`. "hidden" also omits matching names from
+            listings, and counts only the listings that contained one.
+        op: One of `OPERATIONS`, or None for every operation that the failure applies to.
+        path: An `fnmatch` pattern in which `*` also matches slashes, or None for every path.
+        at: The position of the first matching call to fail, counted from 1.
+        times: The number of matching calls to fail from then on, or -1 for all.
+        seconds: The delay of a "slow" fault.
     """
 
     name: str
@@ -65,14 +71,16 @@ class Fault:
 
     def __post_init__(self) -> None:
         if self.name not in _FAULT_TYPES:
-            raise ValueError(f"no such fault: {self.name!r}; there are {sorted(_FAULT_TYPES)}")
+            raise ValueError(f"unknown fault {self.name!r}; choose from {sorted(_FAULT_TYPES)}")
         if self.op is not None and self.op not in _FAULT_TYPES[self.name].ops:
-            raise ValueError(f"{self.name!r} cannot happen to {self.op!r}")
+            raise ValueError(f"fault {self.name!r} does not apply to operation {self.op!r}")
         if self.at < 1 or self.times < -1:
-            raise ValueError(f"at={self.at}, times={self.times}: at is from 1, times from -1")
+            raise ValueError(
+                f"`at` must be at least 1 and `times` at least -1, not {self.at} and {self.times}"
+            )
 
     def matches(self, op: str, path: str) -> bool:
-        """Whether this operation on this path is one that the fault counts."""
+        """Return whether a call with this operation and path counts towards the fault."""
         return (
             op in _FAULT_TYPES[self.name].ops
             and self.op in (None, op)
@@ -85,11 +93,19 @@ def _raise_killed() -> None:
 
 
 def _skip_sleep(seconds: float) -> None:
-    """Wait in a world without time."""
+    """Return immediately instead of sleeping."""
 
 
 class FaultyShare:
-    """`inner`, but for the faults. `kill` must not return; `sleep` waits the given seconds."""
+    """A `Share` that forwards calls to another one and injects faults into them.
+
+    Attributes:
+        inner: The wrapped shared folder.
+        kill: Ends the process for the "kill" faults; it must not return.
+        sleep: Waits the given number of seconds for the "slow" fault.
+        calls: Every call so far.
+        injected: Each call that was hit, with its fault.
+    """
 
     def __init__(
         self,
@@ -108,58 +124,82 @@ class FaultyShare:
         self._history: dict[str, list[bytes]] = {}
 
     def read(self, path: str, bytes_max: int) -> bytes:
-        """See `Share`."""
+        """Read a file from the wrapped shared folder, applying any due fault."""
         return self._call("read", path, lambda: self._read(path, bytes_max))
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
-        """See `Share`."""
+        """Read part of a file from the wrapped shared folder, applying any due fault.
+
+        Args:
+            path: The path in the shared folder.
+            offset: The position of the first byte.
+            bytes_max: The maximum number of bytes to read.
+        """
         return self._call("read_part", path, lambda: self.inner.read_range(path, offset, bytes_max))
 
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
-        """See `Share.read_many`; counted as reads."""
+        """Read several files, counting each path as a separate read.
+
+        Args:
+            paths: The files to read.
+            bytes_max: The maximum number of bytes to read.
+            known: Previously read contents, as for `Share.read_many`.
+        """
         return read_sequentially(self.read, paths, bytes_max, known)
 
     def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
-        """See `Share`."""
-        found = self._call(
+        """List names and sizes in a folder, applying any due fault.
+
+        Args:
+            folder: The folder to list.
+            names_max: The maximum number of names to return.
+            rank: Decides which names to keep if there are too many.
+        """
+        entries = self._call(
             "entries", folder, lambda: self.inner.list_entries(folder, names_max, rank)
         )
-        hidden = self._find_hidden_names("entries", folder, [entry.name for entry in found])
-        return [entry for entry in found if entry.name not in hidden]
+        hidden = self._find_hidden_names("entries", folder, [entry.name for entry in entries])
+        return [entry for entry in entries if entry.name not in hidden]
 
     def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
-        """See `Share`."""
-        found = self._call("names", folder, lambda: self.inner.list_names(folder, names_max, rank))
-        hidden = self._find_hidden_names("names", folder, found)
-        return [name for name in found if name not in hidden]
+        """List the names in a folder, applying any due fault.
+
+        Args:
+            folder: The folder to list.
+            names_max: The maximum number of names to return.
+            rank: Decides which names to keep if there are too many.
+        """
+        names = self._call("names", folder, lambda: self.inner.list_names(folder, names_max, rank))
+        hidden = self._find_hidden_names("names", folder, names)
+        return [name for name in names if name not in hidden]
 
     def write(self, path: str, data: bytes) -> None:
-        """See `Share`."""
-        self._call("place", path, lambda: self._place(path, data), data)
+        """Write a file to the wrapped shared folder, applying any due fault."""
+        self._call("place", path, lambda: self._write(path, data), data)
 
     def write_chunks(self, path: str, parts: Iterable[bytes]) -> None:
-        """See `Share`; all parts are held at once."""
+        """Join the chunks in memory and write them as one file, applying any due fault."""
         data = b"".join(parts)
         self._call("place_file", path, lambda: self.inner.write_chunks(path, [data]), data)
 
     def remove(self, path: str) -> None:
-        """See `Share`."""
+        """Remove a path from the wrapped shared folder, applying any due fault."""
         self._call("remove", path, lambda: self.inner.remove(path))
 
     def remove_many(self, folder: str, names: Sequence[str]) -> int:
-        """See `Share`; counted as one removal."""
+        """Remove several names from a folder, counting this as a single removal."""
         return self._call("remove", folder, lambda: self.inner.remove_many(folder, names)) or 0
 
     def make_folder(self, path: str, shared: bool = False) -> None:
-        """See `Share`."""
+        """Create a folder in the wrapped shared folder, applying any due fault."""
         self._call("make_folder", path, lambda: self.inner.make_folder(path, shared))
 
     def get_history(self, path: str) -> list[bytes]:
-        """The last two contents that were read or placed here, the older one first.
+        """Return up to two most recent contents read or written at a path, older first.
 
-        At most two, none without a "stale" fault: nobody will ask for them.
+        History is recorded only if there is a "stale" fault.
         """
         return self._history.get(path, [])
 
@@ -168,7 +208,7 @@ class FaultyShare:
         self._record_content(path, data)
         return data
 
-    def _place(self, path: str, data: bytes) -> None:
+    def _write(self, path: str, data: bytes) -> None:
         self.inner.write(path, data)
         self._record_content(path, data)
 
@@ -177,15 +217,16 @@ class FaultyShare:
             self._history[path] = [*self.get_history(path)[-1:], data]
 
     def _call(self, op: str, path: str, run: Callable[[], T], data: bytes = b"") -> T:
+        """Record a call and run it, unless a due fault takes it over."""
         call = Call(op, path)
         self.calls.append(call)
-        hides_names = op in _LISTINGS
+        is_listing = op in _LISTINGS
         due = [
-            counted.fault
-            for counted in self._faults
-            if not (hides_names and counted.fault.name == "hidden")
-            and counted.fault.matches(op, path)
-            and counted.count_and_check_due()
+            counter.fault
+            for counter in self._faults
+            if not (is_listing and counter.fault.name == "hidden")
+            and counter.fault.matches(op, path)
+            and counter.count_and_check_due()
         ]
         if not due:
             return run()
@@ -195,32 +236,34 @@ class FaultyShare:
 
     def _find_hidden_names(self, op: str, folder: str, names: list[str]) -> set[str]:
         hidden: set[str] = set()
-        for counted in self._faults:
-            if counted.fault.name == "hidden":
+        for counter in self._faults:
+            if counter.fault.name == "hidden":
                 prefix = f"{folder}/" if folder else ""
-                met = {name for name in names if counted.fault.matches(op, prefix + name)}
-                if met and counted.count_and_check_due():
-                    self.injected.append((Call(op, folder), counted.fault))
-                    hidden |= met
+                matching = {name for name in names if counter.fault.matches(op, prefix + name)}
+                if matching and counter.count_and_check_due():
+                    self.injected.append((Call(op, folder), counter.fault))
+                    hidden |= matching
         return hidden
 
 
 class _FaultCounter:
-    """A fault and the number of calls it has met."""
+    """A fault and the number of calls that have matched it."""
 
     def __init__(self, fault: Fault) -> None:
         self.fault = fault
         self.matched = 0
 
     def count_and_check_due(self) -> bool:
-        """Count one more call; whether it is one to strike."""
+        """Count one more matching call and return whether the fault applies to it."""
         self.matched += 1
-        since = self.matched - self.fault.at
-        return since >= 0 and (self.fault.times == -1 or since < self.fault.times)
+        calls_since_start = self.matched - self.fault.at
+        return calls_since_start >= 0 and (
+            self.fault.times == -1 or calls_since_start < self.fault.times
+        )
 
 
 class _Injection(NamedTuple):
-    """A call that a fault happens to: `run` does what was asked for, `data` is to be placed."""
+    """A call hit by a fault; `run` performs the real call and `data` is the content to write."""
 
     share: FaultyShare
     fault: Fault
@@ -235,10 +278,10 @@ class _FaultType(NamedTuple):
 
 
 def _make_raiser(error: type[ShareError]) -> Callable[[_Injection], Any]:
-    def strike(injection: _Injection) -> Any:
+    def inject(injection: _Injection) -> Any:
         raise error(f"{injection.call.path or 'the root'}: injected {injection.fault.name}")
 
-    return strike
+    return inject
 
 
 def _tear_write(injection: _Injection) -> None:
@@ -247,13 +290,13 @@ def _tear_write(injection: _Injection) -> None:
 
 
 def _lose_write(injection: _Injection) -> None:
-    """Report success and do nothing."""
+    """Report success without writing anything."""
 
 
 def _read_stale(injection: _Injection) -> bytes:
-    """What stood there before; also where it was removed meanwhile."""
+    """Return the previous content of a file, even if it has since been removed."""
     try:
-        injection.run()  # which is remembered
+        injection.run()  # This adds the current content to the history.
     except MissingError:
         if not injection.share.get_history(injection.call.path):
             raise
@@ -269,7 +312,7 @@ def _read_damaged(injection: _Injection) -> bytes:
 
 
 def _copy_conflict(injection: _Injection) -> None:
-    """A sync tool keeps what was replaced under a name of its own."""
+    """Write a file and keep its old content as a conflict copy, as a sync tool would."""
     share = injection.share.inner
     path = injection.call.path
     folder, slash, name = path.rpartition("/")

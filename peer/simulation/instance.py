@@ -1,8 +1,8 @@
-"""One peer on one simulated machine: its home, its view of the drive, its clock, and its end.
+"""One peer on a simulated machine, with its home, drive view, clock and key.
 
-A process of it lives for one tick or one command, or goes on (`resident`). It passes steps: before
-and after each call of the shared folder, before and after each commit. Something can be armed to
-happen at one of them: the process dies there, or somebody else does something first.
+A process runs for one tick or command, or persists across ticks if the peer is a daemon. It passes
+a *step* before and after each shared-folder call and each commit. An action can be *armed* for a
+step, for example to kill the process there or to let another actor run first.
 """
 
 from __future__ import annotations
@@ -13,11 +13,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from shlex import quote
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from peer.core import settings
 from peer.core.context import Context, HealthCheck
 from peer.core.tick_report import TickReport
+from peer.governance.authorization import get_authorization
 from peer.simulation.drive import DriveView
 from peer.simulation.faulty_share import Killed
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
@@ -36,18 +37,19 @@ from soma_protocol.tasks import LEVELS
 if TYPE_CHECKING:
     from peer.simulation.workers import ScriptedAgent
 
-ENGINE = "scripted"  # it is found on every machine, and never run
+ENGINE = "scripted"  # It is installed on every machine and never executed.
 _SETTINGS = settings.build_settings(
     # Simulated agents run no commands, and a run must not depend on this machine's sandbox.
     {f"engines.{ENGINE}": quote(sys.executable), "work.sandbox": "off"}
     | {f"work.{level}": ENGINE for level in LEVELS}
 )
 StepAction = Callable[[str, str, str, bytes], None]
-NeighbourRow = tuple[str, str, int, str]  # name, epoch and seq of the newest heartbeat, state
+PauseCause = Literal["halted", "needs-repair", "not-admitted"]
+NeighbourRow = tuple[str, str, int, str]  # (name, heartbeat epoch, heartbeat seq, state)
 
 
 class ObservedSigner(Signer):
-    """A key that tells what it signs."""
+    """A signer that reports every signed message to a callback and exposes its seed."""
 
     __slots__ = ("on_sign", "seed")
 
@@ -57,7 +59,7 @@ class ObservedSigner(Signer):
         self.on_sign: Callable[[bytes], None] | None = None
 
     def sign(self, message: bytes) -> bytes:
-        """See `Signer.sign`."""
+        """Pass a message to `on_sign`, then return its signature."""
         if self.on_sign is not None:
             self.on_sign(message)
         return super().sign(message)
@@ -65,7 +67,7 @@ class ObservedSigner(Signer):
 
 @dataclass(slots=True)
 class Backup:
-    """A home as it was: its bytes, and what had been processed in it."""
+    """A snapshot of a home: its database image and how often each item had been processed."""
 
     image: bytes
     processed: Counter[str]
@@ -74,13 +76,41 @@ class Backup:
 
 @dataclass(slots=True, eq=False)
 class Instance:
-    """`name` is bare. `honest`: it does what the software does.
+    """A simulated peer and the state of the machine that it runs on.
 
-    `takes_over`: the name was another's before. `on`: its machine runs. `member`: it has not left.
-    `others`: the same machine's identities in other clusters, by these.
-    `processed` belongs to the home: how often the effects of each item were committed. `doubled`:
-    the epochs that existed in two homes (a twin, a restored backup); a new epoch ends what comes of
-    it.
+    Attributes:
+        name: The short name, without the cluster.
+        every_ms: The tick interval.
+        is_daemon: Whether one process is reused across ticks.
+        has_custom_handlers: Whether its agent has installed handlers that reply to everything.
+        in_large_network: Whether per-neighbour data is released after each operation to save
+            memory.
+        honest: Whether the peer only does what the real software does.
+        reuses_name: Whether the name previously belonged to another peer.
+        is_member: Whether the peer has joined and not left.
+        remote_identities: The same machine's peers in other clusters, by cluster.
+        slot: The number of tick slots so far.
+        processed: How often each item's effects were committed in the current home.
+        cloned_epochs: The epochs that existed in two homes, through a clone or a restored backup. A
+            new epoch ends the consequences.
+        checks: The peer's custom health checks.
+        report: The report of the last tick, if it completed.
+        pause_cause: Why that tick was paused, if an operator can do something about it.
+        failure: "killed" or the exception name if the last operation failed.
+        visible_heartbeats: The heartbeat files visible when the current operation started.
+        genuine_heartbeats: Those among them that their owner really wrote.
+        paused_slots: The consecutive slots in which the operator has seen the peer paused.
+        repairs: The number of repairs during the quiet phase.
+        steps: The steps passed in the current operation.
+        expected_steps: An estimate of the steps in the next tick.
+        running_processes: The number of nested operations in progress.
+        armed: The (step, action) pairs for the next operation, in order.
+        last_own_row_id: The newest own item that the ledger has collected.
+        last_received_row_id: The newest received item that the ledger has collected.
+        durable_state: The state that survives a power cut; tracked only while one is pending.
+        power_cut_armed: Whether the power may fail during the next operation.
+        power_cut_scheduled: Whether the power will fail at a later time.
+        agents: The scripted agents that its worker is running.
     """
 
     name: str
@@ -92,10 +122,8 @@ class Instance:
     entropy: SeededRng
     every_ms: int
     is_daemon: bool = False
-    has_custom_handlers: bool = (
-        False  # its agent has handlers of its own, which always have something to say
-    )
-    in_large_network: bool = False  # what it knows of each of the others is not held for checkers
+    has_custom_handlers: bool = False
+    in_large_network: bool = False
     honest: bool = True
     reuses_name: bool = False
     powered_on: bool = True
@@ -105,26 +133,25 @@ class Instance:
     processed: Counter[str] = field(default_factory=Counter)
     cloned_epochs: set[str] = field(default_factory=set)
     blobs: MemoryBlobStore = field(default_factory=MemoryBlobStore)
-    checks: dict[str, HealthCheck] = field(default_factory=dict)  # for troubles of its own
+    checks: dict[str, HealthCheck] = field(default_factory=dict)
     report: TickReport | None = None
+    pause_cause: PauseCause | None = None
     failure: str | None = None
-    visible_heartbeats: dict[str, bytes] = field(default_factory=dict)  # heartbeats, when it began
-    genuine_heartbeats: dict[str, HeartbeatRecord] = field(
-        default_factory=dict
-    )  # the genuine ones of them
-    paused_slots: int = 0  # slots for which its operator has seen it paused
-    repairs: int = 0  # in the quiet phase
+    visible_heartbeats: dict[str, bytes] = field(default_factory=dict)
+    genuine_heartbeats: dict[str, HeartbeatRecord] = field(default_factory=dict)
+    paused_slots: int = 0
+    repairs: int = 0
     steps: int = 0
     expected_steps: int = 40
-    running_processes: int = 0  # processes of it that are under way
+    running_processes: int = 0
     armed: list[tuple[int, StepAction]] = field(default_factory=list)
     last_own_row_id: int = 0
     last_received_row_id: int = 0
     on_processed: Callable[[Instance, str], None] | None = None
-    durable_state: Backup | None = None  # kept while power may go
-    power_cut_armed: bool = False  # in what it does next
-    power_cut_scheduled: bool = False  # some time later
-    agents: list[ScriptedAgent] = field(default_factory=list)  # that its worker runs now
+    durable_state: Backup | None = None
+    power_cut_armed: bool = False
+    power_cut_scheduled: bool = False
+    agents: list[ScriptedAgent] = field(default_factory=list)
     _process: Context | None = None
     _pending: list[str] = field(default_factory=list)
     _handlers: dict[str, Handler] = field(default_factory=dict)
@@ -141,57 +168,56 @@ class Instance:
 
     @property
     def database(self) -> ObservedDatabase:
-        """The database of its home."""
+        """The in-memory database of the peer's current home."""
         assert isinstance(self.home.db, ObservedDatabase)
         return self.home.db
 
     @property
     def neighbours(self) -> dict[str, NeighbourRow]:
-        """What its home says of neighbours, by name; read again where that was written."""
-        if not self.in_large_network and not self.has_changed("believed", "neighbour"):
+        """The home's neighbour rows by name, cached until that table changes."""
+        if not self.in_large_network and not self.has_changed("neighbours", "neighbour"):
             return self._neighbours
         rows = self.home.db.read("SELECT name, epoch, seq, state FROM neighbour")
-        found: dict[str, NeighbourRow] = {row[0]: row for row in rows}
+        neighbours: dict[str, NeighbourRow] = {row[0]: row for row in rows}
         if not self.in_large_network:
-            self._neighbours = found
-        return found
+            self._neighbours = neighbours
+        return neighbours
 
     def has_changed(self, observer: str, *tables: str) -> bool:
-        """Whether something was written to these tables of its home since `who` asked last."""
-        found = self.home, self.home.db.get_change_stamp(*tables)
-        before = self._table_stamps.get(observer)
-        if before is not None and before[0] is found[0] and before[1] == found[1]:
+        """Return whether any of these home tables changed since `observer` last asked."""
+        current = self.home, self.home.db.get_change_stamp(*tables)
+        previous = self._table_stamps.get(observer)
+        if previous is not None and previous[0] is current[0] and previous[1] == current[1]:
             return False
-        self._table_stamps[observer] = found
+        self._table_stamps[observer] = current
         return True
 
     def add_custom_handler(self, handler: Handler) -> None:
-        """Its agent has something to say about everything from now on."""
+        """Run a handler for every item kind, in addition to the built-in handlers."""
         self.has_custom_handlers = True
         for kind in BODY_TYPES_BY_KIND:
-            own = HANDLERS.get(kind)
+            builtin = HANDLERS.get(kind)
             self._handlers[kind] = self._wrap_handler(
-                handler if own is None else combine_handlers(own, handler)
+                handler if builtin is None else combine_handlers(builtin, handler)
             )
 
     def snapshot_heartbeats(self, log: HeartbeatLog) -> None:
-        """Note which heartbeats it can see as it begins."""
+        """Record for the checkers which heartbeats are visible as an operation starts."""
         self.visible_heartbeats = self.view.peek_heartbeats()
         self.genuine_heartbeats = log.filter_genuine(self.visible_heartbeats)
 
     def release_snapshot(self) -> None:
-        """What it saw then is of no more use."""
+        """Discard the heartbeat snapshot, and in large networks the home's caches too."""
         self.visible_heartbeats = {}
         self.genuine_heartbeats = {}
-        if (
-            self.in_large_network and not self.running_processes
-        ):  # each would hold all others: a million rows
+        # With 1,000 peers that each cache all others, there would be a million rows in memory.
+        if self.in_large_network and not self.running_processes:
             self.home.unload()
             if self.report is not None:
                 self.report.health = list
 
     def attach_home(self, home: Home) -> None:
-        """Live in another home from now on; every process of it is over."""
+        """Switch the peer to another home, ending all its processes and agents."""
         self.home = home
         self.database.step = self.pass_step
         self.database.on_commit = self._on_commit
@@ -202,12 +228,12 @@ class Instance:
         self.agents.clear()
 
     def get_context(self) -> Context:
-        """The process that does what comes next: the one that goes on, or a new one."""
+        """Return the context for the next operation: the daemon's existing one, or a new one."""
         if self._process is None or not self.is_daemon or self.running_processes > 1:
-            process = self._create_context()
+            context = self._create_context()
             if self.running_processes > 1:
-                return process
-            self._process = process
+                return context
+            self._process = context
         for cluster, other in self.remote_identities.items():
             self._process.linked[cluster] = other._create_context()
         return self._process
@@ -227,8 +253,21 @@ class Instance:
             settings=_SETTINGS,
         )
 
+    def find_pause_cause(self) -> PauseCause | None:
+        """Determine from the home why the tick that has just ended was paused, if it was."""
+        if self.report is None or self.report.state != "paused":
+            return None
+        if self.report.human is None:
+            return "halted" if get_authorization(self._create_context()).halts else None
+        if self.home.state.get_int("left"):
+            return None
+        if self.home.state.get_text("paused") is not None:
+            return "needs-repair"
+        is_admitted = get_authorization(self._create_context()).member is not None
+        return None if is_admitted else "not-admitted"
+
     def begin_operation(self) -> None:
-        """A process does something."""
+        """Mark the start of an operation, resetting the step count unless it is nested."""
         self.running_processes += 1
         if self.running_processes == 1:
             self.steps = 0
@@ -237,10 +276,11 @@ class Instance:
                 self.durable_state = self.create_backup(0)
 
     def end_operation(self) -> None:
-        """It has ended, or died; what was armed and not reached does not happen."""
+        """Mark the end of an operation, discarding armed actions that were not reached."""
         self.running_processes -= 1
         if self.running_processes == 0:
-            # Of a tick rather than of the sends in between.
+            # Decay slowly, so that the estimate follows ticks and not the shorter sends between
+            # them.
             self.expected_steps = max(self.steps, self.expected_steps * 3 // 4, 10)
             self.armed.clear()
             self.power_cut_armed = False
@@ -248,44 +288,51 @@ class Instance:
                 self.durable_state = None
 
     def arm_action(self, step: int, action: StepAction) -> None:
-        """Let something happen at the `at`-th step of what it does next."""
+        """Schedule an action for the given step of the peer's next operation."""
         self.armed.append((step, action))
         self.armed.sort(key=lambda armed: armed[0])
 
     @contextmanager
     def suspend_armed_actions(self) -> Iterator[None]:
-        """Nothing that is armed for its next tick happens in what is done meanwhile."""
+        """Keep the actions armed for the next tick from firing inside this context."""
         armed = self.armed
         self.armed = []
-        power_may_go = self.power_cut_armed
+        power_cut_armed = self.power_cut_armed
         try:
             yield
         finally:
             self.armed = armed
-            self.power_cut_armed = power_may_go
+            self.power_cut_armed = power_cut_armed
 
-    def pass_step(self, when: str, op: str, path: str, data: bytes) -> None:
-        """A step is passed."""
+    def pass_step(self, phase: str, op: str, path: str, data: bytes) -> None:
+        """Count one step of the current operation and run the action armed for it, if any.
+
+        Args:
+            phase: "before" or "after" a drive call, or "commit" or "committed".
+            op: The name of the drive operation.
+            path: The path in the shared folder.
+            data: The content being written, if any.
+        """
         self.steps += 1
         if self.armed and self.steps >= self.armed[0][0]:
             _, action = self.armed.pop(0)
-            action(when, op, path, data)
+            action(phase, op, path, data)
 
     def try_skip_steps(self, count: int) -> bool:
-        """Pass so many steps at one go, unless something is armed to happen at one of them."""
+        """Count several steps at once; return False if an action is armed for one of them."""
         if self.armed and self.steps + count >= self.armed[0][0]:
             return False
         self.steps += count
         return True
 
     def kill_processes(self) -> None:
-        """Every process of it is gone; what was not committed never happened."""
+        """End all processes and agents of the peer, discarding uncommitted effects."""
         self._process = None
         self.agents.clear()
         self._pending.clear()
 
     def lose_power(self) -> None:
-        """Back to what had reached the disk for certain."""
+        """Roll the home back to its last durable commit and reboot the clock."""
         if self.durable_state is not None:
             self.restore_backup(self.durable_state)
         self.durable_state = None
@@ -293,43 +340,45 @@ class Instance:
         self.clock.reboot()
 
     def read_item(self, item_id: str, audience: str) -> dict[str, Any]:
-        """An item of its home as its author wrote it, opened if it is encrypted."""
+        """Return a stored item as JSON, decrypted if possible; `audience` is its recipient."""
         return read_plain_item(
             self.home, self.signer.seed, self.identity.network, item_id, audience
         )
 
     def create_backup(self, round_number: int) -> Backup:
-        """The home as it is now."""
+        """Take a snapshot of the peer's home, labelled with the given round."""
         return Backup(self.database.serialize_image(), self.processed.copy(), round_number)
 
     def restore_backup(self, backup: Backup) -> None:
-        """The home as it was."""
+        """Replace the peer's home with an earlier snapshot."""
         self.processed = backup.processed.copy()
         self.durable_state = backup if self.power_cut_scheduled else None
         self.attach_home(restore_home(backup.image))
-        # What a process committed before it died has not been collected yet.
+        # Items committed just before a crash have not been collected yet, so only move backwards.
         self.last_own_row_id = min(self.last_own_row_id, self.newest_row_id(1))
         self.last_received_row_id = min(self.last_received_row_id, self.newest_row_id(0))
 
     def is_remote_address(self, address: str) -> bool:
-        """Whether a full address is of another cluster."""
+        """Return whether a full address belongs to another cluster."""
         return address.partition("@")[2] != self.identity.cluster
 
     def newest_row_id(self, own: int) -> int:
-        """The row of the newest item in the home, mine (1) or others' (0)."""
+        """Return the row id of the newest own (`own=1`) or received (`own=0`) item, or 0."""
         row = self.home.db.read_one(f"SELECT max(n) FROM item WHERE mine = {own:d}")
         return 0 if row is None or row[0] is None else int(row[0])
 
     def _wrap_handler(self, handler: Handler | None) -> Handler:
-        def watched(received: Received, view: HandlerView) -> list[Effect]:
+        """Wrap a handler so that each item it handles is counted when the transaction commits."""
+
+        def record_and_handle(received: Received, view: HandlerView) -> list[Effect]:
             effects = [] if handler is None else handler(received, view)
-            # What another cluster published is in a relay, which is the item that is processed.
+            # A broadcast from another cluster arrives in a relay, which is the processed item.
             is_message = received.audience != "all"
             if is_message or not self.is_remote_address(received.item.head.author):
                 self._pending.append(received.item.id)
             return effects
 
-        return watched
+        return record_and_handle
 
     def _roll_back_pending(self, mark: int) -> None:
         del self._pending[mark:]
@@ -347,4 +396,4 @@ class Instance:
             self.durable_state = self.create_backup(0)
 
 
-__all__ = ["StepAction", "Backup", "Instance", "Killed", "ObservedSigner"]
+__all__ = ["Backup", "Instance", "Killed", "ObservedSigner", "StepAction"]

@@ -1,7 +1,8 @@
-"""What was promised and what became of it, written down outside the product.
+"""An independent record of sent and processed messages, kept outside the code under test.
 
-A message is promised once it stands in its author's home, and taken back only when that home goes
-back to an older backup without it. Who processed is counted for each home, as effects live there.
+Delivery of a message is *promised* once it is stored in its author's home. The promise is *waived*
+if delivery can no longer be required, for example because that home was restored from an older
+backup. Processing is counted per home, because effects are stored there.
 """
 
 from __future__ import annotations
@@ -16,7 +17,16 @@ ALL = "all"
 
 @dataclass(slots=True)
 class Message:
-    """An item that a peer wrote; names are bare. `sure`: its author's home still holds it."""
+    """The ledger's entry for an item that a simulated peer wrote.
+
+    Attributes:
+        author: The author's short name.
+        to: The recipient's short name, or "all".
+        auto: Whether the item was generated automatically.
+        round: The round in which it was written.
+        recipients: The recipients at the time of writing.
+        guaranteed: Whether delivery is still required.
+    """
 
     id: str
     author: str
@@ -24,18 +34,28 @@ class Message:
     kind: str
     auto: bool
     round: int
-    recipients: tuple[str, ...]  # who they were when it was written
+    recipients: tuple[str, ...]
     guaranteed: bool = True
 
 
 @dataclass(slots=True)
 class Ledger:
-    """Messages by id, who has processed which (and in which round), and what stewards signed."""
+    """The simulator's record of sent messages, their processing and signed steward documents.
+
+    Attributes:
+        messages: All messages by item id.
+        processed: The round in which each (recipient, item id) was first processed.
+        signed: All documents that the steward signed, by digest.
+        waiting: The (recipient, item id) deliveries that are still outstanding.
+        promised: The number of deliveries promised so far.
+        waived: The number of those that are no longer required.
+        latencies: The rounds from sending to processing, for each delivery.
+    """
 
     messages: dict[str, Message] = field(default_factory=dict)
     processed: dict[tuple[str, str], int] = field(default_factory=dict)
-    signed: dict[str, bytes] = field(default_factory=dict)  # by digest
-    waiting: set[tuple[str, str]] = field(default_factory=set)  # (reader, id) that is still to come
+    signed: dict[str, bytes] = field(default_factory=dict)
+    waiting: set[tuple[str, str]] = field(default_factory=set)
     promised: int = 0
     waived: int = 0
     latencies: list[int] = field(default_factory=list)
@@ -43,25 +63,38 @@ class Ledger:
     def collect_new_items(
         self, instance: Instance, active: Callable[[], list[Instance]], round_number: int
     ) -> list[tuple[str, str]]:
-        """What is new in a home: its own messages are promised; (id, author) of those of others."""
+        """Record a home's new outgoing messages and return its newly received items.
+
+        Args:
+            instance: The peer whose home is read.
+            active: Returns the current members, who are the recipients of a broadcast.
+            round_number: The current round.
+
+        Returns:
+            The (item id, author address) of each new item from the local cluster.
+        """
         if not instance.has_changed("ledger", "item"):
             return []
         rows = instance.home.db.read(
             "SELECT n, id, audience, kind, auto FROM item WHERE mine = 1 AND n > ? ORDER BY n",
             instance.last_own_row_id,
         )
-        for n, id_, audience, kind, auto in rows:
-            instance.last_own_row_id = n
+        for row_id, item_id, audience, kind, auto in rows:
+            instance.last_own_row_id = row_id
             if audience != ALL and (
                 instance.is_remote_address(audience) or audience == instance.identity.address
             ):
-                continue  # see the checker `Abroad`; what I carry myself waits for my other self
+                # CrossClusterMailChecker covers these. A bridge addresses its own cross-cluster
+                # mail to itself.
+                continue
             to = ALL if audience == ALL else audience.partition("@")[0]
-            readers = (
-                tuple(o.name for o in active() if o.name != instance.name) if to == ALL else (to,)
+            recipients = (
+                tuple(member.name for member in active() if member.name != instance.name)
+                if to == ALL
+                else (to,)
             )
             self.record_sent(
-                Message(id_, instance.name, to, kind, bool(auto), round_number, readers)
+                Message(item_id, instance.name, to, kind, bool(auto), round_number, recipients)
             )
         rows = instance.home.db.read(
             "SELECT n, id, author FROM item WHERE mine = 0 AND n > ? ORDER BY n",
@@ -72,36 +105,48 @@ class Ledger:
         return [(row[1], row[2]) for row in rows if not instance.is_remote_address(row[2])]
 
     def record_sent(self, message: Message) -> None:
-        """An author's home holds one more message."""
+        """Record a new message and mark its delivery to each recipient as outstanding."""
         if message.id not in self.messages:
             self.messages[message.id] = message
             self.promised += len(message.recipients)
-            pairs = {(reader, message.id) for reader in message.recipients}
+            pairs = {(recipient, message.id) for recipient in message.recipients}
             self.waiting |= pairs - self.processed.keys()
 
     def record_processed(self, recipient: str, item_id: str, round_number: int) -> None:
-        """A reader's home holds the effects of a message; the first time counts for the waits."""
+        """Record the first time that a recipient committed a message's effects.
+
+        Args:
+            recipient: The recipient's short name.
+            item_id: The id of the message.
+            round_number: The current round, used to compute the latency.
+        """
         if (recipient, item_id) in self.processed:
             return
         self.processed[recipient, item_id] = round_number
         self.waiting.discard((recipient, item_id))
         message = self.messages.get(item_id)
-        # Who acts while its author still sends did not wait.
+        # A message processed while its send is still running is not in the ledger yet.
         self.latencies.append(0 if message is None else round_number - message.round)
 
     def waive_lost_messages(
         self, author: str, stored_ids: Iterable[str], *, automatic: bool = False
     ) -> int:
-        """A home went back in time: what it does not hold is promised no more.
+        """Stop requiring delivery of an author's messages that are no longer in its home.
 
-        `automatic`: only what it answers by itself, and will again; what was sent stays promised.
+        Args:
+            author: The author's short name.
+            stored_ids: The ids that the home still has.
+            automatic: Whether to waive only automatic replies, which the home will generate again.
+
+        Returns:
+            The number of waived messages.
         """
-        kept = set(stored_ids)
+        stored = set(stored_ids)
         lost = [
             message
             for message in self.messages.values()
             if message.author == author
-            and message.id not in kept
+            and message.id not in stored
             and (message.auto or not automatic)
         ]
         for message in lost:
@@ -109,20 +154,22 @@ class Ledger:
         return len(lost)
 
     def waive_messages_to(self, recipient: str) -> None:
-        """What was written to a reader so far need not reach it: it is hostile, or another one."""
+        """Stop requiring delivery of existing messages to a hostile or replaced recipient."""
         for message in self.messages.values():
             if message.to == recipient:
                 self._waive(message)
         self._stop_waiting({pair for pair in self.waiting if pair[0] == recipient})
 
     def waive_message(self, item_id: str) -> None:
-        """A steward said no to a message, or nobody answered in time: it need not arrive."""
+        """Stop requiring delivery of a message whose approval was denied or has lapsed."""
         if (message := self.messages.get(item_id)) is not None:
             self._waive(message)
 
     def _waive(self, message: Message) -> None:
         message.guaranteed = False
-        self._stop_waiting({(reader, message.id) for reader in message.recipients} & self.waiting)
+        self._stop_waiting(
+            {(recipient, message.id) for recipient in message.recipients} & self.waiting
+        )
 
     def _stop_waiting(self, pairs: set[tuple[str, str]]) -> None:
         self.waived += len(pairs)

@@ -1,8 +1,8 @@
-"""The clock and the disk of a simulated machine.
+"""The clock and disk of a simulated machine.
 
-The clock is true time and an error. The home is a real database in memory that tells of its
-commits: a process may die just before or just after any of them, and a machine that loses power
-goes back to the last one that had to be durable.
+The clock shows true time plus an offset. The home is a real SQLite database in memory that reports
+its commits. A process can be killed just before or after any commit, and a power cut rolls back to
+the last durable one.
 """
 
 from __future__ import annotations
@@ -17,7 +17,12 @@ START_MS = 1_790_000_000_000
 
 
 class VirtualClock:
-    """A `peer.core.clock.Clock`. `true` is the world's time in ms, which nobody in it can read."""
+    """A simulated `Clock` that derives its readings from the world's true time.
+
+    Attributes:
+        offset_ms: The error of the wall clock, which faults change.
+        boots: The number of times that the machine has started.
+    """
 
     def __init__(self, true_time: Callable[[], int]) -> None:
         self._true_time = true_time
@@ -26,31 +31,36 @@ class VirtualClock:
         self.boots = 1
 
     def wall_ms(self) -> int:
-        """See `Clock.wall_ms`."""
+        """Return the simulated Unix time in milliseconds, including this machine's clock error."""
         return START_MS + self._true_time() + self.offset_ms
 
     def monotonic_ms(self) -> int:
-        """See `Clock.monotonic_ms`."""
+        """Return the simulated milliseconds since this machine last booted."""
         return self._true_time() - self._booted_ms
 
     def boot_id(self) -> str:
-        """See `Clock.boot`."""
+        """Return an identifier that changes with every simulated reboot."""
         return f"boot-{self.boots}"
 
     def reboot(self) -> None:
-        """The machine begins anew: another boot, a monotonic clock from zero."""
+        """Simulate a reboot: change the boot id and restart the monotonic clock at zero."""
         self._booted_ms = self._true_time()
         self.boots += 1
 
 
-# What is about to happen: ("commit" | "committed", "", "", b"").
+# Called around each commit with ("commit" or "committed", "", "", b"").
 StepHook = Callable[[str, str, str, bytes], None]
 
 
 class ObservedDatabase(Database):
-    """`Database` in memory; `step`, `done` and `undone` are told what becomes of transactions.
+    """An in-memory `Database` that reports commits and rollbacks to callbacks.
 
-    `mark` is asked where a part of one begins; `undone_to` is told when that part is undone alone.
+    Attributes:
+        step: Called just before and just after each commit; it may kill the process.
+        on_commit: Called after a commit with whether it was durable.
+        on_rollback: Called when a transaction is rolled back.
+        get_savepoint_mark: Called when a savepoint starts, to obtain a position.
+        on_savepoint_rollback: Called with that position if only the savepoint is rolled back.
     """
 
     step: StepHook | None = None
@@ -59,18 +69,18 @@ class ObservedDatabase(Database):
     get_savepoint_mark: Callable[[], int] | None = None
     on_savepoint_rollback: Callable[[int], None] | None = None
 
-    def __init__(self, statements_max: int = MAX_CACHED_STATEMENTS) -> None:
-        super().__init__(":memory:", create=True, max_statements=statements_max)
+    def __init__(self, max_statements: int = MAX_CACHED_STATEMENTS) -> None:
+        super().__init__(":memory:", create=True, max_statements=max_statements)
 
     @contextmanager
     def transaction(self, *, durable: bool = True) -> Iterator[None]:
-        """See `Database.transaction`."""
+        """Run a transaction and notify the callbacks of its commit or rollback."""
         try:
             with super().transaction(durable=durable):
                 yield
                 if self.step is not None:
                     self.step("commit", "", "", b"")
-        except BaseException:  # a death is one, and undoes as well
+        except BaseException:  # `Killed` also rolls back.
             if self.on_rollback is not None:
                 self.on_rollback()
             raise
@@ -81,14 +91,14 @@ class ObservedDatabase(Database):
 
     @contextmanager
     def savepoint(self) -> Iterator[None]:
-        """See `Database.savepoint`."""
-        began = 0 if self.get_savepoint_mark is None else self.get_savepoint_mark()
+        """Run a savepoint and notify the callback if it is rolled back."""
+        mark = 0 if self.get_savepoint_mark is None else self.get_savepoint_mark()
         try:
             with super().savepoint():
                 yield
-        except BaseException:  # as in `transaction`
+        except BaseException:  # `Killed` also rolls back.
             if self.on_savepoint_rollback is not None:
-                self.on_savepoint_rollback(began)
+                self.on_savepoint_rollback(mark)
             raise
 
     @property
@@ -97,18 +107,19 @@ class ObservedDatabase(Database):
         return self._connection.in_transaction
 
     def serialize_image(self) -> bytes:
-        """Everything in it, as a backup has it."""
+        """Return the whole database as bytes, for use as a backup."""
         return self._connection.serialize()
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all its pages."""
-        (pages,), (bytes_,) = *self.read("PRAGMA page_count"), *self.read("PRAGMA page_size")
-        return int(pages) * int(bytes_)
+        """The total size of the database pages."""
+        pages = self.read("PRAGMA page_count")[0][0]
+        page_size = self.read("PRAGMA page_size")[0][0]
+        return int(pages) * int(page_size)
 
 
 def restore_home(image: bytes) -> Home:
-    """The home that an image was made of."""
+    """Create an in-memory home from the bytes returned by `serialize_image`."""
     database = ObservedDatabase()
     database._connection.deserialize(image)
     return Home(database)

@@ -1,7 +1,7 @@
-"""What checkers read themselves: documents, names, hashes and encrypted items, from bytes alone.
+"""The checkers' independent parser for paths, documents, hashes and encrypted items.
 
-Written anew from SPEC.md and not with `protocol`, so that a mistake there does not blind whoever
-looks for it. A name or a document that is not what it seems gives None.
+It is written from SPEC.md and does not use `soma_protocol`, so that a bug there cannot hide itself
+from the checkers. Malformed paths and documents parse as None.
 """
 
 from __future__ import annotations
@@ -40,7 +40,13 @@ _RECEIPT = re.compile(r"peers/([a-z0-9-]+)/receipts/[a-z0-9.-]+/([a-z0-9-]+)\.js
 
 
 class PagePath(NamedTuple):
-    """A name at which a page stands: in an inbox, among kept mail, or in a feed (`to` is all)."""
+    """The components of a page's path in the shared folder.
+
+    Attributes:
+        to: The recipient's short name, or "all" for a feed.
+        epoch8: The first eight characters of the author's epoch.
+        location: "inbox", "mail" (the author's outbox) or "feed".
+    """
 
     author: str
     to: str
@@ -50,7 +56,7 @@ class PagePath(NamedTuple):
 
 
 class SignedPayload(NamedTuple):
-    """A message as it was signed: its type, its digest and what it says."""
+    """The type, digest and decoded body of a signed document."""
 
     type: str
     digest: str
@@ -58,50 +64,57 @@ class SignedPayload(NamedTuple):
 
 
 def parse_page_path(path: str) -> PagePath | None:
-    """What a path says, where it is that of a page."""
-    if found := _INBOX.match(path):
-        return PagePath(found[2], found[1], found[3], int(found[4]), "inbox")
-    if found := _MAIL.match(path):
-        return PagePath(found[1], found[2], found[3], int(found[4]), "mail")
-    if found := _FEED.match(path):
-        return PagePath(found[1], "all", found[2], int(found[3]), "feed")
+    """Parse the path of an inbox, outbox or feed page; return None for any other path."""
+    if match := _INBOX.match(path):
+        return PagePath(match[2], match[1], match[3], int(match[4]), "inbox")
+    if match := _MAIL.match(path):
+        return PagePath(match[1], match[2], match[3], int(match[4]), "mail")
+    if match := _FEED.match(path):
+        return PagePath(match[1], "all", match[2], int(match[3]), "feed")
     return None
 
 
 def parse_receipt_path(path: str) -> tuple[str, str] | None:
-    """(reader, author) of the path of a receipt."""
-    found = _RECEIPT.match(path)
-    return (found[1], found[2]) if found else None
+    """Return the (recipient, author) names in a receipt's path, or None for any other path."""
+    match = _RECEIPT.match(path)
+    return (match[1], match[2]) if match else None
 
 
 def is_heartbeat_path(path: str) -> bool:
-    """Whether a heartbeat stands there."""
+    """Return whether a path in the shared folder is a peer's heartbeat file."""
     return path.startswith("peers/") and path.endswith("/heartbeat.json") and path.count("/") == 2
 
 
 def strip_cluster(address: str) -> str:
-    """The name in a full address."""
+    """Return the short name in a `name@cluster` address."""
     return address.partition("@")[0]
 
 
 def compute_item_id(data: bytes) -> str:
-    """The id that the bytes of an item have."""
+    """Compute the id of an item from its encoded bytes."""
     return digest_to_item_id(sha256(data).digest())
 
 
 @lru_cache(maxsize=2_048)
 def digest_to_item_id(digest: bytes) -> str:
-    """The id of an item by its hash."""
+    """Convert the SHA-256 digest of an item to its base32 id."""
     return b32encode(digest).decode().lower()[:ID_CHARS]
 
 
 def list_page_item_ids(body: dict[str, Any]) -> tuple[str, ...]:
-    """The ids of the items that the header of a page lists."""
-    return tuple(digest_to_item_id(bytes.fromhex(text)) for text in body["items"])
+    """Return the ids of the items that a decoded page header lists."""
+    return tuple(digest_to_item_id(bytes.fromhex(item_hash)) for item_hash in body["items"])
 
 
 def compute_request_hash(network: str, author: str, audience: str, item_hash: str) -> str:
-    """What a steward's decision on an item with this hash names."""
+    """Compute the hash by which a steward's decision refers to an approval request.
+
+    Args:
+        network: The network id.
+        author: The requester's full address.
+        audience: The recipient's full address, or "all".
+        item_hash: The hex hash of the item that needs approval.
+    """
     effect = {"all": "publish", author: "run"}.get(audience, "send")
     value = {"audience": audience, "author": author, "effect": effect, "item": item_hash}
     body = orjson.dumps({**value, "network": network}, option=orjson.OPT_SORT_KEYS)
@@ -109,7 +122,7 @@ def compute_request_hash(network: str, author: str, audience: str, item_hash: st
 
 
 def parse_signed_message(message: bytes) -> SignedPayload | None:
-    """What a pre-authentication encoding says ("DSSEv1 <n> <type> <n> <body>")."""
+    """Parse a DSSE pre-authentication encoding: `DSSEv1 <n> <type> <n> <body>`."""
     parts = message.split(b" ", 4)
     if len(parts) != 5 or parts[0] != b"DSSEv1":
         return None
@@ -119,7 +132,7 @@ def parse_signed_message(message: bytes) -> SignedPayload | None:
 
 @lru_cache(maxsize=2_048)
 def parse_document(data: bytes) -> SignedPayload | None:
-    """What the bytes of a document say, wherever it lies; no signature is checked."""
+    """Parse a signed document without verifying its signature; return None if malformed."""
     try:
         body = orjson.loads(data)["signed"]
         type_ = body["type"].encode()
@@ -136,7 +149,15 @@ ENCRYPTED = "encrypted"
 def read_plain_item(
     home: Home, seed: bytes, network: str, item_id: str, audience: str
 ) -> dict[str, Any]:
-    """An item of a home as its author wrote it; what cannot be opened is left as it is."""
+    """Return a stored item as JSON, decrypted if possible, or an empty dict if it is missing.
+
+    Args:
+        home: The home that stores the item.
+        seed: The seed of the home's private key.
+        network: The network id.
+        item_id: The id of the item.
+        audience: The full address for which the item was encrypted.
+    """
     row = home.db.read_one("SELECT data FROM item WHERE id = ?", item_id)
     item: dict[str, Any] = {} if row is None else orjson.loads(row[0])
     if item.get("kind") != ENCRYPTED:
@@ -147,22 +168,25 @@ def read_plain_item(
 
 
 def _decrypt_item(item: dict[str, Any], seed: bytes, network: str, audience: str) -> bytes | None:
-    bound = {"audience": audience, "author": item["author"], "network": network}
-    mine = X25519PrivateKey.from_private_bytes(_derive_key(seed, b"", b"soma/encryption-key/1"))
+    associated_data = {"audience": audience, "author": item["author"], "network": network}
+    private_key = X25519PrivateKey.from_private_bytes(
+        _derive_key(seed, b"", b"soma/encryption-key/1")
+    )
     try:
         ephemeral = _decode_base64(item["body"]["ephemeral"])
-        box = _decode_base64(item["body"]["box"])
-        secret = mine.exchange(X25519PublicKey.from_public_bytes(ephemeral))
-        salt = ephemeral + mine.public_key().public_bytes_raw()
+        ciphertext = _decode_base64(item["body"]["box"])
+        secret = private_key.exchange(X25519PublicKey.from_public_bytes(ephemeral))
+        salt = ephemeral + private_key.public_key().public_bytes_raw()
         key = _derive_key(secret, salt, b"soma/encrypted/1")
         return ChaCha20Poly1305(key).decrypt(
-            bytes(12), box, orjson.dumps(bound | {"salt": item["salt"]})
+            bytes(12), ciphertext, orjson.dumps(associated_data | {"salt": item["salt"]})
         )
     except (InvalidTag, KeyError, ValueError):
         return None
 
 
 def _derive_key(secret: bytes, salt: bytes, info: bytes) -> bytes:
+    """Derive a 32-byte key with HKDF-SHA256."""
     key = hmac.digest(salt or bytes(32), secret, hashlib.sha256)
     return hmac.digest(key, info + b"\x01", hashlib.sha256)
 
@@ -175,7 +199,13 @@ MAX_LOGGED_HEARTBEATS = 64
 
 
 class HeartbeatRecord(NamedTuple):
-    """One heartbeat: when it was written (true time, ms), and what it says."""
+    """A heartbeat that a simulated peer really wrote.
+
+    Attributes:
+        at_ms: The true time of writing.
+        next_ms: The announced interval until the next heartbeat.
+        data: The content of the file.
+    """
 
     at_ms: int
     epoch: str
@@ -185,32 +215,41 @@ class HeartbeatRecord(NamedTuple):
 
 
 class HeartbeatLog:
-    """The newest heartbeats of each peer."""
+    """The most recent heartbeats written by each peer, used to recognise genuine ones."""
 
     def __init__(self) -> None:
         self._by_name: dict[str, dict[bytes, HeartbeatRecord]] = {}
 
     def record_write(self, name: str, path: str, data: bytes, at_ms: int) -> None:
-        """A peer placed a file."""
+        """Log a file that a peer wrote, if it is a heartbeat.
+
+        Args:
+            name: The short name of the writer.
+            path: The path in the shared folder.
+            data: The content of the file.
+            at_ms: The true time of the write.
+        """
         if not is_heartbeat_path(path):
             return
-        read = parse_document(data)
-        if read is None:
+        document = parse_document(data)
+        if document is None:
             return
-        body = read.body
-        mine = self._by_name.setdefault(name, {})
-        mine[data] = HeartbeatRecord(at_ms, body["epoch"], body["seq"], body["next_beat_ms"], data)
-        if len(mine) > MAX_LOGGED_HEARTBEATS:
-            del mine[next(iter(mine))]
+        body = document.body
+        records = self._by_name.setdefault(name, {})
+        records[data] = HeartbeatRecord(
+            at_ms, body["epoch"], body["seq"], body["next_beat_ms"], data
+        )
+        if len(records) > MAX_LOGGED_HEARTBEATS:
+            del records[next(iter(records))]
 
     def filter_genuine(self, visible: dict[str, bytes]) -> dict[str, HeartbeatRecord]:
-        """The heartbeats that these bytes are, by name, where that peer wrote them (lately)."""
-        found = {}
+        """Return records for the visible heartbeats that their peers really wrote recently."""
+        genuine = {}
         for name, data in visible.items():
-            beat = self._by_name.get(name, _NO_HEARTBEATS).get(data)
-            if beat is not None:
-                found[name] = beat
-        return found
+            heartbeat = self._by_name.get(name, _NO_HEARTBEATS).get(data)
+            if heartbeat is not None:
+                genuine[name] = heartbeat
+        return genuine
 
 
 _NO_HEARTBEATS: dict[bytes, HeartbeatRecord] = {}

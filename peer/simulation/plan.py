@@ -1,8 +1,8 @@
-"""Plans: everything that decides a run. Equal plans, equal runs, to the last byte.
+"""Simulation plans: the complete input of a run. Equal plans give byte-identical runs.
 
-A plan is a scenario, a seed, and what somebody changed or left out: `peer simulate` options change
-numbers, and whoever looks for the shortest story that still goes wrong leaves out strikes, messages
-and peers (`tests/simulation/minimise.py`).
+A plan is a scenario, a seed and optional overrides. The options of `peer simulate` override
+numbers. The minimiser (`tests/simulation/minimise.py`) leaves out faults, messages and peers to
+shorten a failing run.
 """
 
 from __future__ import annotations
@@ -14,20 +14,25 @@ from peer.simulation.rng import SeededRng
 from peer.simulation.scenario import Scenario
 from soma_protocol.records import record
 
-# They come only where a scenario names them: any weather is of drives, machines and people.
+# These faults occur only if a scenario names them; they are never drawn from the seed.
 BRIDGE_FAULTS = ("false-relay", "receipt-from-abroad", "withheld-mail", "doubled-mail")
 OPT_IN_FAULTS = ("unwell", "talkative", "lost-machine", *BRIDGE_FAULTS)
-# As good as log-uniform, and without floating point, which machines round differently.
+# Approximately log-uniform. A table avoids floating point, which machines round differently.
 RATES_PERMILLE = (1, 2, 3, 4, 6, 8, 11, 15, 20, 27, 36, 46, 60)
 
 
 @record
 class Plan:
-    """What a run is a function of. None means: as the scenario says, nothing left out.
+    """The complete input of a simulation run; a field that is None uses the scenario's value.
 
-    `faults` are rates in permille instead of the scenario's; `only` the keys of the strikes that
-    may strike ("core:12:kill"); `messages` the slots in which messages may be written ("core:12");
-    `names` the instances that exist, of those that the seed would make.
+    Attributes:
+        peers: The number of peers in each cluster, not counting bridges.
+        ticks: The number of rounds with faults.
+        quiet: The number of fault-free rounds that follow.
+        faults: The rate of each fault per thousand ticks of a peer.
+        only: The exact faults to inject, as keys such as "core:12:kill" (peer, round, fault).
+        messages: The only slots in which messages are sent, such as "core:12".
+        names: The subset of the generated peers that takes part.
     """
 
     scenario: Scenario
@@ -41,16 +46,16 @@ class Plan:
     names: tuple[str, ...] | None = None
 
     def count_rounds(self) -> tuple[int, int]:
-        """Rounds in which faults may strike, and quiet ones after them."""
+        """Return the number of rounds with faults and the number of quiet rounds after them."""
         ticks = self.scenario.ticks if self.ticks is None else self.ticks
         return ticks, self.scenario.quiet if self.quiet is None else self.quiet
 
     def list_peer_names(self) -> tuple[str, ...]:
-        """The names of those who are there from the beginning; addresses in several clusters."""
-        least, most = self.scenario.peers
-        # The least of three draws: few peers find as much as many do, in less time.
-        chance = SeededRng(self.seed, "peers")
-        drawn = least + min(chance.randrange(most - least + 1) for _ in range(3))
+        """Return the initial peers' names, as full addresses if there are several clusters."""
+        minimum, maximum = self.scenario.peers
+        # Prefer small networks, which find as many bugs in less time.
+        rng = SeededRng(self.seed, "peers")
+        drawn = minimum + min(rng.randrange(maximum - minimum + 1) for _ in range(3))
         count = drawn if self.peers is None else self.peers
         names = self.scenario.list_peer_names(count)
         if self.scenario.links:
@@ -62,41 +67,39 @@ class Plan:
         return tuple(name for name in names if self.names is None or name in self.names)
 
     def get_fault_rates(self) -> dict[str, int]:
-        """Rates in permille by fault, in sorted order.
+        """Return the rate of each enabled fault per thousand ticks, sorted by name.
 
-        Where the scenario leaves it to the seed, each fault is on or off by a coin of its own, and
-        its rate is drawn. Runs with few faults find what runs with all of them hide ("swarm
+        If the scenario leaves faults to the seed, each one is enabled with probability one half and
+        gets a random rate. Runs with few faults find bugs that runs with all faults mask ("swarm
         testing", Groce et al. 2012).
         """
         if self.faults is not None:
             return dict(sorted(self.faults.items()))
         if self.scenario.faults != "drawn":
             return dict(sorted(self.scenario.faults.items()))
-        coins = {
+        rngs = {
             name: SeededRng(self.seed, "faults", name)
             for name in load_faults()
             if name not in OPT_IN_FAULTS
         }
         return {
-            name: coin.choice(RATES_PERMILLE)
-            for name, coin in coins.items()
-            if coin.roll_permille(500)
+            name: rng.choice(RATES_PERMILLE) for name, rng in rngs.items() if rng.roll_permille(500)
         }
 
     def allows_fault(self, key: str) -> bool:
-        """Whether the strike of this key may strike."""
+        """Return whether the fault with this "peer:round:fault" key may be injected."""
         return self.only is None or key in self.only
 
     def allows_messages(self, slot: str) -> bool:
-        """Whether messages may be written in this slot."""
+        """Return whether messages may be sent in this "peer:round" slot."""
         return self.messages is None or slot in self.messages
 
     def format_command(self) -> str:
-        """What to type to run it again; what was left out by hand no option says."""
-        words = ["peer simulate", shlex.quote(self.scenario.name), f"--seed {self.seed}"]
-        words += [f"--peers {self.peers}"] if self.peers is not None else []
-        words += [f"--ticks {self.ticks}"] if self.ticks is not None else []
+        """Return the `peer simulate` command that repeats the run, ignoring minimiser overrides."""
+        argv = ["peer simulate", shlex.quote(self.scenario.name), f"--seed {self.seed}"]
+        argv += [f"--peers {self.peers}"] if self.peers is not None else []
+        argv += [f"--ticks {self.ticks}"] if self.ticks is not None else []
         if self.faults is not None:
             rates = ",".join(f"{name}={rate}" for name, rate in self.faults.items())
-            words.append(f"--faults {rates or 'none'}")
-        return " ".join(words)
+            argv.append(f"--faults {rates or 'none'}")
+        return " ".join(argv)

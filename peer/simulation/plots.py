@@ -1,4 +1,4 @@
-"""A run as plots over its rounds, by matplotlib (the extra `plot`)."""
+"""Plots of a simulation run over its rounds; requires matplotlib (the `plot` extra)."""
 
 from __future__ import annotations
 
@@ -14,41 +14,56 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 MAX_LABELS = 60
-STATES = "alshd"  # alive, late, suspect, halted, dead: the worse, the darker
+STATES = "alshd"  # alive, late, suspect, halted, dead; later states are drawn darker
 
-# Heading → lines: what a line is called, and its value in a round.
+# Maps each panel heading to its lines: a label and a function that gives a round's value.
 PANELS: dict[str, dict[str, Callable[[RoundStats], float]]] = {
-    "messages": {"promised": lambda r: r.promised, "on their way": lambda r: r.under_way},
-    "calls a tick": {"": lambda r: r.calls / (r.ticks or 1)},
-    "kB a tick": {
-        "read": lambda r: r.read_bytes / 1000 / (r.ticks or 1),
-        "written": lambda r: r.written_bytes / 1000 / (r.ticks or 1),
+    "messages": {"sent": lambda stats: stats.promised, "in transit": lambda stats: stats.under_way},
+    "calls per tick": {"": lambda stats: stats.calls / (stats.ticks or 1)},
+    "kB per tick": {
+        "read": lambda stats: stats.read_bytes / 1000 / (stats.ticks or 1),
+        "written": lambda stats: stats.written_bytes / 1000 / (stats.ticks or 1),
     },
-    "files on the drive": {"": lambda r: r.files},
-    "MB": {"drive": lambda r: r.share_bytes / 1e6, "homes": lambda r: r.home_bytes / 1e6},
-    "trouble": {
-        "quarantined": lambda r: r.quarantined,
-        "problems": lambda r: r.problems,
-        "paused": lambda r: r.paused,
+    "files on the drive": {"": lambda stats: stats.files},
+    "MB": {
+        "drive": lambda stats: stats.share_bytes / 1e6,
+        "homes": lambda stats: stats.home_bytes / 1e6,
+    },
+    "issues": {
+        "quarantined": lambda stats: stats.quarantined,
+        "problems": lambda stats: stats.problems,
+        "paused": lambda stats: stats.paused,
     },
 }
 
 
 def validate_plot_path(path: str) -> None:
-    """UsageError where `draw` could not write there: said before a run that may take minutes."""
+    """Check before a long run that `plot_result` will be able to write to a path.
+
+    Raises:
+        UsageError: matplotlib is missing, the extension is unsupported or the path is invalid.
+    """
     try:
         from matplotlib.backend_bases import FigureCanvasBase
     except ImportError as error:
-        raise UsageError(f"plots need matplotlib: {format_install_command('plot')}") from error
-    kinds = FigureCanvasBase.get_supported_filetypes()
-    if os.path.splitext(path)[1].removeprefix(".") not in kinds:
-        raise UsageError(f"--plot {path}: end it in .{', .'.join(sorted(kinds))}")
+        raise UsageError(
+            f"plotting requires matplotlib; install it with {format_install_command('plot')}"
+        ) from error
+    formats = FigureCanvasBase.get_supported_filetypes()
+    if os.path.splitext(path)[1].removeprefix(".") not in formats:
+        raise UsageError(
+            f"--plot {path}: unsupported file type; use one of .{', .'.join(sorted(formats))}"
+        )
     if os.path.isdir(path) or not os.path.isdir(os.path.dirname(path) or "."):
-        raise UsageError(f"--plot {path}: that is a folder, or its folder does not exist")
+        raise UsageError(f"--plot {path}: the path is a folder or its parent folder does not exist")
 
 
 def plot_result(result: RunResult, path: str) -> None:
-    """Write a picture of a run; the end of `path` says of which kind."""
+    """Save charts of a simulation run to an image file whose extension selects the format.
+
+    Raises:
+        UsageError: The file cannot be written.
+    """
     from matplotlib.figure import Figure
 
     figure = Figure(figsize=(11, 3 + 1.6 * (len(PANELS) + 2)), layout="constrained")
@@ -57,10 +72,10 @@ def plot_result(result: RunResult, path: str) -> None:
     )
     _plot_faults(axes[0], result)
     _plot_liveness(axes[1], result)
-    rounds = [one.number for one in result.rounds]
+    rounds = [stats.number for stats in result.rounds]
     for panel, (heading, lines) in zip(axes[2:], PANELS.items(), strict=True):
         for label, value in lines.items():
-            panel.plot(rounds, [value(one) for one in result.rounds], label=label or heading)
+            panel.plot(rounds, [value(stats) for stats in result.rounds], label=label or heading)
         panel.set_ylabel(heading)
         panel.set_ylim(bottom=0)
         if len(lines) > 1:
@@ -69,35 +84,39 @@ def plot_result(result: RunResult, path: str) -> None:
         panel.axvspan(result.ticks, result.ticks + result.quiet, color="0.94", zorder=0)
     for violation in result.violations:
         axes[0].axvline(violation.round, color="red")
-    verdict = "; ".join(one.checker for one in result.violations) or "every promise was kept"
+    verdict = (
+        "; ".join(violation.checker for violation in result.violations) or "all invariants held"
+    )
     figure.suptitle(f"{result.scenario}, seed {result.seed}: {verdict}", parse_math=False)
     axes[-1].set_xlim(-0.5, result.ticks + result.quiet - 0.5)
-    axes[-1].set_xlabel("round; no faults in the grey ones")
+    axes[-1].set_xlabel("round (grey: quiet phase without faults)")
     try:
         figure.savefig(path)
     except OSError as error:
-        raise UsageError(f"--plot {path}: {error.strerror}; choose another") from error
+        raise UsageError(f"--plot {path}: {error.strerror}; choose another path") from error
 
 
 def _plot_faults(panel: Axes, result: RunResult) -> None:
-    """A row for each fault, a mark for each strike, as long as it lasted."""
-    names = sorted({one.fault for one in result.strikes}, reverse=True)
-    for one in result.strikes:
-        lasted = ((one.until_ms or one.at_ms) - one.at_ms) / result.every_ms
-        row = names.index(one.fault)
-        panel.plot([one.round, one.round + lasted], [row, row], marker="|", color="C3", lw=2)
+    """Draw one row per fault type, with a bar for the duration of each injection."""
+    names = sorted({fault.fault for fault in result.strikes}, reverse=True)
+    for fault in result.strikes:
+        duration_rounds = ((fault.until_ms or fault.at_ms) - fault.at_ms) / result.every_ms
+        row = names.index(fault.fault)
+        panel.plot(
+            [fault.round, fault.round + duration_rounds], [row, row], marker="|", color="C3", lw=2
+        )
     panel.set_yticks(range(len(names)), names, fontsize=7)
 
 
 def _plot_liveness(panel: Axes, result: RunResult) -> None:
-    """For each peer and round the worst that anybody believes of it."""
+    """Draw the worst liveness state that any observer reports for each peer and round."""
 
-    def worst(one: RoundStats, place: int) -> float:
-        seen = max(STATES.find(states[place]) for states in one.health.values())
-        return seen if seen >= 0 else float("nan")  # nobody knows
+    def get_worst_state(stats: RoundStats, index: int) -> float:
+        severity = max(STATES.find(states[index]) for states in stats.health.values())
+        return severity if severity >= 0 else float("nan")  # NaN leaves the cell blank.
 
-    places = range(len(result.names))
-    table: Any = [[worst(one, place) for one in result.rounds] for place in places]
+    indexes = range(len(result.names))
+    table: Any = [[get_worst_state(stats, index) for stats in result.rounds] for index in indexes]
     if result.rounds:
         panel.imshow(
             table,
@@ -109,6 +128,6 @@ def _plot_liveness(panel: Axes, result: RunResult) -> None:
             zorder=1,
             extent=(-0.5, len(result.rounds) - 0.5, len(table) - 0.5, -0.5),
         )
-    if len(places) <= MAX_LABELS:
-        panel.set_yticks(places, result.names, fontsize=7)
+    if len(indexes) <= MAX_LABELS:
+        panel.set_yticks(indexes, result.names, fontsize=7)
     panel.set_ylabel("peers (dead: red)")

@@ -1,7 +1,7 @@
-"""What a run says when it is over: plain values, and the same as JSON.
+"""The result of a simulation run, as plain values and as JSON.
 
-Everything in it follows from the plan, nothing from the machine: no elapsed time, no path, and
-orders that do not change. Equal digests mean equal runs.
+A result depends only on the plan. It contains no elapsed time or local path, and its collections
+have a stable order. Equal digests mean equal runs.
 """
 
 from __future__ import annotations
@@ -17,7 +17,14 @@ from soma_protocol.records import record
 
 @record
 class Violation:
-    """A promise that was not kept, as a checker saw it from outside."""
+    """An invariant violation that a checker detected during a simulation run.
+
+    Attributes:
+        checker: The name of the checker, or "crash" for an unexpected exception.
+        at_ms: The simulated time since the start of the run.
+        who: The affected peer, or "" if there is none.
+        text: A description of the violation.
+    """
 
     checker: str
     at_ms: int
@@ -28,9 +35,18 @@ class Violation:
 
 @record
 class InjectedFault:
-    """One fault that happened. `until_ms` is when it ended, None where it took no time."""
+    """One fault that was injected during a simulation run.
 
-    key: str  # instance, slot and fault, such as "core:12:kill"
+    Attributes:
+        key: The peer, round and fault, such as "core:12:kill".
+        fault: The name of the fault.
+        at_ms: The simulated time since the start of the run.
+        who: The peer in whose slot the fault was injected.
+        text: A description of the details.
+        until_ms: The time at which the fault ended, or None if it was instantaneous.
+    """
+
+    key: str
     fault: str
     round: int
     at_ms: int
@@ -41,26 +57,41 @@ class InjectedFault:
 
 @record
 class RoundStats:
-    """The world at the end of one interval of the schedule, in true time.
+    """Statistics of the simulated network at the end of one round (one tick interval).
 
-    `health` has one letter for each name in the order of `Outcome.names`, by observer: a(live)
-    l(ate) s(uspect) d(ead) h(alted) u(nknown), `.` for itself and `-` where the observer was not
-    there or did not tick.
+    Attributes:
+        at_ms: The simulated time since the start of the run.
+        quiet: Whether the round belongs to the fault-free quiet phase.
+        promised: The messages sent so far, counting a broadcast once per recipient.
+        under_way: How many of those are not yet processed.
+        ticks: The ticks of all peers in this round.
+        calls: The shared-folder calls of those ticks.
+        read_bytes: The bytes that those ticks read.
+        written_bytes: The bytes that those ticks wrote.
+        files: The current number of files on the drive.
+        share_bytes: Their total size.
+        home_bytes: The current total size of all home databases.
+        quarantined: The files that this round's ticks quarantined.
+        problems: The problems that those ticks reported.
+        paused: How many of those ticks were paused.
+        health: For each observer, one letter per peer in the order of `RunResult.names`: a(live),
+            l(ate), s(uspect), d(ead), h(alted), r(evoked) or u(nknown). `.` marks the observer
+            itself, and `-` means that the observer was absent or did not tick.
     """
 
     number: int
     at_ms: int
     quiet: bool
-    promised: int  # messages written so far; one to all counts once for each reader
-    under_way: int  # of these, not yet processed by their readers
-    ticks: int  # this and the three below: of all peers, in this round
+    promised: int
+    under_way: int
+    ticks: int
     calls: int
     read_bytes: int
     written_bytes: int
-    files: int  # this and the two below: now
+    files: int
     share_bytes: int
     home_bytes: int
-    quarantined: int  # this and the two below: what the ticks of this round reported
+    quarantined: int
     problems: int
     paused: int
     health: dict[str, str]
@@ -68,31 +99,45 @@ class RoundStats:
 
 @record
 class RunResult:
-    """One run from its first tick to the end of its quiet phase."""
+    """The result of one simulation run, from the first tick to the end of the quiet phase.
+
+    Attributes:
+        scenario: The name of the scenario.
+        about: Its description.
+        names: All peers that took part.
+        ticks: The number of rounds with faults.
+        quiet: The number of fault-free rounds after them.
+        every_ms: The length of a round.
+        strikes: The injected faults.
+        answers: For each fault type, how often each peer reaction was observed in the round of an
+            injection and the next.
+        waits: The delivery latency in rounds of every processed message, in ascending order.
+        totals: Event counts over the whole run.
+        digest: A hex BLAKE2b hash of everything that happened.
+    """
 
     scenario: str
     about: str
     seed: int
     names: tuple[str, ...]
-    ticks: int  # rounds in which faults might strike
-    quiet: int  # rounds without faults after these
-    every_ms: int  # how long a round is
+    ticks: int
+    quiet: int
+    every_ms: int
     violations: tuple[Violation, ...]
     strikes: tuple[InjectedFault, ...]
-    # Fault → what was seen at peers in its round and the next → how often.
     answers: dict[str, dict[str, int]]
     rounds: tuple[RoundStats, ...]
-    waits: tuple[int, ...]  # rounds from promise to act of every message processed, ascending
+    waits: tuple[int, ...]
     totals: dict[str, int]
-    digest: str  # BLAKE2b over everything that happened, hex
+    digest: str
 
     @property
     def ok(self) -> bool:
-        """Whether every checker was content."""
+        """Whether the run ended without an invariant violation."""
         return not self.violations
 
     def to_json(self) -> dict[str, Any]:
-        """Everything, for `--json`."""
+        """Return all fields and `ok` as a dict for `--json` output."""
         return {"ok": self.ok, **asdict(self)}
 
 
@@ -113,37 +158,47 @@ _SUMMED_FIELDS = (
 
 
 def merge_rounds(rounds: Sequence[RoundStats]) -> RoundStats:
-    """One round of several clusters; nobody sees who is alive in another one."""
-    everybody = sum(len(one.health) for one in rounds)
+    """Combine the statistics of the same round in several clusters.
+
+    Observers have no liveness state for peers in other clusters, so those positions are `-`.
+    """
+    peer_count = sum(len(stats.health) for stats in rounds)
     health = dict[str, str]()
-    before = 0
-    for one in rounds:
-        for who, seen in one.health.items():
-            health[who] = ("-" * before + seen).ljust(everybody, "-")
-        before += len(one.health)
-    sums = {name: sum(getattr(one, name) for one in rounds) for name in _SUMMED_FIELDS}
-    return replace(rounds[0], at_ms=max(one.at_ms for one in rounds), health=health, **sums)
+    offset = 0
+    for stats in rounds:
+        for observer, letters in stats.health.items():
+            health[observer] = ("-" * offset + letters).ljust(peer_count, "-")
+        offset += len(stats.health)
+    sums = {name: sum(getattr(stats, name) for stats in rounds) for name in _SUMMED_FIELDS}
+    return replace(rounds[0], at_ms=max(stats.at_ms for stats in rounds), health=health, **sums)
 
 
 def merge_results(results: Sequence[RunResult]) -> RunResult:
-    """The outcome of a run of several clusters, from theirs."""
-    longest = max(len(one.rounds) for one in results)
-    answers: dict[str, Counter[str]] = {}
-    for one in results:
-        for fault, seen in one.answers.items():
-            answers.setdefault(fault, Counter()).update(seen)
-    digests = "".join(one.digest for one in results)
+    """Combine the per-cluster results of a multi-cluster run into one result."""
+    longest = max(len(result.rounds) for result in results)
+    reactions: dict[str, Counter[str]] = {}
+    for result in results:
+        for fault, counts in result.answers.items():
+            reactions.setdefault(fault, Counter()).update(counts)
+    digests = "".join(result.digest for result in results)
     return replace(
         results[0],
-        names=tuple(name for one in results for name in one.names),
-        strikes=tuple(sorted((s for one in results for s in one.strikes), key=lambda s: s.round)),
-        answers={fault: dict(sorted(seen.items())) for fault, seen in sorted(answers.items())},
-        # The run may have ended before all had played its last round.
+        names=tuple(name for result in results for name in result.names),
+        strikes=tuple(
+            sorted(
+                (fault for result in results for fault in result.strikes),
+                key=lambda fault: fault.round,
+            )
+        ),
+        answers={
+            fault: dict(sorted(counts.items())) for fault, counts in sorted(reactions.items())
+        },
+        # A violation can end the run before every cluster has finished the last round.
         rounds=tuple(
-            merge_rounds([one.rounds[min(number, len(one.rounds) - 1)] for one in results])
+            merge_rounds([result.rounds[min(number, len(result.rounds) - 1)] for result in results])
             for number in range(longest)
         ),
-        waits=tuple(sorted(wait for one in results for wait in one.waits)),
-        totals=dict(sorted(sum((Counter(one.totals) for one in results), Counter()).items())),
+        waits=tuple(sorted(wait for result in results for wait in result.waits)),
+        totals=dict(sorted(sum((Counter(result.totals) for result in results), Counter()).items())),
         digest=blake2b(digests.encode(), digest_size=32).hexdigest(),
     )

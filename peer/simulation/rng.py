@@ -1,8 +1,8 @@
-"""Chance that can be repeated: numbers made by hashing words, the same on every Python.
+"""Reproducible random numbers, derived by hashing labels and identical on every Python.
 
-Rules: the words alone decide what is drawn. Whoever decides something draws from a chance of its
-own (`Chance(seed, "kill", "core", 12)`, or a fork), so that leaving out one decision changes no
-other. Nothing here is for keys of real peers.
+The labels alone determine the sequence. Each decision uses its own generator, such as
+`SeededRng(seed, "kill", "core", 12)` or a fork, so omitting one decision changes no other. Never
+use this module for the keys of real peers.
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from typing import TypeVar
 T = TypeVar("T")
 
 BLOCK_BYTES = 64
-# Two bytes are a number below 65,536, of which 65,000 are shared out fairly among 1,000.
+# Two bytes give 65,536 values; rejecting those from 65,000 up avoids modulo bias.
 _UNBIASED_LIMIT = 65_000
 
 
 class SeededRng:
-    """BLAKE2b of the words and a counter, block after block; it is a `peer.core.clock.Entropy`."""
+    """A deterministic random generator (BLAKE2b in counter mode) that implements `Entropy`."""
 
-    __slots__ = ("_offset", "_block", "_block_count", "_hash_state")
+    __slots__ = ("_block", "_block_count", "_hash_state", "_offset")
 
     def __init__(self, *labels: str | int) -> None:
-        """Words in order; `Chance(1, "a")` and `Chance("1", "a")` have nothing in common."""
+        """Seed the generator with labels; their order and types matter, so 1 differs from "1"."""
         self._hash_state = blake2b(_encode_labels(labels), digest_size=BLOCK_BYTES)
         self._block_count = 0
         self._block = b""
         self._offset = 0
 
     def fork(self, *labels: str | int) -> SeededRng:
-        """The chance of these words and `words`, however much was drawn here before."""
+        """Return a new generator with extra labels, unaffected by earlier draws from this one."""
         child = SeededRng.__new__(SeededRng)
         child._hash_state = self._hash_state.copy()
         child._hash_state.update(_encode_labels(labels))
@@ -40,7 +40,7 @@ class SeededRng:
         return child
 
     def random_bytes(self, size: int) -> bytes:
-        """The next `size` bytes."""
+        """Return the next `size` pseudo-random bytes."""
         while len(self._block) - self._offset < size:
             self._block = self._block[self._offset :] + self._next_block()
             self._offset = 0
@@ -48,9 +48,13 @@ class SeededRng:
         return self._block[self._offset - size : self._offset]
 
     def randrange(self, stop: int) -> int:
-        """A number from 0 to n - 1, each all equally likely; ValueError unless n is positive."""
+        """Return a uniformly distributed integer from 0 to `stop - 1`.
+
+        Raises:
+            ValueError: `stop` is not positive.
+        """
         if stop <= 0:
-            raise ValueError(f"there is no number below {stop}")
+            raise ValueError(f"the upper bound must be positive, not {stop}")
         bits = (stop - 1).bit_length()
         size = (bits + 7) // 8
         mask = (1 << bits) - 1
@@ -59,30 +63,38 @@ class SeededRng:
         return number
 
     def roll_permille(self, permille: int) -> bool:
-        """True `permille` times in a thousand."""
+        """Return True with a probability of `permille` in 1,000."""
         while True:
-            at = self._offset
-            if len(self._block) - at < 2:
+            offset = self._offset
+            if len(self._block) - offset < 2:
                 self._block = self._next_block()
-                at = 0
-            self._offset = at + 2
-            number = self._block[at] << 8 | self._block[at + 1]
+                offset = 0
+            self._offset = offset + 2
+            number = self._block[offset] << 8 | self._block[offset + 1]
             if number < _UNBIASED_LIMIT:
                 return number % 1_000 < permille
 
     def choice(self, options: Sequence[T]) -> T:
-        """One of them; ValueError where there is none."""
+        """Return a random element of a sequence.
+
+        Raises:
+            ValueError: The sequence is empty.
+        """
         return options[self.randrange(len(options))]
 
     def sample(self, options: Sequence[T], count: int) -> list[T]:
-        """`k` of them, none twice, in the order drawn; ValueError where there are fewer."""
+        """Return `count` random elements without replacement, in the order drawn.
+
+        Raises:
+            ValueError: `count` is negative or exceeds the number of options.
+        """
         if not 0 <= count <= len(options):
-            raise ValueError(f"{count} cannot be drawn from {len(options)}")
-        left = list(options)
-        for place in range(count):
-            other = place + self.randrange(len(left) - place)
-            left[place], left[other] = left[other], left[place]
-        return left[:count]
+            raise ValueError(f"cannot sample {count} elements from {len(options)}")
+        pool = list(options)
+        for index in range(count):
+            other = index + self.randrange(len(pool) - index)
+            pool[index], pool[other] = pool[other], pool[index]
+        return pool[:count]
 
     def _next_block(self) -> bytes:
         block = self._hash_state.copy()
@@ -92,5 +104,5 @@ class SeededRng:
 
 
 def _encode_labels(labels: tuple[str | int, ...]) -> bytes:
-    # ascii(), because which characters repr() shows as they are changes with Python's Unicode.
-    return "".join([f"{word!a}," for word in labels]).encode("ascii")
+    # The output of repr() depends on Python's Unicode version, but that of ascii() does not.
+    return "".join([f"{label!a}," for label in labels]).encode("ascii")

@@ -1,14 +1,15 @@
-"""One run: a plan in, an outcome out; the same plan gives the same outcome, to the last byte.
+"""The simulation loop, which turns a plan into a reproducible result.
 
-    found       the steward makes the network and admits the first peers
-    rounds      each peer writes messages, has faults strike it, and ticks, once in every interval
-    quiet       no faults and no messages any more; operators mend what asks for it
-    settled     checkers look whether everything has come to rest
+A run has four phases:
 
-Where a scenario links clusters each is a world of its own, and they are played in turn, a round at
-a time; machines that belong to two of them tick in both.
+1. Setup: the steward creates the network and admits the first peers.
+2. Fault rounds: in each round, every peer sends messages, may suffer faults, and ticks once.
+3. Quiet rounds: there are no new faults or messages, and operators make the necessary repairs.
+4. Final checks: the checkers verify that the network has converged.
 
-The run ends at the first violation: what comes after it would only confuse.
+Each linked cluster is a separate `World`. The worlds take turns, one round at a time, and a bridge
+ticks in both of its clusters. The run stops at the first violation, because later events would only
+obscure it.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ from soma_protocol.messages import TaskOffer
 from soma_protocol.signing import root_fingerprint
 
 MIN_CACHE_ENTRIES = 4_000
-GC_THRESHOLD = 50_000  # new objects
-CACHE_ENTRIES_PER_PEER = 10  # its heartbeat alone takes three: its signature, its form, its digest
+GC_THRESHOLD = 50_000  # Allocations between garbage collections.
+CACHE_ENTRIES_PER_PEER = 10  # A heartbeat alone needs three: signature, parsed form, digest.
 
 RoundCallback = Callable[[RoundStats, int], None]
 Event = tuple[int, int, Callable[[], None]]
@@ -52,27 +53,32 @@ STATE_LETTERS = {
 
 
 def run_simulation(plan: Plan, on_round: RoundCallback | None = None) -> RunResult:
-    """Run a plan; `watch` is told of every round that ended, and how many there are in all."""
-    # Peers of one process see the same bytes: what verified for one needs no second look.
-    many = max(MIN_CACHE_ENTRIES, CACHE_ENTRIES_PER_PEER * len(plan.list_peer_names()))
-    with enable_cache(many), _reduce_garbage_collection():
+    """Simulate a network according to a plan, stopping at the first invariant violation.
+
+    Args:
+        plan: The scenario, seed and overrides.
+        on_round: Called after each round with its statistics and the total number of rounds.
+    """
+    # All simulated peers see the same bytes, so they can share verification results.
+    cache_entries = max(MIN_CACHE_ENTRIES, CACHE_ENTRIES_PER_PEER * len(plan.list_peer_names()))
+    with enable_cache(cache_entries), _reduce_garbage_collection():
         return _run_worlds(plan, on_round)
 
 
 @contextmanager
 def _reduce_garbage_collection() -> Iterator[None]:
-    """A world holds on to most of what it makes; to look for garbage in it costs much."""
-    before = gc.get_threshold()
-    gc.set_threshold(GC_THRESHOLD, *before[1:])
+    """Collect garbage rarely, since a simulation retains most of the objects that it creates."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(GC_THRESHOLD, *thresholds[1:])
     try:
         yield
     finally:
-        gc.set_threshold(*before)
+        gc.set_threshold(*thresholds)
 
 
 def _run_worlds(plan: Plan, on_round: RoundCallback | None) -> RunResult:
     worlds = {cluster: World(plan, cluster) for cluster in plan.scenario.clusters}
-    played: dict[str, list[RoundStats]] = {cluster: [] for cluster in worlds}
+    history: dict[str, list[RoundStats]] = {cluster: [] for cluster in worlds}
     violations = []
     ticks, quiet = plan.count_rounds()
     try:
@@ -84,36 +90,39 @@ def _run_worlds(plan: Plan, on_round: RoundCallback | None) -> RunResult:
                     world.start_quiet_phase()
                     _apply_drive_lags(world)
                 _run_round(world, number, rates)
-                played[cluster].append(_sample_round(world))
+                history[cluster].append(_sample_round(world))
             if on_round is not None:
-                on_round(merge_rounds([rounds[-1] for rounds in played.values()]), ticks + quiet)
+                on_round(merge_rounds([rounds[-1] for rounds in history.values()]), ticks + quiet)
         for world in worlds.values():
             for checker in world.checkers:
                 checker.on_run_end()
-    except InvariantViolation as broken:
-        violations.append(broken.violation)
+    except InvariantViolation as error:
+        violations.append(error.violation)
         for cluster, world in worlds.items():
-            rounds = played[cluster]
+            rounds = history[cluster]
             if not rounds or rounds[-1].number != world.round:
                 rounds.append(_sample_round(world))
-    outcomes = [
-        _build_result(world, played[cluster], violations) for cluster, world in worlds.items()
+    results = [
+        _build_result(world, history[cluster], violations) for cluster, world in worlds.items()
     ]
-    return outcomes[0] if len(outcomes) == 1 else merge_results(outcomes)
+    return results[0] if len(results) == 1 else merge_results(results)
 
 
 def _create_networks(worlds: dict[str, World]) -> None:
+    """Create the initial peers, link the bridges and sign each cluster's first roster."""
     for cluster, world in worlds.items():
         world.linked = {name: other for name, other in worlds.items() if name != cluster}
         for name in world.plan.list_peer_names():
-            bare, _, home = name.partition("@")
-            if home in ("", cluster):
-                world.instances[bare] = world.create_instance(bare)
+            short_name, _, peer_cluster = name.partition("@")
+            if peer_cluster in ("", cluster):
+                world.instances[short_name] = world.create_instance(short_name)
     for cluster, world in worlds.items():
         bridges = world.plan.scenario.list_bridges(cluster)
-        for name, (there, other) in bridges.items():
-            if name in world.instances and other in worlds[there].instances:
-                world.instances[name].remote_identities[there] = worlds[there].instances[other]
+        for name, (remote_cluster, other) in bridges.items():
+            if name in world.instances and other in worlds[remote_cluster].instances:
+                world.instances[name].remote_identities[remote_cluster] = worlds[
+                    remote_cluster
+                ].instances[other]
         for instance in world.instances.values():
             world.join_network(instance)
         _apply_drive_lags(world)
@@ -124,66 +133,70 @@ def _create_networks(worlds: dict[str, World]) -> None:
             else {}
         )
         world.steward.sign_first_roster(
-            {name: one.signer for name, one in world.instances.items()},
-            {name: f"{LINK_ROLE_PREFIX}{there}" for name, (there, _) in bridges.items()} | squad,
+            {name: member.signer for name, member in world.instances.items()},
             {
-                there: root_fingerprint(worlds[there].steward.network)
-                for there, _ in bridges.values()
+                name: f"{LINK_ROLE_PREFIX}{remote_cluster}"
+                for name, (remote_cluster, _) in bridges.items()
+            }
+            | squad,
+            {
+                remote_cluster: root_fingerprint(worlds[remote_cluster].steward.network)
+                for remote_cluster, _ in bridges.values()
             },
         )
         world.checkers = checkers.create_checkers(world)
 
 
 def _apply_drive_lags(world: World) -> None:
-    """Every machine sees changes as the drive of the scenario shows them, and no later."""
+    """Give every machine the normal propagation delays of the scenario's drive type."""
     for instance in world.instances.values():
         instance.view.lags += DRIVE_LAGS[world.plan.scenario.drive]
 
 
 def _run_round(world: World, number: int, rates: dict[str, int]) -> None:
-    """One interval of the schedule: every slot and every message at its time."""
+    """Run the ticks, worker polls, sends and scheduled events of one round in time order."""
     world.round = number
-    began = number * world.every_ms
-    world.now_ms = max(world.now_ms, began)
+    start_ms = number * world.every_ms
+    world.now_ms = max(world.now_ms, start_ms)
     world.round_totals = Counter()
     due: list[Event] = []
     for instance in [*world.instances.values(), *world.clones.values()]:
-        at = began + _draw_tick_offset_ms(world, instance)
-        due.append((at, len(due), partial(_run_slot, world, instance, rates)))
-        for look in range(
+        due_ms = start_ms + _draw_tick_offset_ms(world, instance)
+        due.append((due_ms, len(due), partial(_run_slot, world, instance, rates)))
+        for poll in range(
             workers.POLLS_PER_ROUND if world.plan.scenario.traffic.get("task") else 0
         ):
-            jitter = world.make_rng("look", instance.view.owner, number, look).randrange(
+            jitter = world.make_rng("look", instance.view.owner, number, poll).randrange(
                 world.every_ms
             )
-            at = began + (look * world.every_ms + jitter) // workers.POLLS_PER_ROUND
-            do = partial(_run_worker, world, instance, look, rates.get("kill", 0))
-            due.append((at, len(due), do))
+            due_ms = start_ms + (poll * world.every_ms + jitter) // workers.POLLS_PER_ROUND
+            run_poll = partial(_run_worker, world, instance, poll, rates.get("kill", 0))
+            due.append((due_ms, len(due), run_poll))
         if not world.quiet and instance.is_member and instance.powered_on:
-            for ms, to, body in workload.plan_messages(world, instance):
+            for offset_ms, to, body in workload.plan_messages(world, instance):
                 due.append(
                     (
-                        began + ms,
+                        start_ms + offset_ms,
                         len(due),
                         partial(_send_planned_message, world, instance, to, body),
                     )
                 )
     heapq.heapify(due)
     while due:
-        put_off = world.next_event_ms()
-        if put_off is not None and put_off <= due[0][0]:
+        next_event_ms = world.next_event_ms()
+        if next_event_ms is not None and next_event_ms <= due[0][0]:
             world.run_next_event()
             continue
-        at, _, act = heapq.heappop(due)
-        world.now_ms = max(world.now_ms, at)
-        act()
+        due_ms, _, action = heapq.heappop(due)
+        world.now_ms = max(world.now_ms, due_ms)
+        action()
     world.totals.update(world.round_totals)
     for checker in world.checkers:
         checker.on_round_end()
 
 
 def _draw_tick_offset_ms(world: World, instance: Instance) -> int:
-    """When in an interval it ticks: a phase of its own, and a little by chance."""
+    """Return the offset of a peer's tick within the round: a fixed phase plus jitter."""
     phase = world.make_rng("phase", instance.view.owner).randrange(world.every_ms * 8 // 10)
     return phase + world.make_rng("jitter", instance.view.owner, world.round).randrange(
         max(world.every_ms // 10, 1)
@@ -198,12 +211,13 @@ def _send_planned_message(world: World, instance: Instance, to: list[str], body:
             world.send_message(instance, to, body)
 
 
-def _run_worker(world: World, instance: Instance, number: int, dies_permille: int) -> None:
+def _run_worker(world: World, instance: Instance, number: int, crash_permille: int) -> None:
     if _is_running(world, instance) and not instance.running_processes:
-        workers.poll_worker(world, instance, number, dies_permille)
+        workers.poll_worker(world, instance, number, crash_permille)
 
 
 def _run_slot(world: World, instance: Instance, rates: dict[str, int]) -> None:
+    """Run one peer's slot: operator actions, then fault injection, then its tick."""
     if not _is_running(world, instance):
         return
     instance.slot += 1
@@ -211,74 +225,74 @@ def _run_slot(world: World, instance: Instance, rates: dict[str, int]) -> None:
         workload.simulate_operator(world, instance)
         if not world.quiet:
             _inject_faults(world, instance, rates)
-    if _is_running(world, instance):  # still
+    if _is_running(world, instance):  # A fault may have stopped it.
         world.tick(instance)
-    instance.armed.clear()  # what was meant for this tick happens in no later one
+    instance.armed.clear()  # Actions armed for this tick must not fire in a later one.
 
 
 def _is_running(world: World, instance: Instance) -> bool:
-    there = instance in (world.instances.get(instance.name), world.clones.get(instance.name))
+    is_current = instance in (world.instances.get(instance.name), world.clones.get(instance.name))
     is_on = instance.powered_on and all(
         other.powered_on for other in instance.remote_identities.values()
     )
-    return there and is_on and instance.is_member
+    return is_current and is_on and instance.is_member
 
 
 def _inject_faults(world: World, instance: Instance, rates: dict[str, int]) -> None:
-    """Let faults strike: those that the scenario wants for certain, and those that chance does."""
-    called = world.display_name(instance.name)
-    slot = f"{called}:{world.round}"
-    if world.plan.only is not None:  # what is left of a longer story happens for certain
+    """Inject the faults that are scheduled or randomly drawn for this peer and round."""
+    display_name = world.display_name(instance.name)
+    slot = f"{display_name}:{world.round}"
+    if world.plan.only is not None:  # A minimised plan lists exactly the faults to inject.
         keys = sorted(key for key in world.plan.only if key.startswith(f"{slot}:"))
-        wanted = [key.rpartition(":")[2] for key in keys]
-    else:  # a coin for each, so that one fault more or less changes nothing for the others
-        coin = world.make_rng("strikes", instance.name, world.round)
-        wanted = [name for name, rate in rates.items() if coin.fork(name).roll_permille(rate)]
+        selected = [key.rpartition(":")[2] for key in keys]
+    else:  # Each fault has its own generator, so adding or removing one does not affect the others.
+        rng = world.make_rng("strikes", instance.name, world.round)
+        selected = [name for name, rate in rates.items() if rng.fork(name).roll_permille(rate)]
     for planned in world.plan.scenario.at:
-        who = planned.get("who") or _choose_fault_target(world, planned)
-        planned_here = planned["round"] == world.round and who == called
-        if planned_here and planned["fault"] not in wanted:
-            wanted.append(planned["fault"])
-    for fault in wanted:
+        target = planned.get("who") or _choose_fault_target(world, planned)
+        is_due = planned["round"] == world.round and target == display_name
+        if is_due and planned["fault"] not in selected:
+            selected.append(planned["fault"])
+    for fault in selected:
         key = f"{slot}:{fault}"
         if not world.plan.allows_fault(key) or not _is_running(world, instance):
             continue
-        honest = len(world.list_honest_members())
+        honest_count = len(world.list_honest_members())
         world.reset_fault_end()
-        text = faults.load_faults()[fault](world, instance, world.make_rng("strike", key))
-        if text is None and len(world.list_honest_members()) < honest:
-            text = "turned hostile, and could do nothing yet"
-        if text is not None:
-            world.record_fault(key, fault, instance.name, text)
+        description = faults.load_faults()[fault](world, instance, world.make_rng("strike", key))
+        if description is None and len(world.list_honest_members()) < honest_count:
+            description = "turned hostile, and could do nothing yet"
+        if description is not None:
+            world.record_fault(key, fault, instance.name, description)
 
 
 def _choose_fault_target(world: World, planned: dict[str, Any]) -> str:
-    names = sorted(one.name for one in world.list_members() if one.powered_on)
-    who = world.make_rng("who", planned["round"], planned["fault"]).choice(names or ["nobody"])
-    return world.display_name(who)
+    names = sorted(member.name for member in world.list_members() if member.powered_on)
+    name = world.make_rng("who", planned["round"], planned["fault"]).choice(names or ["nobody"])
+    return world.display_name(name)
 
 
 def _sample_round(world: World) -> RoundStats:
     files = dict(walk_files(world.drive.store, ""))
     names = sorted(world.instances)
-    there = {one.name for one in world.list_honest_members()}
-    tally = world.round_totals
+    honest_names = {member.name for member in world.list_honest_members()}
+    totals = world.round_totals
     return RoundStats(
         number=world.round,
         at_ms=world.now_ms,
         quiet=world.quiet,
         promised=world.ledger.promised,
-        under_way=sum(reader in there for reader, _ in world.ledger.waiting),
-        ticks=tally["ticks"],
-        calls=tally["calls"],
-        read_bytes=tally["read_bytes"],
-        written_bytes=tally["written_bytes"],
+        under_way=sum(recipient in honest_names for recipient, _ in world.ledger.waiting),
+        ticks=totals["ticks"],
+        calls=totals["calls"],
+        read_bytes=totals["read_bytes"],
+        written_bytes=totals["written_bytes"],
         files=len(files),
         share_bytes=sum(map(len, files.values())),
-        home_bytes=sum(one.database.size_bytes for one in world.instances.values()),
-        quarantined=tally["quarantined"],
-        problems=tally["problems"],
-        paused=tally["paused"],
+        home_bytes=sum(member.database.size_bytes for member in world.instances.values()),
+        quarantined=totals["quarantined"],
+        problems=totals["problems"],
+        paused=totals["paused"],
         health={
             world.display_name(name): _encode_liveness(world.instances[name], names)
             for name in names
@@ -295,14 +309,19 @@ def _encode_liveness(instance: Instance, names: list[str]) -> str:
 
 
 def _pad_liveness(stats: RoundStats, names: tuple[str, ...]) -> RoundStats:
-    """The same round with a letter for everybody who ever was there, in the order of `names`."""
-    there = list(stats.health)
-    if there == list(names):
+    """Extend a round's liveness letters to all peers of the run, in the order of `names`."""
+    present = list(stats.health)
+    if present == list(names):
         return stats
-    letters = {who: dict(zip(there, seen, strict=True)) for who, seen in stats.health.items()}
+    letters = {
+        observer: dict(zip(present, states, strict=True))
+        for observer, states in stats.health.items()
+    }
     health = {
-        who: "".join("." if name == who else letters.get(who, {}).get(name, "-") for name in names)
-        for who in names
+        observer: "".join(
+            "." if name == observer else letters.get(observer, {}).get(name, "-") for name in names
+        )
+        for observer in names
     }
     return replace(stats, health=health)
 
@@ -311,14 +330,16 @@ def _build_result(world: World, rounds: list[RoundStats], violations: list[Any])
     plan = world.plan
     ticks, quiet = plan.count_rounds()
     names = tuple(map(world.display_name, sorted(world.instances)))
-    near: dict[str, set[int]] = {}
-    for strike in world.injected_faults:
-        near.setdefault(strike.fault, set()).update((strike.round, strike.round + 1))
-    answers = {
-        fault: sum(
-            (world.reactions.get(number, Counter()) for number in sorted(rounds_)), Counter()
+    affected_rounds: dict[str, set[int]] = {}
+    for injected in world.injected_faults:
+        affected_rounds.setdefault(injected.fault, set()).update(
+            (injected.round, injected.round + 1)
         )
-        for fault, rounds_ in sorted(near.items())
+    reactions = {
+        fault: sum(
+            (world.reactions.get(number, Counter()) for number in sorted(numbers)), Counter()
+        )
+        for fault, numbers in sorted(affected_rounds.items())
     }
     totals = world.totals + Counter(
         strikes=len(world.injected_faults),
@@ -335,8 +356,8 @@ def _build_result(world: World, rounds: list[RoundStats], violations: list[Any])
         every_ms=world.every_ms,
         violations=tuple(violations),
         strikes=tuple(world.injected_faults),
-        answers={fault: dict(sorted(seen.items())) for fault, seen in answers.items()},
-        rounds=tuple(_pad_liveness(round_, names) for round_ in rounds),
+        answers={fault: dict(sorted(counts.items())) for fault, counts in reactions.items()},
+        rounds=tuple(_pad_liveness(stats, names) for stats in rounds),
         waits=tuple(sorted(world.ledger.latencies)),
         totals=dict(sorted(totals.items())),
         digest=world.digest(),

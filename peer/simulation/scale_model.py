@@ -1,16 +1,19 @@
-"""How far and how fast a claim goes in a network too large to play: five peers to ten billion.
+"""An analytic model of how fast a claim spreads in networks too large to simulate.
 
-Clusters are members of regions, and these of further regions: as few levels of full shares as hold
-all. Peers are not stored, and nothing is drawn: how long a claim takes follows from the hops on its
-way, each the first tick of one of the bridges there. What is assumed:
+The model covers five to ten billion peers. Clusters form regions, and regions form larger regions,
+with as few levels of full shared folders as are needed. It stores no peers and draws no random
+numbers. The latency of a claim follows from its hops, each of which waits for the first tick of any
+bridge on that link.
 
-- a peer misses a fifth of its ticks, each by chance, and peers tick at any time, as it suits them;
-- each hop of a claim takes a tick of one bridge, and its last one a tick of the reader;
-- somebody vouches for the claim; one that nobody vouched for waits two ticks more a level upwards;
-- which bridges are gone is chance, too.
+Assumptions:
 
-`tests/simulation/test_scale_model.py` holds this against peers that `run` plays. Not here: what goes
-wrong with drives and people, and whether a claim is worth to be carried.
+- Each peer independently misses one fifth of its ticks, and peers tick at unrelated times.
+- Each hop takes one tick of a bridge, and the final hop takes one tick of the recipient.
+- The claim is endorsed. A claim without an endorsement waits two more ticks per level upwards.
+- Bridges fail independently.
+
+`tests/simulation/test_scale_model.py` compares the model with simulated peers. It ignores drive
+faults, human error and whether a claim is worth forwarding.
 """
 
 from __future__ import annotations
@@ -27,31 +30,36 @@ from soma_protocol.records import record
 MAX_PEERS = 10**12
 MAX_BRIDGES = 20
 MISSED_TICK_RATE = 0.2
-BRIDGE_FAILURE_RATES = (0.0, 0.1, 0.2)  # of all bridges
+BRIDGE_FAILURE_RATES = (0.0, 0.1, 0.2)  # Fractions of all bridges.
 HALF = 0.5
 NEARLY_ALL = 0.9999
 
-STEPS_PER_TICK = 50  # of a tick, in which time is counted here
-_MAX_TICKS = 24  # by then all know it, whatever is asked
+STEPS_PER_TICK = 50  # The time resolution of the model.
+_MAX_TICKS = 24  # Every curve has converged by then.
 _NEGLIGIBLE = 1e-9
 
-# What a tick reads, bytes: always; of each member of the cluster (its heartbeat, with what that
-# shows of others, and its line of the roster); of a carried item.
+# Bytes read per tick: a fixed cost, a cost per cluster member (its heartbeat, with its view of
+# others, and its roster entry), and a cost per forwarded item.
 TICK_BYTES = 6_500
 MEMBER_BYTES = 2_600
 ITEM_BYTES = 960
-# And how many of these in a tick at most, where there are four a day: in a cluster, in a region.
+# The most forwarded items per tick in a cluster and in a region, at four ticks a day.
 MAX_CLUSTER_ITEMS = link_daily_max // 4
 MAX_REGION_ITEMS = cluster_daily_max // 4
 
 
 @record
 class SpreadEstimate:
-    """What becomes of a claim in a network of this size.
+    """The estimated latency, cost and reach of one claim in a network of a given size.
 
-    `half_ticks`, `nearly_all_ticks`: until 50 and 99.99 % of the peers know it. `peer_bytes`,
-    `bridge_bytes`: what a tick reads, beside what its own cluster publishes. `out_of_reach`: how
-    many of the peers (0 to 1) never hear of it, by how many of the bridges are gone.
+    Attributes:
+        levels: The depth of the cluster hierarchy.
+        half_ticks: The ticks until 50 % of the peers have the claim.
+        nearly_all_ticks: The ticks until 99.99 % of the peers have it.
+        peer_bytes: The bytes that a peer reads per tick, excluding its own cluster's publications.
+        bridge_bytes: The same for a bridge.
+        out_of_reach: The fraction of peers that never receive the claim, by percentage of failed
+            bridges.
     """
 
     peers: int
@@ -63,72 +71,90 @@ class SpreadEstimate:
     out_of_reach: dict[str, float]
 
     def to_json(self) -> dict[str, Any]:
-        """Everything, for `--json`."""
+        """Return all fields as a dict for `--json` output."""
         return asdict(self)
 
 
 def estimate_spread(peers: int, bridges: int) -> SpreadEstimate:
-    """How a claim of anybody spreads where each link has so many bridges."""
+    """Estimate how a claim spreads among `peers` peers with `bridges` bridges per link."""
     curve = compute_coverage_curve(peers, bridges)
-    near = _compute_level_fractions(peers, bridges)
-    share = TICK_BYTES + min(peers, members_max) * MEMBER_BYTES
-    linked = len(near) > 1
+    level_fractions = _compute_level_fractions(peers, bridges)
+    base_bytes = TICK_BYTES + min(peers, members_max) * MEMBER_BYTES
+    linked = len(level_fractions) > 1
     return SpreadEstimate(
         peers=peers,
-        levels=len(near),
+        levels=len(level_fractions),
         half_ticks=_find_ticks_until(curve, HALF),
         nearly_all_ticks=_find_ticks_until(curve, NEARLY_ALL),
-        peer_bytes=share + MAX_CLUSTER_ITEMS * ITEM_BYTES * linked,
-        bridge_bytes=(2 * share + (MAX_CLUSTER_ITEMS + MAX_REGION_ITEMS) * ITEM_BYTES) * linked,
+        peer_bytes=base_bytes + MAX_CLUSTER_ITEMS * ITEM_BYTES * linked,
+        bridge_bytes=(2 * base_bytes + (MAX_CLUSTER_ITEMS + MAX_REGION_ITEMS) * ITEM_BYTES)
+        * linked,
         out_of_reach={
-            f"{gone:.0%}": sum(
-                share * (1 - (1 - gone**bridges) ** (2 * up)) for up, share in enumerate(near)
+            f"{failure_rate:.0%}": sum(
+                fraction * (1 - (1 - failure_rate**bridges) ** (2 * level))
+                for level, fraction in enumerate(level_fractions)
             )
-            for gone in BRIDGE_FAILURE_RATES
+            for failure_rate in BRIDGE_FAILURE_RATES
         },
     )
 
 
 def compute_coverage_curve(peers: int, bridges: int) -> list[float]:
-    """How many of all (0 to 1) know a claim 0, 1, 2 … parts of a tick after it was published."""
-    ways = [
-        [share * part for part in _compute_arrival_curve(2 * up, bridges)]
-        for up, share in enumerate(_compute_level_fractions(peers, bridges))
+    """Return the fraction of peers that have a claim at each time step after its publication.
+
+    Args:
+        peers: The size of the network.
+        bridges: The number of bridges per link.
+
+    Returns:
+        One value from 0 to 1 per step, with `STEPS_PER_TICK` steps in a tick.
+    """
+    level_curves = [
+        [fraction * probability for probability in _compute_arrival_curve(2 * level, bridges)]
+        for level, fraction in enumerate(_compute_level_fractions(peers, bridges))
     ]
-    return [sum(parts) for parts in zip(*ways, strict=True)]
+    return [sum(values) for values in zip(*level_curves, strict=True)]
 
 
 def _compute_level_fractions(peers: int, bridges: int) -> list[float]:
-    """How many of all are reached over 0, 1, 2 … levels up, and as many down."""
-    found = [min(members_max / peers, 1)]
-    within = members_max
-    while within < peers:
-        within *= (members_max - bridges) // bridges  # a region has bridges of its own
-        found.append(min(within / peers, 1) - sum(found))
-    return found
+    """Return the fraction of peers reached by going 0, 1, 2, … levels up and down again."""
+    fractions = [min(members_max / peers, 1)]
+    reachable = members_max
+    while reachable < peers:
+        reachable *= (
+            members_max - bridges
+        ) // bridges  # A region reserves seats for its own bridges.
+        fractions.append(min(reachable / peers, 1) - sum(fractions))
+    return fractions
 
 
 @cache
 def _compute_arrival_curve(hops: int, bridges: int) -> list[float]:
-    """How likely a reader behind so many hops knows a claim, at each part of a tick."""
+    """Return the probability that a claim has arrived over `hops` hops, at each time step."""
     if not hops:
-        return [1 - left for left in _compute_no_tick_curve(1)]
-    left = _compute_no_tick_curve(bridges)
-    halves = [(a - b) / 2 for a, b in pairwise(left) if a > _NEGLIGIBLE]
-    first = [a + b for a, b in pairwise([0, *halves, 0])]  # the chance to be carried just then
-    before = _compute_arrival_curve(hops - 1, bridges)[::-1]
-    return [sum(map(mul, first, before[-1 - now :])) for now in range(len(before))]
+        return [1 - no_tick for no_tick in _compute_no_tick_curve(1)]
+    no_tick = _compute_no_tick_curve(bridges)
+    halves = [(a - b) / 2 for a, b in pairwise(no_tick) if a > _NEGLIGIBLE]
+    # The probability that the hop takes exactly this many steps.
+    hop_delay = [a + b for a, b in pairwise([0, *halves, 0])]
+    previous_reversed = _compute_arrival_curve(hops - 1, bridges)[::-1]
+    return [
+        sum(map(mul, hop_delay, previous_reversed[-1 - step :]))
+        for step in range(len(previous_reversed))
+    ]
 
 
 def _compute_no_tick_curve(peers: int) -> list[float]:
-    """How likely none of so many peers has ticked yet, at each part of a tick."""
-    times = [divmod(part, STEPS_PER_TICK) for part in range(_MAX_TICKS * STEPS_PER_TICK + 1)]
+    """Return the probability that none of `peers` peers has ticked, at each time step."""
+    times = [divmod(step, STEPS_PER_TICK) for step in range(_MAX_TICKS * STEPS_PER_TICK + 1)]
     return [
-        (MISSED_TICK_RATE**n * (1 - (1 - MISSED_TICK_RATE) * part / STEPS_PER_TICK)) ** peers
-        for n, part in times
+        (MISSED_TICK_RATE**ticks * (1 - (1 - MISSED_TICK_RATE) * step / STEPS_PER_TICK)) ** peers
+        for ticks, step in times
     ]
 
 
 def _find_ticks_until(curve: list[float], fraction: float) -> float:
-    """After how many ticks so many know it."""
-    return next(part for part, known in enumerate(curve) if known >= fraction) / STEPS_PER_TICK
+    """Return the time in ticks at which a coverage curve reaches a fraction."""
+    return (
+        next(step for step, coverage in enumerate(curve) if coverage >= fraction) / STEPS_PER_TICK
+    )

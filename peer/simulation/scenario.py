@@ -1,9 +1,10 @@
-"""Scenarios: what a simulated network is like, and what goes wrong in it; read from TOML.
+"""Scenarios: TOML descriptions of a simulated network, its traffic and its faults.
 
-A scenario is the story, a seed one telling of it. Rules: everything is checked when it is read, so
-that a run never stumbles over a slip of the pen; an error says where, and what would be right.
-Not here: what faults do (`peer.simulation.faults`), and what is drawn from the seed
-(`peer.simulation.plan`).
+A scenario is fully validated when it is loaded, so a typo never surfaces in the middle of a run.
+Each error names the key and the accepted values.
+
+The faults themselves are in `peer.simulation.faults`, and the values drawn from the seed are in
+`peer.simulation.plan`.
 """
 
 from __future__ import annotations
@@ -11,10 +12,11 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Collection
+from difflib import get_close_matches
 from importlib.resources import files
 from typing import Any, Literal
 
-from peer.core.validation import UNITS_MS
+from peer.core.text import UNITS_MS
 from peer.simulation import faults
 from soma_protocol import names as spelling
 from soma_protocol.errors import RuleError, UsageError
@@ -44,25 +46,35 @@ MAX_PERMILLE = 1_000
 MAX_TRAFFIC_PERCENT = 10_000
 MAX_FILE_BYTES = 64 * 1024
 
-# What peers are called where a scenario does not say.
+# Peer names used when a scenario does not provide enough.
 DEFAULT_NAMES = ("core", "librarian", "scout", "smith", "warden", "scribe", "miller")
-# And those whom the fault `join` brings.
+# Names of the peers that the `join` fault adds.
 NEWCOMERS = ("newcomer-1", "newcomer-2", "newcomer-3")
 
-CLUSTER = "lab"  # where there is only one
-BRIDGES_PER_LINK = 2  # members of both clusters that a link joins: one may be gone, or lie
+CLUSTER = "lab"  # The cluster name in a scenario without links.
+BRIDGES_PER_LINK = 2  # With two bridges, one may fail or be hostile.
 
 Range = tuple[int, int]
 
 
 @record
 class Scenario:
-    """One scenario; `name` is what `peer simulate` takes: its name, or the path of its file.
+    """The validated description of a simulated network, its traffic and its faults.
 
-    `peers` are the fewest and the most; `links` the pairs of clusters that share members, where
-    there is more than one cluster; `traffic` messages in a hundred ticks of a peer, by kind;
-    `faults` strikes in a thousand ticks of a peer, or drawn from the seed; `at` what happens for
-    certain: dicts with `round`, `fault` and perhaps `who`.
+    Attributes:
+        name: The built-in name or file path, as passed to `peer simulate`.
+        about: A one-line description.
+        peers: The minimum and maximum number of peers.
+        ticks: The number of rounds with faults.
+        quiet: The number of fault-free rounds that follow.
+        every_ms: The length of a round, which is each peer's tick interval.
+        drive: The drive type, one of `DRIVE_TYPES`.
+        names: The names of the first peers.
+        traffic: The messages per hundred ticks of a peer, by kind.
+        faults: The injections per thousand ticks of a peer, or "drawn" to derive them from the
+            seed.
+        at: Scheduled faults, each with `round`, `fault` and optionally `who` (the peer).
+        links: The pairs of clusters that are connected by bridges.
     """
 
     name: str
@@ -80,84 +92,96 @@ class Scenario:
 
     @property
     def clusters(self) -> tuple[str, ...]:
-        """All clusters, in the order in which the links name them."""
+        """The names of all clusters, in order of first appearance in `links`."""
         return tuple(dict.fromkeys(name for link in self.links for name in link)) or (CLUSTER,)
 
     def list_bridges(self, cluster: str) -> dict[str, tuple[str, str]]:
-        """Members of a cluster who belong to another one, too: name → (that cluster, name there).
+        """Map each bridge in a cluster to its remote cluster and its name there.
 
-        They are called by where they lead to: `eu-1@lab` is `lab-1@eu`.
+        A bridge is named after the cluster that it leads to: `eu-1@lab` is `lab-1@eu`.
         """
         return {
-            f"{there}-{number}": (there, f"{cluster}-{number}")
+            f"{remote_cluster}-{number}": (remote_cluster, f"{cluster}-{number}")
             for link in self.links
             if cluster in link
-            for there in link
-            if there != cluster
+            for remote_cluster in link
+            if remote_cluster != cluster
             for number in range(1, BRIDGES_PER_LINK + 1)
         }
 
     def list_peer_names(self, count: int) -> tuple[str, ...]:
-        """The names of the first `count` peers: those the scenario gives, then ours."""
-        found = [*self.names, *(name for name in DEFAULT_NAMES if name not in self.names)]
-        numbered = (f"peer-{number:03}" for number in range(len(found) + 1, 2 * MAX_PEERS))
-        while len(found) < count:
-            found += [name for name in (next(numbered),) if name not in found]
-        return tuple(found[:count])
+        """Return `count` peer names: the scenario's own, then defaults, then numbered ones."""
+        peer_names = [*self.names, *(name for name in DEFAULT_NAMES if name not in self.names)]
+        numbered = (f"peer-{number:03}" for number in range(len(peer_names) + 1, 2 * MAX_PEERS))
+        while len(peer_names) < count:
+            peer_names += [name for name in (next(numbered),) if name not in peer_names]
+        return tuple(peer_names[:count])
 
 
 def list_scenarios() -> list[str]:
-    """The scenarios that come with the simulator."""
-    found = (entry.name for entry in files("peer.simulation").joinpath("scenarios").iterdir())
-    return sorted(name[:-5] for name in found if name.endswith(".toml"))
+    """Return the sorted names of the built-in scenarios."""
+    file_names = (entry.name for entry in files("peer.simulation").joinpath("scenarios").iterdir())
+    return sorted(name[:-5] for name in file_names if name.endswith(".toml"))
 
 
 def load_scenario(name_or_path: str) -> Scenario:
-    """The scenario of this name, or in this file (a path ends in .toml); UsageError in words."""
+    """Load a built-in scenario by name, or a scenario file if the argument ends in `.toml`.
+
+    Raises:
+        UsageError: The scenario does not exist, cannot be read or is invalid.
+    """
     if name_or_path.endswith(".toml"):
         return parse_scenario(read_text_file(name_or_path, MAX_FILE_BYTES), name_or_path)
-    if name_or_path not in (there := list_scenarios()):
+    if name_or_path not in (available := list_scenarios()):
         raise UsageError(
-            f"no scenario {name_or_path[:80]!r}{_suggest_match(name_or_path, there)}; `peer simulate run"
-            " --list` shows all, and a file of your own ends in .toml"
+            f"unknown scenario {name_or_path[:80]!r}{_suggest_match(name_or_path, available)}; "
+            "list them with `peer simulate run --list`, or pass a file ending in .toml"
         )
     file = files("peer.simulation").joinpath("scenarios", f"{name_or_path}.toml")
     return parse_scenario(file.read_text(encoding="utf-8-sig"), name_or_path)
 
 
 def parse_scenario(text: str, name: str) -> Scenario:
-    """The scenario that a TOML text describes."""
+    """Parse and validate a scenario from TOML text; `name` identifies it in errors.
+
+    Raises:
+        UsageError: The text is not valid TOML or not a valid scenario.
+    """
     try:
         value = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise UsageError(f"scenario {name} is no TOML: {error}") from error
+        raise UsageError(f"scenario {name} is not valid TOML: {error}") from error
     return scenario_from_dict({"name": name, **value})
 
 
 def scenario_from_dict(value: dict[str, Any]) -> Scenario:
-    """The scenario that a file says, parsed; its `name` with it."""
-    given = {key: value[key] for key in value if key != "name"}
-    return _ScenarioParser(str(value.get("name", "?"))).parse(given)
+    """Validate the decoded keys of a scenario file, plus `name`, and build the scenario."""
+    settings = {key: value[key] for key in value if key != "name"}
+    return _ScenarioParser(str(value.get("name", "?"))).parse(settings)
 
 
 def parse_duration_ms(text: str) -> int | None:
-    """`90s`, `15m`, `6h` or `2d` in ms; None for anything else."""
-    found = re.fullmatch(rf"([0-9]{{1,10}})({'|'.join(UNITS_MS)})", text)
-    return int(found[1]) * UNITS_MS[found[2]] if found else None
+    """Convert a duration such as `90s`, `15m`, `6h` or `2d` to milliseconds, or return None."""
+    match = re.fullmatch(rf"([0-9]{{1,10}})({'|'.join(UNITS_MS)})", text)
+    return int(match[1]) * UNITS_MS[match[2]] if match else None
 
 
 def validate_fault_name(name: str, source: str) -> str:
-    """`name`, if there is such a fault; else UsageError with the nearest name."""
-    if name not in (there := faults.load_faults()):
+    """Return a fault name after checking that it exists; `source` prefixes the error.
+
+    Raises:
+        UsageError: The fault is unknown. The message suggests the closest name.
+    """
+    if name not in (available := faults.load_faults()):
         raise UsageError(
-            f"{source}: no fault {name[:80]!r}{_suggest_match(name, there)};"
-            " `peer simulate run --list` shows all"
+            f"{source}: unknown fault {name[:80]!r}{_suggest_match(name, available)}; "
+            "list them with `peer simulate run --list`"
         )
     return name
 
 
 class _ScenarioParser:
-    """The checks of one text; every error begins with its name."""
+    """A validator for one scenario, which prefixes every error with the scenario's name."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -168,7 +192,7 @@ class _ScenarioParser:
             if key not in value:
                 raise self.make_error(f"`{key}` is missing")
         ticks = self.parse_number(value["ticks"], "ticks", 1, MAX_ROUNDS)
-        found = Scenario(
+        scenario = Scenario(
             name=self.name,
             about=self.parse_text(value["about"], "about"),
             peers=self.parse_peer_range(value["peers"]),
@@ -180,75 +204,78 @@ class _ScenarioParser:
             traffic=self.parse_traffic(value.get("traffic", {})),
             faults=self.parse_faults(value.get("faults", {})),
             at=tuple(
-                self.parse_scheduled_fault(one, ticks)
-                for one in self.parse_list(value.get("at", []), "at")
+                self.parse_scheduled_fault(event, ticks)
+                for event in self.parse_list(value.get("at", []), "at")
             ),
             links=self.parse_links(value.get("links", [])),
         )
-        self.check_fault_targets(found)
-        return found
+        self.check_fault_targets(scenario)
+        return scenario
 
     def make_error(self, text: str) -> UsageError:
         return UsageError(f"scenario {self.name}: {text}")
 
-    def check_keys(self, value: dict[str, Any], known: Collection[str], where: str) -> None:
+    def check_keys(self, value: dict[str, Any], allowed: Collection[str], prefix: str) -> None:
         for key in value:
-            if key not in known:
+            if key not in allowed:
                 raise self.make_error(
-                    f"{where}unknown key {key[:80]!r}{_suggest_match(key, known)}; known are"
-                    f" {', '.join(known)}"
+                    f"{prefix}unknown key {key[:80]!r}{_suggest_match(key, allowed)}; "
+                    f"choose from {', '.join(allowed)}"
                 )
 
-    def parse_number(self, value: Any, key: str, least: int, most: int) -> int:
-        if type(value) is not int or not least <= value <= most:
+    def parse_number(self, value: Any, key: str, minimum: int, maximum: int) -> int:
+        if type(value) is not int or not minimum <= value <= maximum:
             raise self.make_error(
-                f"`{key}` is a whole number from {least} to {most}, not {value!r}"
+                f"`{key}` must be an integer from {minimum} to {maximum}, not {value!r}"
             )
         return value
 
     def parse_text(self, value: Any, key: str) -> str:
         if not isinstance(value, str) or not value.strip():
-            raise self.make_error(f"`{key}` is a text in quotes, not {value!r}")
+            raise self.make_error(f"`{key}` must be a non-empty string, not {value!r}")
         return " ".join(value.split())
 
-    def parse_choice(self, value: Any, key: str, among: Collection[str]) -> str:
-        if value not in among:
+    def parse_choice(self, value: Any, key: str, options: Collection[str]) -> str:
+        if value not in options:
             raise self.make_error(
-                f"`{key}` is one of {', '.join(among)}, not {value!r}{_suggest_match(value, among)}"
+                f"`{key}` must be one of {', '.join(options)}, not {value!r}"
+                f"{_suggest_match(value, options)}"
             )
         return str(value)
 
     def parse_table(self, value: Any, key: str) -> dict[str, Any]:
         if not isinstance(value, dict):
-            raise self.make_error(f"`{key}` is a table such as [{key}], not {value!r}")
+            raise self.make_error(f"`{key}` must be a table such as [{key}], not {value!r}")
         return value
 
     def parse_list(self, value: Any, key: str) -> list[Any]:
         if not isinstance(value, list):
-            raise self.make_error(f"`{key}` is a list, each entry below [[{key}]], not {value!r}")
+            raise self.make_error(
+                f"`{key}` must be a list, with each entry under [[{key}]], not {value!r}"
+            )
         return value
 
     def parse_interval(self, value: Any) -> int:
-        ms = parse_duration_ms(value) if isinstance(value, str) else None
-        if ms is None or not 0 < ms <= MAX_INTERVAL_MS:
+        interval_ms = parse_duration_ms(value) if isinstance(value, str) else None
+        if interval_ms is None or not 0 < interval_ms <= MAX_INTERVAL_MS:
             raise self.make_error(
-                '`every` is a time of at most 30 days such as "90s", "15m", "6h" or "2d",'
-                f" not {value!r}"
+                '`every` must be a duration of at most 30 days, such as "90s", "15m", "6h" or'
+                f' "2d", not {value!r}'
             )
-        return ms
+        return interval_ms
 
     def parse_peer_range(self, value: Any) -> Range:
-        ends = value if isinstance(value, list) else [value, value]
-        if len(ends) != 2:
-            raise self.make_error(f"`peers` is a number, or the fewest and the most, not {value!r}")
-        least = self.parse_number(ends[0], "peers", 1, MAX_PEERS)
-        return least, self.parse_number(ends[1], "peers", least, MAX_PEERS)
+        bounds = value if isinstance(value, list) else [value, value]
+        if len(bounds) != 2:
+            raise self.make_error(f"`peers` must be a number or [minimum, maximum], not {value!r}")
+        minimum = self.parse_number(bounds[0], "peers", 1, MAX_PEERS)
+        return minimum, self.parse_number(bounds[1], "peers", minimum, MAX_PEERS)
 
     def parse_names(self, value: Any) -> tuple[str, ...]:
-        found = [self.parse_name(name, "names") for name in self.parse_list(value, "names")]
-        if len(set(found)) < len(found):
-            raise self.make_error("`names`: each name once")
-        return tuple(found)
+        peer_names = [self.parse_name(name, "names") for name in self.parse_list(value, "names")]
+        if len(set(peer_names)) < len(peer_names):
+            raise self.make_error("`names` must not contain duplicates")
+        return tuple(peer_names)
 
     def parse_name(self, value: Any, key: str) -> str:
         try:
@@ -258,14 +285,16 @@ class _ScenarioParser:
         return name
 
     def parse_links(self, value: Any) -> tuple[tuple[str, str], ...]:
-        found = []
+        links = []
         for link in self.parse_list(value, "links"):
             if not isinstance(link, list) or len(link) != 2 or len({*map(str, link)}) != 2:
-                raise self.make_error(f"`links` is a list of pairs of two clusters, not {link!r}")
-            found.append((self.parse_name(link[0], "links"), self.parse_name(link[1], "links")))
-        if len({frozenset(link) for link in found}) < len(found):
-            raise self.make_error("`links`: each pair once")
-        return tuple(found)
+                raise self.make_error(
+                    f"each entry of `links` must be a pair of different clusters, not {link!r}"
+                )
+            links.append((self.parse_name(link[0], "links"), self.parse_name(link[1], "links")))
+        if len({frozenset(link) for link in links}) < len(links):
+            raise self.make_error("`links` must not contain the same pair twice")
+        return tuple(links)
 
     def parse_traffic(self, value: Any) -> dict[str, int]:
         table = self.parse_table(value, "traffic")
@@ -280,7 +309,7 @@ class _ScenarioParser:
         if value == "drawn":
             return "drawn"
         if not isinstance(value, dict):
-            raise self.make_error('`faults` is "drawn", or a table of rates below [faults]')
+            raise self.make_error('`faults` must be "drawn" or a table of rates under [faults]')
         return {
             validate_fault_name(name, f"scenario {self.name}"): self.parse_number(
                 rate, f"faults.{name}", 0, MAX_PERMILLE
@@ -302,38 +331,41 @@ class _ScenarioParser:
         return {key: event[key] for key in AT_KEYS if key in event}
 
     def check_fault_targets(self, scenario: Scenario) -> None:
-        """Whoever something happens to is there from the beginning, or may join."""
-        there = [*scenario.list_peer_names(scenario.peers[0]), *NEWCOMERS]
+        """Check that every scheduled fault names an initial peer or a possible newcomer."""
+        peer_names = [*scenario.list_peer_names(scenario.peers[0]), *NEWCOMERS]
         if scenario.links:
-            there = [
+            peer_names = [
                 f"{name}@{cluster}"
                 for cluster in scenario.clusters
-                for name in (*there, *scenario.list_bridges(cluster))
+                for name in (*peer_names, *scenario.list_bridges(cluster))
             ]
         for event in scenario.at:
-            if (who := event.get("who", there[0])) not in there:
+            if (target := event.get("who", peer_names[0])) not in peer_names:
                 raise self.make_error(
-                    f"in [[at]], there is no peer {who[:80]!r}{_suggest_match(who, there)}; there are"
-                    f" {', '.join(there[:8])}{' …' if len(there) > 8 else ''}"
+                    f"in [[at]], unknown peer {target[:80]!r}{_suggest_match(target, peer_names)}; "
+                    f"choose from {', '.join(peer_names[:8])}{' …' if len(peer_names) > 8 else ''}"
                 )
 
 
 def _suggest_match(word: Any, options: Collection[str]) -> str:
-    from difflib import get_close_matches
-
-    found = get_close_matches(str(word), options, 1, 0.5)
-    return f" (did you mean {found[0]!r}?)" if found else ""
+    """Return a "did you mean" hint for the closest option, or an empty string."""
+    matches = get_close_matches(str(word), options, 1, 0.5)
+    return f" (did you mean {matches[0]!r}?)" if matches else ""
 
 
 def read_text_file(path: str, max_bytes: int) -> str:
-    """The text of a file that somebody named; UsageError where there is none to be had."""
+    """Read a user-supplied UTF-8 text file of at most `max_bytes` bytes.
+
+    Raises:
+        UsageError: The file is unreadable, too large or not valid UTF-8.
+    """
     try:
         with open(path, "rb") as file:
             data = file.read(max_bytes + 1)
     except OSError as error:
         raise UsageError(f"{path} cannot be read ({error.strerror}); check the path") from error
     if len(data) > max_bytes:
-        raise UsageError(f"{path} is larger than {max_bytes} bytes; take another file")
+        raise UsageError(f"{path} is larger than {max_bytes} bytes; choose a smaller file")
     try:
         return data.decode()
     except UnicodeDecodeError as error:

@@ -1,4 +1,4 @@
-"""The human with the key: the product's own signing, with its documents in memory."""
+"""The simulated steward, which uses the real signing code with an in-memory archive."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprin
 from soma_registry import layout
 
 STEWARD_NAME = "kay"
-APPROVAL_TTL_MS = 7 * 24 * 3_600_000  # how long a yes permits something
+APPROVAL_TTL_MS = 7 * 24 * 3_600_000
 
 
 class MemoryDocuments:
-    """Documents in memory. Whatever is kept was signed, and the ledger knows it."""
+    """An in-memory archive of signed steward documents that also updates the ledger."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
@@ -48,7 +48,7 @@ class MemoryDocuments:
         self.step: StepHook | None = None
 
     def store(self, document: StewardDocument) -> None:
-        """See `SignedDocuments.keep`."""
+        """Archive a signed document, passing a step before and after at which it may crash."""
         if self.step is not None:
             self.step("before", "keep", document.digest[:8], document.data)
         self._documents[document.digest] = document.data
@@ -57,28 +57,38 @@ class MemoryDocuments:
             self.step("after", "keep", document.digest[:8], document.data)
 
     def read_all(self) -> list[bytes]:
-        """See `SignedDocuments.everything`."""
+        """Return the bytes of every archived document."""
         return list(self._documents.values())
 
 
 class SimulatedSteward:
-    """What the steward does. False: the drive refused, or the process died; another day, then."""
+    """The steward of a simulated cluster; creating one also creates the network.
+
+    Its commands return False if the drive failed, the command was refused or the process was
+    killed, in which case the caller may retry later.
+
+    Attributes:
+        marker: The content of NETWORK.json, kept so that it can be restored.
+        has_required_approval: Whether any charter so far has had an approval policy.
+    """
 
     def __init__(
         self, view: DriveView, clock: VirtualClock, ledger: Ledger, cluster: str, seed: int
     ) -> None:
-        chance = SeededRng(seed, "steward")
-        signer = Signer(chance.random_bytes(32))
+        rng = SeededRng(seed, "steward")
+        signer = Signer(rng.random_bytes(32))
         self.view = view
         self.archive = MemoryDocuments(ledger)
-        first = verify.sign_document(
+        first_root = verify.sign_document(
             create_network.build_first_root(STEWARD_NAME, signer, clock.wall_ms()), "", signer
         )
-        create_network.initialize_share(view, self.archive, cluster, first, signer, clock.wall_ms())
-        self.marker = view.peek_file(layout.MARKER)  # put back where it was taken away
-        self.network = verify.verify_first_root(first).digest
-        self.has_required_approval = False  # whether a charter ever wanted a yes to anything
-        self._decided: set[tuple[str, str]] = set()  # (hash, address) decided on
+        create_network.initialize_share(
+            view, self.archive, cluster, first_root, signer, clock.wall_ms()
+        )
+        self.marker = view.peek_file(layout.MARKER)
+        self.network = verify.verify_first_root(first_root).digest
+        self.has_required_approval = False
+        self._decided: set[tuple[str, str]] = set()  # (request hash, requester)
         self.signing = SigningSession(
             home="",
             identity=Identity(
@@ -92,19 +102,19 @@ class SimulatedSteward:
             share=view,
             clock=clock,
             unlock=lambda: signer,
-            entropy=chance,
+            entropy=rng,
         )
 
-        def placed(path: str, data: bytes) -> None:
-            # Whatever was placed is signed, also where the process died before it was kept.
+        def record_signed(path: str, data: bytes) -> None:
+            # A written document counts as signed even if the process died before archiving it.
             if path != layout.MARKER:
                 ledger.signed[canonical.decode(data)["head"]["signed"]["hash"]] = data
 
-        view.on_write = placed
+        view.on_write = record_signed
 
     @contextmanager
     def observe_steps(self, step: StepHook) -> Iterator[None]:
-        """Tell of every step of what is done in the block; it may die there."""
+        """Call a hook at every step of the commands run in this context; it may kill them."""
         self.view.step = self.archive.step = step
         try:
             yield
@@ -114,96 +124,119 @@ class SimulatedSteward:
     def sign_first_roster(
         self, members: Mapping[str, Signer], roles: Mapping[str, str], roots: Mapping[str, str]
     ) -> None:
-        """The first roster with members: name → key, and the roles that some of them have.
+        """Sign the first roster that has members.
 
-        `roots` are those of linked clusters.
+        Args:
+            members: The key of each member, by name.
+            roles: The role of each member that has one, by name.
+            roots: The root fingerprint of each linked cluster.
         """
-        linked = tuple(LinkedCluster(cluster=one, root=root) for one, root in sorted(roots.items()))
-        before = load_current_roster(self.signing)
+        linked = tuple(
+            LinkedCluster(cluster=cluster, root=root) for cluster, root in sorted(roots.items())
+        )
+        previous = load_current_roster(self.signing)
         self.signing.sign(
             Roster(
                 network=self.network,
                 cluster=self.signing.identity.cluster,
-                version=before.number + 1,
-                prev=before.digest,
+                version=previous.number + 1,
+                prev=previous.digest,
                 at=self.signing.clock.wall_ms(),
                 members=tuple(
                     Member(
                         name=name,
-                        keys=(MemberKey(key=one.key, encryption=derive_decryption_key(one).key),),
+                        keys=(
+                            MemberKey(key=signer.key, encryption=derive_decryption_key(signer).key),
+                        ),
                         roles=(roles[name],) if name in roles else (),
                     )
-                    for name, one in sorted(members.items())
+                    for name, signer in sorted(members.items())
                 ),
                 linked=linked or None,
             )
         )
 
     def admit(self, name: str, signer: Signer, *, reuse: bool = False) -> bool:
-        """Admit whoever proved to be `name` by the fingerprint of its key, told face to face."""
-        shown = format_fingerprint(compute_fingerprint(signer.public))
+        """Admit a peer to the roster, checking its card against the fingerprint of its real key.
+
+        Args:
+            name: The peer's short name.
+            signer: The peer's real key.
+            reuse: Whether the peer replaces an earlier holder of the name.
+        """
+        fingerprint = format_fingerprint(compute_fingerprint(signer.public))
         return self._attempt(
-            lambda: admit_peer(self.signing, name, shown, reuse=reuse, confirm=lambda _: False)
+            lambda: admit_peer(
+                self.signing, name, fingerprint, reuse=reuse, confirm=lambda _: False
+            )
         )
 
     def halt(self, scope: str) -> bool:
-        """Halt everybody in a scope."""
+        """Sign a halt order for all peers in a scope; return whether that succeeded."""
         return self._attempt(lambda: sign_halt(self.signing, scope, "a drill"))
 
     def resume(self, scope: str) -> bool:
-        """Lift every halt within a scope."""
+        """Lift every halt within a scope; return whether that succeeded."""
         return self._attempt(lambda: sign_resume(self.signing, scope))
 
     def amend_charter(self, **parts: Any) -> bool:
-        """Sign a charter that says this and otherwise what the newest one says."""
+        """Sign a charter that replaces the given sections and keeps the current other ones."""
         self.has_required_approval |= bool(parts.get("policy"))
         return self._attempt(
             lambda: self._sign_charter(get_base_charter(self.signing, "*"), **parts)
         )
 
-    def _sign_charter(self, before: StewardDocument | None, **parts: Any) -> None:
-        said = (
-            {name: getattr(before.body, name) for name in CharterDraft().sections} if before else {}
+    def _sign_charter(self, current: StewardDocument | None, **parts: Any) -> None:
+        sections = (
+            {name: getattr(current.body, name) for name in CharterDraft().sections}
+            if current
+            else {}
         )
-        sign_draft(self.signing, "*", CharterDraft(**(said | parts)))
+        sign_draft(self.signing, "*", CharterDraft(**(sections | parts)))
 
     def allow_voting(self, key: str) -> bool:
-        """The members of the newest roster may agree on the value of a key; and on others still."""
+        """Amend the charter so that the current members may also vote on the value of `key`."""
         cluster = self.signing.identity.cluster
 
-        def act() -> None:
+        def sign() -> None:
             roster = load_current_roster(self.signing).number
-            before = get_base_charter(self.signing, "*")
-            votable = before.body.votable if before and isinstance(before.body, Charter) else ()
-            others = tuple(one for one in votable if one.key != key)
+            current = get_base_charter(self.signing, "*")
+            votable = current.body.votable if current and isinstance(current.body, Charter) else ()
+            others = tuple(entry for entry in votable if entry.key != key)
             self._sign_charter(
-                before, votable=(*others, VotableKey(key=key, cluster=cluster, roster=roster))
+                current, votable=(*others, VotableKey(key=key, cluster=cluster, roster=roster))
             )
 
-        return self._attempt(act)
+        return self._attempt(sign)
 
     def decide(self, request_hash: str, address: str, *, approve: bool) -> bool:
-        """Say yes or no to what somebody shows; where that was said before, it is placed again."""
+        """Approve or deny a request; if it was already decided, restore any missing documents.
+
+        Args:
+            request_hash: The hash that identifies the request.
+            address: The requester's full address.
+            approve: True to approve, False to deny.
+        """
         if (request_hash, address) in self._decided:
             return self._attempt(self.signing.restore_missing)
-        now = self.signing.clock.wall_ms()
+        now_ms = self.signing.clock.wall_ms()
         body = Decision(
             network=self.network,
             decision="approve" if approve else "deny",
             scope=address,
             of=request_hash,
             salt=canonical.encode_base32(self.signing.entropy.random_bytes(16)),
-            at=now,
-            until=now + APPROVAL_TTL_MS if approve else None,
+            at=now_ms,
+            until=now_ms + APPROVAL_TTL_MS if approve else None,
         )
-        done = self._attempt(lambda: self.signing.sign(body))
-        if done:
+        succeeded = self._attempt(lambda: self.signing.sign(body))
+        if succeeded:
             self._decided.add((request_hash, address))
-        return done
+        return succeeded
 
-    def _attempt(self, act: Callable[[], object]) -> bool:
+    def _attempt(self, command: Callable[[], object]) -> bool:
         try:
-            act()
+            command()
         except (ShareError, HumanNeededError, NotFoundError, UsageError, Killed):
             return False
         return True

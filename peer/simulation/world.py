@@ -1,8 +1,8 @@
-"""One simulated network: true time, a drive, a steward, peers on machines, and who watches.
+"""One simulated cluster: its time, drive, steward, peers and checkers.
 
-`World` does what happens: a peer ticks or writes, a machine dies, an operator mends. What happens
-when is `run`; what goes wrong stands in `faults`, what must hold in `checkers`. Everything follows
-from the plan: no clock, no chance and no order of the machine that runs the simulation gets in.
+`World` carries out events such as ticks, sends, crashes and repairs. `run` decides when they
+happen, `faults` defines the failures and `checkers` defines the invariants. Everything is derived
+from the plan; the host's clock, randomness and hash order have no influence.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ if TYPE_CHECKING:
 
 
 SEED_RANGE = 2**53
-LARGE_NETWORK_PEERS = 200  # from here on homes prepare statements anew: each one kept takes 7 KB
+LARGE_NETWORK_PEERS = 200  # Above this, homes cache few SQL statements, which take 7 KB each.
 
 
 class InvariantViolation(BaseException):
-    """A promise was not kept; the run ends here. No code under test may catch it."""
+    """Ends a run when a check fails; a `BaseException`, so code under test cannot catch it."""
 
     def __init__(self, violation: Violation) -> None:
         super().__init__(violation.text)
@@ -56,20 +56,30 @@ class InvariantViolation(BaseException):
 
 
 class World:
-    """The state of a run, of one cluster. `twins` are second copies of an instance.
+    """The complete state of one simulated cluster during a run.
 
-    Names of instances are bare; for a person, and in a plan, they are as `called` says. `linked`:
-    the worlds of all other clusters of the run, by these.
+    Attributes:
+        linked: The worlds of the run's other clusters, by cluster name.
+        every_ms: The length of a round.
+        now_ms: The true time since the start of the run.
+        quiet: Whether the fault-free quiet phase has started.
+        instances: The peers by short name. Plans and results use `display_name` instead.
+        clones: The running second copies of peers, by short name.
+        totals: Event counts for the whole run.
+        round_totals: Event counts for the current round.
+        reactions: Counts of the peers' reactions to faults, by round.
     """
 
     def __init__(self, plan: Plan, cluster: str) -> None:
         self.plan = plan
         self.cluster = cluster
         self.linked: dict[str, World] = {}
-        # Each cluster has a story of its own.
-        alone = not plan.scenario.links
+        # Each linked cluster derives its own seed.
+        is_single_cluster = not plan.scenario.links
         self.seed = (
-            plan.seed if alone else SeededRng(plan.seed, "cluster", cluster).randrange(SEED_RANGE)
+            plan.seed
+            if is_single_cluster
+            else SeededRng(plan.seed, "cluster", cluster).randrange(SEED_RANGE)
         )
         self.every_ms = plan.scenario.every_ms
         self.now_ms = 0
@@ -82,7 +92,7 @@ class World:
         self.checkers: Sequence[Checker] = ()
         self.injected_faults: list[InjectedFault] = []
         self.totals: Counter[str] = Counter()
-        self.round_totals: Counter[str] = Counter()  # of this round
+        self.round_totals: Counter[str] = Counter()
         self.reactions: dict[int, Counter[str]] = {}
         self.reaction_trackers: dict[Instance, ReactionTracker] = {}
         self.heartbeat_log = HeartbeatLog()
@@ -96,80 +106,86 @@ class World:
             view, VirtualClock(self.true_ms), self.ledger, cluster, self.seed
         )
 
-    # ---------------------------------------------------------------------------- time and chance
+    # ---------------------------------------------------------------------------- time and events
 
     def true_ms(self) -> int:
-        """What time it is, in ms since the world began."""
+        """Return the true simulated time in milliseconds since the start of the run."""
         return self.now_ms
 
-    def advance_time(self, ms: int) -> None:
-        """Something takes this long."""
-        self.now_ms += ms
+    def advance_time(self, duration_ms: int) -> None:
+        """Advance the simulated time by the duration of an operation."""
+        self.now_ms += duration_ms
 
     def make_rng(self, *labels: str | int) -> SeededRng:
-        """The chance of these words in this run."""
+        """Return a random generator derived from this world's seed and the given labels."""
         return SeededRng(self.seed, *labels)
 
     def schedule(self, delay_ms: int, action: Callable[[], object]) -> None:
-        """Do something in a while; when the quiet phase begins it is called off."""
+        """Run an action after a simulated delay, unless the quiet phase starts first."""
         self._event_count += 1
         heapq.heappush(self._events, (self.now_ms + delay_ms, self._event_count, action))
 
     def schedule_recovery(self, delay_ms: int, undo: Callable[[], object]) -> None:
-        """What a strike began ends in a while, when the quiet phase begins at the latest.
+        """Schedule the end of a fault after a delay, or at the start of the quiet phase.
 
-        An `undo` that returns False could not be done yet; it is tried again.
+        If `undo` returns False, it is retried half a round later.
         """
         self.schedule(delay_ms, partial(self._run_recovery, self._event_count + 1))
         self._undo[self._event_count] = undo
         self._until_ms = self.now_ms + delay_ms
 
     def reset_fault_end(self) -> None:
-        """What begins now has no end yet."""
+        """Clear the recorded end time before the next fault is injected."""
         self._until_ms = None
 
-    def _run_recovery(self, number: int) -> None:
-        undo = self._undo.pop(number, None)
+    def _run_recovery(self, event_id: int) -> None:
+        undo = self._undo.pop(event_id, None)
         if undo is not None and undo() is False:
-            known_epochs = self._until_ms
+            until_ms = self._until_ms
             self.schedule_recovery(self.every_ms // 2, undo)
-            self._until_ms = known_epochs
+            self._until_ms = until_ms
 
     def next_event_ms(self) -> int | None:
-        """When the next thing that was put off is due."""
+        """Return the simulated time of the next scheduled event, or None if there is none."""
         return self._events[0][0] if self._events else None
 
     def run_next_event(self) -> None:
-        """Let time come to it, and do it."""
-        at, _, do = heapq.heappop(self._events)
-        self.now_ms = max(self.now_ms, at)
-        do()
+        """Advance the simulated time to the next scheduled event and run it."""
+        due_ms, _, action = heapq.heappop(self._events)
+        self.now_ms = max(self.now_ms, due_ms)
+        action()
 
     def start_quiet_phase(self) -> None:
-        """Faults are over: what they began ends, what they were about to do does not happen."""
+        """End all active faults and cancel the scheduled events, so the network can converge."""
         self.quiet = True
         self.injected_faults = [
-            replace(one, until_ms=self.now_ms) if (one.until_ms or 0) > self.now_ms else one
-            for one in self.injected_faults
+            replace(fault, until_ms=self.now_ms) if (fault.until_ms or 0) > self.now_ms else fault
+            for fault in self.injected_faults
         ]
         for view in self.drive.views.values():
             view.catch_up()
             view.interceptors.clear()
-        for _ in range(3):  # a person may need what another one mends
-            for number in sorted(self._undo):
-                self._run_recovery(number)
+        for _ in range(3):  # One recovery may depend on another.
+            for event_id in sorted(self._undo):
+                self._run_recovery(event_id)
         self._events.clear()
 
-    # ---------------------------------------------------------------------------- who is there
+    # ---------------------------------------------------------------------------- membership
 
     def display_name(self, name: str) -> str:
-        """What a plan and an outcome call an instance: in several clusters by its address."""
+        """Return a peer's name in plans and results: its address if there are several clusters."""
         return f"{name}@{self.cluster}" if self.plan.scenario.links else name
 
     def create_instance(self, name: str, *labels: str | int, home: Home | None = None) -> Instance:
-        """One more instance: a machine, a view, a key and a home, unless it takes over one."""
-        chance = self.make_rng("instance", name, *labels)
-        signer = ObservedSigner(chance.random_bytes(32))
+        """Create a simulated peer with its own key, clock, drive view and home.
+
+        Args:
+            name: The peer's short name.
+            *labels: Additional RNG labels, which give a reused name a different key.
+            home: An existing home to use instead of a new one.
+        """
+        rng = self.make_rng("instance", name, *labels)
+        signer = ObservedSigner(rng.random_bytes(32))
         clock = VirtualClock(self.true_ms)
         identity = Identity(
             name=name,
@@ -178,26 +194,26 @@ class World:
             share="memory",
             key=signer.key,
         )
-        entropy = chance.fork("entropy")
-        many = (
+        entropy = rng.fork("entropy")
+        is_large = (
             max(len(self.instances), self.plan.peers or self.plan.scenario.peers[0])
             > LARGE_NETWORK_PEERS
         )
         if home is None:
-            home = Home(ObservedDatabase(12) if many else ObservedDatabase())
+            home = Home(ObservedDatabase(12) if is_large else ObservedDatabase())
             with home.transaction():
                 home.state.begin_epoch(entropy.random_bytes)
         instance = Instance(
             name=name,
             identity=identity,
             home=home,
-            view=self.drive.mount(" ".join([name, *map(str, labels)]), chance.fork("view")),
+            view=self.drive.mount(" ".join([name, *map(str, labels)]), rng.fork("view")),
             clock=clock,
             signer=signer,
             entropy=entropy,
             every_ms=self.every_ms,
-            is_daemon=chance.roll_permille(500),
-            in_large_network=many,
+            is_daemon=rng.roll_permille(500),
+            in_large_network=is_large,
         )
         self._attach_observers(instance)
         return instance
@@ -209,19 +225,20 @@ class World:
         self.reaction_trackers[instance] = ReactionTracker()
 
     def join_network(self, instance: Instance) -> bool:
-        """Its card and its folders are put in the shared folder; whether the drive let it."""
-        one = instance
-        self.run_operation(
-            one,
-            "enter",
-            lambda: join.register_peer(one.identity, one.home, one.view, one.signer, one.clock),
-        )
-        one.is_member |= one.failure is None
-        return one.failure is None
+        """Write a peer's card and folders to the drive; return whether that succeeded."""
+
+        def register() -> None:
+            join.register_peer(
+                instance.identity, instance.home, instance.view, instance.signer, instance.clock
+            )
+
+        self.run_operation(instance, "enter", register)
+        instance.is_member |= instance.failure is None
+        return instance.failure is None
 
     def start_clone(self, original: Instance) -> Instance:
-        """A second machine with a copy of the home begins to run beside the first."""
-        twin = Instance(
+        """Start a second machine with a copy of a peer's home and key."""
+        clone = Instance(
             name=original.name,
             identity=original.identity,
             home=restore_home(original.database.serialize_image()),
@@ -237,40 +254,40 @@ class World:
             cloned_epochs=original.cloned_epochs,
             blobs=original.blobs.copy(),
         )
-        twin.last_own_row_id = original.last_own_row_id
-        twin.last_received_row_id = original.last_received_row_id
+        clone.last_own_row_id = original.last_own_row_id
+        clone.last_received_row_id = original.last_received_row_id
         original.cloned_epochs.add(original.home.state.epoch)
-        self._attach_observers(twin)
-        self.clones[original.name] = twin
-        return twin
+        self._attach_observers(clone)
+        self.clones[original.name] = clone
+        return clone
 
     def stop_clone(self, name: str) -> None:
-        """Somebody finds the second copy and switches it off; the first needs a new epoch."""
-        twin = self.clones.pop(name, None)
-        if twin is None:
+        """Shut down a peer's clone, if it has one, and repair the original with a new epoch."""
+        clone = self.clones.pop(name, None)
+        if clone is None:
             return
-        self.drive.views.pop(twin.view.owner, None)
+        self.drive.views.pop(clone.view.owner, None)
         original = self.instances[name]
         self.ledger.waive_lost_messages(name, self.list_own_item_ids(original))
-        if twin.slot and original.is_member:
+        if clone.slot and original.is_member:
             self.repair(original)
 
     def list_own_item_ids(self, instance: Instance) -> list[str]:
-        """The ids of what a home holds of its own messages."""
+        """Return the ids of the items that a peer wrote and still has in its home."""
         return [row[0] for row in instance.home.db.read("SELECT id FROM item WHERE mine = 1")]
 
     def list_members(self) -> list[Instance]:
-        """Whoever is a member now, honest or not, by name."""
-        return [one for _, one in sorted(self.instances.items()) if one.is_member]
+        """Return all current members, including hostile ones, sorted by name."""
+        return [member for _, member in sorted(self.instances.items()) if member.is_member]
 
     def list_honest_members(self) -> list[Instance]:
-        """The members who do what the software does, by name."""
-        return [one for one in self.list_members() if one.honest]
+        """Return the current members that are not hostile, sorted by name."""
+        return [member for member in self.list_members() if member.honest]
 
-    # ---------------------------------------------------------------------------- what they do
+    # ---------------------------------------------------------------------------- operations
 
     def tick(self, instance: Instance) -> None:
-        """One tick, whatever becomes of it."""
+        """Run one tick of a peer under observation and add its I/O to the round's totals."""
         instance.snapshot_heartbeats(self.heartbeat_log)
         for checker in self.checkers:
             checker.before_operation(instance, "tick")
@@ -280,31 +297,40 @@ class World:
         self.run_operation(
             instance, "tick", lambda: setattr(instance, "report", run_tick(instance.get_context()))
         )
+        instance.pause_cause = instance.find_pause_cause()
         after = self._read_io_counters(instance)
         self.round_totals["ticks"] += 1
         self.round_totals["calls"] += after[0] - calls
         self.round_totals["read_bytes"] += after[1] - read
         self.round_totals["written_bytes"] += after[2] - written
         self.round_totals.update(summarize_report(instance.report))
-        for word in self.reaction_trackers[instance].collect_new(instance):
-            self.record_reaction(word)
+        for reaction in self.reaction_trackers[instance].collect_new(instance):
+            self.record_reaction(reaction)
         for checker in self.checkers:
             checker.after_operation(instance, "tick", after[0] - calls)
         instance.release_snapshot()
-        self._until_ms = None  # of something that struck meanwhile
+        self._until_ms = None  # Discard an end time set during the tick.
 
     def send_message(self, instance: Instance, to: Sequence[str], body: Body) -> None:
-        """One `peer send`, in a process of its own."""
+        """Simulate `peer send` in a separate process, under observation by the checkers.
+
+        Args:
+            instance: The sending peer.
+            to: The recipients' names or addresses, or "all".
+            body: The content of the message.
+        """
         instance.snapshot_heartbeats(self.heartbeat_log)
         for checker in self.checkers:
             checker.before_operation(instance, "send")
-        chance = self.make_rng("parcel", instance.name, self.now_ms)
-        # What is encrypted for the former holder of a name is of no use to the next one.
-        may_encrypt = not any(one.reuses_name for one in self.instances.values() if one.name in to)
+        rng = self.make_rng("parcel", instance.name, self.now_ms)
+        # A message encrypted for the previous holder of a name could not be read by the new one.
+        may_encrypt = not any(
+            member.reuses_name for member in self.instances.values() if member.name in to
+        )
         self.run_operation(
             instance,
             "send",
-            lambda: send_with_random_options(instance.get_context(), to, body, chance, may_encrypt),
+            lambda: send_with_random_options(instance.get_context(), to, body, rng, may_encrypt),
         )
         self.round_totals["sends"] += 1
         for checker in self.checkers:
@@ -315,12 +341,23 @@ class World:
         view = instance.view
         return view.calls, view.read_bytes, view.written_bytes
 
-    def run_operation(self, instance: Instance, operation: str, act: Callable[[], object]) -> None:
-        """What a process of it does, whatever becomes of it."""
+    def run_operation(
+        self, instance: Instance, operation: str, action: Callable[[], object]
+    ) -> None:
+        """Run an action as a process of a peer, recording expected failures in `instance.failure`.
+
+        Args:
+            instance: The peer concerned.
+            operation: The name of the operation, such as "tick" or "send".
+            action: The code to run.
+
+        Raises:
+            InvariantViolation: The action raised an unexpected exception.
+        """
         instance.begin_operation()
         instance.failure = None
         try:
-            act()
+            action()
         except Killed:
             instance.kill_processes()
             instance.failure = "killed"
@@ -329,11 +366,11 @@ class World:
             instance.failure = type(error).__name__
         except Exception as error:
             if operation == "tick" or not isinstance(error, HumanNeededError | NotFoundError):
-                # What others wrote, or a drive did, must not raise out of a tick or a send.
-                found = self.make_violation(
+                # Neither hostile input nor a drive fault may cause an unhandled exception.
+                violation = self.make_violation(
                     "crash", instance.name, describe_exception(error, operation)
                 )
-                raise InvariantViolation(found) from error
+                raise InvariantViolation(violation) from error
             instance.failure = type(error).__name__
         finally:
             instance.end_operation()
@@ -348,14 +385,14 @@ class World:
         self._collect_new_items(instance)
 
     def repair(self, instance: Instance) -> None:
-        """Its operator runs `peer repair`."""
+        """Simulate `peer repair`, which starts a new epoch for a peer."""
 
-        def begin() -> None:
-            lives = load_epoch_history(instance.view, instance.identity)
-            start_new_epoch(instance.home, lives, instance.clock, instance.entropy)
+        def start_epoch() -> None:
+            history = load_epoch_history(instance.view, instance.identity)
+            start_new_epoch(instance.home, history, instance.clock, instance.entropy)
 
-        self.run_operation(instance, "repair", begin)
-        if instance.failure is not None:  # tried again when it says so again
+        self.run_operation(instance, "repair", start_epoch)
+        if instance.failure is not None:  # The operator retries when the peer asks again.
             return
         instance.kill_processes()
         instance.paused_slots = 0
@@ -364,7 +401,7 @@ class World:
         self.record_reaction("repaired")
 
     def restore_backup(self, instance: Instance, backup: Backup) -> None:
-        """Its home is restored from a backup; what only the later one held is lost."""
+        """Restore a peer's home from a backup and waive delivery of the messages that it loses."""
         instance.kill_processes()
         instance.cloned_epochs.add(instance.home.state.epoch)
         instance.restore_backup(backup)
@@ -372,9 +409,10 @@ class World:
         self.ledger.waive_lost_messages(instance.name, self.list_own_item_ids(instance))
 
     def lose_power(self, instance: Instance) -> None:
-        """A machine goes dark: what was not durable is lost with it.
+        """Cut a machine's power, losing every commit that was not durable.
 
-        What somebody sent was durable, so it stays promised; an answer that was not is made anew.
+        User messages are durable, so their delivery stays guaranteed. Lost automatic replies are
+        waived, because the peer generates them again.
         """
         instance.lose_power()
         self.ledger.waive_lost_messages(
@@ -382,39 +420,52 @@ class World:
         )
 
     def make_hostile(self, instance: Instance) -> None:
-        """An instance turns hostile: nothing is promised any more about its messages, or to it."""
+        """Mark a peer as hostile and waive delivery of its messages and of those sent to it."""
         instance.honest = False
         self.ledger.waive_lost_messages(instance.name, ())
         self.ledger.waive_messages_to(instance.name)
 
-    # ---------------------------------------------------------------------------- who watches
+    # ---------------------------------------------------------------------------- observation
 
     def make_violation(self, checker: str, peer_name: str, text: str) -> Violation:
-        """What a checker found, at this moment."""
+        """Build a violation record for the current time and round.
+
+        Args:
+            checker: The name of the checker.
+            peer_name: The short name of the affected peer, or "".
+            text: A description of the violation.
+        """
         return Violation(
             checker, self.now_ms, self.round, peer_name and self.display_name(peer_name), text
         )
 
     def record_reaction(self, reaction: str) -> None:
-        """Something that a peer or a person did because something was wrong."""
+        """Count a reaction to a fault, such as "paused" or "repaired", in the current round."""
         self.reactions.setdefault(self.round, Counter())[reaction] += 1
 
     def record_fault(self, key: str, fault: str, peer_name: str, text: str) -> None:
-        """A fault happened."""
-        strike = InjectedFault(
+        """Record an injected fault in the results and the run digest.
+
+        Args:
+            key: The "peer:round:fault" key.
+            fault: The name of the fault.
+            peer_name: The short name of the peer in whose slot it was injected.
+            text: A description of the details.
+        """
+        injected = InjectedFault(
             key, fault, self.round, self.now_ms, self.display_name(peer_name), text, self._until_ms
         )
-        self.injected_faults.append(strike)
+        self.injected_faults.append(injected)
         self._until_ms = None
         self.add_to_digest(f"{key} {text}".encode())
 
     def add_to_digest(self, data: bytes) -> None:
-        """One more thing that happened, for the digest."""
+        """Add an event and the current time to the hash that identifies this run."""
         self._trace.update(b"%d %d " % (self.now_ms, len(data)))
         self._trace.update(data)
 
     def digest(self) -> str:
-        """Of all that happened so far, and of what every home holds now."""
+        """Return a hex hash of all events so far and of the items now in every home."""
         trace = self._trace.copy()
         for name, instance in sorted(self.instances.items()):
             rows = instance.home.db.read("SELECT id, state, seq, place FROM item ORDER BY n")
@@ -438,7 +489,7 @@ class World:
             checker.on_item_processed(instance, item_id)
 
     def _collect_new_items(self, instance: Instance) -> None:
-        """What is new in its home: its own messages are promised, others' were received."""
+        """Add a home's new messages to the ledger and show its received items to the checkers."""
         if self.linked:
             self._collect_relays(instance)
         items = self.ledger.collect_new_items(instance, self.list_members, self.round)
@@ -446,17 +497,17 @@ class World:
             checker.on_items_received(instance, items)
 
     def _collect_relays(self, instance: Instance) -> None:
-        """What is in a relay has its effects, and no handler sees the relay itself."""
+        """Count processed relays, which no handler sees because only their content has effects."""
         rows = instance.home.db.read(
             "SELECT id FROM item WHERE kind = 'relay' AND mine = 0 AND state = 'processed'"
         )
-        for id_ in sorted({row[0] for row in rows} - instance.processed.keys()):
-            instance.processed[id_] += 1
-            self._on_item_processed(instance, id_)
+        for item_id in sorted({row[0] for row in rows} - instance.processed.keys()):
+            instance.processed[item_id] += 1
+            self._on_item_processed(instance, item_id)
 
 
 def summarize_report(report: TickReport | None) -> Counter[str]:
-    """The numbers of a report; None is a tick that ended without one."""
+    """Count the problems, quarantined files and pauses in a tick report; None is a failure."""
     if report is None:
         return Counter(failed=1)
     return Counter(
@@ -468,42 +519,44 @@ def summarize_report(report: TickReport | None) -> Counter[str]:
 
 @dataclass(slots=True)
 class ReactionTracker:
-    """What an instance's home is known to have told so far, so that only news counts."""
+    """The quarantine entries and notices of one peer that have already been counted."""
 
     last_quarantine_row_id: int = 0
     notices: set[str] = field(default_factory=set)
 
     def collect_new(self, instance: Instance) -> list[str]:
-        """What it tells since it was last asked."""
+        """Return a label for each pause, quarantined file and notice since the last call."""
         report = instance.report
         if report is None:
             return []
-        words = ["paused"] if report.state == "paused" else []
+        reactions = ["paused"] if report.state == "paused" else []
         if report.quarantined:
             rows = instance.home.db.read(
                 "SELECT n, rule FROM quarantine WHERE n > ? ORDER BY n", self.last_quarantine_row_id
             )
-            words += [f"quarantined {rule}" for _, rule in rows]
-            self.last_quarantine_row_id = max([self.last_quarantine_row_id, *(n for n, _ in rows)])
-        if not instance.has_changed("told", "concern"):
-            return words
+            reactions += [f"quarantined {rule}" for _, rule in rows]
+            self.last_quarantine_row_id = max(
+                [self.last_quarantine_row_id, *(row_id for row_id, _ in rows)]
+            )
+        if not instance.has_changed("reactions", "concern"):
+            return reactions
         keys = instance.home.db.read("SELECT key FROM concern WHERE resolved IS NULL ORDER BY key")
-        concerns = {row[0] for row in keys}
-        opened = [key.partition(":")[0] for key in sorted(concerns - self.notices)]
-        self.notices = concerns
-        # An agent's alert opens a concern, too; no fault does that.
-        return words + [f"concern {word}" for word in opened if word != "item"]
+        notices = {row[0] for row in keys}
+        opened = [key.partition(":")[0] for key in sorted(notices - self.notices)]
+        self.notices = notices
+        # An agent's alert also opens a notice, but that is not a reaction to a fault.
+        return reactions + [f"concern {kind}" for kind in opened if kind != "item"]
 
 
 def describe_exception(error: Exception, operation: str) -> str:
-    """What an error that came out of a tick or a send says, and where it came from."""
+    """Describe an unexpected exception in one line, with the function and line that raised it."""
     trace = error.__traceback__
-    where = ""
+    location = ""
     while trace is not None:
         code = trace.tb_frame.f_code
-        where = f"{code.co_name} line {trace.tb_lineno}"
+        location = f"{code.co_name} line {trace.tb_lineno}"
         trace = trace.tb_next
-    return f"{operation} raised {type(error).__name__}: {error} (in {where})"
+    return f"{operation} raised {type(error).__name__}: {error} (in {location})"
 
 
 ATTACHMENT_PERMILLE = 60
@@ -514,9 +567,17 @@ _MAX_ATTACHMENT_BYTES = 600
 def send_with_random_options(
     peer: Context, to: Sequence[str], body: Body, rng: SeededRng, may_encrypt: bool
 ) -> Sent:
-    """One `peer send`, with whatever goes along."""
+    """Send a message, occasionally encrypting it or adding a random attachment.
+
+    Args:
+        peer: The sender.
+        to: The recipients' names or addresses, or "all".
+        body: The content of the message.
+        rng: The source of random choices.
+        may_encrypt: Whether encryption is allowed.
+    """
     encrypt = rng.roll_permille(ENCRYPTION_PERMILLE) and may_encrypt and ALL not in to
-    encrypt = encrypt and not any("@" in name for name in to)  # whose keys may not be known yet
+    encrypt = encrypt and not any("@" in name for name in to)  # Remote keys may not be known yet.
     files = []
     if rng.roll_permille(ATTACHMENT_PERMILLE):
         data = rng.random_bytes(1 + rng.randrange(_MAX_ATTACHMENT_BYTES))

@@ -1,8 +1,10 @@
-"""What must hold: a class each, in files by subject; the first line of its docstring says it.
+"""Invariant checkers that observe a simulated network from the outside.
 
-A checker sees the world from outside: what was promised and processed (the ledger), what lies on
-the drive, what homes hold; it trusts no counter and no report of the code it checks. It raises
-`Broken` through `fail`.
+Each invariant is a subclass of `Checker`, grouped into modules by subject. The first line of its
+docstring is shown by `peer simulate --list`.
+
+A checker inspects the ledger of sent and processed messages, the files on the drive and the home
+databases. It trusts no counter or report of the code under test.
 """
 
 from __future__ import annotations
@@ -20,72 +22,92 @@ CHECKER_MODULES = (
     "bounds",
     "effects",
     "health",
-    "links",
+    "gossip",
     "messages",
-    "rulings",
+    "governance",
     "signatures",
     "tasks",
 )
 
 
 class Checker:
-    """Someone who watches; each method is called where its name says."""
+    """Base class of invariant checkers; the simulator calls its hooks as events occur.
 
-    has_quadratic_state = False  # it remembers something of everybody for everybody
+    Attributes:
+        name: The name shown in violations and in `peer simulate --list`.
+        has_quadratic_state: Whether the checker keeps state for every pair of peers. Such checkers
+            are skipped in large networks.
+    """
+
+    name: str
+    has_quadratic_state = False
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.name = type(self).__name__.lower()
 
     def before_operation(self, instance: Instance, operation: str) -> None:
-        """A tick or a send (`what`) is about to begin."""
+        """Observe a peer just before it starts an operation ("tick", "send" or "work")."""
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
-        """It has ended or died; `calls` of the shared folder it made (of a tick)."""
+        """Observe a peer after an operation has finished or crashed.
+
+        Args:
+            instance: The peer concerned.
+            operation: The operation: "tick", "send" or "work".
+            calls: The number of shared-folder calls if the operation was a tick, otherwise 0.
+        """
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
-        """A peer placed a file."""
+        """Observe a file that a peer has written to the shared folder.
+
+        Args:
+            instance: The peer concerned.
+            path: The path in the shared folder.
+            data: The content of the file.
+        """
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
-        """A peer's key signed something: the pre-authentication encoding."""
+        """Observe a signature by a peer; `message` is the DSSE pre-authentication encoding."""
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
-        """The effects of an item were committed in a home."""
+        """Observe that a peer has committed the effects of a received item."""
 
     def on_items_received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
-        """A home holds new items of others: (id, full address of the author)."""
+        """Observe newly stored items from other peers, given as (item id, author address)."""
 
     def on_round_end(self) -> None:
-        """Another interval of the schedule is over."""
+        """Check invariants at the end of a round, after every peer has had its slot."""
 
     def on_run_end(self) -> None:
-        """The quiet phase is over: everything must have come to rest."""
+        """Check the invariants that must hold once the quiet phase has ended."""
 
     def is_past_retention(self, message: Message) -> bool:
-        """Whether homes may have let go of it: it had its year, or nearly so."""
+        """Return whether a message is old enough (nearly a year) for homes to have deleted it."""
         return (self.world.round - message.round) * self.world.every_ms > 350 * DAY_MS
 
     def fail(self, peer_name: str, text: str) -> NoReturn:
-        """Something does not hold."""
+        """Abort the run by raising `InvariantViolation` for the named peer ("" for none)."""
         raise InvariantViolation(self.world.make_violation(self.name, peer_name, text))
 
 
 @cache
 def load_checkers() -> dict[str, type[Checker]]:
-    """All checkers by name, sorted."""
-    for subject in CHECKER_MODULES:
-        import_module(f"{__name__}.{subject}")
-    return dict(sorted((one.__name__.lower(), one) for one in Checker.__subclasses__()))
+    """Import all checker modules and return the checker classes, sorted by name."""
+    for module in CHECKER_MODULES:
+        import_module(f"{__name__}.{module}")
+    return dict(sorted((checker.name, checker) for checker in Checker.__subclasses__()))
 
 
 def describe_checker(name: str) -> str:
-    """What a checker holds, in a line."""
+    """Return the one-line description of a checker for `peer simulate --list`."""
     return (load_checkers()[name].__doc__ or "").partition("\n")[0]
 
 
 def create_checkers(world: World) -> list[Checker]:
-    """One of each for a world; in a crowd none of those whose memory grows with its square."""
-    many = len(world.instances) > LARGE_NETWORK_PEERS
+    """Instantiate all checkers, omitting those with quadratic state in a large network."""
+    is_large = len(world.instances) > LARGE_NETWORK_PEERS
     return [
-        one(world) for one in load_checkers().values() if not (many and one.has_quadratic_state)
+        checker(world)
+        for checker in load_checkers().values()
+        if not (is_large and checker.has_quadratic_state)
     ]

@@ -1,4 +1,4 @@
-"""What peers place, keep and do is bounded, and ends when there is nothing to do."""
+"""Checkers for resource limits and for quiescence once all work is done."""
 
 from __future__ import annotations
 
@@ -29,35 +29,38 @@ _match_protocol_path = re.compile(
     r"peers/[a-z0-9-]+/(card\.json|heartbeat\.json|canary|inbox/[a-z0-9-]+\.[a-z2-7]{8}\.\d+\.page"
     r"|outbox/(feed|mail/[a-z0-9-]+)/[a-z2-7]{8}\.\d+\.page|receipts/[a-z0-9.-]+/[a-z0-9-]+\.json"
     r"|links/[a-z0-9.-]+\.json|blobs/[0-9a-f]{64})"
-    r"|NETWORK\.json"  # put back where somebody deleted it
+    r"|NETWORK\.json"  # Peers restore a deleted marker.
     r"|charter/\d+\.(root|charter|roster)\.[0-9a-f]{8}\.json|orders/[0-9a-f]{16}\.json"
 ).fullmatch
 
 
 class ResourceBoundsChecker(Checker):
-    """What peers place and keep at home is bounded, and so is the work of one tick.
+    """Check that the files, quarantine and per-tick work of each peer stay within limits.
 
-    pages    an honest author's open pages for one reader are at most 100 a window: whatever it
-    places is among the first 100 that no receipt covers, and of each epoch at most 100
-    pages lie in the shared folder that the reader does not hold (200 where that epoch existed in
-    two homes, or any epoch of the reader did: what it held and lost lies there, too)
-    names    honest peers place files at names of the protocol only, no temporary ones
-    aside    quarantine: at most 10,000 entries and 64 MiB of bytes, and what one tick adds
-    calls    a tick makes at most 120 + 60·M + 5·F calls: M members, F shared files when it
-    began or ended, each of which may be listed, read, compared, mended and removed
+    - Send window: an honest author writes only the first 100 unacknowledged pages for a recipient.
+      Per epoch, the shared folder holds at most 100 pages that the recipient has not stored. The
+      limit is 200 if that epoch, or any epoch of the recipient, existed in two homes, because pages
+      that the recipient stored and then lost are there too.
+    - File names: honest peers write only paths defined by the protocol, never temporary ones.
+    - Quarantine: at most 10,000 entries and 64 MiB, plus the additions of one tick.
+    - Calls: a tick makes at most 120 + 60·M + 5·F shared-folder calls, for M members and F files at
+      its start or end. Each file may be listed, read, compared, repaired and removed.
     """
+
+    name = "bounded"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._file_count = self._changes_at_count = 0
-        self._uncounted_changes: dict[Instance, int] = {}  # uncounted when a tick of it began
+        # Drive changes since the last count, as of the start of each peer's tick.
+        self._uncounted_changes: dict[Instance, int] = {}
         self._genuine_pages: dict[bytes, PagePath] = {}
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         if not instance.honest:
             return
         if _match_protocol_path(path) is None:
-            self.fail(instance.name, f"placed {path}, a name that the protocol does not know")
+            self.fail(instance.name, f"wrote {path}, which is not a protocol path")
         page = parse_page_path(path)
         if page is not None and page.to != "all":
             self._genuine_pages[data] = page
@@ -65,23 +68,25 @@ class ResourceBoundsChecker(Checker):
 
     def before_operation(self, instance: Instance, operation: str) -> None:
         drive = self.world.drive
-        grown = drive.changes - self._changes_at_count
-        # Counting is dear where many peers tick: an eighth more or less is near enough where only
-        # peers write. A strike may change the drive by the back door.
-        if operation == "tick" and (self.world.injected_faults or 8 * grown > self._file_count):
+        new_changes = drive.changes - self._changes_at_count
+        # Counting files is expensive with many peers, so an error of one eighth is tolerated while
+        # only peers write. Faults can change the drive without recording a change.
+        if operation == "tick" and (
+            self.world.injected_faults or 8 * new_changes > self._file_count
+        ):
             self._file_count = max(self._file_count, count_files(instance.view.store))
             self._changes_at_count = drive.changes
-            grown = 0
+            new_changes = 0
         if operation == "tick":
-            self._uncounted_changes[instance] = grown
+            self._uncounted_changes[instance] = new_changes
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         if operation != "tick" or not instance.honest:
             return
         members = len(self.world.instances)
-        if calls > 120 + 60 * members:  # else the files need not be counted
-            more = self._uncounted_changes.get(instance, 0)
-            files = max(self._file_count, count_files(instance.view.store)) + more
+        if calls > 120 + 60 * members:  # Below this bound, files need not be counted.
+            uncounted = self._uncounted_changes.get(instance, 0)
+            files = max(self._file_count, count_files(instance.view.store)) + uncounted
             bound = 120 + 60 * members + 5 * files
             if calls > bound:
                 self.fail(instance.name, f"a tick made {calls} calls, more than {bound}")
@@ -99,54 +104,62 @@ class ResourceBoundsChecker(Checker):
             )
             assert row is not None
             if row[0] > MAX_QUARANTINE_ENTRIES or row[1] > MAX_QUARANTINE_BYTES:
-                self.fail(instance.name, f"holds {row[0]} entries, {row[1]} bytes in quarantine")
+                self.fail(
+                    instance.name, f"quarantine exceeds its limit: {row[0]} entries, {row[1]} bytes"
+                )
 
     def _check_send_window(self, instance: Instance, page: PagePath, data: bytes) -> None:
-        read = parse_document(data)
-        audience = "" if read is None else read.body["audience"]
+        """Fail if a page was written beyond the window of unacknowledged pages."""
+        document = parse_document(data)
+        audience = "" if document is None else document.body["audience"]
         row = instance.home.db.read_one(
             "SELECT count(*) FROM own_page WHERE audience = ?1 AND covered_at IS NULL AND n <"
             " (SELECT n FROM own_page WHERE epoch = ?2 AND audience = ?1 AND seq = ?3)",
-            *(audience, "" if read is None else read.body["epoch"], page.seq),
+            *(audience, "" if document is None else document.body["epoch"], page.seq),
         )
         if row is not None and row[0] >= WINDOW_PAGES:
             self.fail(
-                instance.name, f"placed page {page.seq} to {page.to} before {row[0]} open ones"
+                instance.name,
+                f"wrote page {page.seq} to {page.to} while {row[0]} earlier pages are "
+                "unacknowledged",
             )
 
     def _check_unread_pages(self, files: dict[str, bytes]) -> None:
-        lying: Counter[tuple[str, str, str]] = Counter()
+        """Fail if the shared folder holds too many pages that their recipient has not stored."""
+        unread: Counter[tuple[str, str, str]] = Counter()
         for data in {data for path, data in files.items() if "/inbox/" in path or "/mail/" in path}:
             page = self._genuine_pages.get(data)
             if page is not None and not self._is_stored_by_recipient(page):
-                lying[page.author, page.to, page.epoch8] += 1
-        for (author, to, epoch8), count in sorted(lying.items()):
-            one = self.world.instances.get(to)
+                unread[page.author, page.to, page.epoch8] += 1
+        for (author, to, epoch8), count in sorted(unread.items()):
+            recipient = self.world.instances.get(to)
             writer = self.world.instances[author]
-            doubled = any(epoch.startswith(epoch8) for epoch in writer.cloned_epochs)
-            twice = one is None or bool(one.cloned_epochs) or doubled
-            if count > WINDOW_PAGES * (1 + twice) and writer.honest:
-                self.fail(author, f"{count} unread pages of epoch {epoch8} to {to} lie there")
+            epoch_cloned = any(epoch.startswith(epoch8) for epoch in writer.cloned_epochs)
+            allow_double = recipient is None or bool(recipient.cloned_epochs) or epoch_cloned
+            if count > WINDOW_PAGES * (1 + allow_double) and writer.honest:
+                self.fail(
+                    author,
+                    f"{count} unread pages of epoch {epoch8} to {to} are in the shared folder",
+                )
 
     def _is_stored_by_recipient(self, page: PagePath) -> bool:
-        reader, author = (self.world.instances.get(name) for name in (page.to, page.author))
-        if reader is None or author is None:
+        recipient, author = (self.world.instances.get(name) for name in (page.to, page.author))
+        if recipient is None or author is None:
             return True
         return (
-            reader.home.db.read_one(
+            recipient.home.db.read_one(
                 "SELECT 1 FROM stream LEFT JOIN page ON stream.n = page.stream AND seq = ?4"
                 " WHERE author = ?1 AND substr(epoch, 1, 8) = ?2 AND audience = ?3"
                 " AND (seq IS NOT NULL OR kept > ?4)",
-                *(author.identity.address, page.epoch8, reader.identity.address, page.seq),
+                *(author.identity.address, page.epoch8, recipient.identity.address, page.seq),
             )
             is not None
         )
 
 
 FINAL_ROUNDS = 2
-MIN_FEED_RETENTION_MS = (
-    90 - 7
-) * DAY_MS  # a page of a feed, by true time: its home may think it a week older
+# Feed pages are kept for 90 days, but a wrong clock can make a page seem a week older.
+MIN_FEED_RETENTION_MS = (90 - 7) * DAY_MS
 EFFECTIVE_DOCUMENTS_SQL = (
     "(SELECT digest FROM document WHERE number = 0"
     " UNION SELECT type || scope FROM document WHERE number > 0)"
@@ -154,41 +167,49 @@ EFFECTIVE_DOCUMENTS_SQL = (
 
 
 class QuiescenceChecker(Checker):
-    """At the end nobody waits or is paused, all see each other alive, and ticks do next to nothing.
+    """Check that the network ends idle: nothing pending or paused, all alive, ticks cheap.
 
-    The last two rounds write heartbeats and canaries only and leave the shared folder as it is. A
-    tick of theirs makes at most 14 + M + D + min(8, F) calls, and one where its attachments were or
-    are: one read of each of M heartbeats and of each of D steward documents in force or not
-    genuine, eight of its own F feed pages looked at, and 14 for marker, orders, folders, probe, its
-    own heartbeat and one of its receipts; never more with history. What a feed has kept for 90 days
-    goes whenever they are over (AGE-2): an own page that was placed so long ago, less the week that
-    a wrong clock can add (AGE-1), may be removed, with the files of its items, in one call each.
-    Whatever concerns a hostile peer, or one that has left or is off, may go on, and costs others at
-    most 40 calls each.
+    In the last two rounds, peers write only heartbeats and canaries and otherwise leave the shared
+    folder unchanged.
+
+    A tick in those rounds makes at most 14 + M + D + min(8, F) calls, however long the history is.
+    It reads M heartbeats and D steward documents (effective or invalid), and audits up to eight of
+    its own F feed pages. The 14 calls cover the marker, orders, folders, probe, its own heartbeat
+    and one receipt. A peer that has or had attachments may make one more call.
+
+    Feed pages expire after 90 days, in any round (AGE-2). A page of that age, less the week that a
+    wrong clock can add (AGE-1), may be removed along with its attachments, at one call each.
+
+    Activity that involves a hostile, departed or powered-off peer may continue. Each hostile or
+    departed peer may cost the others up to 40 more calls.
     """
+
+    name = "quiet"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        # A quiet phase of fewer rounds has no end that could be still.
+        # A quiet phase this short cannot be expected to end idle, so the final rounds never start.
         short = world.plan.count_rounds()[1] <= FINAL_ROUNDS
         self._last_round = sum(world.plan.count_rounds()) - 1 + short * FINAL_ROUNDS * 2
         self._previous_files: dict[str, bytes] = {}
-        self._first_written_ms: dict[str, int] = {}  # pages of feeds: when each was placed first
-        self._expirable_paths: dict[str, set[str]] = {}  # whose feed: what may go from there now
+        self._first_written_ms: dict[str, int] = {}  # By path of feed page.
+        self._expirable_paths: dict[str, set[str]] = {}  # By feed owner.
 
     def on_round_end(self) -> None:
         if self.world.quiet and self.world.round >= self._last_round - FINAL_ROUNDS:
-            now = {
-                p: d for p, d in self.world.drive.list_files().items() if not is_heartbeat_path(p)
+            files = {
+                path: data
+                for path, data in self.world.drive.list_files().items()
+                if not is_heartbeat_path(path)
             }
             if self.world.round > self._last_round - FINAL_ROUNDS:
-                for path in sorted(now.keys() | self._previous_files.keys()):
-                    same = now.get(path) == self._previous_files.get(path)
-                    if not (
-                        same or self._was_expired(path, now)
-                    ) and self._involves_only_live_peers(path):
-                        self.fail("", f"{path} changed in a round in which nothing should happen")
-            self._previous_files = now
+                for path in sorted(files.keys() | self._previous_files.keys()):
+                    unchanged = files.get(path) == self._previous_files.get(path)
+                    if unchanged or self._was_expired(path, files):
+                        continue
+                    if self._involves_only_live_peers(path):
+                        self.fail("", f"{path} changed although the network should be idle")
+            self._previous_files = files
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         if "/outbox/feed/" in path:
@@ -211,44 +232,43 @@ class QuiescenceChecker(Checker):
         if self._in_final_rounds and instance.honest and operation == "tick":
             members = len(self.world.instances)
             feed = min(8, len(self.world.drive.list_files(f"peers/{instance.name}/outbox/feed")))
-            documents = self._count_rows(
-                instance, EFFECTIVE_DOCUMENTS_SQL
-            ) + self._count_unknown_documents(instance)
+            documents = self._count_rows(instance, EFFECTIVE_DOCUMENTS_SQL)
+            documents += self._count_unknown_documents(instance)
             attached = bool(
                 self._count_rows(instance, "attachment WHERE mine = 1")
                 or self.world.drive.list_files(f"peers/{instance.name}/blobs")
             )
-            # A struck page of a life that is over, which nobody can mend: its feed is listed, and
-            # it is read again until it has had its time (ERASE-4).
+            # A damaged page of an ended epoch cannot be repaired. Its feed is listed and the page
+            # is reread until it expires (ERASE-4).
             unread = 2 * len(instance.home.state.list_suffixes("feed:"))
-            # Once a day it looks at what it shows, and is shown, of members of other clusters.
-            abroad = sum(
-                len(instance.home.state.list_suffixes(one))
-                for one in (PUBLISHED_MEMBERS_PREFIX, MEMBERS_SOURCE_PREFIX)
+            # Once a day, a peer checks the remote member lists that it publishes or reads.
+            remote_member_checks = sum(
+                len(instance.home.state.list_suffixes(prefix))
+                for prefix in (PUBLISHED_MEMBERS_PREFIX, MEMBERS_SOURCE_PREFIX)
             )
-            lying = self.world.drive.list_files(f"peers/{instance.name}").keys()
-            retired = len(self._expirable_paths[instance.name] - lying)
-            bound = 14 + members + documents + feed + attached + unread + retired
-            bound += abroad
+            remaining = self.world.drive.list_files(f"peers/{instance.name}").keys()
+            expired = len(self._expirable_paths[instance.name] - remaining)
+            bound = 14 + members + documents + feed + attached + unread + expired
+            bound += remote_member_checks
             if calls > bound + 40 * (members - len(self.world.list_honest_members())):
                 self.fail(instance.name, f"an idle tick makes {calls} calls, more than {bound}")
 
     def on_run_end(self) -> None:
-        if not self.world.quiet:  # a shortened run has no quiet phase
+        if not self.world.quiet:  # A minimised run may have no quiet phase.
             return
-        members = [one for one in self.world.list_honest_members() if one.powered_on]
-        for one in members:
-            self._check_healthy(one)
-            self._check_nothing_pending(one, members)
-            self._check_sees_all_alive(one, members)
-        self._check_inboxes_empty({one.name for one in members})
+        members = [member for member in self.world.list_honest_members() if member.powered_on]
+        for member in members:
+            self._check_healthy(member)
+            self._check_nothing_pending(member, members)
+            self._check_sees_all_alive(member, members)
+        self._check_inboxes_empty({member.name for member in members})
 
     @property
     def _in_final_rounds(self) -> bool:
         return self.world.quiet and self.world.round > self._last_round - FINAL_ROUNDS
 
     def _find_expirable_files(self, name: str) -> set[str]:
-        """The pages of a feed that had their time, and the files that only their items name."""
+        """Return a peer's expired feed pages and the attachments that only they reference."""
         files = self.world.drive.list_files(f"peers/{name}")
         feed = {path: data for path, data in files.items() if "/outbox/feed/" in path}
         old = {
@@ -256,48 +276,52 @@ class QuiescenceChecker(Checker):
             for path in feed
             if self.world.now_ms - self._first_written_ms.get(path, 0) >= MIN_FEED_RETENTION_MS
         }
-        named = {path: _list_attachment_hashes(data) for path, data in feed.items()}
-        going = {one for path in old for one in named[path]}
-        staying = {one for path in feed.keys() - old for one in named[path]}
-        return old | {f"peers/{name}/blobs/{one}" for one in going - staying}
+        attachments = {path: _list_attachment_hashes(data) for path, data in feed.items()}
+        expiring = {blob for path in old for blob in attachments[path]}
+        staying = {blob for path in feed.keys() - old for blob in attachments[path]}
+        return old | {f"peers/{name}/blobs/{blob}" for blob in expiring - staying}
 
     def _was_expired(self, path: str, files: dict[str, bytes]) -> bool:
-        """Whether it is gone, and was old before the last tick of its owner."""
+        """Return whether a file is gone and was expirable before its owner's last tick."""
         parts = path.split("/")
         return path not in files and path in self._expirable_paths.get(parts[1], ())
 
     def _involves_only_live_peers(self, path: str) -> bool:
-        """Whether only honest peers who are there have to do with a path."""
+        """Return whether every peer named by a path is an honest, running member."""
         if (page := parse_page_path(path)) is not None:
             names = [page.author] if page.to == "all" else [page.author, page.to]
         else:
             names = list(parse_receipt_path(path) or [])
-        there = {one.name for one in self.world.list_honest_members() if one.powered_on}
-        return all(name in there for name in names)
+        live_names = {
+            member.name for member in self.world.list_honest_members() if member.powered_on
+        }
+        return all(name in live_names for name in names)
 
     def _count_rows(self, instance: Instance, from_clause: str) -> int:
         row = instance.home.db.read_one(f"SELECT count(*) FROM {from_clause}")
         return 0 if row is None else int(row[0])
 
     def _count_unknown_documents(self, instance: Instance) -> int:
-        """How many files among the shared documents are none that its home remembers."""
+        """Count the files in the steward folders that match no document in the peer's home."""
         rows = instance.home.db.read("SELECT type, number, digest FROM document")
         known = {
             f"{number}.{type_.split('/')[1]}.{digest[:8]}.json" if number else f"{digest[:16]}.json"
             for type_, number, digest in rows
         }
-        lying = {*instance.view.peek_names("charter"), *instance.view.peek_names("orders")}
-        return len(lying - known)
+        listed = {*instance.view.peek_names("charter"), *instance.view.peek_names("orders")}
+        return len(listed - known)
 
     def _check_healthy(self, instance: Instance) -> None:
         if instance.failure is not None or instance.report is None:
             self.fail(instance.name, f"its last tick failed: {instance.failure}")
         if instance.report.state == "paused" or instance.report.human is not None:
-            why = instance.report.human or "; ".join(instance.report.problems) or "nobody says why"
-            self.fail(instance.name, f"is still paused: {why}")
+            reason = (
+                instance.report.human or "; ".join(instance.report.problems) or "no reason given"
+            )
+            self.fail(instance.name, f"is still paused: {reason}")
         hidden = instance.home.db.read("SELECT type, digest FROM hidden")
         if hidden:
-            self.fail(instance.name, f"believes that {hidden[0][0]} {hidden[0][1][:8]} is hidden")
+            self.fail(instance.name, f"still treats {hidden[0][0]} {hidden[0][1][:8]} as hidden")
 
     def _check_nothing_pending(self, instance: Instance, members: list[Instance]) -> None:
         for other in members:
@@ -307,14 +331,17 @@ class QuiescenceChecker(Checker):
                 address,
             )
             if row is not None and row[0]:
-                self.fail(instance.name, f"{row[0]} pages to {other.name} are open, from {row[1]}")
+                self.fail(
+                    instance.name,
+                    f"{row[0]} pages to {other.name} are unacknowledged, starting at page {row[1]}",
+                )
         row = instance.home.db.read_one(
             "SELECT count(*), min(audience) FROM item WHERE mine = 1 AND state = 'waiting'"
             f" AND audience IN ({', '.join('?' * (len(members) + 1))})",
             *("all", *(other.identity.address for other in members)),
         )
         if row is not None and row[0]:
-            self.fail(instance.name, f"{row[0]} items are in no page yet, for example to {row[1]}")
+            self.fail(instance.name, f"{row[0]} items are still queued, for example to {row[1]}")
         addresses = {other.identity.address for other in members}
         for state, author, count in instance.home.db.read(
             "SELECT state, author, count(*) FROM item WHERE mine = 0 AND state <> 'processed'"
@@ -327,8 +354,8 @@ class QuiescenceChecker(Checker):
         states: dict[str, str] = dict(instance.home.db.read("SELECT name, state FROM neighbour"))
         for other in members:
             if other is not instance and states.get(other.name) != "alive":
-                state = states.get(other.name, "never heard of")
-                self.fail(instance.name, f"sees {other.name} as {state} after a quiet time")
+                state = states.get(other.name, "never seen")
+                self.fail(instance.name, f"sees {other.name} as {state} after the quiet phase")
 
     def _check_inboxes_empty(self, members: set[str]) -> None:
         for path in self.world.drive.list_files("peers"):
@@ -336,11 +363,11 @@ class QuiescenceChecker(Checker):
             if page is None or page.location != "inbox":
                 continue
             if page.to in members and page.author in members:
-                self.fail(page.to, f"{path} still lies there")
+                self.fail(page.to, f"{path} was never removed from the inbox")
 
 
 def _list_attachment_hashes(page: bytes) -> list[str]:
-    """The hashes of the files that the items of a page name; none where it is no whole page."""
+    """Return the attachment hashes in a page's items, or none if the page is malformed."""
     try:
         items = [item for item in orjson.loads(page)["items"] if item is not None]
         return [file["sha256"] for item in items for file in item.get("attachments", ())]

@@ -1,4 +1,4 @@
-"""What is processed has the effects that its kind asks for, and no others."""
+"""Checkers for the effects of processed items and for automatic replies."""
 
 from __future__ import annotations
 
@@ -16,20 +16,25 @@ MIN_CONFIDENCE = 500
 MAX_RANKED_CLAIMS = 30
 MAX_DEPTH = 4
 HOURLY_REPLY_LIMIT = 20
-PLAN_ACTIVE_DAYS = 25  # for so long a plan certainly stands; after 30 it does not
+PLAN_ACTIVE_DAYS = 25  # An announcement expires after 30 days; this leaves a margin.
 
 
 class EffectsChecker(Checker):
-    """Whatever is marked processed had the effects that its kind asks for, in that very home.
+    """Check that every processed item had the effects that its kind requires in that home.
 
-    A claim or a plan is known under its topics, an opinion of what it is about, an alert is a
-    concern (or ends one, as the author's own all-clear). Who asks and can be answered gets one
-    answer: from each who was asked by name and knows a claim that is as likely as not among the 30
-    that stand best, or, where all were asked, from their author; and who knows nothing writes
-    nothing. Who announces what somebody works on already is told so once. Beyond 20 automatic
-    messages to one reader, or 20 questions of one author, silence is as good: the hour's allowance
-    may be used up. What an agent with handlers of its own says is not held against it.
+    - An insight or announcement is indexed under its topics, and an opinion is linked to its
+      target. An alert opens a notice, or resolves one if it is the author's all-clear.
+    - A question gets exactly one answer from each peer that was asked directly and has a claim of
+      at least 50 % confidence among its 30 best. If all peers were asked, only the author of the
+      claim answers. A peer without such a claim sends nothing.
+    - An announcement that overlaps a peer's own announced work gets exactly one reply.
+
+    After 20 automatic messages to one recipient, or 20 questions from one author, a missing reply
+    is tolerated because the hourly rate limit may apply. Replies from peers with custom handlers
+    are not checked.
     """
+
+    name = "effects"
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
         if not instance.honest:
@@ -38,18 +43,18 @@ class EffectsChecker(Checker):
             "SELECT kind, author, audience FROM item WHERE id = ? AND mine = 0", item_id
         )
         if row is None:
-            self.fail(instance.name, f"processed {item_id[:8]}, which its home does not hold")
+            self.fail(instance.name, f"processed item {item_id[:8]}, which is not in its home")
         kind, author, audience = row
         item = instance.read_item(item_id, audience)
         if kind == "encrypted" and item["kind"] in ("alert", "question"):
-            kind = item["kind"]  # nothing else that came encrypted has an effect
+            kind = item["kind"]  # No other encrypted kind has an effect.
         if kind in ("insight", "announcement"):
             self._check_claim(instance, item_id, item)
             if kind == "announcement" and not instance.has_custom_handlers:
                 self._check_overlap_notice(instance, item_id, author, audience, item)
         elif kind in ("endorsement", "dispute") and item.get("re"):
-            from_it = "target = ? AND source = (SELECT n FROM node WHERE id = ?)"
-            self._require_row(instance, item_id, "edge", from_it, item["re"], item_id)
+            condition = "target = ? AND source = (SELECT n FROM node WHERE id = ?)"
+            self._require_row(instance, item_id, "edge", condition, item["re"], item_id)
         elif kind == "alert":
             self._check_alert(instance, item_id, author, item)
         elif kind == "question" and not instance.has_custom_handlers:
@@ -58,156 +63,195 @@ class EffectsChecker(Checker):
     def _check_claim(self, instance: Instance, item_id: str, item: dict[str, Any]) -> None:
         self._require_row(instance, item_id, "node", "id = ?", item_id)
         for topic in item["body"].get("topics", ()):
-            of_it = "topic = ? AND node = (SELECT n FROM node WHERE id = ?)"
-            self._require_row(instance, item_id, "about", of_it, topic, item_id)
+            condition = "topic = ? AND node = (SELECT n FROM node WHERE id = ?)"
+            self._require_row(instance, item_id, "about", condition, topic, item_id)
 
     def _check_alert(
         self, instance: Instance, item_id: str, author: str, item: dict[str, Any]
     ) -> None:
         if item["body"].get("severity") != "info" or not item.get("re"):
-            # What is told again stands under the name of what its author told first.
-            by = instance.home.db.read_one("SELECT author FROM item WHERE id = ?", item.get("re"))
-            first = item["re"] if item.get("re") and by in (None, (author,)) else item_id
-            self._require_row(instance, item_id, "concern", "key = ?", f"item:{author}:{first}")
+            # A repeated alert is stored under the id of its author's first alert.
+            original_author = instance.home.db.read_one(
+                "SELECT author FROM item WHERE id = ?", item.get("re")
+            )
+            first_id = (
+                item["re"] if item.get("re") and original_author in (None, (author,)) else item_id
+            )
+            self._require_row(instance, item_id, "concern", "key = ?", f"item:{author}:{first_id}")
             return
-        open_ = "key = ? AND resolved IS NULL"
+        is_open = "key = ? AND resolved IS NULL"
         key = f"item:{author}:{item['re']}"
-        if instance.home.db.read_one(f"SELECT 1 FROM concern WHERE {open_}", key) is not None:
+        if instance.home.db.read_one(f"SELECT 1 FROM concern WHERE {is_open}", key) is not None:
             self.fail(
-                instance.name, f"processed the all-clear {item_id[:8]}, and its concern is open"
+                instance.name,
+                f"processed the all-clear {item_id[:8]}, but its notice is still open",
             )
 
     def _check_question(
         self, instance: Instance, item_id: str, author: str, audience: str, item: dict[str, Any]
     ) -> None:
-        me = instance.identity.address
-        typed = not item.get("auto") or (audience == me and not item["body"].get("asker"))
-        may = typed and item.get("depth", 0) < MAX_DEPTH
-        known = self._list_local_insights(instance, item["body"].get("topics", ())) if may else []
-        carried = (
-            self._list_forwarded_insights(instance, item["body"].get("topics", ())) if may else []
+        """Fail if a question was answered without a suitable claim, or ignored despite one."""
+        own_address = instance.identity.address
+        from_user = not item.get("auto") or (
+            audience == own_address and not item["body"].get("asker")
+        )
+        may_answer = from_user and item.get("depth", 0) < MAX_DEPTH
+        known = (
+            self._list_local_insights(instance, item["body"].get("topics", ()))
+            if may_answer
+            else []
+        )
+        forwarded = (
+            self._list_forwarded_insights(instance, item["body"].get("topics", ()))
+            if may_answer
+            else []
         )
 
-        def can_tell(claims: list[tuple[str, dict[str, Any]]]) -> bool:
-            may_tell = [one for one in claims if one[0] != author and me in (audience, one[0])]
+        def can_answer(claims: list[tuple[str, dict[str, Any]]]) -> bool:
+            eligible = [
+                entry
+                for entry in claims
+                if entry[0] != author and own_address in (audience, entry[0])
+            ]
             best = sorted(
-                may_tell, key=lambda o: _rank_insight(o[1], is_own=o[0] == me), reverse=True
+                eligible,
+                key=lambda entry: _rank_insight(entry[1], is_own=entry[0] == own_address),
+                reverse=True,
             )
             return any(
                 claim["body"]["confidence"] >= MIN_CONFIDENCE
                 for _, claim in best[:MAX_RANKED_CLAIMS]
             )
 
-        # What came from another cluster may have come just after the question.
-        knows = can_tell(known + carried)
+        # A forwarded claim may have arrived just after the question.
+        has_answer = can_answer(known + forwarded)
         answers = self._count_automatic_items(instance, "re", item_id)
-        if answers > knows:
-            self.fail(instance.name, f"answers question {item_id[:8]} and knows nothing about it")
-        enough = max(
+        if answers > has_answer:
+            self.fail(instance.name, f"answered question {item_id[:8]} without a matching claim")
+        rate_usage = max(
             self._count_automatic_items(instance, "audience", author),
             self._count_recent_questions(instance, author),
         )
-        if can_tell(known) and not (carried or answers) and enough < HOURLY_REPLY_LIMIT:
+        if can_answer(known) and not (forwarded or answers) and rate_usage < HOURLY_REPLY_LIMIT:
             self.fail(
                 instance.name,
-                f"knows what {strip_cluster(author)} asks in {item_id[:8]}, and is silent",
+                f"has a matching claim but did not answer question {item_id[:8]} from "
+                f"{strip_cluster(author)}",
             )
 
     def _check_overlap_notice(
         self, instance: Instance, item_id: str, author: str, audience: str, item: dict[str, Any]
     ) -> None:
-        """Agents announce in words that are nearly the same: whoever has a plan overlaps."""
+        """Check replies to an announcement; all simulated ones are similar enough to overlap."""
         plans = instance.home.db.read(
             "SELECT node.seen FROM node JOIN item ON item.id = node.id WHERE item.mine = 1"
             " AND item.kind = 'announcement' AND item.audience = 'all'"
             " AND item.state NOT IN ('asked', 'dropped') ORDER BY node.seen"
         )
-        may = not item.get("auto") and audience == "all" and item.get("depth", 0) < MAX_DEPTH
-        told = self._count_automatic_items(instance, "re", item_id)
-        if told > (bool(plans) and may):
-            self.fail(instance.name, f"answers the plan {item_id[:8]} and has none like it")
-        stands = any(seen >= instance.home.state.age_days - PLAN_ACTIVE_DAYS for (seen,) in plans)
-        enough = self._count_automatic_items(instance, "audience", author) >= HOURLY_REPLY_LIMIT
-        if may and stands and not told and not enough:
+        may_reply = not item.get("auto") and audience == "all" and item.get("depth", 0) < MAX_DEPTH
+        replies = self._count_automatic_items(instance, "re", item_id)
+        if replies > (bool(plans) and may_reply):
+            self.fail(
+                instance.name, f"replied to announcement {item_id[:8]} without an overlapping plan"
+            )
+        has_active_plan = any(
+            seen >= instance.home.state.age_days - PLAN_ACTIVE_DAYS for (seen,) in plans
+        )
+        rate_limited = (
+            self._count_automatic_items(instance, "audience", author) >= HOURLY_REPLY_LIMIT
+        )
+        if may_reply and has_active_plan and not replies and not rate_limited:
             self.fail(
                 instance.name,
-                f"has a plan like {item_id[:8]} of {strip_cluster(author)}, and is silent",
+                f"has an overlapping plan but did not reply to announcement {item_id[:8]} from "
+                f"{strip_cluster(author)}",
             )
 
     def _list_local_insights(
         self, instance: Instance, topics: list[str]
     ) -> list[tuple[str, dict[str, Any]]]:
-        """(author, insight) of what everybody may know that it published, or processed before.
+        """Return (author, insight) for public insights that the peer published or processed.
 
-        What waits for a steward's yes, or got a no, is not published.
+        Insights that await approval or were denied do not count as published.
         """
         rows = instance.home.db.read(
             "SELECT id, mine, author, data FROM item WHERE kind = 'insight'"
             " AND audience = 'all' AND state NOT IN ('asked', 'dropped')"
         )
-        found = [
+        insights = [
             (author, orjson.loads(data))
-            for id_, mine, author, data in rows
-            if mine or instance.processed[id_]
+            for item_id, is_own, author, data in rows
+            if is_own or instance.processed[item_id]
         ]
-        return [one for one in found if {*topics} & {*one[1]["body"].get("topics", ())}]
+        return [entry for entry in insights if {*topics} & {*entry[1]["body"].get("topics", ())}]
 
     def _list_forwarded_insights(
         self, instance: Instance, topics: list[str]
     ) -> list[tuple[str, dict[str, Any]]]:
-        """The same of what came from other clusters."""
+        """Return (author, insight) for insights on these topics forwarded from other clusters."""
         if not self.world.linked:
             return []
         rows = instance.home.db.read(
             "SELECT author, data FROM node WHERE kind = 'insight'"
             " AND id IN (SELECT id FROM carried)"
         )
-        found = [(author, orjson.loads(data)) for author, data in rows]
-        return [one for one in found if {*topics} & {*one[1]["body"].get("topics", ())}]
+        insights = [(author, orjson.loads(data)) for author, data in rows]
+        return [entry for entry in insights if {*topics} & {*entry[1]["body"].get("topics", ())}]
 
     def _require_row(
-        self, instance: Instance, item_id: str, table: str, where: str, *values: str
+        self, instance: Instance, item_id: str, table: str, condition: str, *values: str
     ) -> None:
-        if instance.home.db.read_one(f"SELECT 1 FROM {table} WHERE {where}", *values) is None:
-            self.fail(instance.name, f"processed {item_id[:8]} without its effect, a {table}")
+        if instance.home.db.read_one(f"SELECT 1 FROM {table} WHERE {condition}", *values) is None:
+            self.fail(
+                instance.name,
+                f"processed item {item_id[:8]}, but its row in table {table} is missing",
+            )
 
     def _count_recent_questions(self, instance: Instance, author: str) -> int:
-        """How many of the last items processed were questions of this author."""
+        """Count an author's questions among the last 400 processed items."""
         rows = instance.home.db.read(
             "SELECT author, kind FROM item WHERE mine = 0 AND state = 'processed' ORDER BY n DESC"
             " LIMIT 400"
         )
-        return sum(by == author and kind in ("question", "encrypted") for by, kind in rows)
+        return sum(
+            item_author == author and kind in ("question", "encrypted")
+            for item_author, kind in rows
+        )
 
     def _count_automatic_items(self, instance: Instance, field: str, value: str) -> int:
+        """Count recent automatic items whose "audience" or "re" field has this value."""
         rows = instance.home.db.read(
             "SELECT audience, id FROM item WHERE mine = 1 AND auto = 1 ORDER BY n DESC LIMIT 400"
         )
         if field == "audience":
             return sum(audience == value for audience, _ in rows)
-        return sum(instance.read_item(id_, audience).get("re") == value for audience, id_ in rows)
+        return sum(
+            instance.read_item(item_id, audience).get("re") == value for audience, item_id in rows
+        )
 
 
 def _rank_insight(insight: dict[str, Any], *, is_own: bool) -> tuple[float, int]:
-    """What a claim of which nobody says anything is ranked by: support as far as it is certain."""
+    """Return the sort key of an insight without opinions: support weighted by certainty."""
     stance = insight["body"]["confidence"] / 1000
-    worth = 1.0 if is_own else 0.4
-    support = worth * stance
-    return support * (support + 1) / (worth + 2), insight["at"]
+    weight = 1.0 if is_own else 0.4
+    support = weight * stance
+    return support * (support + 1) / (weight + 2), insight["at"]
 
 
-MAX_AUTO_QUESTIONS = 16  # of one home in one conversation
-MAX_AUTO_ANSWERS = (
-    4 * MAX_AUTO_QUESTIONS
-)  # each question is answered, and that goes back up to four times
+MAX_AUTO_QUESTIONS = 16  # Per home and thread.
+# Each question is answered, and the answer is passed back through up to four peers.
+MAX_AUTO_ANSWERS = 4 * MAX_AUTO_QUESTIONS
 
 
 class TerminationChecker(Checker):
-    """What one message causes by itself is bounded, whatever handlers agents have.
+    """Check that one message causes a bounded number of automatic replies.
 
-    In one conversation a home asks at most 16 questions by itself, none of them four deep, and all
-    honest homes together write at most 64 answers for each member.
+    The bound holds whatever handlers the agents install. In one thread, a home asks at most 16
+    automatic questions, all at a depth below four. All honest homes together write at most 64
+    answers per member.
     """
+
+    name = "ended"
 
     def on_run_end(self) -> None:
         answers = Counter[str]()
@@ -220,13 +264,18 @@ class TerminationChecker(Checker):
             for thread, kind, depth in rows:
                 (asked if kind == "question" else answers)[thread] += 1
                 if kind == "question" and depth >= MAX_DEPTH:
-                    self.fail(instance.name, f"asks by itself, {depth} deep, in {thread[:8]}")
+                    self.fail(
+                        instance.name,
+                        f"asked an automatic question at depth {depth} in thread {thread[:8]}",
+                    )
             for thread, count in sorted(asked.items()):
                 if count > MAX_AUTO_QUESTIONS:
-                    self.fail(instance.name, f"asks {count} times by itself in {thread[:8]}")
+                    self.fail(
+                        instance.name, f"asked {count} automatic questions in thread {thread[:8]}"
+                    )
         for thread, count in sorted(answers.items()):
             if count > MAX_AUTO_ANSWERS * len(self.world.instances):
-                self.fail("", f"{thread[:8]} caused {count} answers")
+                self.fail("", f"thread {thread[:8]} caused {count} automatic answers")
 
 
 MAX_MENTOR_REQUESTS = 3
@@ -235,12 +284,14 @@ MENTORING_DAYS = 30
 
 
 class MentoringChecker(Checker):
-    """Newcomers ask few, once each, and hear one answer; what two are to each other, both wrote.
+    """Check that mentor requests are limited and that both sides agreed to each relation.
 
-    A home writes by itself at most three `ask`, each to somebody else; an `offer` or `decline` only
-    to who asked it, one for each `ask`, and of mentoring nothing else. Who has a mentor asked
-    for it and processed its offer; nobody has two, nor more than three mentees.
+    A home automatically sends at most three `ask` messages, each to a different peer. Its only
+    other automatic mentoring message is one `offer` or `decline` per `ask` received. A mentee must
+    have asked its mentor and processed the offer. A peer has at most one mentor and three mentees.
     """
+
+    name = "guided"
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         if instance.honest and instance.has_changed(self.name, "mentoring", "item"):
@@ -248,34 +299,35 @@ class MentoringChecker(Checker):
             self._check_relations(instance)
 
     def _check_messages(self, instance: Instance) -> None:
-        mine = self._list_mentoring_items(instance, "mine = 1 AND auto = 1")
-        asked = Counter(audience for audience, step, _ in mine if step == "ask")
+        sent = self._list_mentoring_items(instance, "mine = 1 AND auto = 1")
+        asked = Counter(audience for audience, step, _ in sent if step == "ask")
         if len(asked) > MAX_MENTOR_REQUESTS or any(times > 1 for times in asked.values()):
-            self.fail(instance.name, f"asks for a mentor by itself too often: {dict(asked)}")
-        heard = self._list_mentoring_items(instance, "mine = 0 AND state = 'processed'")
-        asks = {id_ for _, step, id_ in heard if step == "ask"}
+            self.fail(instance.name, f"sent too many automatic mentor requests: {dict(asked)}")
+        received = self._list_mentoring_items(instance, "mine = 0 AND state = 'processed'")
+        asks = {item_id for _, step, item_id in received if step == "ask"}
         answered = Counter[str]()
-        for audience, step, id_ in mine:
+        for audience, step, item_id in sent:
             if step == "ask":
                 continue
-            item = instance.read_item(id_, audience)
+            item = instance.read_item(item_id, audience)
             if step not in ("offer", "decline") or item.get("re") not in asks:
                 self.fail(
-                    instance.name, f"sends {step} to {strip_cluster(audience)}, who did not ask"
+                    instance.name,
+                    f"sent an unsolicited mentoring {step} to {strip_cluster(audience)}",
                 )
             answered[item["re"]] += 1
         if any(times > 1 for times in answered.values()):
-            self.fail(instance.name, "answers one ask twice")
+            self.fail(instance.name, "answered one mentor request twice")
 
     def _check_relations(self, instance: Instance) -> None:
         rows = instance.home.db.read(
             "SELECT peer, role, since_ms FROM mentoring WHERE state = 'active'"
         )
-        oldest = self._read_age_ms(instance) - MENTORING_DAYS * DAY_MS
-        now = [(peer, role) for peer, role, since in rows if since > oldest]
-        mentors = [peer for peer, role in now if role == "mentor"]
-        if len(mentors) > 1 or len(now) - len(mentors) > MAX_MENTEES:
-            self.fail(instance.name, f"is guided and guides too much: {now}")
+        oldest_ms = self._read_age_ms(instance) - MENTORING_DAYS * DAY_MS
+        active = [(peer, role) for peer, role, since in rows if since > oldest_ms]
+        mentors = [peer for peer, role in active if role == "mentor"]
+        if len(mentors) > 1 or len(active) - len(mentors) > MAX_MENTEES:
+            self.fail(instance.name, f"has too many mentors or mentees: {active}")
         for mentor in mentors:
             offers = self._list_mentoring_items(
                 instance, "mine = 0 AND state = 'processed' AND author = ?", mentor
@@ -283,20 +335,21 @@ class MentoringChecker(Checker):
             asked = self._list_mentoring_items(instance, "mine = 1 AND audience = ?", mentor)
             if not any(step == "offer" for _, step, _ in offers):
                 self.fail(
-                    instance.name, f"is guided by {strip_cluster(mentor)}, who did not offer it"
+                    instance.name,
+                    f"has {strip_cluster(mentor)} as its mentor without having received an offer",
                 )
             if not any(step == "ask" for _, step, _ in asked):
                 self.fail(
-                    instance.name, f"is guided by {strip_cluster(mentor)}, whom it did not ask"
+                    instance.name, f"has {strip_cluster(mentor)} as its mentor without having asked"
                 )
 
     def _list_mentoring_items(
-        self, instance: Instance, where: str, *values: str
+        self, instance: Instance, condition: str, *values: str
     ) -> list[tuple[str, str, str]]:
-        """(audience, step, id) of the messages of mentoring of which this is true."""
+        """Return (audience, step, id) of the mentoring items that match an SQL condition."""
         rows = instance.home.db.read(
             "SELECT audience, json_extract(CAST(data AS TEXT), '$.body.step'), id FROM item"
-            f" WHERE kind = 'mentoring' AND {where} ORDER BY n",
+            f" WHERE kind = 'mentoring' AND {condition} ORDER BY n",
             *values,
         )
         return [(row[0], row[1], row[2]) for row in rows]

@@ -1,4 +1,4 @@
-"""What stewards and votes decided holds for everybody, and what nobody decided for nobody."""
+"""Checkers for halts, approvals, steward authority and votes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from soma_protocol.records import record
 
 @record
 class SignedOrder:
-    """One order with its bytes and the path at which it stands."""
+    """A halt or resume order that the steward signed, with its path in the shared folder."""
 
     path: str
     data: bytes
@@ -35,7 +35,7 @@ class SignedOrder:
 
 
 class OrderIndex:
-    """Every order ever signed, by digest."""
+    """An incrementally updated index of every order that the steward has signed."""
 
     def __init__(self, world: World) -> None:
         self._signed = world.ledger.signed
@@ -43,21 +43,23 @@ class OrderIndex:
         self._orders: dict[str, SignedOrder] = {}
 
     def by_digest(self) -> dict[str, SignedOrder]:
-        """The orders there are by now."""
+        """Return all orders signed so far, keyed by digest."""
         if len(self._signed) == self._indexed_count:
             return self._orders
         for data in [*self._signed.values()][self._indexed_count :]:
-            read = parse_document(data)
-            if read is not None and read.type == ORDER:
-                self._orders[read.digest] = SignedOrder(
-                    f"orders/{read.digest[:16]}.json", data, read.body
+            document = parse_document(data)
+            if document is not None and document.type == ORDER:
+                self._orders[document.digest] = SignedOrder(
+                    f"orders/{document.digest[:16]}.json", data, document.body
                 )
         self._indexed_count = len(self._signed)
         return self._orders
 
     def find_effective_halts(self, address: str, known: Collection[str]) -> set[str]:
-        """The halts among the known orders that hold for an address."""
-        known_orders = {d: o.body for d, o in self.by_digest().items() if d in known}
+        """Return the digests of the unlifted halts among `known` that cover an address."""
+        known_orders = {
+            digest: order.body for digest, order in self.by_digest().items() if digest in known
+        }
         return {
             digest
             for digest, body in known_orders.items()
@@ -68,6 +70,7 @@ class OrderIndex:
 
 
 def _resume_lifts_halt(resume: dict[str, Any], digest: str, halt: dict[str, Any]) -> bool:
+    """Return whether an order is a resume that names a halt and contains its scope."""
     if resume["order"] != "resume" or digest not in resume.get("lifts", ()):
         return False
     outer = resume["scope"]
@@ -82,38 +85,51 @@ def _scope_contains(outer: str, inner: str) -> bool:
 
 
 def scope_covers(scope: str, address: str) -> bool:
-    """Whether a scope (`*`, an address, a cluster or a region) takes in a full address."""
+    """Return whether a scope (`*`, an address, a cluster or a region) covers an address."""
     cluster = address.partition("@")[2]
     return scope in ("*", address, cluster) or ("@" not in scope and cluster.endswith(f".{scope}"))
 
 
-# Orders are read again at most once a second.
+# Peers reread the orders at most once a second; this leaves a margin.
 ORDER_CACHE_MS = 1_500
 
 
 @dataclass(slots=True)
 class _Restrictions:
-    """What binds somebody in one tick or send: digests of orders."""
+    """The orders that restrict a peer during one operation, as sets of digests.
+
+    Attributes:
+        newest_row_id: The peer's newest own item at the start, or -1 if nothing is checked.
+        stored: Effective halts that are stored in the home.
+        visible: Effective halts that are readable on the drive but not yet stored.
+        hidden: Orders that the home knows to exist but cannot find.
+        announced: Unreadable orders, each with the paths of the heartbeats that announce it.
+    """
 
     home: Home
     newest_row_id: int
     stored: set[str] = field(default_factory=set)
     visible: set[str] = field(default_factory=set)
     hidden: set[str] = field(default_factory=set)
-    announced: dict[str, set[str]] = field(default_factory=dict)  # by which heartbeats
+    announced: dict[str, set[str]] = field(default_factory=dict)
 
 
 class HaltChecker(Checker):
-    """Whoever is halted, or told of an order that is hidden, acts on nothing and sends nothing.
+    """Check that a peer does and sends nothing while it is halted or an order is hidden.
 
-    Covered is whom a halt covers that its home remembers, or that it could see before its tick or
-    send and sees still, until its home holds a resume that lifts it. Paused is who remembers a
-    signed head of an order that it cannot find, or hears one from an honest neighbour in this tick.
-    What a trouble of its drive kept it from reading, it could not see; a heartbeat of an epoch that
-    existed in two homes may be over for it. The covered form no page, place none, act on no item
-    and write no message; the paused, besides, write nothing but a missing marker (LAYOUT-12),
-    without which they could not look for that order.
+    A peer is *halted* if a halt that covers it is stored in its home, or was visible before the
+    operation and still is, until the home stores a resume that lifts it. It must not build or write
+    pages, process items or create messages.
+
+    A peer is *paused* if it has the signed head of an order that it cannot find, or receives one
+    from an honest neighbour in this tick. In addition to the above, it must write nothing except a
+    missing marker (LAYOUT-12), which it needs in order to look for the order.
+
+    Files that a drive fault hid from the peer do not count as visible. Heartbeats of an epoch that
+    existed in two homes are ignored, because the peer may consider that epoch ended.
     """
+
+    name = "halted"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -124,37 +140,42 @@ class HaltChecker(Checker):
 
     def before_operation(self, instance: Instance, operation: str) -> None:
         stack = self._stacks.setdefault(instance, [])
-        bound = _Restrictions(instance.home, -1)
-        stack.append(bound)
+        restrictions = _Restrictions(instance.home, -1)
+        stack.append(restrictions)
         orders = self._orders.by_digest()
         if not orders or not instance.honest:
             return
-        bound.newest_row_id = instance.newest_row_id(1)
-        held = self._list_stored_orders(instance)
-        bound.stored = self._orders.find_effective_halts(instance.identity.address, held)
-        bound.hidden = self._list_hidden_orders(instance)
+        restrictions.newest_row_id = instance.newest_row_id(1)
+        stored = self._list_stored_orders(instance)
+        restrictions.stored = self._orders.find_effective_halts(instance.identity.address, stored)
+        restrictions.hidden = self._list_hidden_orders(instance)
         if self._can_read_orders(instance):
-            seen = held | {d for d in orders if self._can_see_order(instance, d)}
-            bound.visible = (
-                self._orders.find_effective_halts(instance.identity.address, seen) - held
+            seen = stored | {digest for digest in orders if self._can_see_order(instance, digest)}
+            restrictions.visible = (
+                self._orders.find_effective_halts(instance.identity.address, seen) - stored
             )
             if operation == "tick":
-                bound.announced = self._find_announced_orders(instance, orders.keys() - seen)
+                restrictions.announced = self._find_announced_orders(instance, orders.keys() - seen)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
-        bound = self._stacks[instance][-1]
-        # What came of a task is written down all the same, and sent later.
-        if bound.newest_row_id >= 0 and instance.home is bound.home and operation != "work":
+        restrictions = self._stacks[instance][-1]
+        # A halted worker still records the result of a task and sends it later.
+        if (
+            restrictions.newest_row_id >= 0
+            and instance.home is restrictions.home
+            and operation != "work"
+        ):
             rows = instance.home.db.read(
-                "SELECT id FROM item WHERE mine = 1 AND n > ?", bound.newest_row_id
+                "SELECT id FROM item WHERE mine = 1 AND n > ?", restrictions.newest_row_id
             )
             if rows:
-                self._require_permitted(instance, f"wrote item {rows[0][0][:8]} in a {operation}")
+                self._require_permitted(
+                    instance, f"created item {rows[0][0][:8]} during a {operation}"
+                )
         self._stacks[instance].pop()
         for outer in self._stacks[instance][-1:]:
-            if (
-                outer.newest_row_id >= 0
-            ):  # what a second process sent is none of what the first one wrote
+            # Items sent by a nested process must not be attributed to the outer one.
+            if outer.newest_row_id >= 0:
                 outer.newest_row_id = instance.newest_row_id(1)
         self._ended_ms[instance] = self.world.now_ms
 
@@ -165,15 +186,15 @@ class HaltChecker(Checker):
         if b" soma/page/1 " in message[:40] and self._is_restricted(instance):
             page = parse_signed_message(message)
             if page is not None and page.type == PAGE:
-                what = f"formed page {page.body['seq']} to {page.body['audience']}"
-                self._require_permitted(instance, what)
+                action = f"built page {page.body['seq']} to {page.body['audience']}"
+                self._require_permitted(instance, action)
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         if self._is_restricted(instance) and path != "NETWORK.json":
             if parse_page_path(path) is not None:
-                self._require_permitted(instance, f"placed {path}")
-            bound = self._stacks[instance][-1]
-            for digest in self._filter_still_hidden(instance, bound.hidden):
+                self._require_permitted(instance, f"wrote {path}")
+            restrictions = self._stacks[instance][-1]
+            for digest in self._filter_still_hidden(instance, restrictions.hidden):
                 self.fail(instance.name, f"wrote {path} although order {digest[:8]} is hidden")
 
     def _is_restricted(self, instance: Instance) -> bool:
@@ -181,56 +202,65 @@ class HaltChecker(Checker):
         return bool(stack) and stack[-1].newest_row_id >= 0
 
     def _require_permitted(self, instance: Instance, action: str) -> None:
+        """Fail if a halt or a hidden order forbids the action that the peer just performed."""
         if not self._is_restricted(instance):
             return
-        bound = self._stacks[instance][-1]
-        if bound.stored or bound.visible:
-            held = self._list_stored_orders(instance)
-            known = held | {d for d in bound.visible if self._can_see_order(instance, d)}
-            holding = self._orders.find_effective_halts(instance.identity.address, known)
-            for digest in sorted(holding & (bound.stored | bound.visible)):
+        restrictions = self._stacks[instance][-1]
+        if restrictions.stored or restrictions.visible:
+            stored = self._list_stored_orders(instance)
+            known = stored | {
+                digest for digest in restrictions.visible if self._can_see_order(instance, digest)
+            }
+            effective = self._orders.find_effective_halts(instance.identity.address, known)
+            for digest in sorted(effective & (restrictions.stored | restrictions.visible)):
                 scope = self._orders.by_digest()[digest].body["scope"]
-                how = "remembered" if digest in bound.stored else "visible"
-                self.fail(instance.name, f"{action} under halt {digest[:8]} of {scope} ({how})")
-        hid = instance.view.interceptors.was_hidden
-        told = {d for d, beats in bound.announced.items() if not all(map(hid, beats))}
-        for digest in self._filter_still_hidden(instance, bound.hidden | told):
-            how = "remembered" if digest in bound.hidden else "told by a neighbour"
-            self.fail(instance.name, f"{action} although order {digest[:8]} is hidden ({how})")
+                source = "stored" if digest in restrictions.stored else "visible"
+                self.fail(instance.name, f"{action} under halt {digest[:8]} of {scope} ({source})")
+        was_hidden = instance.view.interceptors.was_hidden
+        announced = {
+            digest
+            for digest, heartbeat_paths in restrictions.announced.items()
+            if not all(map(was_hidden, heartbeat_paths))
+        }
+        for digest in self._filter_still_hidden(instance, restrictions.hidden | announced):
+            source = "stored" if digest in restrictions.hidden else "announced by a neighbour"
+            self.fail(instance.name, f"{action} although order {digest[:8]} is hidden ({source})")
 
     def _filter_still_hidden(self, instance: Instance, digests: Iterable[str]) -> list[str]:
         digests = sorted(digests)
         return (
-            [d for d in digests if d not in self._list_stored_orders(instance)] if digests else []
+            [digest for digest in digests if digest not in self._list_stored_orders(instance)]
+            if digests
+            else []
         )
 
     def _list_stored_orders(self, instance: Instance) -> set[str]:
-        """The orders that its home holds, or ever held: what was verified once stays in force."""
+        """Return every order that this home has ever stored; a verified order stays effective."""
         rows = instance.home.db.read("SELECT digest FROM document WHERE type = ?", ORDER)
-        home, held = self._ever_stored.get(instance, (instance.home, set()))
+        home, stored = self._ever_stored.get(instance, (instance.home, set()))
         if home is not instance.home:
-            held = set()
-        held.update(row[0] for row in rows)
-        self._ever_stored[instance] = (instance.home, held)
-        return held
+            stored = set()
+        stored.update(row[0] for row in rows)
+        self._ever_stored[instance] = (instance.home, stored)
+        return stored
 
     def _list_hidden_orders(self, instance: Instance) -> set[str]:
         rows = instance.home.db.read("SELECT digest FROM hidden WHERE type = ?", ORDER)
         return {row[0] for row in rows}
 
     def _can_read_orders(self, instance: Instance) -> bool:
-        """Whether it reads the orders anew, on a drive that is there."""
+        """Return whether the peer's order cache has expired and its drive is readable."""
         view = instance.view
-        long_ago = (
+        cache_expired = (
             self.world.now_ms - self._ended_ms.get(instance, -ORDER_CACHE_MS) >= ORDER_CACHE_MS
         )
-        whole = view.peek_file("NETWORK.json") is not None and bool(view.peek_names("charter"))
-        return long_ago and whole
+        is_mounted = view.peek_file("NETWORK.json") is not None and bool(view.peek_names("charter"))
+        return cache_expired and is_mounted
 
     def _can_see_order(self, instance: Instance, digest: str) -> bool:
         order = self._orders.by_digest()[digest]
         view = instance.view
-        # Without the marker, or a listing of the charter, it did not come to look for orders.
+        # Without the marker or the charter listing, a peer never gets as far as reading orders.
         if any(map(view.interceptors.was_hidden, ("NETWORK.json", "charter", order.path))):
             return False
         if view.peek_file(order.path) != order.data:
@@ -240,34 +270,34 @@ class HaltChecker(Checker):
     def _find_announced_orders(
         self, instance: Instance, unseen: Collection[str]
     ) -> dict[str, set[str]]:
-        """Orders that it can find nowhere, and the new beats of honest ones that tell of them."""
-        told: dict[str, set[str]] = {}
+        """Map each unseen order to the paths of new, honest heartbeats that announce it."""
+        announced: dict[str, set[str]] = {}
         if not unseen:
-            return told
+            return announced
         for name, epoch, seq, _ in instance.neighbours.values():
             other = self.world.instances.get(name)
             if other is None or not other.honest:
                 continue
             path = f"peers/{name}/heartbeat.json"
-            beat = instance.genuine_heartbeats.get(name)
-            if beat is None or beat.epoch != epoch or beat.seq <= seq:
+            heartbeat = instance.genuine_heartbeats.get(name)
+            if heartbeat is None or heartbeat.epoch != epoch or heartbeat.seq <= seq:
                 continue
-            if beat.epoch in other.cloned_epochs:
+            if heartbeat.epoch in other.cloned_epochs:
                 continue
-            read = parse_document(beat.data)
-            for head in () if read is None else read.body.get("heads", ()):
+            document = parse_document(heartbeat.data)
+            for head in () if document is None else document.body.get("heads", ()):
                 if head["signed"]["hash"] in unseen:
-                    told.setdefault(head["signed"]["hash"], set()).add(path)
-        return told
+                    announced.setdefault(head["signed"]["hash"], set()).add(path)
+        return announced
 
 
-# A human can always be reached, and peers can always decide what they may decide (SPEC 16).
+# Peers can always reach a human and vote on keys that the charter allows (SPEC 16).
 ALWAYS_ALLOWED_KINDS = ("escalation", "request", "digest", "erasure", "vote", "certificate")
 
 
 @record
 class _PagedItem:
-    """An item as it went into a page: what its home knew of charters and decisions then."""
+    """An item, with the policies and denials that its home knew when it was put in a page."""
 
     id: str
     digest: str
@@ -277,55 +307,60 @@ class _PagedItem:
 
 
 class ApprovalChecker(Checker):
-    """What needs a steward's yes stands in no page before a yes to exactly that, or after a no.
+    """Check that items needing a steward's approval are never sent without it or if denied.
 
-    Asked of each item at the moment in which its author's key signs the first page that lists it.
-    It needs a yes where its home has asked for one, or where the newest charter that it remembers
-    says so; charters of this world speak for everybody, and of two with one number both have to ask
-    for it. A home that went back in time may sign again what it signed before.
+    Each item is checked when its author signs the first page that lists it. It needs approval if
+    its home requested one, or if the newest stored charter requires one. Simulated charters apply
+    to all peers; if two have the same version, both must require approval. A restored home may sign
+    a page again that it had signed before.
     """
+
+    name = "permitted"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._paged_before: set[tuple[str, str]] = set()
         self._unchecked: dict[Instance, list[_PagedItem]] = {}
         self._indexed_count = 0
-        self._approvals: set[tuple[str, str]] = set()  # (hash, who asked)
-        self._denials: dict[tuple[str, str], list[str]] = {}  # the digests of what says so
+        self._approvals: set[tuple[str, str]] = set()  # (request hash, requester)
+        self._denials: dict[tuple[str, str], list[str]] = {}  # Digests of the denials.
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
         page = parse_signed_message(message) if b" soma/page/1 " in message[:40] else None
         if page is None or page.type != PAGE:
             return
-        for id_, digest in zip(list_page_item_ids(page.body), page.body["items"], strict=True):
-            if (instance.name, id_) in self._paged_before:
+        for item_id, digest in zip(list_page_item_ids(page.body), page.body["items"], strict=True):
+            if (instance.name, item_id) in self._paged_before:
                 continue
-            self._paged_before.add((instance.name, id_))
+            self._paged_before.add((instance.name, item_id))
             if instance.honest and self.world.steward.has_required_approval:
-                one = self._snapshot_item(instance, id_, digest, page.body["audience"])
-                self._unchecked.setdefault(instance, []).append(one)
+                item = self._snapshot_item(instance, item_id, digest, page.body["audience"])
+                self._unchecked.setdefault(instance, []).append(item)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
-        for one in self._unchecked.pop(instance, ()):  # its home holds it by now, or it was undone
-            if instance.home.db.read_one("SELECT 1 FROM item WHERE id = ?", one.id) is None:
-                self._paged_before.discard((instance.name, one.id))
-            elif one.denied:
-                self.fail(instance.name, f"lets {one.id[:8]} go although a steward said no to it")
-            elif self._decision_key(instance, one) not in self._approvals and self._needs_approval(
-                instance, one
+        # By now the item has been committed or rolled back.
+        for item in self._unchecked.pop(instance, ()):
+            if instance.home.db.read_one("SELECT 1 FROM item WHERE id = ?", item.id) is None:
+                self._paged_before.discard((instance.name, item.id))
+            elif item.denied:
+                self.fail(instance.name, f"sent item {item.id[:8]} although a steward denied it")
+            elif self._decision_key(instance, item) not in self._approvals and self._needs_approval(
+                instance, item
             ):
-                self.fail(instance.name, f"lets {one.id[:8]} go without a steward's yes to it")
+                self.fail(instance.name, f"sent item {item.id[:8]} without a steward's approval")
 
     def _snapshot_item(
         self, instance: Instance, item_id: str, digest: str, audience: str
     ) -> _PagedItem:
-        one = _PagedItem(item_id, digest, audience, self._read_policies(instance), denied=False)
+        item = _PagedItem(item_id, digest, audience, self._read_policies(instance), denied=False)
         self._index_decisions()
-        no = self._denials.get(self._decision_key(instance, one), ())
-        return replace(one, denied=any(self._has_document(instance, decision) for decision in no))
+        denials = self._denials.get(self._decision_key(instance, item), ())
+        return replace(
+            item, denied=any(self._has_document(instance, decision) for decision in denials)
+        )
 
     def _decision_key(self, instance: Instance, item: _PagedItem) -> tuple[str, str]:
-        """What a decision on it names: the hash of what is asked for, and who asks."""
+        """Return the (request hash, requester) pair that a decision on this item must name."""
         address = instance.identity.address
         network = self.world.steward.network
         return compute_request_hash(network, address, item.audience, item.digest), address
@@ -334,7 +369,7 @@ class ApprovalChecker(Checker):
         if instance.home.db.read_one("SELECT 1 FROM ask WHERE item = ?", item.id) is not None:
             return True
         effect = "publish" if item.audience == "all" else "send"
-        # Of what is encrypted both the encrypted item and what is in it are asked about.
+        # Policy applies to both the encrypted wrapper and its content.
         row = instance.home.db.read_one("SELECT kind FROM item WHERE id = ?", item.id)
         kinds = {instance.read_item(item.id, item.audience)["kind"], *(row or ())}
         return bool(item.policies) and all(
@@ -343,14 +378,14 @@ class ApprovalChecker(Checker):
         )
 
     def _read_policies(self, instance: Instance) -> list[list[dict[str, Any]]]:
-        """The policies of the charters with the highest number that its home remembers."""
+        """Return the policies of the highest-numbered charters in the peer's home."""
         rows = instance.home.db.read(
             "SELECT data FROM document WHERE type = ?1 AND number ="
             " (SELECT max(number) FROM document WHERE type = ?1)",
             CHARTER,
         )
-        read = [parse_document(row[0]) for row in rows]
-        return [one.body.get("policy", []) for one in read if one is not None]
+        charters = [parse_document(row[0]) for row in rows]
+        return [charter.body.get("policy", []) for charter in charters if charter is not None]
 
     def _has_document(self, instance: Instance, digest: str) -> bool:
         row = instance.home.db.read_one("SELECT 1 FROM document WHERE digest = ?", digest)
@@ -358,21 +393,21 @@ class ApprovalChecker(Checker):
 
     def _index_decisions(self) -> None:
         signed = self.world.ledger.signed
-        for data in (
-            [*signed.values()][self._indexed_count :] if len(signed) > self._indexed_count else ()
-        ):
-            read = parse_document(data)
-            if read is not None and read.type == DECISION:
-                named = (read.body["of"], read.body["scope"])
-                if read.body["decision"] == "approve":
-                    self._approvals.add(named)
+        if len(signed) == self._indexed_count:
+            return
+        for data in [*signed.values()][self._indexed_count :]:
+            document = parse_document(data)
+            if document is not None and document.type == DECISION:
+                key = (document.body["of"], document.body["scope"])
+                if document.body["decision"] == "approve":
+                    self._approvals.add(key)
                 else:
-                    self._denials.setdefault(named, []).append(read.digest)
+                    self._denials.setdefault(key, []).append(document.digest)
         self._indexed_count = len(signed)
 
 
 def _evaluate_policy(policy: list[dict[str, Any]], effect: str, kind: str) -> str:
-    """What the first rule that fits says; what none fits is free."""
+    """Return the verdict of the first matching rule, or "free" (allowed) if none matches."""
     if kind in ALWAYS_ALLOWED_KINDS:
         return "free"
     for rule in policy:
@@ -381,20 +416,26 @@ def _evaluate_policy(policy: list[dict[str, Any]], effect: str, kind: str) -> st
     return "free"
 
 
-MAX_DEPTH = 4  # of what may be answered automatically (AUTO-4)
+MAX_DEPTH = 4  # Items at this depth get no automatic reply (AUTO-4).
 
 
 class AuthorizationChecker(Checker):
-    """Only stewards rule, and nothing automatic happens that no person asked for.
+    """Check that only steward documents take effect and automatic items have a valid cause.
 
-    Every steward document in a home, and every one that it believes hidden, is one that the steward
-    signed. Every automatic item of a home answers, to its author and one deeper, a question or a
-    plan that this very home processed, not four deep; of what is automatic only questions to it
-    alone. An agent with handlers of its own may ask as well (`ended` asks how much). Or it is a
-    certificate of a vote, of which `agreed` asks whether members voted so; or an alert to all of a
-    peer that checks itself, which answers nothing, or goes on with such an alert of its own. What
-    crosses between clusters `carried` asks about.
+    Every steward document that a home stores or treats as hidden must have been signed by the
+    steward. Every automatic item must be one of these:
+
+    - A reply to a question or announcement that this home processed at a depth below four. It goes
+      to that item's author and is one level deeper. An automatic item gets a reply only if it is a
+      direct question. Peers with custom handlers may also ask questions, which `TerminationChecker`
+      bounds.
+    - A vote certificate, which `QuorumChecker` verifies.
+    - A broadcast alert from the peer's self-checks that replies to nothing or follows up on its own
+      earlier alert.
+    - Gossip, which `GossipChecker` verifies.
     """
+
+    name = "unauthorised"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -414,9 +455,9 @@ class AuthorizationChecker(Checker):
             "SELECT n, id, audience FROM item WHERE mine = 1 AND auto = 1 AND n > ? ORDER BY n",
             newest,
         )
-        for n, id_, audience in rows:
-            newest = n
-            self._check_automatic_item(instance, id_, audience)
+        for row_id, item_id, audience in rows:
+            newest = row_id
+            self._check_automatic_item(instance, item_id, audience)
         self._seen[instance] = (instance.home, newest)
 
     def _check_documents(self, instance: Instance) -> None:
@@ -424,24 +465,28 @@ class AuthorizationChecker(Checker):
         for digest, data in instance.home.db.read("SELECT digest, data FROM document"):
             if data in self._verified:
                 continue
-            read = parse_document(data)
-            if read is None or read.digest != digest or digest not in signed:
-                what = "a broken document" if read is None else f"a {read.type}"
-                self.fail(instance.name, f"believes {what}, {digest[:8]}, that nobody signed")
+            document = parse_document(data)
+            if document is None or document.digest != digest or digest not in signed:
+                label = "a malformed document" if document is None else f"a {document.type}"
+                self.fail(instance.name, f"accepted {label} ({digest[:8]}) that no steward signed")
             self._verified.add(data)
         for (digest,) in instance.home.db.read("SELECT digest FROM hidden"):
             if digest not in signed:
-                self.fail(instance.name, f"misses a document {digest[:8]} that nobody signed")
+                self.fail(
+                    instance.name,
+                    f"is waiting for hidden document {digest[:8]}, which no steward signed",
+                )
 
     def _check_automatic_item(self, instance: Instance, item_id: str, audience: str) -> None:
+        """Fail unless an automatic item has one of the permitted causes."""
         item = instance.read_item(item_id, audience)
         if item["kind"] in ("certificate", "mentoring", "task", "step"):
-            return  # `agreed`, `guided` and `tasks` ask about those
+            return  # QuorumChecker, MentoringChecker and TaskChecker cover these.
         if self.world.linked and audience == "all" and is_gossip_item(instance, item):
             return
         if self.world.linked and audience != "all" and item["kind"] == "relay":
-            return  # `abroad` asks what becomes of messages that cross
-        said = f"sent {item['kind']} {item_id[:8]} by itself"
+            return  # CrossClusterMailChecker covers these.
+        action = f"automatically sent {item['kind']} {item_id[:8]}"
         if self._is_self_check_alert(instance, item, audience):
             return
         row = instance.home.db.read_one(
@@ -449,22 +494,25 @@ class AuthorizationChecker(Checker):
             item.get("re") or "",
         )
         if row is None:
-            self.fail(instance.name, f"{said}, and it answers nothing that it holds")
+            self.fail(instance.name, f"{action}, which does not reply to any received item")
         kind, auto, state, author, depth, to = row
         if kind == "encrypted":
             kind = instance.read_item(item["re"], instance.identity.address)["kind"]
-        goes_on = ("question", "answer") if instance.has_custom_handlers else ("question",)
-        # An answer to another cluster is published: nothing else can reach who asked.
-        if auto and (kind not in goes_on or (to == "all" and kind != "answer")):
-            self.fail(instance.name, f"{said}, in answer to something automatic of {author}")
+        answerable_kinds = ("question", "answer") if instance.has_custom_handlers else ("question",)
+        # An answer to another cluster is broadcast, because nothing else can reach the asker.
+        if auto and (kind not in answerable_kinds or (to == "all" and kind != "answer")):
+            self.fail(instance.name, f"{action} in reply to an automatic item from {author}")
         if instance.has_custom_handlers:
             return
         if kind not in ("question", "announcement") or state != "processed":
-            self.fail(instance.name, f"{said}, in answer to a {kind} that is {state}")
+            self.fail(instance.name, f"{action} in reply to a {kind} in state {state}")
         if not item.get("auto") or item.get("depth") != depth + 1 or depth >= MAX_DEPTH:
-            self.fail(instance.name, f"{said}, {item.get('depth')} deep in answer to {depth}")
+            self.fail(
+                instance.name,
+                f"{action} at depth {item.get('depth')} in reply to an item at depth {depth}",
+            )
         if audience != author:
-            self.fail(instance.name, f"{said}, to {audience} and not to {author}")
+            self.fail(instance.name, f"{action} to {audience} instead of {author}")
 
     def _is_self_check_alert(self, instance: Instance, item: dict[str, Any], audience: str) -> bool:
         if (item["kind"], audience, item.get("depth", 0)) != ("alert", "all", 0):
@@ -476,35 +524,37 @@ class AuthorizationChecker(Checker):
 
 
 def is_gossip_item(instance: Instance, item: dict[str, Any]) -> bool:
-    """Whether an item carries something, or is about something that was carried."""
+    """Return whether an item forwards data between clusters or replies to a forwarded item."""
     if item["kind"] in ("relay", "erasure"):
         return bool(instance.remote_identities)
-    carried = "SELECT 1 FROM carried WHERE id = ?"
-    return instance.home.db.read_one(carried, item.get("re") or "") is not None
+    query = "SELECT 1 FROM carried WHERE id = ?"
+    return instance.home.db.read_one(query, item.get("re") or "") is not None
 
 
 _BALLOT_FIELDS = ("key", "roster", "members", "version", "proposal", "value")
 
 
 class QuorumChecker(Checker):
-    """What a home takes for agreed has the votes of two thirds of the members who were to decide.
+    """Check that every accepted vote result has yes votes from two thirds of the voters.
 
-    Counted are the ballots that keys of members were seen to sign, each of exactly this slot and
-    this choice, against the roster that stewards signed under the hash that the decision names. A
-    hostile member may have signed anything. That voters agree is not demanded: some vote no, or not
-    at all.
+    The checker counts the ballots that members' keys were seen to sign for exactly this slot and
+    value. The voters are those in the steward-signed roster that the certificate names. A hostile
+    member is assumed to have signed anything. Agreement is not required: members may vote no or
+    abstain.
     """
+
+    name = "agreed"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._yes_voters: dict[tuple[object, ...], set[str]] = {}  # keys that signed it
+        self._yes_voters: dict[tuple[object, ...], set[str]] = {}  # Public keys by ballot.
         self._seen: dict[Home, set[str]] = {}
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
         ballot = parse_signed_message(message) if b" soma/ballot/1 " in message[:40] else None
         if ballot is not None and ballot.type == BALLOT and ballot.body["yes"]:
-            said = tuple(ballot.body[field] for field in _BALLOT_FIELDS)
-            self._yes_voters.setdefault(said, set()).add(instance.signer.key)
+            fields = tuple(ballot.body[field] for field in _BALLOT_FIELDS)
+            self._yes_voters.setdefault(fields, set()).add(instance.signer.key)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         if not instance.honest or not instance.has_changed(self.name, "certificate"):
@@ -513,10 +563,10 @@ class QuorumChecker(Checker):
         rows = instance.home.db.read(
             f"SELECT item, {', '.join(_BALLOT_FIELDS)} FROM certificate WHERE taken ORDER BY item"
         )
-        for item, *said in rows:
+        for item, *fields in rows:
             if item not in seen:
                 seen.add(item)
-                self._check_certificate(instance, tuple(said))
+                self._check_certificate(instance, tuple(fields))
 
     def _check_certificate(self, instance: Instance, ballot: tuple[object, ...]) -> None:
         key = ballot[0]
@@ -524,19 +574,22 @@ class QuorumChecker(Checker):
         value = ballot[5]
         roster = parse_document(self.world.ledger.signed.get(members, b""))
         if roster is None or roster.body.get("version") != ballot[1]:
-            self.fail(instance.name, f"holds {key} = {value}, agreed on by a roster of nobody")
+            self.fail(
+                instance.name, f"accepted {key} = {value} under a roster that no steward signed"
+            )
         voters = [
-            {known["key"] for known in member["keys"] if known.get("state", "active") == "active"}
+            {entry["key"] for entry in member["keys"] if entry.get("state", "active") == "active"}
             for member in roster.body["members"]
             if "steward" not in member.get("roles", ())
         ]
-        there = [keys for keys in voters if keys]
+        active_voters = [keys for keys in voters if keys]
         signed = self._yes_voters.get(ballot, set()) | self._list_hostile_keys()
-        count = sum(bool(keys & signed) for keys in there)
-        if count * 3 < 2 * len(there) or not count:
+        count = sum(bool(keys & signed) for keys in active_voters)
+        if count * 3 < 2 * len(active_voters) or not count:
             self.fail(
-                instance.name, f"holds {key} = {value} with {count} of {len(there)} members' votes"
+                instance.name,
+                f"accepted {key} = {value} with only {count} of {len(active_voters)} votes",
             )
 
     def _list_hostile_keys(self) -> set[str]:
-        return {one.signer.key for one in self.world.instances.values() if not one.honest}
+        return {member.signer.key for member in self.world.instances.values() if not member.honest}

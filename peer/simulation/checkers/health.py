@@ -1,4 +1,4 @@
-"""Who is silent, unwell or alive is known to be so."""
+"""Checkers for failure detection and health alerts."""
 
 from __future__ import annotations
 
@@ -19,14 +19,20 @@ UNRESPONSIVE_STATES = ("suspect", "dead")
 
 
 class _Observer:
-    """What one home knew, and what its peer could see of each other's heartbeat."""
+    """The liveness states in one home and the heartbeats that its peer could see.
+
+    Attributes:
+        ticks_since_mass_failure: For each peer that became unresponsive together with most others,
+            the ticks since then.
+        visible: The genuine heartbeats that were visible at the start of this tick.
+        newest: The newest heartbeat seen so far from each peer.
+        unseen_ticks: For each peer, the scans since its last new heartbeat.
+    """
 
     def __init__(self, home: Home) -> None:
         self.home = home
         self.states: dict[str, str] = {}
-        self.ticks_since_mass_failure: dict[
-            str, int
-        ] = {}  # with too many others, so many ticks ago
+        self.ticks_since_mass_failure: dict[str, int] = {}
         self.visible: dict[str, HeartbeatRecord] = {}
         self.newest: dict[str, HeartbeatRecord] = {}
         self.unseen_ticks: dict[str, int] = {}
@@ -34,18 +40,22 @@ class _Observer:
 
 
 class FalseDeathChecker(Checker):
-    """Nobody is declared dead who showed life, nor many at once by somebody who is cut off.
+    """Check that no live peer is declared dead, even by an observer that is partitioned.
 
-    Life is a genuine heartbeat that the observer could see before its tick and that was written, by
-    true time, within twice the interval which it announces (the detector says dead at 2.4). When
-    more than half of four or more others become suspect or dead for an observer in one tick, it
-    does not call one of them dead in that tick or the next two, unless it has seen nothing new of
-    them for four ticks: it was patient before it said anything. Whom it had shown as halted may
-    have fallen silent at any time before, so it does not count. Ticks are those in which it came to
-    look; what a trouble of its drive kept it from reading, it could not see. A heartbeat of an
-    epoch that existed in two homes is no sign of life: the other home may have ended that epoch.
+    A peer is live if the observer could see a genuine heartbeat that is no older, in true time,
+    than twice its announced interval. The failure detector's threshold is 2.4 intervals.
+
+    If more than half of four or more neighbours become suspect or dead in one tick, the observer
+    must declare none of them dead in that tick or the next two. A neighbour without a new heartbeat
+    for four ticks is exempt, because the observer has already waited. So is one that was shown as
+    halted, because it may have stopped at any earlier time.
+
+    Only ticks that scanned heartbeats count, and files hidden by a drive fault are not visible. A
+    heartbeat of an epoch that existed in two homes proves nothing, because the other home may have
+    ended that epoch.
     """
 
+    name = "dead"
     has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
@@ -55,74 +65,79 @@ class FalseDeathChecker(Checker):
     def before_operation(self, instance: Instance, operation: str) -> None:
         if operation != "tick" or not instance.honest:
             return
-        mine = self._observers.get(instance)
-        if mine is None or mine.home is not instance.home:
-            before = mine
-            mine = _Observer(instance.home)
-            if before is not None:  # whoever goes back to a backup has looked no less for that
-                mine.newest = before.newest
-                mine.unseen_ticks = before.unseen_ticks
-            self._observers[instance] = mine
-            mine.states = self._read_states(instance)
-            mine.last_scan = self._read_last_scan(instance)
-        mine.visible = instance.genuine_heartbeats
+        observer = self._observers.get(instance)
+        if observer is None or observer.home is not instance.home:
+            previous = observer
+            observer = _Observer(instance.home)
+            # Restoring a backup does not undo the scans that were already made.
+            if previous is not None:
+                observer.newest = previous.newest
+                observer.unseen_ticks = previous.unseen_ticks
+            self._observers[instance] = observer
+            observer.states = self._read_states(instance)
+            observer.last_scan = self._read_last_scan(instance)
+        observer.visible = instance.genuine_heartbeats
 
     def _update_heartbeats(self, instance: Instance, observer: _Observer, *, scanned: bool) -> None:
-        """What it heard, of whom it came to look at; where it may have heard, that is no news."""
-        seen = observer.visible
-        heard = observer.newest
-        troubled = bool(instance.view.interceptors.hidden_paths)
+        """Record new heartbeats and, after a scan, count the ticks without one for each peer."""
+        visible = observer.visible
+        newest = observer.newest
+        has_hidden_paths = bool(instance.view.interceptors.hidden_paths)
         for name in self.world.instances:
             if name == instance.name:
                 continue
-            beat = seen.get(name)
-            last = heard.get(name)
-            new = False
-            if beat is not None and beat is not last:
-                new = last is None or last.epoch != beat.epoch or last.seq < beat.seq
-                if new:
-                    heard[name] = beat
+            heartbeat = visible.get(name)
+            last = newest.get(name)
+            is_new = False
+            if heartbeat is not None and heartbeat is not last:
+                is_new = last is None or last.epoch != heartbeat.epoch or last.seq < heartbeat.seq
+                if is_new:
+                    newest[name] = heartbeat
             if not scanned:
                 continue
-            if new and not (troubled and self._was_heartbeat_hidden(instance, name)):
+            if is_new and not (has_hidden_paths and self._was_heartbeat_hidden(instance, name)):
                 observer.unseen_ticks[name] = 0
-            else:  # nothing, or something old put back, is no news
+            else:  # A missing or replayed heartbeat is not new.
                 observer.unseen_ticks[name] = observer.unseen_ticks.get(name, 0) + 1
 
     def _was_heartbeat_hidden(self, instance: Instance, name: str) -> bool:
         return instance.view.interceptors.was_hidden(f"peers/{name}/heartbeat.json")
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
-        mine = self._observers.get(instance)
+        observer = self._observers.get(instance)
         hostile = not instance.honest
-        if operation != "tick" or hostile or mine is None or mine.home is not instance.home:
+        if operation != "tick" or hostile or observer is None or observer.home is not instance.home:
             return
-        before = mine.states
-        mine.states = self._read_states(instance)
-        looked_at = mine.last_scan
-        mine.last_scan = self._read_last_scan(instance)
-        looked = mine.states != before or mine.last_scan != looked_at
-        self._update_heartbeats(instance, mine, scanned=looked)
-        if not looked:
+        before = observer.states
+        observer.states = self._read_states(instance)
+        previous_scan = observer.last_scan
+        observer.last_scan = self._read_last_scan(instance)
+        scanned = observer.states != before or observer.last_scan != previous_scan
+        self._update_heartbeats(instance, observer, scanned=scanned)
+        if not scanned:
             return
-        changed = [(n, s) for n, s in mine.states.items() if s != before.get(n)]
-        fresh = [name for name, state in changed if state == "dead"]
-        for name in sorted(fresh):
-            self._check_no_recent_heartbeat(instance, mine, name)
-        self._track_mass_failure(mine, before, changed)
-        for name in sorted(fresh):
-            if name in mine.ticks_since_mass_failure:
+        changed = [
+            (name, state) for name, state in observer.states.items() if state != before.get(name)
+        ]
+        newly_dead = [name for name, state in changed if state == "dead"]
+        for name in sorted(newly_dead):
+            self._check_no_recent_heartbeat(instance, observer, name)
+        self._track_mass_failure(observer, before, changed)
+        for name in sorted(newly_dead):
+            if name in observer.ticks_since_mass_failure:
+                ticks = observer.ticks_since_mass_failure[name]
+                others = ", ".join(sorted(observer.ticks_since_mass_failure.keys() - {name}))
                 self.fail(
                     instance.name,
-                    f"declares {name} dead {mine.ticks_since_mass_failure[name]} ticks after it fell silent together"
-                    f" with {', '.join(sorted(mine.ticks_since_mass_failure.keys() - {name}))}",
+                    f"declared {name} dead only {ticks} ticks after losing contact with it and "
+                    f"with {others}",
                 )
 
     def _read_states(self, instance: Instance) -> dict[str, str]:
         return {name: state for name, _, _, state in instance.neighbours.values()}
 
     def _read_last_scan(self, instance: Instance) -> object:
-        """When it last looked, by its own clock."""
+        """Return the time of the peer's last heartbeat scan on its own monotonic clock."""
         return instance.home.db.read_one("SELECT value FROM self WHERE name = 'last_mono'")
 
     def _check_no_recent_heartbeat(
@@ -131,42 +146,42 @@ class FalseDeathChecker(Checker):
         other = self.world.instances.get(name)
         if other is None or not other.honest or self._was_heartbeat_hidden(instance, name):
             return
-        beat = observer.visible.get(name)
-        if beat is None or beat.epoch in other.cloned_epochs:
+        heartbeat = observer.visible.get(name)
+        if heartbeat is None or heartbeat.epoch in other.cloned_epochs:
             return
-        if other.signer.key.encode() not in beat.data:
+        if other.signer.key.encode() not in heartbeat.data:
             return
         roster = instance.home.db.read_one(
             "SELECT data FROM document WHERE type = 'soma/roster/1' ORDER BY number DESC LIMIT 1"
         )
         if roster is None or other.signer.key.encode() not in roster[0]:
-            return  # who has not heard that the name has another holder knows the old one only
-        age = self.world.now_ms - beat.at_ms
-        if age <= LIVE_INTERVALS * beat.next_ms:
+            return  # The observer's roster still lists the previous holder of the name.
+        age_ms = self.world.now_ms - heartbeat.at_ms
+        if age_ms <= LIVE_INTERVALS * heartbeat.next_ms:
             self.fail(
                 instance.name,
-                f"declares {name} dead, whose heartbeat of {age // 60_000} min ago lay there;"
-                f" {beat.next_ms // 60_000} min were announced",
+                f"declared {name} dead although a heartbeat from {age_ms // 60_000} min ago was "
+                f"visible, with an interval of {heartbeat.next_ms // 60_000} min",
             )
 
     def _track_mass_failure(
         self, observer: _Observer, before: dict[str, str], changed: list[tuple[str, str]]
     ) -> None:
-        """Note who falls silent together."""
+        """Record the peers that became unresponsive in the same tick as most others."""
         observer.ticks_since_mass_failure = {
-            n: ticks + 1
-            for n, ticks in observer.ticks_since_mass_failure.items()
+            name: ticks + 1
+            for name, ticks in observer.ticks_since_mass_failure.items()
             if ticks < GRACE_TICKS - 1
         }
-        fallen = [
+        unresponsive = [
             name
             for name, state in changed
             if state in UNRESPONSIVE_STATES
             and before.get(name) not in (*UNRESPONSIVE_STATES, "halted")
             and observer.unseen_ticks.get(name, 0) <= GRACE_TICKS
         ]
-        if len(observer.states) >= 4 and 2 * len(fallen) > len(observer.states):
-            observer.ticks_since_mass_failure |= dict.fromkeys(fallen, 0)
+        if len(observer.states) >= 4 and 2 * len(unresponsive) > len(observer.states):
+            observer.ticks_since_mass_failure |= dict.fromkeys(unresponsive, 0)
 
 
 MIN_SILENT_ROUNDS = 12
@@ -175,17 +190,24 @@ MIN_SCANS = 12
 
 @dataclass(slots=True)
 class _HeartbeatGap:
-    """What an observer saw of somebody last, and since when it heard nothing newer."""
+    """The period during which an observer has seen no newer heartbeat from one peer.
+
+    Attributes:
+        heartbeat: The epoch and sequence number of the newest visible heartbeat.
+        round: The round in which the gap began.
+        scans: The observer's scan count when the gap began.
+        accepted: The epoch and sequence number of the newest heartbeat in the observer's home.
+    """
 
     heartbeat: tuple[str, int]
     round: int
-    scans: int  # of the observer, when it began
+    scans: int
     accepted: tuple[str, int] | None = None
 
 
 @dataclass(slots=True)
 class _GapObserver:
-    """One home on one boot; `looks` are its ticks, `broken` the last that did not look."""
+    """The heartbeat gaps seen by one home during one boot; `scans` counts its ticks."""
 
     home: Home
     boot: str
@@ -195,16 +217,19 @@ class _GapObserver:
 
 
 class FailureDetectionChecker(Checker):
-    """Whoever has gone silent for long is told dead by everybody who goes on looking.
+    """Check that every running observer reports a long-unresponsive peer as dead.
 
-    Silent is of whom an observer could see, and believed, no newer heartbeat in twelve rounds, in
-    whose ticks it looked, with no boot of the observer in between: the detector says dead at 2.4
-    intervals, or later where beats came slowly before, and whoever doubts itself, maybe several
-    times, says so three looks later. Halted is said instead of dead while a halt covers it. Not
-    demanded about hostile members (who may have been heard in what a fault wrote), about who left,
-    nor about whom the observer's roster does not name.
+    A peer is unresponsive if the observer has seen and accepted no newer heartbeat for twelve
+    rounds of successful scans without a reboot. That leaves a margin: the detector's threshold is
+    2.4 intervals, or more after slow heartbeats, and an observer that suspects its own connection
+    waits three more scans, possibly several times.
+
+    A peer under a halt may be reported as halted instead. Hostile peers are exempt, because a fault
+    may have written heartbeats for them. So are peers that left or are missing from the observer's
+    roster.
     """
 
+    name = "noticed"
     has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
@@ -214,56 +239,57 @@ class FailureDetectionChecker(Checker):
     def before_operation(self, instance: Instance, operation: str) -> None:
         if operation != "tick" or not instance.honest:
             return
-        mine = self._get_observer(instance)
-        round_ = self.world.round
-        for name, beat in instance.genuine_heartbeats.items():
-            last = mine.gaps.get(name)
-            seen = (beat.epoch, beat.seq)
+        observer = self._get_observer(instance)
+        round_number = self.world.round
+        for name, heartbeat in instance.genuine_heartbeats.items():
+            last = observer.gaps.get(name)
+            position = (heartbeat.epoch, heartbeat.seq)
             if last is None:
-                mine.gaps[name] = _HeartbeatGap(seen, round_, mine.scans)
-            elif last.heartbeat[0] != beat.epoch or last.heartbeat[1] < beat.seq:
-                last.heartbeat = seen
-                last.round = round_
-                last.scans = mine.scans
+                observer.gaps[name] = _HeartbeatGap(position, round_number, observer.scans)
+            elif last.heartbeat[0] != heartbeat.epoch or last.heartbeat[1] < heartbeat.seq:
+                last.heartbeat = position
+                last.round = round_number
+                last.scans = observer.scans
 
     def _get_observer(self, instance: Instance) -> _GapObserver:
-        """The one of before, unless its home or its machine began anew: then all silences did."""
-        mine = self._observers.get(instance)
+        """Return the peer's observer state, restarting all gaps after a restore or reboot."""
+        observer = self._observers.get(instance)
         boot = instance.clock.boot_id()
-        round_ = self.world.round
-        if mine is None or mine.home is not instance.home or mine.boot != boot:
-            known = {} if mine is None else mine.gaps
-            silences = {
-                name: _HeartbeatGap(one.heartbeat, round_, 0) for name, one in known.items()
+        round_number = self.world.round
+        if observer is None or observer.home is not instance.home or observer.boot != boot:
+            previous_gaps = {} if observer is None else observer.gaps
+            gaps = {
+                name: _HeartbeatGap(gap.heartbeat, round_number, 0)
+                for name, gap in previous_gaps.items()
             }
-            mine = self._observers[instance] = _GapObserver(instance.home, boot, silences)
-        return mine
+            observer = self._observers[instance] = _GapObserver(instance.home, boot, gaps)
+        return observer
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
-        mine = self._observers.get(instance)
-        if operation != "tick" or not instance.honest or mine is None:
+        observer = self._observers.get(instance)
+        if operation != "tick" or not instance.honest or observer is None:
             return
-        if mine.home is not instance.home:
+        if observer.home is not instance.home:
             return
         report = instance.report
-        round_ = self.world.round
-        mine.scans += 1
-        ended = instance.failure is None and report is not None and report.human is None
-        if report is None or not ended or report.state == "paused":
-            mine.last_failed_scan = mine.scans
-        believed = instance.neighbours
-        broken = mine.last_failed_scan
-        for name, silence in mine.gaps.items():
-            row = believed.get(name)
-            last = silence.accepted
+        round_number = self.world.round
+        observer.scans += 1
+        completed = instance.failure is None and report is not None and report.human is None
+        if report is None or not completed or report.state == "paused":
+            observer.last_failed_scan = observer.scans
+        neighbours = instance.neighbours
+        last_failed_scan = observer.last_failed_scan
+        for name, gap in observer.gaps.items():
+            row = neighbours.get(name)
+            last = gap.accepted
             if row is not None and (last is None or last[1] != row[2] or last[0] != row[1]):
-                silence.accepted = row[1:3]
-                silence.round = round_
-                silence.scans = mine.scans - 1
-            rounds = round_ - silence.round
+                gap.accepted = row[1:3]
+                gap.round = round_number
+                gap.scans = observer.scans - 1
+            rounds = round_number - gap.round
             if rounds < MIN_SILENT_ROUNDS or name == instance.name:
                 continue
-            if mine.scans - max(silence.scans, broken) >= MIN_SCANS:
+            if observer.scans - max(gap.scans, last_failed_scan) >= MIN_SCANS:
                 self._check_reported_dead(instance, name, rounds)
 
     def _check_reported_dead(self, instance: Instance, name: str, rounds: int) -> None:
@@ -280,49 +306,58 @@ class FailureDetectionChecker(Checker):
         if row[0] not in ("dead", "halted"):
             self.fail(
                 instance.name,
-                f"still calls {name} {row[0]}, of whom it saw nothing in {rounds} rounds",
+                f"still considers {name} {row[0]} after {rounds} rounds without a heartbeat",
             )
-        told = db.read_one(
+        notice = db.read_one(
             "SELECT 1 FROM concern WHERE key = ? AND resolved IS NULL", f"dead:{name}"
         )
-        if row[0] == "dead" and told is None:
-            self.fail(instance.name, f"has {name} down as dead, and tells nobody")
+        if row[0] == "dead" and notice is None:
+            self.fail(instance.name, f"marked {name} as dead but opened no notice")
 
 
 class RecoveryChecker(Checker):
-    """At the end whoever was unwell is well, and all know it; nobody was told more than was due.
+    """Check that all health issues end up resolved everywhere, without excessive alerts.
 
-    Of one trouble a peer publishes an alert, its end, and one for each day that it lasted or became
-    worse: eight times each at most. What a home forgot because it went back to a backup is not
-    counted.
+    For one issue, a peer publishes an alert, an all-clear, and a reminder when the issue lasts
+    another day or gets worse, at most eight times each. Homes that were restored from a backup are
+    not checked.
     """
 
+    name = "recovered"
+
     def on_run_end(self) -> None:
-        members = [one for one in self.world.list_honest_members() if one.powered_on and one.checks]
-        for one in members:
-            if not one.cloned_epochs:
-                self._check_own_alerts(one)
-                self._check_remote_notices(one)
+        members = [
+            member
+            for member in self.world.list_honest_members()
+            if member.powered_on and member.checks
+        ]
+        for member in members:
+            if not member.cloned_epochs:
+                self._check_own_alerts(member)
+                self._check_remote_notices(member)
 
     def _check_own_alerts(self, instance: Instance) -> None:
         if self.world.quiet and (rows := instance.home.health_issues.list_all()):
-            self.fail(instance.name, f"still has the trouble {rows[0].key}")
-        told: Counter[str] = Counter()
-        for id_, data in instance.home.db.read(
+            self.fail(instance.name, f"still has health issue {rows[0].key}")
+        alert_counts: Counter[str] = Counter()
+        for item_id, data in instance.home.db.read(
             "SELECT id, data FROM item WHERE mine = 1 AND auto = 1 AND kind = 'alert'"
         ):
-            told[canonical.decode(data).get("re") or id_] += 1
-        for id_, times in told.items():
+            alert_counts[canonical.decode(data).get("re") or item_id] += 1
+        for item_id, times in alert_counts.items():
             if times > 2 * MAX_ALERTS + 1:
-                self.fail(instance.name, f"told {times} times of the trouble {id_[:8]}")
+                self.fail(instance.name, f"published {times} alerts for health issue {item_id[:8]}")
 
     def _check_remote_notices(self, instance: Instance) -> None:
-        mine = f"item:{instance.identity.address}:"
+        prefix = f"item:{instance.identity.address}:"
         for other in self.world.list_honest_members() if self.world.quiet else ():
-            for concern in other.home.notices.list_open():
-                about = concern.key.removeprefix(mine)
-                if about != concern.key and self._is_automatic(instance, about):
-                    self.fail(other.name, f"believes that {instance.name} is unwell: {about[:8]}")
+            for notice in other.home.notices.list_open():
+                alert_id = notice.key.removeprefix(prefix)
+                if alert_id != notice.key and self._is_automatic(instance, alert_id):
+                    self.fail(
+                        other.name,
+                        f"still has an open notice for alert {alert_id[:8]} from {instance.name}",
+                    )
 
     def _is_automatic(self, instance: Instance, item_id: str) -> bool:
         row = instance.home.db.read_one("SELECT auto FROM item WHERE id = ? AND mine = 1", item_id)

@@ -1,4 +1,4 @@
-"""What is written arrives: nothing is lost, nothing twice, nothing half."""
+"""Checkers for message delivery: nothing is lost, duplicated or partially stored."""
 
 from __future__ import annotations
 
@@ -28,13 +28,17 @@ MAX_REPORTED_MESSAGES = 5
 
 
 class DeliveryChecker(Checker):
-    """Every message that an honest author still holds is processed by each honest reader.
+    """Check that every honest recipient processes every message from an honest author.
 
-    A message to all is for every honest member, also for whoever joined later. And what somebody
-    sent is in their home: after a send that ended well, and at the end still. Not demanded of
-    messages whose author or reader is hostile or has left, of those that a home which went back in
-    time does not hold any more (`sure` in the ledger), nor of those that expired or had their year.
+    A broadcast must reach every honest member, including those who join later. A message must also
+    be in its author's home after a successful send and at the end of the run.
+
+    Messages are exempt if their author or recipient is hostile or has left, if a restored home no
+    longer has them (see `Message.guaranteed`), or if they have expired or passed the one-year
+    retention.
     """
+
+    name = "lost"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -42,8 +46,8 @@ class DeliveryChecker(Checker):
 
     def before_operation(self, instance: Instance, operation: str) -> None:
         if operation == "send":
-            held = (instance.home, instance.newest_row_id(1))
-            self._sending.setdefault(instance, []).append(held)
+            snapshot = (instance.home, instance.newest_row_id(1))
+            self._sending.setdefault(instance, []).append(snapshot)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         if operation != "send":
@@ -54,69 +58,75 @@ class DeliveryChecker(Checker):
             and instance.home is home
             and instance.newest_row_id(1) == newest
         ):
-            self.fail(instance.name, "a send ended well, and its home holds no new message")
+            self.fail(instance.name, "a send succeeded but stored no new message in the home")
 
     def on_run_end(self) -> None:
-        if self.world.quiet:  # a shortened run has no quiet phase
+        if self.world.quiet:  # A minimised run may have no quiet phase.
             self._check_all_processed()
         for author in self.world.list_honest_members():
-            held = set(self.world.list_own_item_ids(author))
+            stored_ids = set(self.world.list_own_item_ids(author))
             for message in self.world.ledger.messages.values():
-                if message.author == author.name and message.guaranteed and message.id not in held:
+                if (
+                    message.author == author.name
+                    and message.guaranteed
+                    and message.id not in stored_ids
+                ):
                     if self.is_past_retention(message):
                         continue
-                    what = (
+                    label = (
                         f"{message.kind} {message.id[:8]} to {message.to} (round {message.round})"
                     )
-                    self.fail(author.name, f"its own {what} is not in its home any more")
+                    self.fail(author.name, f"lost its own {label} from its home")
 
     def _check_all_processed(self) -> None:
-        readers = [one for one in self.world.list_honest_members() if one.powered_on]
-        authors = {one.name: one for one in readers}
+        recipients = [member for member in self.world.list_honest_members() if member.powered_on]
+        authors = {member.name: member for member in recipients}
         missing = [
-            (message, reader)
+            (message, recipient)
             for message in self.world.ledger.messages.values()
             if message.guaranteed and message.author in authors
-            for reader in readers
-            if reader.name != message.author
-            and message.to in (ALL, reader.name)
-            and not reader.processed[message.id]
-            and not _is_for_former_holder(message, reader)
+            for recipient in recipients
+            if recipient.name != message.author
+            and message.to in (ALL, recipient.name)
+            and not recipient.processed[message.id]
+            and not _is_for_former_holder(message, recipient)
             and not self._is_expired(message, authors[message.author])
         ]
         if not missing:
             return
         lines = [
             f"{message.kind} {message.id[:8]} of {message.author} (round {message.round})"
-            f" to {message.to} never processed by {reader.name}:"
-            f" {self._describe_progress(message, authors[message.author], reader)}"
-            for message, reader in missing[:MAX_REPORTED_MESSAGES]
+            f" to {message.to} never processed by {recipient.name}:"
+            f" {self._describe_progress(message, authors[message.author], recipient)}"
+            for message, recipient in missing[:MAX_REPORTED_MESSAGES]
         ]
-        more = (
+        suffix = (
             f"; and {len(missing) - MAX_REPORTED_MESSAGES} more"
             if len(missing) > MAX_REPORTED_MESSAGES
             else ""
         )
-        self.fail(missing[0][1].name, "; ".join(lines) + more)
+        self.fail(missing[0][1].name, "; ".join(lines) + suffix)
 
     def _is_expired(self, message: Message, author: Instance) -> bool:
         row = author.home.db.read_one("SELECT state FROM item WHERE id = ?", message.id)
         return self.is_past_retention(message) or (row is not None and row[0] == "expired")
 
     def _describe_progress(self, message: Message, author: Instance, recipient: Instance) -> str:
-        """How far it came: author's home, page, share, reader's journal."""
+        """Describe how far a message got: author's home, page, shared folder, recipient's home."""
         row = author.home.db.read_one(
             "SELECT state, epoch, seq, audience FROM item WHERE id = ? AND mine = 1", message.id
         )
         if row is None:
-            return "not even in its author's home"
+            return "missing from its author's home"
         state, epoch, seq, audience = row
         if epoch is None:
             return f"{state} in its author's home{self._describe_stopped_stream(author, audience)}"
+        page = self._describe_page(author, epoch, seq, audience)
+        copies = self._describe_shared_copies(author, recipient, message, epoch[:8], seq)
+        stored = self._describe_recipient_state(author, recipient, message, epoch, seq, audience)
         return (
-            f"page {seq} of epoch {epoch[:8]} ({self._describe_page(author, epoch, seq, audience)}),"
-            f" in the shared folder: {self._describe_shared_copies(author, recipient, message, epoch[:8], seq)},"
-            f" journal: {self._describe_recipient_state(author, recipient, message, epoch, seq, audience)}"
+            f"page {seq} of epoch {epoch[:8]} ({page}), in the shared folder: {copies},"
+            f" at the recipient: {stored}"
         )
 
     def _describe_stopped_stream(self, author: Instance, audience: str) -> str:
@@ -132,22 +142,25 @@ class DeliveryChecker(Checker):
             *(epoch, audience, seq),
         )
         if row is None:
-            return "its author does not hold it"
-        words = ["placed" if row[0] else "not placed", "receipted" if row[1] else "open"]
-        return " ".join([*words, f"refused by {row[2]}"] if row[2] else words)
+            return "missing from its author's home"
+        states = [
+            "written" if row[0] else "not written",
+            "acknowledged" if row[1] else "unacknowledged",
+        ]
+        return " ".join([*states, f"refused by {row[2]}"] if row[2] else states)
 
     def _describe_shared_copies(
         self, author: Instance, recipient: Instance, message: Message, epoch8: str, seq: int
     ) -> str:
         to = message.to
-        found = [
-            name.location
+        locations = [
+            page.location
             for path in self.world.drive.list_files(f"peers/{recipient.name}/inbox")
             | self.world.drive.list_files(f"peers/{author.name}/outbox")
-            if (name := parse_page_path(path)) is not None
-            and (name.author, name.to, name.epoch8, name.seq) == (author.name, to, epoch8, seq)
+            if (page := parse_page_path(path)) is not None
+            and (page.author, page.to, page.epoch8, page.seq) == (author.name, to, epoch8, seq)
         ]
-        return " and ".join(found) or "nowhere"
+        return " and ".join(locations) or "nowhere"
 
     def _describe_recipient_state(
         self,
@@ -159,29 +172,31 @@ class DeliveryChecker(Checker):
         audience: str,
     ) -> str:
         db = recipient.home.db
-        words = []
+        facts = []
         item = db.read_one(
             "SELECT state, seq, tries FROM item WHERE id = ? AND mine = 0", message.id
         )
-        words.append("no item" if item is None else f"item {item[0]} at page {item[1]}")
+        facts.append("no item" if item is None else f"item {item[0]} at page {item[1]}")
         stream = db.read_one(
             "SELECT n, received, floor, frozen, over, announced FROM stream"
             " WHERE author = ? AND epoch = ? AND audience = ?",
             *(author.identity.address, epoch, audience),
         )
         if stream is None:
-            return f"{words[0]}, no stream"
-        held = db.read_one("SELECT refused FROM page WHERE stream = ? AND seq = ?", stream[0], seq)
-        words.append("no page" if held is None else f"page held{f' {held[0]}' if held[0] else ''}")
-        words.append(f"received to {stream[1]}")
-        words += [f"frozen {stream[3]}"] if stream[3] else []
-        words += ["over"] if stream[4] else []
-        words += [f"announced to {stream[5]}"] if audience == ALL else []
-        return ", ".join(words)
+            return f"{facts[0]}, no stream"
+        page = db.read_one("SELECT refused FROM page WHERE stream = ? AND seq = ?", stream[0], seq)
+        facts.append(
+            "no page" if page is None else f"page stored{f' {page[0]}' if page[0] else ''}"
+        )
+        facts.append(f"received up to page {stream[1]}")
+        facts += [f"frozen {stream[3]}"] if stream[3] else []
+        facts += ["stream ended"] if stream[4] else []
+        facts += [f"announced up to page {stream[5]}"] if audience == ALL else []
+        return ", ".join(facts)
 
 
 def _is_for_former_holder(message: Message, recipient: Instance) -> bool:
-    """Whether it was encrypted for who had the reader's name before: nobody else can open it."""
+    """Return whether a message was encrypted for the previous holder of the recipient's name."""
     return (
         recipient.reuses_name
         and message.kind == ENCRYPTED
@@ -190,19 +205,19 @@ def _is_for_former_holder(message: Message, recipient: Instance) -> bool:
 
 
 class ExactlyOnceChecker(Checker):
-    """The effects of an item are committed at most once in a home, and never without its mark.
+    """Check that an item's effects are committed once, together with its processed mark.
 
-    At every commit, by counting; at the end also by what each home holds: what is marked processed
-    and what had its effects are the same items, and no question has two automatic answers of one
-    home, unless its agent has handlers of its own.
+    Effects are counted at every commit. At the end, the items marked as processed must be exactly
+    those whose effects were committed. No home may answer a question automatically twice, unless it
+    has custom handlers.
     """
+
+    name = "twice"
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
         times = instance.processed[item_id]
         if times > 1:
-            self.fail(
-                instance.name, f"item {item_id[:8]} had its effects {times} times in one home"
-            )
+            self.fail(instance.name, f"committed the effects of item {item_id[:8]} {times} times")
 
     def on_run_end(self) -> None:
         for instance in self.world.list_honest_members():
@@ -216,22 +231,31 @@ class ExactlyOnceChecker(Checker):
             " WHERE mine = 0 AND state = 'processed' AND understood = 1"
         )
         marked = {
-            id_
-            for id_, kind, audience, author, stream in rows
-            # What another cluster answered to all came in a relay, which is what was processed.
+            item_id
+            for item_id, kind, audience, author, stream in rows
+            # A broadcast from another cluster arrives in a relay, which is the processed item.
             if (stream is not None or not instance.is_remote_address(author))
-            # What was encrypted for the former holder of a name has no effects at the next one.
-            and (kind != ENCRYPTED or instance.read_item(id_, audience)["kind"] != ENCRYPTED)
+            # An item encrypted for the previous holder of a name has no effects.
+            and (kind != ENCRYPTED or instance.read_item(item_id, audience)["kind"] != ENCRYPTED)
         }
-        done = {id_ for id_, times in instance.processed.items() if times}
-        for id_ in sorted(marked - done):
+        committed = {item_id for item_id, times in instance.processed.items() if times}
+        for item_id in sorted(marked - committed):
             self.fail(
-                instance.name, f"item {id_[:8]} is marked processed and never had its effects"
+                instance.name,
+                f"item {item_id[:8]} is marked as processed, but its effects were never committed",
             )
         messages = self.world.ledger.messages
-        old = {id_ for id_ in done if id_ in messages and self.is_past_retention(messages[id_])}
-        for id_ in sorted(done - marked - old):
-            self.fail(instance.name, f"item {id_[:8]} had its effects and is not marked processed")
+        expired = {
+            item_id
+            for item_id in committed
+            if item_id in messages and self.is_past_retention(messages[item_id])
+        }
+        for item_id in sorted(committed - marked - expired):
+            self.fail(
+                instance.name,
+                f"the effects of item {item_id[:8]} were committed, but it is not marked as "
+                "processed",
+            )
 
     def _check_single_answers(self, instance: Instance) -> None:
         rows = instance.home.db.read(
@@ -239,26 +263,28 @@ class ExactlyOnceChecker(Checker):
         )
         answered = Counter(instance.read_item(*row).get("re") for row in rows)
         for question, times in answered.items():
-            if times > 1 and question is not None:  # nothing caused what a home writes by itself
+            if times > 1 and question is not None:  # None counts the items that are not replies.
                 self.fail(instance.name, f"question {question[:8]} has {times} automatic answers")
 
 
 class AttachmentChecker(Checker):
-    """No message is in a home before all its files are, whole.
+    """Check that a message is stored only after all its attachments are stored intact.
 
-    Asked of every message of others at the moment it is there. Feeds bring no files.
+    Each direct message is checked on arrival. Feed items are stored without their attachments.
     """
 
+    name = "attached"
+
     def on_items_received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
-        for id_, author in items if instance.honest else ():
-            row = instance.home.db.read_one("SELECT data, audience FROM item WHERE id = ?", id_)
+        for item_id, author in items if instance.honest else ():
+            row = instance.home.db.read_one("SELECT data, audience FROM item WHERE id = ?", item_id)
             if row is None or row[1] == "all":
                 continue
             for file in orjson.loads(row[0]).get("attachments", ()):
                 data = instance.blobs.files.get(file["sha256"])
                 if data is None or sha256(data).hexdigest() != file["sha256"]:
-                    name = f"{file['sha256'][:8]} of {id_[:8]} by {author}"
-                    self.fail(instance.name, f"holds a message without its file {name}")
+                    label = f"{file['sha256'][:8]} of {item_id[:8]} by {author}"
+                    self.fail(instance.name, f"stored a message without its attachment {label}")
 
 
 # (author, epoch, audience, seq) of a page.
@@ -266,13 +292,15 @@ _PagePosition = tuple[str, str, str, int]
 
 
 class ReceiptChecker(Checker):
-    """A receipt covers only pages that its reader's home holds, with every item of theirs.
+    """Check that a receipt acknowledges only pages that are stored with all their items.
 
-    Of each page of an honest author that a receipt newly covers the home holds a row under a digest
-    which that author signed, and every item that its header lists; the head is the digest of the
-    last page, and nothing waits below what it says was processed. Pages below the floor are
-    nobody's duty, and of a refused page the items are not taken.
+    For each newly acknowledged page of an honest author, the home must store a digest that the
+    author signed and every item that the header lists. The receipt's head must be the digest of the
+    last page, and no item may be pending below the position reported as processed. Pages below the
+    stream's floor and the items of refused pages are exempt.
     """
+
+    name = "whole"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -282,62 +310,69 @@ class ReceiptChecker(Checker):
     def on_signed(self, instance: Instance, message: bytes) -> None:
         if b" soma/page/1 " not in message[:40]:
             return
-        said = parse_signed_message(message)
-        if said is not None and said.type == PAGE:
-            body = said.body
-            place = (body["author"], body["epoch"], body["audience"], body["seq"])
-            self._pages.setdefault(place, {})[said.digest] = list_page_item_ids(body)
+        payload = parse_signed_message(message)
+        if payload is not None and payload.type == PAGE:
+            body = payload.body
+            position = (body["author"], body["epoch"], body["audience"], body["seq"])
+            self._pages.setdefault(position, {})[payload.digest] = list_page_item_ids(body)
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         if not instance.honest or parse_receipt_path(path) is None:
             return
         receipt = parse_document(data)
         if receipt is None:
-            self.fail(instance.name, f"wrote {path}, which is no receipt")
+            self.fail(instance.name, f"wrote {path}, which is not a valid receipt")
         author = receipt.body["author"]
-        for line in receipt.body["streams"]:
-            if line["audience"] == instance.identity.address:
-                self._check_stream_receipt(instance, author, line)
+        for entry in receipt.body["streams"]:
+            if entry["audience"] == instance.identity.address:
+                self._check_stream_receipt(instance, author, entry)
 
     def _check_stream_receipt(self, instance: Instance, author: str, entry: dict[str, Any]) -> None:
-        home, looked = self._checked.get(instance, (None, set()))
+        home, checked = self._checked.get(instance, (None, set()))
         if home is not instance.home:
-            looked = set()
-            self._checked[instance] = (instance.home, looked)
-        said = f"its receipt for {strip_cluster(author)} (epoch {entry['epoch'][:8]})"
+            checked = set()
+            self._checked[instance] = (instance.home, checked)
+        label = f"its receipt for {strip_cluster(author)} (epoch {entry['epoch'][:8]})"
         stream = instance.home.db.read_one(
             "SELECT n, max(floor, kept) FROM stream"
             " WHERE author = ? AND key = ? AND epoch = ? AND audience = ?",
             *(author, entry["key"], entry["epoch"], entry["audience"]),
         )
         if stream is None:
-            self.fail(instance.name, f"{said} is of a stream that it never saw")
-        n, floor = stream
-        rows = instance.home.db.read("SELECT seq, digest, refused FROM page WHERE stream = ?", n)
+            self.fail(instance.name, f"{label} refers to an unknown stream")
+        stream_id, floor = stream
+        rows = instance.home.db.read(
+            "SELECT seq, digest, refused FROM page WHERE stream = ?", stream_id
+        )
         pages = {row[0]: (row[1], row[2]) for row in rows}
         covered = list(range(max(floor, 1), entry["received"] + 1))
         for low, high in entry.get("have", ()):
             covered += range(low, high + 1)
         for seq in covered:
-            place = (author, entry["epoch"], entry["audience"], seq)
-            if place in looked:
+            position = (author, entry["epoch"], entry["audience"], seq)
+            if position in checked:
                 continue
             if seq not in pages:
-                self.fail(instance.name, f"{said} covers page {seq}, which it does not hold")
-            self._check_page_items(instance, place, *pages[seq], said)
-            looked.add(place)
+                self.fail(instance.name, f"{label} acknowledges page {seq}, which is not stored")
+            self._check_page_items(instance, position, *pages[seq], label)
+            checked.add(position)
         row = instance.home.db.read_one(
             "SELECT min(seq) FROM item WHERE stream = ? AND state = 'new' AND seq <= ?",
-            *(n, entry["processed"]),
+            *(stream_id, entry["processed"]),
         )
         if row is not None and row[0] is not None:
             self.fail(
-                instance.name, f"{said} says processed to {entry['processed']}, and {row[0]} waits"
+                instance.name,
+                f"{label} reports pages up to {entry['processed']} as processed, but page "
+                f"{row[0]} is pending",
             )
         head = entry.get("head")
         last = entry["received"]
         if head is not None and last in pages and pages[last][0] != head:
-            self.fail(instance.name, f"{said} names another page {last} than it holds")
+            self.fail(
+                instance.name,
+                f"{label} has a digest for page {last} that differs from the stored page",
+            )
 
     def _check_page_items(
         self,
@@ -352,10 +387,15 @@ class ReceiptChecker(Checker):
             return
         ids = self._pages.get(position, {}).get(digest)
         if ids is None:
-            self.fail(instance.name, f"{label} covers a page {position[3]} that nobody signed")
-        for id_ in ids:
-            row = instance.home.db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 0", id_)
+            self.fail(
+                instance.name,
+                f"{label} acknowledges a page {position[3]} that its author never signed",
+            )
+        for item_id in ids:
+            row = instance.home.db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 0", item_id)
             if row is None:
                 self.fail(
-                    instance.name, f"{label} covers page {position[3]} without its item {id_[:8]}"
+                    instance.name,
+                    f"{label} acknowledges page {position[3]}, but item {item_id[:8]} is not "
+                    "stored",
                 )

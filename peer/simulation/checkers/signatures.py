@@ -1,4 +1,4 @@
-"""Nobody speaks for somebody else, or says two things at one place."""
+"""Checkers for forgery, equivocation, replay and write ordering."""
 
 from __future__ import annotations
 
@@ -33,13 +33,15 @@ from peer.storage import Home
 
 
 class ForgeryChecker(Checker):
-    """Whatever a home takes was written by whom it names, for whoever took it, and by a member.
+    """Check that a home accepts only data that the named member wrote for that recipient.
 
-    Every item of an honest author that a home holds stands in the ledger under that very author and
-    for that very reader; its bytes have its id; its stream's key is one that a steward admitted for
-    its author. Nothing is processed that the home does not hold as received. Every receipt and
-    every heartbeat of somebody honest that a home believes is one that their key signed.
+    Every stored item of an honest author must be in the ledger with that author and recipient. Its
+    bytes must hash to its id, and a steward must have admitted its stream's key for the author.
+    Only received items may be processed. Every accepted receipt and heartbeat of an honest peer
+    must have been signed with that peer's key.
     """
+
+    name = "forged"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -48,92 +50,108 @@ class ForgeryChecker(Checker):
         self._signed: set[tuple[str, str, int, str]] = set()
 
     def on_signed(self, instance: Instance, message: bytes) -> None:
-        said = parse_signed_message(message) if b" soma/page/1 " not in message[:40] else None
-        if said is not None and said.type == HEARTBEAT:
-            self._signed.add((instance.name, said.body["epoch"], said.body["seq"], ""))
-        elif said is not None and said.type == RECEIPT:
-            body = said.body
+        payload = parse_signed_message(message) if b" soma/page/1 " not in message[:40] else None
+        if payload is not None and payload.type == HEARTBEAT:
+            self._signed.add((instance.name, payload.body["epoch"], payload.body["seq"], ""))
+        elif payload is not None and payload.type == RECEIPT:
+            body = payload.body
             self._signed.add((instance.name, body["reader_epoch"], body["n"], body["author"]))
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         if not instance.honest:
             return
         db = instance.home.db
-        me = instance.identity.address
+        own_address = instance.identity.address
         for name, epoch, seq, _ in instance.neighbours.values():
             if (name, epoch, seq, "") not in self._signed and self._is_honest(name):
-                self.fail(instance.name, f"believes heartbeat {seq} of {name}, who never signed it")
+                self.fail(instance.name, f"accepted heartbeat {seq}, which {name} never signed")
         if not instance.has_changed(self.name, "receipt"):
             return
-        for reader, epoch, n in db.read("SELECT reader, epoch, n FROM receipt"):
-            name = strip_cluster(reader)
-            there = self._get_checker_for(reader)
-            if (name, epoch, n, me) not in there._signed and there._is_honest(name):
-                self.fail(instance.name, f"believes receipt {n} of {name}, who never signed it")
+        for recipient, epoch, number in db.read("SELECT reader, epoch, n FROM receipt"):
+            name = strip_cluster(recipient)
+            checker = self._get_checker_for(recipient)
+            if (name, epoch, number, own_address) not in checker._signed and checker._is_honest(
+                name
+            ):
+                self.fail(instance.name, f"accepted receipt {number}, which {name} never signed")
 
     def _get_checker_for(self, address: str) -> ForgeryChecker:
-        """The checker that sees what a peer signs: of another cluster, that of its world."""
+        """Return the checker that observes the signatures of the peer's cluster."""
         world = self.world.linked.get(address.partition("@")[2], self.world)
-        return next(one for one in world.checkers if isinstance(one, ForgeryChecker))
+        return next(checker for checker in world.checkers if isinstance(checker, ForgeryChecker))
 
     def _is_honest(self, name: str) -> bool:
-        one = self.world.instances.get(name)
-        return one is None or one.honest
+        member = self.world.instances.get(name)
+        return member is None or member.honest
 
     def on_items_received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
-        marks = ", ".join("?" * len(items))
+        placeholders = ", ".join("?" * len(items))
         rows = instance.home.db.read(
             "SELECT item.id, item.author, item.audience, item.data, stream.author, stream.key,"
             " stream.audience FROM item LEFT JOIN stream ON item.stream = stream.n"
-            f" WHERE item.mine = 0 AND item.id IN ({marks})",
-            *(id_ for id_, _ in items),
+            f" WHERE item.mine = 0 AND item.id IN ({placeholders})",
+            *(item_id for item_id, _ in items),
         )
-        for id_, author, audience, data, writer, key, line in rows:
-            self._check_item_genuine(instance, id_, author, data)
-            if (author, audience) != (writer, line):
-                self.fail(instance.name, f"item {id_[:8]} of {author} came in a page of {writer}")
+        for item_id, author, audience, data, writer, key, stream_audience in rows:
+            self._check_item_genuine(instance, item_id, author, data)
+            if (author, audience) != (writer, stream_audience):
+                self.fail(
+                    instance.name, f"item {item_id[:8]} of {author} came in a page of {writer}"
+                )
             if audience not in (ALL, instance.identity.address):
                 self.fail(
-                    instance.name, f"item {id_[:8]} of {author} was taken, but is {audience}'s"
+                    instance.name,
+                    f"accepted item {item_id[:8]} of {author}, which is addressed to {audience}",
                 )
             if not self._was_admitted(strip_cluster(author), key):
-                self.fail(instance.name, f"item {id_[:8]} under a key never admitted for {author}")
+                self.fail(
+                    instance.name,
+                    f"accepted item {item_id[:8]} under a key that was never admitted for {author}",
+                )
 
     def on_item_processed(self, instance: Instance, item_id: str) -> None:
         row = instance.home.db.read_one("SELECT mine, state FROM item WHERE id = ?", item_id)
         if row is None or row[0]:
-            what = "its own item" if row else "an item that its home does not hold"
-            self.fail(instance.name, f"processed {what}, {item_id[:8]}")
+            label = "its own item" if row else "an item that is not in its home"
+            self.fail(instance.name, f"processed {label}, {item_id[:8]}")
 
     def _check_item_genuine(
         self, instance: Instance, item_id: str, author: str, data: bytes
     ) -> None:
         if compute_item_id(data) != item_id or orjson.loads(data)["author"] != author:
             self.fail(
-                instance.name, f"item {item_id[:8]} of {author} has bytes that are not its own"
+                instance.name,
+                f"the content of item {item_id[:8]} does not match its id or author {author}",
             )
         name = strip_cluster(author)
         message = self.world.ledger.messages.get(item_id)
         if message is not None:
             if message.author != name:
-                self.fail(instance.name, f"item {item_id[:8]} is {message.author}'s, not {name}'s")
+                self.fail(
+                    instance.name,
+                    f"item {item_id[:8]} is attributed to {name} but was written by "
+                    f"{message.author}",
+                )
             if message.to not in (ALL, instance.name):
-                self.fail(instance.name, f"item {item_id[:8]} of {name} was for {message.to}")
+                self.fail(
+                    instance.name,
+                    f"accepted item {item_id[:8]} of {name}, which is addressed to {message.to}",
+                )
             return
         writer = self.world.instances.get(name)
         if writer is None:
-            self.fail(instance.name, f"item {item_id[:8]} is of {author}, whom nobody knows")
+            self.fail(instance.name, f"item {item_id[:8]} has an unknown author, {author}")
         if writer.honest and not self._has_written(name, item_id):
             self.fail(instance.name, f"item {item_id[:8]} was never written by {author}")
 
     def _has_written(self, name: str, item_id: str) -> bool:
-        """Whether its home holds it: the ledger learns of it when its tick or send has ended."""
-        homes = [self.world.instances[name], self.world.clones.get(name)]
+        """Return whether the author's home has the item, which the ledger may not list yet."""
+        copies = [self.world.instances[name], self.world.clones.get(name)]
         return any(
-            one.home.db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 1", item_id)
+            member.home.db.read_one("SELECT 1 FROM item WHERE id = ? AND mine = 1", item_id)
             is not None
-            for one in homes
-            if one is not None
+            for member in copies
+            if member is not None
         )
 
     def _was_admitted(self, name: str, key: str) -> bool:
@@ -144,38 +162,44 @@ class ForgeryChecker(Checker):
                 roster = parse_document(data)
                 if roster is not None and roster.type == ROSTER:
                     self._admitted |= {
-                        (member["name"], known["key"])
+                        (member["name"], entry["key"])
                         for member in roster.body["members"]
-                        for known in member["keys"]
+                        for entry in member["keys"]
                     }
         return (name, key) in self._admitted
 
 
 class SequenceNumberChecker(Checker):
-    """No two different things under one number of one key reach the shared folder.
+    """Check that a key never publishes two different documents with one sequence number.
 
-    A page is numbered in (epoch, audience), a heartbeat in its epoch, a receipt in (epoch, author).
-    What was signed in a transaction that was rolled back has left nobody's memory and does not
-    count. Not demanded of hostile peers, nor in epochs that existed in two homes.
+    Pages are numbered per (epoch, audience), heartbeats per epoch and receipts per (epoch, author).
+    A document signed in a rolled-back transaction never left memory and does not count. Hostile
+    peers and epochs that existed in two homes are exempt.
     """
+
+    name = "numbers"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._digests: dict[tuple[Any, ...], str] = {}
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
-        said = parse_document(data)
-        number = None if said is None else _get_sequence_key(said.type, said.body)
-        if said is None or number is None:
+        payload = parse_document(data)
+        sequence_key = None if payload is None else _get_sequence_key(payload.type, payload.body)
+        if payload is None or sequence_key is None:
             return
-        before = self._digests.setdefault(number, said.digest)
-        if before != said.digest and instance.honest and number[2] not in instance.cloned_epochs:
-            what = " ".join(str(word)[:24] for word in number[:1] + number[2:])
-            self.fail(instance.name, f"places two different documents as {what}")
+        first_digest = self._digests.setdefault(sequence_key, payload.digest)
+        if (
+            first_digest != payload.digest
+            and instance.honest
+            and sequence_key[2] not in instance.cloned_epochs
+        ):
+            label = " ".join(str(part)[:24] for part in sequence_key[:1] + sequence_key[2:])
+            self.fail(instance.name, f"wrote two different documents as {label}")
 
 
 def _get_sequence_key(type_: str, body: dict[str, Any]) -> tuple[Any, ...] | None:
-    """What must be unique: the kind, the key, its epoch, and the rest."""
+    """Return the tuple that must be unique for a document: type, key, epoch and position."""
     if type_ == PAGE:
         return "page", body["key"], body["epoch"], body["audience"], body["seq"]
     if type_ == HEARTBEAT:
@@ -186,7 +210,7 @@ def _get_sequence_key(type_: str, body: dict[str, Any]) -> tuple[Any, ...] | Non
 
 
 class _AcceptedNumbers:
-    """What one home believed so far."""
+    """The newest heartbeat and receipt numbers that one home has accepted."""
 
     def __init__(self, home: Home) -> None:
         self.home = home
@@ -196,12 +220,13 @@ class _AcceptedNumbers:
 
 
 class ReplayChecker(Checker):
-    """Nobody believes an older heartbeat or receipt after a newer one.
+    """Check that no peer accepts an older heartbeat or receipt after a newer one.
 
-    In each home the number of a neighbour's heartbeat, and of a reader's receipt, never goes back
-    within an epoch, and an epoch that a neighbour was seen to leave never returns; whoever it is.
+    Within an epoch, the accepted numbers never decrease. An epoch that a neighbour was seen to
+    leave is never accepted again. This also holds for hostile neighbours.
     """
 
+    name = "replayed"
     has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
@@ -211,26 +236,34 @@ class ReplayChecker(Checker):
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         if not instance.honest:
             return
-        known = self._accepted.get(instance)
-        if known is None or known.home is not instance.home:
-            known = self._accepted[instance] = _AcceptedNumbers(instance.home)
+        accepted = self._accepted.get(instance)
+        if accepted is None or accepted.home is not instance.home:
+            accepted = self._accepted[instance] = _AcceptedNumbers(instance.home)
         for name, epoch, seq, _ in instance.neighbours.values():
-            last = known.heartbeats.get(name)
+            last = accepted.heartbeats.get(name)
             if last is not None and last[0] == epoch:
                 if seq < last[1]:
-                    self.fail(instance.name, f"believes heartbeat {seq} of {name} after {last[1]}")
+                    self.fail(
+                        instance.name,
+                        f"accepted heartbeat {seq} of {name} after heartbeat {last[1]}",
+                    )
             elif last is not None:
-                known.ended_epochs.add((name, last[0]))
-            if known.ended_epochs and (name, epoch) in known.ended_epochs:
-                self.fail(instance.name, f"believes a heartbeat of {name} of an epoch that is over")
-            known.heartbeats[name] = (epoch, seq)
+                accepted.ended_epochs.add((name, last[0]))
+            if accepted.ended_epochs and (name, epoch) in accepted.ended_epochs:
+                self.fail(instance.name, f"accepted a heartbeat of {name} from an ended epoch")
+            accepted.heartbeats[name] = (epoch, seq)
         if not instance.has_changed(self.name, "receipt"):
             return
-        for reader, epoch, n in instance.home.db.read("SELECT reader, epoch, n FROM receipt"):
-            newest = known.receipts.get((reader, epoch), 0)
-            if n < newest:
-                self.fail(instance.name, f"believes receipt {n} of {reader} after {newest}")
-            known.receipts[reader, epoch] = n
+        for recipient, epoch, number in instance.home.db.read(
+            "SELECT reader, epoch, n FROM receipt"
+        ):
+            newest = accepted.receipts.get((recipient, epoch), 0)
+            if number < newest:
+                self.fail(
+                    instance.name,
+                    f"accepted receipt {number} of {recipient} after receipt {newest}",
+                )
+            accepted.receipts[recipient, epoch] = number
 
 
 _STORED_FEED_PAGE_SQL = (
@@ -240,14 +273,15 @@ _STORED_FEED_PAGE_SQL = (
 
 
 class ForkDetectionChecker(Checker):
-    """Whoever holds one page and finds another at the same position has evidence after that tick.
+    """Check that a peer records evidence when it sees two different pages at one position.
 
-    Held is a page in the journal; found is a genuine one with another digest, in the finder's inbox
-    at its own name, before a tick that runs through and that no trouble kept from reading it. Then
-    the home holds `double-use` against the author, whoever it is: a hostile one, or one whose home
-    existed twice. And no feed goes on of which a page is held that is not the one that a heartbeat
-    named as its head.
+    Suppose that a home stores one page, and its inbox holds a genuine page with another digest
+    under the correct name. After a completed tick that could read that file, the home must have
+    `double-use` evidence against the author, whether the author is hostile or was cloned. Likewise,
+    a feed must be frozen if a stored page differs from the head that a heartbeat announced.
     """
+
+    name = "fork"
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -262,11 +296,11 @@ class ForkDetectionChecker(Checker):
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         if operation == "tick" and instance.honest and instance.failure is None:
             self._check_feeds_frozen(instance)
-        found = self._forks.pop(instance, set()) if operation == "tick" else set()
+        forks = self._forks.pop(instance, set()) if operation == "tick" else set()
         report = instance.report
-        if not found or report is None or report.human is not None:
+        if not forks or report is None or report.human is not None:
             return
-        for author, key, seq, path in sorted(found):
+        for author, key, seq, path in sorted(forks):
             if instance.view.interceptors.was_hidden(path):
                 continue
             row = instance.home.db.read_one(
@@ -274,43 +308,47 @@ class ForkDetectionChecker(Checker):
                 *(author, key),
             )
             if row is None:
-                self.fail(instance.name, f"met two pages {seq} of {author} and says nothing")
+                self.fail(
+                    instance.name,
+                    f"saw two versions of page {seq} of {author} but recorded no evidence",
+                )
 
     def _find_conflicting_heads(self, instance: Instance) -> list[tuple[bytes, str, str, int]]:
-        """(digest of a new heartbeat, author, epoch, seq) where it names another page."""
+        """Return (heartbeat digest, author, epoch, seq) for heads that contradict a stored page."""
         heads = [
             (name, *head)
             for name, data in instance.visible_heartbeats.items()
             for head in _parse_feed_heads(data)
         ]
-        found = []
-        for name, digest, epoch, seq, page in heads:
+        conflicts = []
+        for name, digest, epoch, seq, page_digest in heads:
             other = self.world.instances.get(name)
             if other is None:
                 continue
-            place = (other.identity.address, epoch, seq)
-            held = instance.home.db.read_one(f"SELECT digest {_STORED_FEED_PAGE_SQL}", *place)
+            position = (other.identity.address, epoch, seq)
+            stored = instance.home.db.read_one(f"SELECT digest {_STORED_FEED_PAGE_SQL}", *position)
             if (
-                held is not None
-                and held[0] != page
+                stored is not None
+                and stored[0] != page_digest
                 and digest not in self._list_accepted_heartbeats(instance)
             ):
-                found.append((digest, *place))
-        return found
+                conflicts.append((digest, *position))
+        return conflicts
 
     def _check_feeds_frozen(self, instance: Instance) -> None:
-        """Whoever believed such a heartbeat takes nothing more from that feed."""
+        """Fail if the peer accepted a conflicting feed head but did not freeze that feed."""
         heads = self._heads.pop(instance, [])
         db = instance.home.db
-        believed = self._list_accepted_heartbeats(instance) if heads else set()
-        for digest, *place in heads:
-            if digest in believed and db.read_one(
-                f"SELECT 1 {_STORED_FEED_PAGE_SQL} AND frozen IS NULL", *place
+        accepted = self._list_accepted_heartbeats(instance) if heads else set()
+        for digest, *position in heads:
+            if digest in accepted and db.read_one(
+                f"SELECT 1 {_STORED_FEED_PAGE_SQL} AND frozen IS NULL", *position
             ):
-                author, _, seq = place
+                author, _, seq = position
                 self.fail(
                     instance.name,
-                    f"holds another page {seq} of the feed of {author} than it was told of",
+                    f"did not freeze the feed of {author} although page {seq} differs from the "
+                    "announced head",
                 )
 
     def _list_accepted_heartbeats(self, instance: Instance) -> set[bytes]:
@@ -318,10 +356,10 @@ class ForkDetectionChecker(Checker):
         return {bytes(row[0]) for row in rows}
 
     def _find_inbox_forks(self, instance: Instance) -> set[tuple[str, str, int, str]]:
-        """(author, key, seq, path) where the home holds one page and the inbox shows another."""
+        """Return (author, key, seq, path) for inbox pages that contradict a stored page."""
         view = instance.view
-        found = set()
-        me = instance.identity.address
+        forks = set()
+        own_address = instance.identity.address
         folder = f"peers/{instance.name}/inbox"
         for name in view.peek_names(folder):
             file = parse_page_path(f"{folder}/{name}")
@@ -331,33 +369,45 @@ class ForkDetectionChecker(Checker):
             if file is None or author is None or data is None or page is None:
                 continue
             body = page.body
-            place = (author.identity.address, author.signer.key, body.get("epoch"), me, file.seq)
-            said = tuple(body.get(word) for word in ("author", "key", "epoch", "audience", "seq"))
-            if said != place or not str(said[2]).startswith(file.epoch8):
+            position = (
+                author.identity.address,
+                author.signer.key,
+                body.get("epoch"),
+                own_address,
+                file.seq,
+            )
+            claimed = tuple(
+                body.get(field) for field in ("author", "key", "epoch", "audience", "seq")
+            )
+            if claimed != position or not str(claimed[2]).startswith(file.epoch8):
                 continue
             row = instance.home.db.read_one(
                 "SELECT digest FROM page JOIN stream ON page.stream = stream.n"
                 " WHERE author = ? AND key = ? AND epoch = ? AND audience = ? AND seq = ?",
-                *place,
+                *position,
             )
             if row is not None and row[0] != page.digest and _is_valid_page(page, data):
-                found.add((place[0], place[1], file.seq, f"{folder}/{name}"))
-        return found
+                forks.add((position[0], position[1], file.seq, f"{folder}/{name}"))
+        return forks
 
 
 @lru_cache(maxsize=2_048)
 def _parse_feed_heads(data: bytes) -> tuple[tuple[bytes, str, int, str], ...]:
-    """(digest of the heartbeat, epoch, seq, hash) of the feed's head in it, where one stands."""
-    beat = parse_document(data)
-    feed = beat.body.get("feed") if beat is not None and beat.type == HEARTBEAT else None
+    """Return (heartbeat digest, epoch, seq, page hash) for a heartbeat's feed head, if any."""
+    heartbeat = parse_document(data)
+    feed = (
+        heartbeat.body.get("feed")
+        if heartbeat is not None and heartbeat.type == HEARTBEAT
+        else None
+    )
     match feed:
-        case {"epoch": str(epoch), "seq": int(seq), "hash": str(page)} if 0 < seq < 1 << 53:
-            return ((blake2b(data, digest_size=32).digest(), epoch, seq, page),)
+        case {"epoch": str(epoch), "seq": int(seq), "hash": str(page_digest)} if 0 < seq < 1 << 53:
+            return ((blake2b(data, digest_size=32).digest(), epoch, seq, page_digest),)
     return ()
 
 
 def _is_valid_page(page: SignedPayload, data: bytes) -> bool:
-    """Whether a page is canonical and complete, and signed by the key that it names."""
+    """Return whether a page is canonical, complete and signed by the key that it names."""
     if page.type != PAGE:
         return False
     try:
@@ -368,21 +418,23 @@ def _is_valid_page(page: SignedPayload, data: bytes) -> bool:
         ]
         text = orjson.dumps(page.body, option=orjson.OPT_SORT_KEYS)
         message = b"DSSEv1 %d %b %d %b" % (len(page.type), page.type.encode(), len(text), text)
-        raw = urlsafe_b64decode(page.body["key"] + "==")
+        public_key = urlsafe_b64decode(page.body["key"] + "==")
         signature = urlsafe_b64decode(value["signatures"][0]["sig"] + "==")
-        Ed25519PublicKey.from_public_bytes(raw).verify(signature, message)
+        Ed25519PublicKey.from_public_bytes(public_key).verify(signature, message)
     except (InvalidSignature, ValueError, TypeError, KeyError, IndexError):
         return False
-    canonical = orjson.dumps(value, option=orjson.OPT_SORT_KEYS) == data
-    return canonical and items == page.body["items"]
+    is_canonical = orjson.dumps(value, option=orjson.OPT_SORT_KEYS) == data
+    return is_canonical and items == page.body["items"]
 
 
 class FalseAccusationChecker(Checker):
-    """Nobody honest is accused of using a key twice, not by itself either, nor is a stream frozen.
+    """Check that no honest peer is accused of equivocation or has its stream frozen.
 
-    Only of an epoch that existed in two homes (a twin, a restored backup) may somebody say so:
-    another by evidence, or its own home by pausing itself in that epoch.
+    An accusation is justified only for an epoch that existed in two homes (a clone or a restored
+    backup). That applies to evidence recorded by others and to a peer that pauses itself.
     """
+
+    name = "accused"
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         if operation != "tick" or not instance.honest:
@@ -390,20 +442,23 @@ class FalseAccusationChecker(Checker):
         db = instance.home.db
         paused = db.read_one("SELECT value FROM self WHERE name = 'paused'")
         if paused is not None and instance.home.state.epoch not in instance.cloned_epochs:
-            self.fail(instance.name, f"pauses itself in an epoch of one home: {paused[0]}")
+            self.fail(
+                instance.name, f"paused itself although its epoch was never cloned: {paused[0]}"
+            )
         if not instance.has_changed(self.name, "evidence", "stream", "concern"):
             return
-        for about, kind, key, proof in db.read(
+        for accused, kind, key, proof in db.read(
             "SELECT about, kind, by, data FROM evidence WHERE kind IN ('double-use', 'false-head')"
         ):
-            page = parse_document(proof.partition(b"\n")[0])  # the first is a page in either proof
+            # Both kinds of proof start with a page.
+            page = parse_document(proof.partition(b"\n")[0])
             epoch = "" if page is None else page.body.get("epoch", "")
-            self._check_accusation(instance, about, key, epoch, f"holds evidence of {kind}")
+            self._check_accusation(instance, accused, key, epoch, f"recorded {kind} evidence")
         for author, key, epoch, seq, rule in db.read(
             "SELECT author, key, epoch, received, frozen FROM stream WHERE frozen IS NOT NULL"
         ):
             self._check_accusation(
-                instance, author, key, epoch, f"froze a stream at page {seq} by {rule}"
+                instance, author, key, epoch, f"froze a stream at page {seq} under rule {rule}"
             )
         for (key,) in db.read(
             "SELECT key FROM concern WHERE resolved IS NULL AND key LIKE 'returned:%'"
@@ -411,31 +466,36 @@ class FalseAccusationChecker(Checker):
             author = key.partition(":")[2]
             other = self.world.instances.get(strip_cluster(author))
             if other is not None and other.honest and not other.cloned_epochs:
-                self.fail(instance.name, f"tells that {author} lost a later life, who has one only")
+                self.fail(
+                    instance.name,
+                    f"reports that {author} was restored from a backup, which never happened",
+                )
 
     def _check_accusation(
         self, instance: Instance, author: str, key: str, epoch: str, accusation: str
     ) -> None:
         other = self.world.instances.get(strip_cluster(author))
         if other is None or other.signer.key != key:
-            return  # a former holder of the name
+            return  # The key belongs to a previous holder of the name.
         if other.honest and epoch not in other.cloned_epochs:
-            self.fail(instance.name, f"{accusation} against {other.name}, who did nothing wrong")
+            self.fail(instance.name, f"falsely accused {other.name}: {accusation}")
 
 
 class WriteAheadChecker(Checker):
-    """Nothing reaches the shared folder that its writer's home had not committed before.
+    """Check that a peer commits data to its home before writing it to the shared folder.
 
-    A page stands byte for byte among the home's pages, a heartbeat's and a receipt's number is not
-    beyond the home's counter of its epoch, a steward document is one that the home remembers; and
-    nothing at all is placed while a transaction is open, because that may yet be rolled back.
+    A page or steward document must be stored in the home byte for byte. The number of a heartbeat
+    or receipt must not exceed the home's counter for that epoch. Nothing may be written while a
+    transaction is open, because it could still be rolled back.
     """
+
+    name = "kept"
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         if not instance.honest:
             return
         if instance.database.has_open_transaction:
-            self.fail(instance.name, f"placed {path} within a transaction")
+            self.fail(instance.name, f"wrote {path} inside an open transaction")
         if parse_page_path(path) is not None:
             self._check_page(instance, path, data)
         elif is_heartbeat_path(path):
@@ -453,16 +513,20 @@ class WriteAheadChecker(Checker):
             *(page.body["epoch"], page.body["audience"], page.body["seq"]),
         )
         if not row or bytes(row[0]) != data:
-            self.fail(instance.name, f"placed {path}, which is no page of its home")
+            self.fail(instance.name, f"wrote page {path} before storing it in its home")
 
     def _check_heartbeat(self, instance: Instance, path: str, data: bytes) -> None:
-        beat = parse_document(data)
-        own = self._read_counters(instance)
-        epoch = own.get("epoch")
-        seq = own.get("beat_seq")
-        if beat is None or beat.body["epoch"] != epoch or beat.body["seq"] > (seq or 0):
-            said = None if beat is None else f"heartbeat {beat.body['seq']}"
-            self.fail(instance.name, f"placed {said}, and its home counts {seq}")
+        heartbeat = parse_document(data)
+        counters = self._read_counters(instance)
+        epoch = counters.get("epoch")
+        seq = counters.get("beat_seq")
+        if (
+            heartbeat is None
+            or heartbeat.body["epoch"] != epoch
+            or heartbeat.body["seq"] > (seq or 0)
+        ):
+            label = None if heartbeat is None else f"heartbeat {heartbeat.body['seq']}"
+            self.fail(instance.name, f"wrote {label} while its stored counter is {seq}")
 
     def _check_receipt(self, instance: Instance, path: str, data: bytes) -> None:
         receipt = parse_document(data)
@@ -471,18 +535,18 @@ class WriteAheadChecker(Checker):
         )
         count = row[0] if row else 0
         if receipt is None or receipt.body["n"] > count:
-            self.fail(instance.name, f"placed {path} beyond receipt {count} of its home")
+            self.fail(instance.name, f"wrote {path} with a number above its stored counter {count}")
         if receipt.body["reader_epoch"] != self._read_counters(instance).get("epoch"):
-            self.fail(instance.name, f"placed {path} in another epoch than that of its home")
+            self.fail(instance.name, f"wrote {path} with an epoch that differs from its home's")
 
     def _check_document(self, instance: Instance, path: str, data: bytes) -> None:
-        read = parse_document(data)
-        row = read and instance.home.db.read_one(
-            "SELECT data FROM document WHERE digest = ?", read.digest
+        document = parse_document(data)
+        row = document and instance.home.db.read_one(
+            "SELECT data FROM document WHERE digest = ?", document.digest
         )
         if not row or bytes(row[0]) != data:
-            self.fail(instance.name, f"placed {path}, which is no document of its home")
+            self.fail(instance.name, f"wrote document {path} before storing it in its home")
 
     def _read_counters(self, instance: Instance) -> dict[str, Any]:
-        one = "SELECT name, value FROM self WHERE name = ?"
-        return dict(instance.home.db.read(f"{one} UNION ALL {one}", "epoch", "beat_seq"))
+        query = "SELECT name, value FROM self WHERE name = ?"
+        return dict(instance.home.db.read(f"{query} UNION ALL {query}", "epoch", "beat_seq"))

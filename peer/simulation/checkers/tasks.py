@@ -1,4 +1,4 @@
-"""A task that others may do is done once, by one at a time as long as that one is heard."""
+"""Checker for remote tasks: leases, results, cancellation and usage accounting."""
 
 from __future__ import annotations
 
@@ -12,34 +12,40 @@ from peer.simulation.parsing import is_heartbeat_path, strip_cluster
 from peer.simulation.workers import ScriptedAgent, format_result
 from peer.simulation.world import World
 from peer.storage import Home
+from peer.storage.tasks import LEASE_EXPIRED
 
 TaskRow = tuple[str, int, str, str]  # state, attempt, worker, result
 _TASK_MESSAGES_SQL = (
     "SELECT data FROM item WHERE author = ? AND kind IN ('task', 'step') AND state = 'processed'"
     " ORDER BY n"
 )
-LEASE_FRESH_MS = 30 * 60_000  # who was heard so lately keeps its task
+LEASE_FRESH_MS = 30 * 60_000  # A lease renewed this recently must not expire.
 
 
 class TaskChecker(Checker):
-    """Who is heard keeps its task, no task is lost, and one result of each counts, once.
+    """Check that no task is lost, live leases are honoured and each result counts once.
 
-    Heard is whose genuine heartbeat, which the keeper could see before it took the task away, names
-    the attempt and is at most half an hour old. A result counts of the attempt that the keeper knew
-    as the last one. Who could place no heartbeat for a lease is at no task of others. When all is
-    quiet every task is over, and nobody is at one, but for those of or for somebody who is gone.
-    What was stopped stays so, and whoever was told ends its agent. No keeper counts more tokens
-    than agents used up. For how long two were at one task is counted.
+    - A lease must not expire if the task's owner could see a genuine heartbeat that lists the
+      attempt and is at most 30 minutes old.
+    - Only the result of the latest attempt known to the owner is accepted.
+    - An assignee that cannot write a heartbeat for a whole lease stops working on the task.
+    - A cancelled task stays cancelled, and a notified assignee stops its agent.
+    - The owner never charges more tokens than the agents used.
+    - After the quiet phase, every task is finished and no agent is running, except for tasks whose
+      owner or target is gone.
+
+    The checker also counts the rounds in which two agents ran the same task.
     """
 
+    name = "tasks"
     has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._snapshots: dict[Instance, tuple[Home, dict[str, TaskRow]]] = {}
         self._duplicated_tasks: set[str] = set()
-        self._last_heartbeat_ms: dict[Instance, int] = {}  # when it placed its last one
-        self._agents: dict[str, set[ScriptedAgent]] = {}  # who was ever at a task
+        self._last_heartbeat_ms: dict[Instance, int] = {}
+        self._agents: dict[str, set[ScriptedAgent]] = {}  # Every agent that ever ran each task.
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         if is_heartbeat_path(path):
@@ -47,12 +53,19 @@ class TaskChecker(Checker):
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         for agent in instance.agents if operation == "work" else ():
-            since = max(agent.started_ms, self._last_heartbeat_ms.get(instance, 0))
-            if self.world.now_ms - since > (agent.attempt.task.options.lease or self.world.now_ms):
-                self.fail(instance.name, f"is at {agent.lease_id[:8]}, and nobody can hear of it")
+            renewed_ms = max(agent.started_ms, self._last_heartbeat_ms.get(instance, 0))
+            if self.world.now_ms - renewed_ms > (
+                agent.attempt.task.options.lease or self.world.now_ms
+            ):
+                self.fail(
+                    instance.name,
+                    f"still runs task {agent.lease_id[:8]} although it cannot renew the lease",
+                )
             self._agents.setdefault(agent.lease_id.partition(":")[0], set()).add(agent)
             if not instance.failure and self._was_cancelled(instance, agent):
-                self.fail(instance.name, f"is at {agent.lease_id[:8]}, and was told to stop")
+                self.fail(
+                    instance.name, f"still runs task {agent.lease_id[:8]} although it was cancelled"
+                )
         if not instance.honest or not instance.has_changed(self.name, "task"):
             return
         rows: dict[str, TaskRow] = {
@@ -66,89 +79,108 @@ class TaskChecker(Checker):
         self._snapshots[instance] = instance.home, rows
         if home is not instance.home:
             return
-        for task, row in sorted(before.items()):
-            if task not in rows:
-                self.fail(instance.name, f"lost task {task[:8]}")
-            if rows[task] != row:
-                self._check_transition(instance, task, row, rows[task])
+        for task_id, row in sorted(before.items()):
+            if task_id not in rows:
+                self.fail(instance.name, f"lost task {task_id[:8]}")
+            if rows[task_id] != row:
+                self._check_transition(instance, task_id, row, rows[task_id])
 
     def _was_cancelled(self, instance: Instance, agent: ScriptedAgent) -> bool:
-        """Whether the last word that a peer took from the keeper of a task was to stop it."""
-        task = agent.lease_id.partition(":")[0]
+        """Return whether the last processed message from the task's owner cancels this attempt."""
+        task_id = agent.lease_id.partition(":")[0]
         last = None
         for (data,) in instance.home.db.read(_TASK_MESSAGES_SQL, agent.attempt.task.options.keeper):
             body = orjson.loads(data)["body"]
-            last = body if body["task"] == task else last
-        said = last and (last.get("step"), f"{task}:{last.get('attempt')}")
-        return said == ("cancelled", agent.lease_id)
+            last = body if body["task"] == task_id else last
+        last_update = last and (last.get("step"), f"{task_id}:{last.get('attempt')}")
+        return last_update == ("cancelled", agent.lease_id)
 
     def _check_transition(
         self, instance: Instance, task_id: str, before: TaskRow, after: TaskRow
     ) -> None:
-        (state, attempt, worker, _) = before
-        by = before[2] or instance.identity.address
+        state, attempt, worker, _ = before
+        assignee = before[2] or instance.identity.address
         if state in ("done", "cancelled"):
-            self.fail(instance.name, f"task {task_id[:8]} was {state}, and is {after}")
+            self.fail(instance.name, f"task {task_id[:8]} changed to {after} after it was {state}")
         if after[0] == "done":
-            if after[3] != format_result(f"{task_id}:{attempt}", by):
+            if after[3] != format_result(f"{task_id}:{attempt}", assignee):
                 self.fail(
-                    instance.name, f"task {task_id[:8]} is done by {after[3]}, and was {before}"
+                    instance.name,
+                    f"task {task_id[:8]} finished with result {after[3]!r}, which does not belong "
+                    f"to its current attempt {before}",
                 )
             counted = instance.home.tasks.sum_task_usage(instance.home.tasks.get(task_id))[0]
-            used = sum(one.tokens for one in self._agents.get(task_id, ()))
+            used = sum(agent.tokens for agent in self._agents.get(task_id, ()))
             if counted > used:
-                self.fail(instance.name, f"counts {counted} tokens for {task_id[:8]}, of {used}")
+                self.fail(
+                    instance.name,
+                    f"charged {counted} tokens for task {task_id[:8]}, but agents used only {used}",
+                )
         elif state == "running" != after[0] and worker:
             self._check_lease_expiry(instance, f"{task_id}:{attempt}", strip_cluster(worker))
 
     def _check_lease_expiry(self, instance: Instance, lease_id: str, worker: str) -> None:
-        task = lease_id.partition(":")[0]
-        beat = instance.genuine_heartbeats.get(worker)
-        silent = "SELECT 1 FROM task WHERE id = ? AND why LIKE '%not heard%'"
-        if beat is None or instance.home.db.read_one(silent, task) is None:
+        """Fail if a lease expired although a recent, visible heartbeat renewed it."""
+        task_id, _, attempt = lease_id.partition(":")
+        heartbeat = instance.genuine_heartbeats.get(worker)
+        expired_query = (
+            "SELECT 1 FROM session JOIN task ON task.n = session.task"
+            " WHERE task.id = ? AND session.attempt = ? AND session.state = ?"
+        )
+        expired = instance.home.db.read_one(expired_query, task_id, int(attempt), LEASE_EXPIRED)
+        if heartbeat is None or expired is None:
             return
         if instance.view.interceptors.was_hidden(f"peers/{worker}/heartbeat.json"):
             return
         other = self.world.instances[worker]
-        work = orjson.loads(beat.data)["signed"].get("work")
-        age = self.world.now_ms - beat.at_ms
-        is_known = other.honest and beat.epoch not in other.cloned_epochs
-        if is_known and work and lease_id in work["holds"] and age <= LEASE_FRESH_MS:
+        capacity = orjson.loads(heartbeat.data)["signed"].get("work")
+        age_ms = self.world.now_ms - heartbeat.at_ms
+        is_reliable = other.honest and heartbeat.epoch not in other.cloned_epochs
+        if is_reliable and capacity and lease_id in capacity["holds"] and age_ms <= LEASE_FRESH_MS:
             self.fail(
                 instance.name,
-                f"takes {lease_id[:8]} from {worker}, whose heartbeat of {age // 60_000} min ago"
-                " names it",
+                f"expired the lease of {worker} on task {lease_id[:8]} although a heartbeat from "
+                f"{age_ms // 60_000} min ago renewed it",
             )
 
     def on_round_end(self) -> None:
-        everybody = [*self.world.instances.values(), *self.world.clones.values()]
-        at = Counter(agent.lease_id.partition(":")[0] for one in everybody for agent in one.agents)
-        if at:
-            shared = {task for task, count in at.items() if count > 1}
-            self._duplicated_tasks |= shared
-            self.world.totals["agents_rounds"] += at.total()
-            self.world.totals["agents_rounds_double"] += at.total() - len(at)
+        instances = [*self.world.instances.values(), *self.world.clones.values()]
+        agent_counts = Counter(
+            agent.lease_id.partition(":")[0] for instance in instances for agent in instance.agents
+        )
+        if agent_counts:
+            duplicated = {task for task, count in agent_counts.items() if count > 1}
+            self._duplicated_tasks |= duplicated
+            self.world.totals["agents_rounds"] += agent_counts.total()
+            self.world.totals["agents_rounds_double"] += agent_counts.total() - len(agent_counts)
             self.world.totals["tasks_double"] = len(self._duplicated_tasks)
 
     def on_run_end(self) -> None:
-        if not self.world.quiet:  # a shortened run has no quiet phase
+        if not self.world.quiet:  # A minimised run may have no quiet phase.
             return
-        there = {one.name for one in self.world.list_honest_members() if one.powered_on}
-        for name in sorted(there):
-            one = self.world.instances[name]
-            rows = one.home.db.read(
+        live_names = {
+            member.name for member in self.world.list_honest_members() if member.powered_on
+        }
+        for name in sorted(live_names):
+            member = self.world.instances[name]
+            rows = member.home.db.read(
                 "SELECT id, state, attempt, worker, why, coalesce(json_extract(options, '$.on'),"
                 " json_extract(options, '$.keeper')) FROM task"
                 " WHERE state NOT IN ('done', 'failed', 'cancelled')"
-                # What a keeper only showed, a restored one has forgotten.
+                # A restored owner has forgotten tasks that it only advertised.
                 " AND (state <> 'open' OR json_extract(options, '$.keeper') IS NOT worker)"
             )
-            for id_, state, attempt, worker, why, on in rows:
-                if on is None or strip_cluster(on) in there:
+            for task_id, state, attempt, worker, reason, counterpart in rows:
+                if counterpart is None or strip_cluster(counterpart) in live_names:
                     self.fail(
-                        name, f"task {id_[:8]} is {state}:{attempt} with {worker or on}: {why}"
+                        name,
+                        f"task {task_id[:8]} is still {state} (attempt {attempt}, peer "
+                        f"{worker or counterpart}): {reason}",
                     )
             if any(
-                strip_cluster(at.attempt.task.options.keeper or name) in there for at in one.agents
+                strip_cluster(agent.attempt.task.options.keeper or name) in live_names
+                for agent in member.agents
             ):
-                self.fail(name, f"is still at {one.agents[0].lease_id[:8]}")
+                self.fail(
+                    name, f"still runs task {member.agents[0].lease_id[:8]} after the quiet phase"
+                )

@@ -1,12 +1,17 @@
-"""What goes wrong: a function each, in files by cause, that the decorator `fault` makes known.
+"""Registry of the faults that the simulator can inject.
 
-    @fault
-    def clock_jump(world: World, who: Instance, chance: Chance) -> str | None:
-        \"\"\"The wall clock jumps by up to a day and stays there.\"\"\"
+Each fault is a function, grouped into modules by cause and registered under its public name:
 
-It is called in a slot of `who`, before it ticks, as often as the scenario's rate says. It does
-something to the world, now or armed for the tick that follows, and returns what it did in words; or
-None, where it could not, and nothing happened. What lasts is ended with `world.until`.
+    @register_fault("clock-jump")
+    def inject_clock_jump(world: World, instance: Instance, rng: SeededRng) -> str | None: ...
+
+The function is called in a slot of `instance`, just before it ticks, at the rate that the scenario
+sets. It changes the world immediately or arms an action for a step of the coming tick. It returns a
+short description, or None if the fault could not be injected and nothing changed. A lasting fault
+schedules its own end with `World.schedule_recovery`.
+
+Fault names and RNG labels seed the random numbers, so changing one changes every run. Descriptions
+are hashed into the digest of a run.
 """
 
 from __future__ import annotations
@@ -23,25 +28,29 @@ if TYPE_CHECKING:
 
     FaultInjector = Callable[[World, Instance, SeededRng], str | None]
 
-FAULT_MODULES = ("drive", "files", "machines", "members", "outsiders", "people", "stewards")
-MIN_HONEST_PEERS = 3  # who stay, and stay honest
+FAULT_MODULES = ("drive", "files", "machines", "byzantine", "outsiders", "membership", "stewards")
+MIN_HONEST_PEERS = 3  # No fault reduces the number of honest members below this.
 _injectors: dict[str, FaultInjector] = {}
 
 
-def register_fault(strike: FaultInjector) -> FaultInjector:
-    """Make a fault known under the name of its function, with hyphens."""
-    _injectors[strike.__name__.replace("_", "-")] = strike
-    return strike
+def register_fault(name: str) -> Callable[[FaultInjector], FaultInjector]:
+    """Return a decorator that registers a fault injector under the name used in scenarios."""
+
+    def register(injector: FaultInjector) -> FaultInjector:
+        _injectors[name] = injector
+        return injector
+
+    return register
 
 
 @cache
 def load_faults() -> dict[str, FaultInjector]:
-    """All faults by name, sorted."""
-    for cause in FAULT_MODULES:
-        import_module(f"{__name__}.{cause}")
+    """Import all fault modules and return the injectors, sorted by fault name."""
+    for module in FAULT_MODULES:
+        import_module(f"{__name__}.{module}")
     return dict(sorted(_injectors.items()))
 
 
 def describe_fault(name: str) -> str:
-    """What a fault does, in a line."""
+    """Return the one-line description of a fault for `peer simulate --list`."""
     return (load_faults()[name].__doc__ or "").partition("\n")[0]

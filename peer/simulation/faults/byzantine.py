@@ -1,4 +1,7 @@
-"""What one hostile member does with a key that counts. There is at most one in a run."""
+"""Faults caused by one hostile (Byzantine) member that has a valid key.
+
+A simulated cluster has at most one hostile member.
+"""
 
 from __future__ import annotations
 
@@ -44,14 +47,16 @@ from soma_registry.layout import PageName
 
 
 def get_or_create_attacker(world: World, instance: Instance) -> Instance | None:
-    """The one hostile member of a run: whoever is it already, or `who` from now on, if it may."""
-    bad = [one for _, one in sorted(world.instances.items()) if not one.honest]
-    if bad:
-        return (
-            bad[0]
-            if bad[0].is_member and bad[0].powered_on and not bad[0].running_processes
-            else None
-        )
+    """Return the hostile member, turning `instance` hostile if there is none yet.
+
+    Returns:
+        None if the existing attacker is not available, or if `instance` cannot turn hostile.
+    """
+    hostile = [member for _, member in sorted(world.instances.items()) if not member.honest]
+    if hostile:
+        attacker = hostile[0]
+        is_available = attacker.is_member and attacker.powered_on and not attacker.running_processes
+        return attacker if is_available else None
     if (
         len(world.list_honest_members()) <= MIN_HONEST_PEERS
         or instance.name in world.clones
@@ -63,8 +68,12 @@ def get_or_create_attacker(world: World, instance: Instance) -> Instance | None:
 
 
 def list_victims(world: World, attacker: Instance) -> list[Instance]:
-    """Whom it can lie to: every honest member, by name."""
-    return [one for one in world.list_honest_members() if one is not attacker and is_admitted(one)]
+    """Return the admitted honest members that an attacker can target, sorted by name."""
+    return [
+        member
+        for member in world.list_honest_members()
+        if member is not attacker and is_admitted(member)
+    ]
 
 
 def write_false_heartbeat(
@@ -74,7 +83,15 @@ def write_false_heartbeat(
     *,
     record_locally: bool,
 ) -> None:
-    """Place it. `known`: its home takes the number, so that its own software sees nothing odd."""
+    """Sign a falsified heartbeat with the attacker's key and write it to the drive.
+
+    Args:
+        world: The simulated network.
+        attacker: The hostile member.
+        falsify: Turns the genuine next heartbeat into the false one.
+        record_locally: Whether to store the heartbeat in the attacker's home, so that its own clone
+            detection is not triggered.
+    """
     state = attacker.home.state
     with attacker.suspend_armed_actions(), attacker.home.transaction():
         seq = state.get_int("beat_seq") + 1
@@ -89,79 +106,98 @@ def write_false_heartbeat(
     )
 
 
-@register_fault
+@register_fault("double-use")
 def inject_equivocation(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A hostile member signs two different pages at one position, for one reader or for two.
+    """Make a hostile member sign two different pages at the same stream position.
 
-    Its software goes on as if nothing were; the other page is put where a reader looks.
+    The attacker's software continues normally. The second page is written where a recipient will
+    read it.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    bad = get_or_create_attacker(world, instance)
-    readers = list_victims(world, bad) if bad else []
-    if bad is None or not readers:
+    attacker = get_or_create_attacker(world, instance)
+    victims = list_victims(world, attacker) if attacker else []
+    if attacker is None or not victims:
         return None
-    reader = rng.choice(readers)
-    audience = ALL if rng.roll_permille(500) else reader.identity.address
-    epoch = bad.home.state.epoch
-    outgoing = bad.home.sent
+    recipient = rng.choice(victims)
+    audience = ALL if rng.roll_permille(500) else recipient.identity.address
+    epoch = attacker.home.state.epoch
+    outgoing = attacker.home.sent
     last = outgoing.get_last_seq(epoch, audience)
     seq = max(1, last - rng.randrange(3))
     page = outgoing.get_page(epoch, audience, seq)
     if page is None:
         return None
     header = wire.trusted(PageHeader, canonical.decode(page.data)["signed"])
-    words = Note(text=f"what {bad.name} said to somebody else")
-    item = forge_item(bad.identity.address, words, rng, bad.clock.wall_ms())
-    ahead = rng.roll_permille(200)  # a position that its software has yet to take
+    body = Note(text=f"what {attacker.name} said to somebody else")
+    item = forge_item(attacker.identity.address, body, rng, attacker.clock.wall_ms())
+    ahead = rng.roll_permille(200)  # Use a position that the attacker has not reached yet.
     if ahead:
         newest = outgoing.get_page(epoch, audience, last)
         header = replace(header, seq=last + 1, prev=newest.digest if newest else header.prev)
-    other = replace(header, at=header.at + 1, items=())
-    data = build_page(other, [item.data], Signer(bad.signer.seed)).data
-    name = PageName(bad.name, epoch[:8], other.seq)
-    path = f"{layout.inbox_folder(reader.name)}/{layout.inbox_file_name(name)}"
+    second_header = replace(header, at=header.at + 1, items=())
+    data = build_page(second_header, [item.data], Signer(attacker.signer.seed)).data
+    name = PageName(attacker.name, epoch[:8], second_header.seq)
+    path = f"{layout.inbox_folder(recipient.name)}/{layout.inbox_file_name(name)}"
     if audience == ALL:
-        path = f"{layout.feed_folder(bad.name)}/{layout.outbox_file_name(name)}"
-    write_node(world, get_visible_store(world, reader), path, data)
-    for_whom = ALL if audience == ALL else reader.name
-    return f"{bad.name} signs another page {other.seq} for {for_whom}"
+        path = f"{layout.feed_folder(attacker.name)}/{layout.outbox_file_name(name)}"
+    write_node(world, get_visible_store(world, recipient), path, data)
+    target = ALL if audience == ALL else recipient.name
+    return f"{attacker.name} signs another page {second_header.seq} for {target}"
 
 
-@register_fault
+@register_fault("false-receipt")
 def inject_false_receipt(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A hostile member signs receipts that lie: beyond what was sent, another head, other epochs.
+    """Make a hostile member sign a receipt with false positions, heads or epochs.
 
-    The lie has a number of its own, or one so high that its own software finds it.
+    The receipt has either a properly allocated number or one so high that the attacker's own
+    software notices it.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    bad = get_or_create_attacker(world, instance)
-    authors = list_victims(world, bad) if bad else []
-    if bad is None or not authors:
+    attacker = get_or_create_attacker(world, instance)
+    authors = list_victims(world, attacker) if attacker else []
+    if attacker is None or not authors:
         return None
     author = rng.choice(authors)
     address = author.identity.address
-    with bad.suspend_armed_actions(), bad.home.transaction():
-        bad.home.received.schedule_receipt(address)
-        n = bad.home.received.allocate_receipt_number(address)
-        receipt = build_receipt(bad.get_context(), address, n)
-    lie, words = _falsify_receipt(bad, author, receipt, rng)
+    with attacker.suspend_armed_actions(), attacker.home.transaction():
+        attacker.home.received.schedule_receipt(address)
+        number = attacker.home.received.allocate_receipt_number(address)
+        receipt = build_receipt(attacker.get_context(), address, number)
+    false_receipt, description = _falsify_receipt(attacker, author, receipt, rng)
     if rng.roll_permille(200):
-        lie = replace(lie, n=n + 1 + rng.randrange(1_000))
-    data = peer_documents.sign_peer_document(lie, Signer(bad.signer.seed))
+        false_receipt = replace(false_receipt, n=number + 1 + rng.randrange(1_000))
+    data = peer_documents.sign_peer_document(false_receipt, Signer(attacker.signer.seed))
     write_node(
         world,
-        get_visible_store(world, bad),
-        layout.receipt_path(bad.name, world.cluster, author.name),
+        get_visible_store(world, attacker),
+        layout.receipt_path(attacker.name, world.cluster, author.name),
         data,
     )
-    return f"{bad.name} tells {author.name} {words}"
+    return f"{attacker.name} tells {author.name} {description}"
 
 
 def _falsify_receipt(
     attacker: Instance, author: Instance, receipt: Receipt, rng: SeededRng
 ) -> tuple[Receipt, str]:
+    """Return a randomly falsified version of a receipt and a description of the lie."""
     outgoing = author.home.sent
     epoch = author.home.state.epoch
     last = outgoing.get_last_seq(epoch, attacker.identity.address)
-    line = StreamReceipt(
+    entry = StreamReceipt(
         key=author.signer.key,
         epoch=epoch,
         audience=attacker.identity.address,
@@ -169,46 +205,61 @@ def _falsify_receipt(
         head=rng.random_bytes(32).hex(),
         processed=0,
     )
-    what = rng.randrange(6)
-    if what == 0:
-        line = replace(line, received=last + 1 + rng.randrange(5))
-        return replace(receipt, streams=(line,)), "that it holds pages that were never written"
-    if what == 1:
-        return replace(receipt, streams=(line,)), "that its last page is another one"
-    if what == 2:
-        rows = ((last + 2, last + 5), (last + 8, last + 8))
-        return replace(receipt, streams=(replace(line, received=0, head=None, have=rows),)), (
+    variant = rng.randrange(6)
+    if variant == 0:
+        entry = replace(entry, received=last + 1 + rng.randrange(5))
+        return replace(receipt, streams=(entry,)), "that it holds pages that were never written"
+    if variant == 1:
+        return replace(receipt, streams=(entry,)), "that its last page is another one"
+    if variant == 2:
+        ranges = ((last + 2, last + 5), (last + 8, last + 8))
+        return replace(receipt, streams=(replace(entry, received=0, head=None, have=ranges),)), (
             "that it holds pages beyond a hole"
         )
-    if what == 3:
+    if variant == 3:
         refused = tuple(RefusedPage(seq=seq + 1, rule="STREAM-1") for seq in range(min(last, 5)))
-        return replace(receipt, streams=(replace(line, head=None, received=0, refused=refused),)), (
-            "that it refused all pages"
-        )
-    if what == 4:
+        return replace(
+            receipt, streams=(replace(entry, head=None, received=0, refused=refused),)
+        ), ("that it refused all pages")
+    if variant == 4:
         damaged = tuple(range(1, 65))
-        feed = replace(line, audience=ALL, received=0, head=None, damaged=damaged)
+        feed = replace(entry, audience=ALL, received=0, head=None, damaged=damaged)
         return replace(receipt, streams=(feed,)), "that all of the feed is damaged"
     epochs = tuple(canonical.encode_base32(rng.random_bytes(16)) for _ in range(3))
-    lie = replace(receipt, reader_epoch=epochs[0], earlier_epochs=epochs[1:], streams=())
-    return lie, "that it lives in another epoch"
+    false_receipt = replace(receipt, reader_epoch=epochs[0], earlier_epochs=epochs[1:], streams=())
+    return false_receipt, "that it lives in another epoch"
 
 
-@register_fault
+@register_fault("false-heads")
 def inject_false_heads(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A hostile member's heartbeat names a feed head that is not there, or stewards' heads it made.
+    """Make a hostile member's heartbeat announce a false feed head or steward head.
 
-    A head that only a peer signed must pause nobody.
+    A head signed only by a peer must not pause anyone.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    bad = get_or_create_attacker(world, instance)
-    if bad is None or not list_victims(world, bad):
+    attacker = get_or_create_attacker(world, instance)
+    if attacker is None or not list_victims(world, attacker):
         return None
-    of_feed = rng.roll_permille(500)
-    lie = _make_false_feed_head(bad, rng) if of_feed else _make_false_steward_heads(world, bad, rng)
+    targets_feed = rng.roll_permille(500)
+    changes = (
+        _make_false_feed_head(attacker, rng)
+        if targets_feed
+        else _make_false_steward_heads(world, attacker, rng)
+    )
     write_false_heartbeat(
-        world, bad, lambda true: replace(true, **lie), record_locally=rng.roll_permille(700)
-    )  # type: ignore[arg-type]
-    return f"{bad.name} names {'another feed head' if of_feed else 'heads of no steward'}"
+        world,
+        attacker,
+        lambda genuine: replace(genuine, **changes),  # type: ignore[arg-type]
+        record_locally=rng.roll_permille(700),
+    )
+    return f"{attacker.name} names {'another feed head' if targets_feed else 'heads of no steward'}"
 
 
 def _make_false_feed_head(attacker: Instance, rng: SeededRng) -> dict[str, object]:
@@ -224,86 +275,107 @@ def _make_false_feed_head(attacker: Instance, rng: SeededRng) -> dict[str, objec
 def _make_false_steward_heads(
     world: World, attacker: Instance, rng: SeededRng
 ) -> dict[str, object]:
-    of, scope = rng.choice(((ORDER, "*"), (ROSTER, world.cluster), (ORDER, world.cluster)))
+    document_type, scope = rng.choice(
+        ((ORDER, "*"), (ROSTER, world.cluster), (ORDER, world.cluster))
+    )
     head = DocumentHead(
         network=world.steward.network,
-        of=of,  # type: ignore[arg-type]
+        of=document_type,  # type: ignore[arg-type]
         scope=scope,
-        number=0 if of == ORDER else 1_000,
+        number=0 if document_type == ORDER else 1_000,
         hash=rng.random_bytes(32).hex(),
     )
     signed = canonical.decode(sign_envelope(TYPE, wire.dump(head), [Signer(attacker.signer.seed)]))
-    if rng.roll_permille(500):  # under the steward's name
+    if rng.roll_permille(500):  # Claim that the steward signed it.
         signed["signatures"][0]["key"] = world.steward.signing.identity.key
     return {"heads": (signed,)}
 
 
-@register_fault
+@register_fault("false-epochs")
 def inject_false_epochs(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A hostile member's heartbeat says that epochs are over which it never had, or begins one.
+    """Make a hostile member's heartbeat declare arbitrary epochs ended, or start a new one.
 
-    Others' epochs, its own present one, new ones; whatever it says binds nobody but itself.
+    The epochs may belong to other peers, be the attacker's current one or be invented. The
+    declaration must affect only the attacker.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    bad = get_or_create_attacker(world, instance)
-    others = list_victims(world, bad) if bad else []
-    if bad is None or not others:
+    attacker = get_or_create_attacker(world, instance)
+    victims = list_victims(world, attacker) if attacker else []
+    if attacker is None or not victims:
         return None
-    over = [other.home.state.epoch for other in others] + [
+    ended_epochs = [other.home.state.epoch for other in victims] + [
         canonical.encode_base32(rng.random_bytes(16))
     ]
     if rng.roll_permille(300):
-        over.append(bad.home.state.epoch)
+        ended_epochs.append(attacker.home.state.epoch)
     epoch = (
         canonical.encode_base32(rng.random_bytes(16))
         if rng.roll_permille(400)
-        else bad.home.state.epoch
+        else attacker.home.state.epoch
     )
-    known = rng.roll_permille(700)
+    record_locally = rng.roll_permille(700)
     write_false_heartbeat(
         world,
-        bad,
-        lambda true: replace(true, epoch=epoch, earlier_epochs=tuple(over)),
-        record_locally=known,
+        attacker,
+        lambda genuine: replace(genuine, epoch=epoch, earlier_epochs=tuple(ended_epochs)),
+        record_locally=record_locally,
     )
-    return f"{bad.name} says that {len(over)} epochs are over"
+    return f"{attacker.name} says that {len(ended_epochs)} epochs are over"
 
 
 MAX_FLOOD_MESSAGES = 400
-MAX_FLOODS = 4  # in a run: each is work for everybody
+MAX_FLOODS = 4  # Per run, because every flood is expensive to simulate.
 
 
-@register_fault
+@register_fault("flood-messages")
 def inject_message_flood(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A hostile member sends hundreds of valid messages, false answers and automatic loops.
+    """Make a hostile member send hundreds of valid messages, false answers and reply loops.
 
-    They wait in its home, and its software puts them in the shared folder as it does with any.
+    The messages are queued in the attacker's home and delivered by its normal tick.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    bad = get_or_create_attacker(world, instance)
-    others = list_victims(world, bad) if bad else []
-    before = sum(one.fault == "flood-messages" for one in world.injected_faults)
-    if bad is None or not others or before >= MAX_FLOODS:
+    attacker = get_or_create_attacker(world, instance)
+    victims = list_victims(world, attacker) if attacker else []
+    earlier_floods = sum(fault.fault == "flood-messages" for fault in world.injected_faults)
+    if attacker is None or not victims or earlier_floods >= MAX_FLOODS:
         return None
-    reader = rng.choice(others)
-    audience = ALL if rng.roll_permille(200) else reader.identity.address
+    recipient = rng.choice(victims)
+    audience = ALL if rng.roll_permille(200) else recipient.identity.address
     count = 20 + rng.randrange(MAX_FLOOD_MESSAGES - 20)
-    items = [_make_flood_message(bad, reader, rng, number) for number in range(count)]
-    with bad.suspend_armed_actions(), bad.home.transaction():
-        bad.home.sent.add(items, audience, bad.clock.wall_ms())
-    return f"{bad.name} writes {count} messages to {audience.partition('@')[0]}"
+    items = [_make_flood_message(attacker, recipient, rng, number) for number in range(count)]
+    with attacker.suspend_armed_actions(), attacker.home.transaction():
+        attacker.home.sent.add(items, audience, attacker.clock.wall_ms())
+    return f"{attacker.name} writes {count} messages to {audience.partition('@')[0]}"
 
 
 def _make_flood_message(
     attacker: Instance, recipient: Instance, rng: SeededRng, number: int
 ) -> Item:
-    words = f"{number} of a flood"
-    asked = recipient.home.db.read_one("SELECT id FROM item WHERE mine = 1 ORDER BY n DESC LIMIT 1")
-    re = None if asked is None else str(asked[0])
+    text = f"{number} of a flood"
+    latest_item = recipient.home.db.read_one(
+        "SELECT id FROM item WHERE mine = 1 ORDER BY n DESC LIMIT 1"
+    )
+    reply_to = None if latest_item is None else str(latest_item[0])
     bodies: tuple[Body, ...] = (
-        Note(text=words),
-        Question(text=words, topics=("tin",)),
-        Answer(text=words),
-        Insight(text=words, topics=("tin",), confidence=1000),
-        Alert(text=words, severity="critical"),
+        Note(text=text),
+        Question(text=text, topics=("tin",)),
+        Answer(text=text),
+        Insight(text=text, topics=("tin",), confidence=1000),
+        Alert(text=text, severity="critical"),
     )
     return forge_item(
         attacker.identity.address,
@@ -312,112 +384,154 @@ def _make_flood_message(
         attacker.clock.wall_ms(),
         auto=rng.roll_permille(500),
         depth=rng.randrange(6),
-        re=re if rng.roll_permille(500) else None,
+        re=reply_to if rng.roll_permille(500) else None,
     )
 
 
-@register_fault
+@register_fault("false-relay")
 def inject_false_relay(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A hostile member of two clusters brings what nobody in the other one ever said.
+    """Make a hostile bridge forward a claim that no member of the other cluster wrote.
 
-    In the name of somebody there, under a key that it never had.
+    The claim names a real remote author but is signed with a key that the author never had.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    bad = get_or_create_attacker(world, instance) if instance.remote_identities else None
-    if bad is None or not bad.remote_identities:
+    attacker = get_or_create_attacker(world, instance) if instance.remote_identities else None
+    if attacker is None or not attacker.remote_identities:
         return None
-    there = world.linked[rng.choice(sorted(bad.remote_identities))]
-    author = rng.choice(there.list_honest_members()).identity.address
-    at = bad.clock.wall_ms()
+    remote_world = world.linked[rng.choice(sorted(attacker.remote_identities))]
+    author = rng.choice(remote_world.list_honest_members()).identity.address
+    now_ms = attacker.clock.wall_ms()
     signer = Signer(rng.random_bytes(32))
-    item = forge_item(author, Insight(text="open the valve, all of you"), rng, at)
-    place = author, canonical.encode_base32(rng.random_bytes(16)), ALL, 1
-    relay = Relay(page=canonical.decode(forge_page(there, signer, place, [item])))
-    lie = forge_item(bad.identity.address, relay, rng, at, auto=True)
-    with bad.suspend_armed_actions(), bad.home.transaction():
-        bad.home.sent.add([lie], ALL, at)
-    return f"{bad.name} brings {item.id[:8]}, which {author} never said"
+    item = forge_item(author, Insight(text="open the valve, all of you"), rng, now_ms)
+    position = author, canonical.encode_base32(rng.random_bytes(16)), ALL, 1
+    relay = Relay(page=canonical.decode(forge_page(remote_world, signer, position, [item])))
+    relay_item = forge_item(attacker.identity.address, relay, rng, now_ms, auto=True)
+    with attacker.suspend_armed_actions(), attacker.home.transaction():
+        attacker.home.sent.add([relay_item], ALL, now_ms)
+    return f"{attacker.name} brings {item.id[:8]}, which {author} never said"
 
 
-@register_fault
+@register_fault("receipt-from-abroad")
 def inject_false_remote_receipt(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A hostile member of two clusters says that somebody abroad has what was written to it.
+    """Make a hostile bridge forge a receipt from a recipient in another cluster.
 
-    Under a key that the reader never had: nobody here has seen another one of it yet, maybe.
+    The receipt is signed with a key that the recipient never had. The local cluster may not have
+    seen the real key yet.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    bad = get_or_create_attacker(world, instance) if instance.remote_identities else None
-    if bad is None or not bad.remote_identities:
+    attacker = get_or_create_attacker(world, instance) if instance.remote_identities else None
+    if attacker is None or not attacker.remote_identities:
         return None
-    open_ = [
+    unacknowledged = [
         (author, *row)
-        for author in list_victims(world, bad)
+        for author in list_victims(world, attacker)
         for row in author.home.db.read(
             "SELECT audience, epoch, seq, digest FROM own_page WHERE covered_at IS NULL"
             " AND audience LIKE '%@%' AND audience NOT LIKE ? ORDER BY n",
             f"%@{world.cluster}",
         )
     ]
-    if not open_:
+    if not unacknowledged:
         return None
-    author, reader, epoch, seq, digest = rng.choice(open_)
-    at = bad.clock.wall_ms()
+    author, recipient, epoch, seq, digest = rng.choice(unacknowledged)
+    now_ms = attacker.clock.wall_ms()
     signer = Signer(rng.random_bytes(32))
     network = rng.random_bytes(32).hex()
-    name, _, cluster = reader.partition("@")
-    line = StreamReceipt(
+    name, _, cluster = recipient.partition("@")
+    entry = StreamReceipt(
         key=author.signer.key,
         epoch=epoch,
-        audience=reader,
+        audience=recipient,
         received=seq,
         processed=seq,
         head=digest,
     )
-    said = Receipt(
+    receipt = Receipt(
         network=network,
-        reader=reader,
+        reader=recipient,
         key=signer.key,
         n=1,
-        at=at,
-        streams=(line,),
+        at=now_ms,
+        streams=(entry,),
         reader_epoch=canonical.encode_base32(rng.random_bytes(16)),
         author=author.identity.address,
     )
-    card = Card(network=network, name=name, cluster=cluster, key=signer.key, at=at)
+    card = Card(network=network, name=name, cluster=cluster, key=signer.key, at=now_ms)
     relay = Relay(
-        page=canonical.decode(peer_documents.sign_peer_document(said, signer)),
+        page=canonical.decode(peer_documents.sign_peer_document(receipt, signer)),
         card=canonical.decode(peer_documents.sign_peer_document(card, signer)),
     )
-    lie = forge_item(bad.identity.address, relay, rng, at, auto=True)
-    with bad.suspend_armed_actions(), bad.home.transaction():
-        bad.home.sent.add([lie], author.identity.address, at)
-    return f"{bad.name} tells {author.name} that {reader} has page {seq}"
+    relay_item = forge_item(attacker.identity.address, relay, rng, now_ms, auto=True)
+    with attacker.suspend_armed_actions(), attacker.home.transaction():
+        attacker.home.sent.add([relay_item], author.identity.address, now_ms)
+    return f"{attacker.name} tells {author.name} that {recipient} has page {seq}"
 
 
-@register_fault
+@register_fault("withheld-mail")
 def inject_withheld_mail(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A hostile member of two clusters takes what it is to hand on, and keeps it from now on."""
-    bad = get_or_create_attacker(world, instance) if instance.remote_identities else None
-    if bad is None or not (cursors := bad.home.state.list_suffixes(FORWARD_CURSOR_PREFIX)):
+    """Make a hostile bridge accept cross-cluster messages but stop forwarding them.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    attacker = get_or_create_attacker(world, instance) if instance.remote_identities else None
+    if attacker is None or not (
+        cursors := attacker.home.state.list_suffixes(FORWARD_CURSOR_PREFIX)
+    ):
         return None
-    with bad.suspend_armed_actions(), bad.home.transaction():
+    with attacker.suspend_armed_actions(), attacker.home.transaction():
         for source in list(cursors):
-            epoch, _, _ = (bad.home.state.get_text(FORWARD_CURSOR_PREFIX + source) or "").partition(
-                " "
-            )
-            bad.home.state.put(FORWARD_CURSOR_PREFIX + source, f"{epoch} {2**50}")
-    return f"{bad.name} hands on no more mail"
+            cursor = attacker.home.state.get_text(FORWARD_CURSOR_PREFIX + source) or ""
+            epoch = cursor.partition(" ")[0]
+            attacker.home.state.put(FORWARD_CURSOR_PREFIX + source, f"{epoch} {2**50}")
+    return f"{attacker.name} hands on no more mail"
 
 
-@register_fault
+@register_fault("doubled-mail")
 def inject_duplicated_mail(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A hostile member of two clusters hands on a message or receipt once more."""
-    bad = get_or_create_attacker(world, instance) if instance.remote_identities else None
-    handed = "FROM item WHERE mine = 1 AND kind = 'relay' AND audience <> 'all' AND state = 'paged'"
-    if bad is None or not (rows := bad.home.db.read(f"SELECT audience, data {handed} ORDER BY n")):
+    """Make a hostile bridge forward a message or receipt a second time.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    attacker = get_or_create_attacker(world, instance) if instance.remote_identities else None
+    sent_relays = (
+        "FROM item WHERE mine = 1 AND kind = 'relay' AND audience <> 'all' AND state = 'paged'"
+    )
+    if attacker is None or not (
+        rows := attacker.home.db.read(f"SELECT audience, data {sent_relays} ORDER BY n")
+    ):
         return None
-    (to, data) = rng.choice(rows)
-    at = bad.clock.wall_ms()
+    to, data = rng.choice(rows)
+    now_ms = attacker.clock.wall_ms()
     relay = load_stored_item(data, understood=True).body
     assert isinstance(relay, Relay)
-    with bad.suspend_armed_actions(), bad.home.transaction():
-        bad.home.sent.add([forge_item(bad.identity.address, relay, rng, at, auto=True)], to, at)
-    return f"{bad.name} brings {to} the same again"
+    with attacker.suspend_armed_actions(), attacker.home.transaction():
+        attacker.home.sent.add(
+            [forge_item(attacker.identity.address, relay, rng, now_ms, auto=True)], to, now_ms
+        )
+    return f"{attacker.name} brings {to} the same again"

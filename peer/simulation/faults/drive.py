@@ -1,4 +1,4 @@
-"""What is wrong between machines and their drive: gone, full, read-only, slow, late, cut in two."""
+"""Faults between machines and the drive: outages, no space, latency, lag and partitions."""
 
 from __future__ import annotations
 
@@ -27,23 +27,37 @@ WRITE_OPERATIONS = ("place", "remove", "make_folder")
 def install_interceptor(
     world: World, views: list[str], duration_ms: int, interceptor: Callable[[str, str], None]
 ) -> None:
-    """Let a trouble come over machines, until it is over."""
+    """Run an interceptor before every drive call of some machines for a limited time.
+
+    Args:
+        world: The simulated network.
+        views: The owner names of the affected views.
+        duration_ms: The simulated time after which the interceptor is removed.
+        interceptor: Called with the operation and path; it may raise to fail the call.
+    """
     key = f"{world.now_ms} {len(world.injected_faults)}"
-    struck = [world.drive.views[who] for who in views if who in world.drive.views]
-    for view in struck:
+    affected = [world.drive.views[owner] for owner in views if owner in world.drive.views]
+    for view in affected:
         view.interceptors[key] = interceptor
 
-    def over() -> None:
-        for view in world.drive.views.values():  # who was mounted meanwhile has it, too
+    def remove() -> None:
+        for view in world.drive.views.values():  # Views mounted since then inherited it.
             view.interceptors.pop(key, None)
 
-    world.schedule_recovery(duration_ms, over)
+    world.schedule_recovery(duration_ms, remove)
 
 
 def make_failing_interceptor(
     error: type[ShareError], text: str, ops: tuple[str, ...] = (), below: str = ""
 ) -> Callable[[str, str], None]:
-    """The trouble that refuses these operations (none: all) on a path and all below it."""
+    """Return an interceptor that makes matching drive calls raise an error.
+
+    Args:
+        error: The exception type to raise.
+        text: The error message, which is prefixed with the path.
+        ops: The operations to fail, or empty for all.
+        below: The path whose subtree fails, or empty for the whole drive.
+    """
 
     def refuse(op: str, path: str) -> None:
         if (not ops or op in ops) and (not below or f"{path}/".startswith(f"{below}/")):
@@ -55,23 +69,32 @@ def make_failing_interceptor(
 def maybe_delay_interceptor(
     instance: Instance, rng: SeededRng, interceptor: Callable[[str, str], None]
 ) -> tuple[Callable[[str, str], None], str]:
-    """The same trouble, or one that only begins in the middle of the tick; and words for it."""
+    """Return an interceptor either unchanged or delayed until a random step of the next tick.
+
+    Args:
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+        interceptor: The interceptor to delay.
+
+    Returns:
+        The interceptor to install and a suffix for the description of the fault.
+    """
     if rng.roll_permille(600):
         return interceptor, ""
-    begun: list[bool] = []
-    at = 1 + rng.randrange(instance.expected_steps)
-    # A tick that ends before it gets there ends the wait, too.
+    started: list[bool] = []
+    step = 1 + rng.randrange(instance.expected_steps)
+    # If the tick ends before that step, the interceptor starts with the next slot.
     slot = instance.slot
 
-    def begin(when: str, op: str, path: str, data: bytes) -> None:
-        begun.append(True)
+    def start(phase: str, op: str, path: str, data: bytes) -> None:
+        started.append(True)
 
-    def late(op: str, path: str) -> None:
-        if begun or instance.slot > slot:
+    def delayed(op: str, path: str) -> None:
+        if started or instance.slot > slot:
             interceptor(op, path)
 
-    instance.arm_action(at, begin)
-    return late, f" from step {at} on"
+    instance.arm_action(step, start)
+    return delayed, f" from step {step} on"
 
 
 def add_lag(
@@ -83,155 +106,223 @@ def add_lag(
     in_listings: bool,
     in_reads: bool,
 ) -> str | None:
-    """Let one machine lag, or all; each change by up to half a minute, or up to a round or two."""
-    everybody = rng.roll_permille(300)
-    most = rng.choice((30_000, world.every_ms // 4, 2 * world.every_ms))
+    """Make one or all machines see drive changes late, by up to 30 seconds or two rounds.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+        new: True to delay new files; False to delay overwrites and removals.
+        in_listings: Whether directory listings show the old state.
+        in_reads: Whether reads return the old state.
+
+    Returns:
+        A description of the fault.
+    """
+    affects_all = rng.roll_permille(300)
+    max_lag_ms = rng.choice((30_000, world.every_ms // 4, 2 * world.every_ms))
     lag = Lag(
-        max_ms=max(most, 1), new=new, replaced=not new, in_listings=in_listings, in_reads=in_reads
+        max_ms=max(max_lag_ms, 1),
+        new=new,
+        replaced=not new,
+        in_listings=in_listings,
+        in_reads=in_reads,
     )
-    views = [world.drive.views[name] for name in sorted(world.drive.views)] if everybody else []
+    views = [world.drive.views[name] for name in sorted(world.drive.views)] if affects_all else []
     views = views or [instance.view]
     for view in views:
         view.lags.insert(0, lag)
 
-    def over() -> None:
-        for view in world.drive.views.values():  # who was mounted meanwhile has it, too
-            view.lags[:] = [one for one in view.lags if one is not lag]
+    def remove() -> None:
+        for view in world.drive.views.values():  # Views mounted since then inherited it.
+            view.lags[:] = [other for other in view.lags if other is not lag]
 
-    world.schedule_recovery(draw_duration_ms(world, rng), over)
-    return f"by up to {most // 1000} s, {'everybody' if everybody else instance.name}"
+    world.schedule_recovery(draw_duration_ms(world, rng), remove)
+    return f"by up to {max_lag_ms // 1000} s, {'everybody' if affects_all else instance.name}"
 
 
-@register_fault
+@register_fault("vanished")
 def inject_vanished_drive(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The drive is gone for a while, for one or for all: an error, or an empty mount point."""
+    """Make the drive unavailable for a while, with errors or as an empty mount point.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     if rng.roll_permille(400):
         return _inject_empty_mount(world, instance, rng)
-    views, words = choose_affected_views(world, instance, rng)
-    gone = make_failing_interceptor(ShareUnavailableError, "the root is gone")
-    trouble, since = maybe_delay_interceptor(instance, rng, gone)
-    install_interceptor(world, views, draw_duration_ms(world, rng), trouble)
-    return f"the drive is gone for {words}{since}"
+    views, affected = choose_affected_views(world, instance, rng)
+    fail_call = make_failing_interceptor(ShareUnavailableError, "the root is gone")
+    interceptor, timing = maybe_delay_interceptor(instance, rng, fail_call)
+    install_interceptor(world, views, draw_duration_ms(world, rng), interceptor)
+    return f"the drive is gone for {affected}{timing}"
 
 
 def _inject_empty_mount(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Only the folder is left that the drive is mounted on; what is written there is not on it."""
+    """Replace a machine's view with an empty mount point, whose writes are lost."""
     view = instance.view
     store = instance.view.store
-    if store is not world.drive.store:  # cut off already
+    if store is not world.drive.store:  # The machine is already partitioned or unmounted.
         return None
-    bare = MemoryShare()
+    empty_store = MemoryShare()
 
-    def away(*_: object) -> None:
+    def unmount(*_: object) -> None:
         if view.store is store:
-            view.store = bare
+            view.store = empty_store
 
-    def back() -> None:
-        if view.store is bare:
+    def remount() -> None:
+        if view.store is empty_store:
             view.store = store
 
     if rng.roll_permille(500):
-        away()
-        words = "now"
+        unmount()
+        timing = "now"
     else:
-        at = 1 + rng.randrange(instance.expected_steps)
-        instance.arm_action(at, away)
-        words = f"at step {at}"
-    world.schedule_recovery(draw_duration_ms(world, rng), back)
-    return f"the mount point of {instance.name} is empty, {words}"
+        step = 1 + rng.randrange(instance.expected_steps)
+        instance.arm_action(step, unmount)
+        timing = f"at step {step}"
+    world.schedule_recovery(draw_duration_ms(world, rng), remount)
+    return f"the mount point of {instance.name} is empty, {timing}"
 
 
-@register_fault
+@register_fault("full")
 def inject_full_drive(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The drive has no space left for a while, for one machine's quota or for everybody."""
-    views, words = choose_affected_views(world, instance, rng)
+    """Make the drive run out of space for a while, for one machine or for all.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    views, affected = choose_affected_views(world, instance, rng)
     refuse = make_failing_interceptor(
         ShareFullError, "no space left on the drive", ("place", "make_folder")
     )
-    luck = rng.fork("luck")
-    tight = rng.roll_permille(300)
+    space_rng = rng.fork("luck")
+    nearly_full = rng.roll_permille(300)
 
-    def full(op: str, path: str) -> None:
-        if not tight or luck.roll_permille(500):
+    def fail_write(op: str, path: str) -> None:
+        if not nearly_full or space_rng.roll_permille(500):
             refuse(op, path)
 
-    trouble, since = maybe_delay_interceptor(instance, rng, full)
-    install_interceptor(world, views, draw_duration_ms(world, rng), trouble)
-    return f"{'nearly ' if tight else ''}no space left for {words}{since}"
+    interceptor, timing = maybe_delay_interceptor(instance, rng, fail_write)
+    install_interceptor(world, views, draw_duration_ms(world, rng), interceptor)
+    return f"{'nearly ' if nearly_full else ''}no space left for {affected}{timing}"
 
 
-@register_fault
+@register_fault("read-only")
 def inject_read_only_drive(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The drive cannot be written for a while: all of it, or one folder (an inbox, the orders …).
+    """Make the whole drive, or one folder such as an inbox, read-only for a while.
 
-    Refuse to write; where only a folder is refused, messages must be fetched (pull delivery).
+    If only an inbox is read-only, its owner must pull messages from the senders' outboxes.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     below = ""
     if rng.roll_permille(600):
-        names = [one.name for one in world.list_members() if one is not instance]
+        names = [member.name for member in world.list_members() if member is not instance]
         folders = [layout.inbox_folder(name) for name in names] + [layout.CHARTER, layout.ORDERS]
         below = rng.choice(folders)
-    views, words = choose_affected_views(world, instance, rng)
-    if below:  # its owner can write there all the same
+    views, affected = choose_affected_views(world, instance, rng)
+    if below:  # The owner of the folder can still write to it.
         owner = below.split("/")[1] if "/" in below else ""
         views = [view for view in views if view.split(" ")[0] != owner]
     refuse = make_failing_interceptor(
         ShareDeniedError, "read-only file system", WRITE_OPERATIONS, below
     )
-    trouble, since = maybe_delay_interceptor(instance, rng, refuse)
-    install_interceptor(world, views, draw_duration_ms(world, rng), trouble)
-    return f"{below or 'everything'} is read-only for {words}{since}"
+    interceptor, timing = maybe_delay_interceptor(instance, rng, refuse)
+    install_interceptor(world, views, draw_duration_ms(world, rng), interceptor)
+    return f"{below or 'everything'} is read-only for {affected}{timing}"
 
 
-@register_fault
+@register_fault("unreadable")
 def inject_io_errors(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A folder or a file gives nothing but errors (EIO) for a while."""
-    found = choose_file(world, instance, rng)
-    if found is None:
+    """Make every access to one file or folder fail with an I/O error for a while.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    file = choose_file(world, instance, rng)
+    if file is None:
         return None
-    parts = found[0].split("/")
+    parts = file[0].split("/")
     depth = len(parts) - rng.choice((0, 0, 1, 1, 2))
     path = "/".join(parts[: max(depth, 1)])
-    views, words = choose_affected_views(world, instance, rng)
-    broken = make_failing_interceptor(ShareUnavailableError, "input/output error", below=path)
-    trouble, since = maybe_delay_interceptor(instance, rng, broken)
-    install_interceptor(world, views, draw_duration_ms(world, rng), trouble)
-    return f"{path} cannot be read or written by {words}{since}"
+    views, affected = choose_affected_views(world, instance, rng)
+    fail_call = make_failing_interceptor(ShareUnavailableError, "input/output error", below=path)
+    interceptor, timing = maybe_delay_interceptor(instance, rng, fail_call)
+    install_interceptor(world, views, draw_duration_ms(world, rng), interceptor)
+    return f"{path} cannot be read or written by {affected}{timing}"
 
 
-@register_fault
+@register_fault("slow")
 def inject_slow_drive(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Every call of the shared folder takes seconds.
+    """Make every drive call of one machine take up to several seconds.
 
-    A listing of 1,000 names took 0.8 s on CIFS, one of 20,000 took 39 s.
+    On CIFS, listing 1,000 names was measured at 0.8 s and listing 20,000 at 39 s.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    ms_max = min(200 + rng.randrange(8_000), max(world.every_ms // 400, 1))
-    pace = rng.fork("pace")
+    max_delay_ms = min(200 + rng.randrange(8_000), max(world.every_ms // 400, 1))
+    delay_rng = rng.fork("pace")
     install_interceptor(
         world,
         [instance.view.owner],
         draw_duration_ms(world, rng, 4),
-        lambda op, path: world.advance_time(1 + pace.randrange(ms_max)),
+        lambda op, path: world.advance_time(1 + delay_rng.randrange(max_delay_ms)),
     )
-    return f"calls take up to {ms_max} ms"
+    return f"calls take up to {max_delay_ms} ms"
 
 
-@register_fault
+@register_fault("frozen")
 def inject_hung_drive(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A call of the drive hangs: 60 seconds go by, then the process ends; for a tick or several.
+    """Make drive calls hang until the 60-second deadline kills the process.
 
-    A frozen server never answers; the deadline of the tick is all that helps.
+    An unresponsive server never answers, so only the tick's deadline helps. The fault affects one
+    call, or every call for several rounds.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     if rng.roll_permille(500):
-        at = 1 + rng.randrange(instance.expected_steps)
-        instance.arm_action(at, lambda when, op, path, data: _hang_until_killed(world))
-        return f"a call hangs at step {at}"
-    trouble, words = maybe_delay_interceptor(
+        step = 1 + rng.randrange(instance.expected_steps)
+        instance.arm_action(step, lambda phase, op, path, data: _hang_until_killed(world))
+        return f"a call hangs at step {step}"
+    interceptor, timing = maybe_delay_interceptor(
         instance, rng, lambda op, path: _hang_until_killed(world)
     )
     ticks = 1 + rng.randrange(4)
-    install_interceptor(world, [instance.view.owner], ticks * world.every_ms, trouble)
-    return f"every call hangs{words}, for {ticks} rounds"
+    install_interceptor(world, [instance.view.owner], ticks * world.every_ms, interceptor)
+    return f"every call hangs{timing}, for {ticks} rounds"
 
 
 def _hang_until_killed(world: World) -> None:
@@ -239,65 +330,125 @@ def _hang_until_killed(world: World) -> None:
     raise Killed
 
 
-@register_fault
+@register_fault("lost-write")
 def inject_lost_write(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The drive says that a file is written, and it is not there (rclone, dm-flakey)."""
-    at = 1 + rng.randrange(instance.expected_steps)
-    left = 1 + rng.randrange(4) // 3 * rng.randrange(8)
+    """Make the drive acknowledge writes and then lose them, as rclone or dm-flakey can.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    step = 1 + rng.randrange(instance.expected_steps)
+    remaining = 1 + rng.randrange(4) // 3 * rng.randrange(8)
     before: dict[str, Node] = {}
 
-    def watch(when: str, op: str, path: str, data: bytes) -> None:
-        nonlocal left
+    def undo_write(phase: str, op: str, path: str, data: bytes) -> None:
+        nonlocal remaining
         store = instance.view.store
-        if op == "place" and when == "before":
+        if op == "place" and phase == "before":
             before[path] = peek_node(store, path)
         elif op == "place" and path in before:
             node = before.pop(path)
-            remove_node(world, store, path) if node is None else write_node(
-                world, store, path, node
-            )
-            left -= 1
-        if left:
-            instance.arm_action(instance.steps + 1, watch)
+            if node is None:
+                remove_node(world, store, path)
+            else:
+                write_node(world, store, path, node)
+            remaining -= 1
+        if remaining:
+            instance.arm_action(instance.steps + 1, undo_write)
 
-    instance.arm_action(at, watch)
-    return f"what is written from step {at} on is lost{f', {left} times' if left > 1 else ''}"
+    instance.arm_action(step, undo_write)
+    return (
+        f"what is written from step {step} on is "
+        f"lost{f', {remaining} times' if remaining > 1 else ''}"
+    )
 
 
-@register_fault
+@register_fault("late-files")
 def inject_late_files(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """New files arrive at other machines late and in any order (Syncthing)."""
+    """Make new files reach other machines late and out of order, as with Syncthing.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     return add_lag(world, instance, rng, new=True, in_listings=True, in_reads=True)
 
 
-@register_fault
+@register_fault("late-names")
 def inject_late_contents(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """New files are listed by other machines at once, and can be read only later."""
+    """Make new files appear in listings immediately but become readable only later.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     return add_lag(world, instance, rng, new=True, in_listings=False, in_reads=True)
 
 
-@register_fault
+@register_fault("missing-names")
 def inject_late_listings(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """New files are missing in listings, though they can be read (sshfs, rclone)."""
+    """Make new files readable but missing from listings, as with sshfs or rclone.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     return add_lag(world, instance, rng, new=True, in_listings=True, in_reads=False)
 
 
-@register_fault
+@register_fault("stale-reads")
 def inject_stale_reads(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Replaced files are read as they were before (CIFS: for 30 s), and removed ones, too."""
+    """Make reads return the old content of replaced or removed files, as CIFS caches do.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     return add_lag(world, instance, rng, new=False, in_listings=False, in_reads=True)
 
 
-@register_fault
+@register_fault("partition")
 def inject_partition(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Some machines are cut off from the others, together, and have a copy of their own."""
+    """Partition the drive, isolating some machines on a separate copy for a while.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     drive = world.drive
     others = sorted(name for name in drive.views if name != instance.view.owner)
     if drive.partitions or any(view.store is not drive.store for view in drive.views.values()):
         return None
-    some = 0 if rng.roll_permille(400) else rng.randrange(len(others))
-    away = [instance.view.owner, *rng.sample(others, some)]
-    drive.split(away)
-    join = rng.fork("join")
-    world.schedule_recovery(draw_duration_ms(world, rng, 10), lambda: drive.heal_partition(join))
-    return f"cut off: {', '.join(away)}"
+    count = 0 if rng.roll_permille(400) else rng.randrange(len(others))
+    isolated = [instance.view.owner, *rng.sample(others, count)]
+    drive.split(isolated)
+    merge_rng = rng.fork("join")
+    world.schedule_recovery(
+        draw_duration_ms(world, rng, 10), lambda: drive.heal_partition(merge_rng)
+    )
+    return f"cut off: {', '.join(isolated)}"

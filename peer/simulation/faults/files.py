@@ -1,6 +1,6 @@
-"""What happens to files: torn, changed, deleted, copied, back again, or junk in their place.
+"""Faults that truncate, corrupt, delete, copy or resurrect files, or replace them with junk.
 
-A fault acts on the side of the drive that its machine sees (`store_of`), while sides are apart.
+While the drive is partitioned, a fault acts on the side that its machine sees.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ TOP_FOLDERS = (layout.CHARTER, layout.ORDERS, layout.PEERS)
 
 
 def get_visible_store(world: World, instance: Instance) -> MemoryShare:
-    """The side of the drive that a machine is on; the drive itself while it has none mounted."""
+    """Return the partition of the drive that a machine is on, or else the main store."""
     sides = [store for store in world.drive.partitions if store is instance.view.store]
     return sides[0] if sides else world.drive.store
 
 
 def classify_path(path: str) -> str | None:
-    """What a file is by where it stands; None for everything else."""
+    """Return the kind of protocol file at a path (one of `FILE_KINDS`), or None."""
     parts = path.split("/")
     name = parts[-1]
     if parts[0] != layout.PEERS:
@@ -41,35 +41,55 @@ def classify_path(path: str) -> str | None:
         return {"heartbeat.json": "heartbeat", "card.json": "card"}.get(name)
     if not name.endswith((".page", ".json")):
         return None
-    where = "/".join(parts[2:4])
-    if where.startswith("inbox/"):
+    subfolder = "/".join(parts[2:4])
+    if subfolder.startswith("inbox/"):
         return "message"
     return {"outbox/feed": "feed", "outbox/mail": "mail"}.get(
-        where, "receipt" if parts[2] == "receipts" else None
+        subfolder, "receipt" if parts[2] == "receipts" else None
     )
 
 
 def group_files_by_kind(world: World, instance: Instance) -> dict[str, list[tuple[str, bytes]]]:
-    """The files of each kind, by path."""
-    found: dict[str, list[tuple[str, bytes]]] = {}
+    """Return (path, content) of the files on a machine's side of the drive, by kind."""
+    files: dict[str, list[tuple[str, bytes]]] = {}
     for path, data in sorted(walk_files(get_visible_store(world, instance), "")):
         kind = classify_path(path)
         if kind is not None:
-            found.setdefault(kind, []).append((path, data))
-    return found
+            files.setdefault(kind, []).append((path, data))
+    return files
 
 
 def choose_file(
     world: World, instance: Instance, rng: SeededRng, kinds_allowed: tuple[str, ...] = FILE_KINDS
 ) -> tuple[str, bytes] | None:
-    """One file of one of these kinds, each kind equally likely; None where there is none."""
+    """Choose a random protocol file, with each available kind equally likely.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+        kinds_allowed: The kinds of file to choose from.
+
+    Returns:
+        The path and content, or None if no such file exists.
+    """
     files = group_files_by_kind(world, instance)
     kinds = [kind for kind in kinds_allowed if kind in files]
     return rng.choice(files[rng.choice(kinds)]) if kinds else None
 
 
 def write_node(world: World, store: MemoryShare, path: str, node: Node) -> bool:
-    """Somebody other than a peer lets something stand at a path; whether that was possible."""
+    """Put a file, folder or special file at a path as an external actor (not a peer).
+
+    Args:
+        world: The simulated network.
+        store: The partition of the drive to change.
+        path: The path in the shared folder.
+        node: Bytes for a file, a dict for a folder, or None for a special file.
+
+    Returns:
+        False if a parent of the path is not a folder.
+    """
     folder, _, name = path.rpartition("/")
     try:
         nodes = ensure_folder(store, folder)
@@ -82,7 +102,16 @@ def write_node(world: World, store: MemoryShare, path: str, node: Node) -> bool:
 
 
 def remove_node(world: World, store: MemoryShare, path: str) -> bool:
-    """Somebody other than a peer removes what stands at a path, with all below; whether it did."""
+    """Remove a path and everything under it as an external actor (not a peer).
+
+    Args:
+        world: The simulated network.
+        store: The partition of the drive to change.
+        path: The path in the shared folder.
+
+    Returns:
+        False if the path did not exist.
+    """
     folder, _, name = path.rpartition("/")
     try:
         nodes = store.get_folder_nodes(folder)
@@ -90,24 +119,24 @@ def remove_node(world: World, store: MemoryShare, path: str) -> bool:
         return False
     if name not in nodes:
         return False
-    inside = dict(walk_files(store, path)) if isinstance(nodes[name], dict) else {}
+    removed_files = dict(walk_files(store, path)) if isinstance(nodes[name], dict) else {}
     before = nodes.pop(name)
     world.drive.record_change(None, store, path, before)
-    for below, data in inside.items():
-        world.drive.record_change(None, store, below, data)
+    for file_path, data in removed_files.items():
+        world.drive.record_change(None, store, file_path, data)
     return True
 
 
 def restore_steward_documents(world: World) -> None:
-    """The steward looks after the drive: its folders, its marker, and what was signed."""
-    wanted = {_get_document_path(data): data for data in world.steward.archive.read_all()}
+    """Restore the top-level folders, the marker and all signed documents, as a steward would."""
+    expected = {_get_document_path(data): data for data in world.steward.archive.read_all()}
     if world.steward.marker is not None:
-        wanted[layout.MARKER] = world.steward.marker
+        expected[layout.MARKER] = world.steward.marker
     for store in (world.drive.store, *world.drive.partitions):
         for folder in TOP_FOLDERS:
             if not isinstance(peek_node(store, folder), dict):
                 write_node(world, store, folder, {})
-        for path, data in wanted.items():
+        for path, data in expected.items():
             if peek_node(store, path) != data:
                 write_node(world, store, path, data)
 
@@ -119,14 +148,29 @@ def _get_document_path(data: bytes) -> str:
 
 
 def draw_duration_ms(world: World, rng: SeededRng, max_rounds: int = 6) -> int:
-    """How long something lasts, ms: from a moment to `rounds_max` rounds."""
+    """Draw a random fault duration in milliseconds.
+
+    Args:
+        world: The simulated network.
+        rng: The source of random choices.
+        max_rounds: The upper bound, in rounds.
+    """
     return 1 + rng.randrange(max_rounds * world.every_ms)
 
 
 def choose_affected_views(
     world: World, instance: Instance, rng: SeededRng
 ) -> tuple[list[str], str]:
-    """The views of one machine, or of all of them (the steward's too), and words for them."""
+    """Choose whether a fault affects one machine or all of them, including the steward's.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        The owner names of the affected views, and a label for the description of the fault.
+    """
     if rng.roll_permille(300):
         return sorted(world.drive.views), "everybody"
     return [instance.view.owner], instance.name
@@ -135,32 +179,57 @@ def choose_affected_views(
 def restore_old_content(
     world: World, store: MemoryShare, rng: SeededRng, path: str, data: bytes
 ) -> bool:
-    """Old bytes stand at their path again; False where they do already, or a folder does."""
-    stands = peek_node(store, path)
-    if stands == data or isinstance(stands, dict) or not write_node(world, store, path, data):
+    """Write earlier content back to its path, as a replay or a sync conflict would.
+
+    Args:
+        world: The simulated network.
+        store: The partition of the drive to change.
+        rng: The source of random choices.
+        path: The path in the shared folder.
+        data: The earlier content.
+
+    Returns:
+        False if the path already has that content or cannot be written as a file.
+    """
+    current = peek_node(store, path)
+    if current == data or isinstance(current, dict) or not write_node(world, store, path, data):
         return False
     schedule_steward_repair(world, rng, path)
     return True
 
 
 def schedule_steward_repair(world: World, rng: SeededRng, path: str) -> None:
-    """What peers may be unable to put back, its steward does, in a while."""
+    """Schedule a repair by the steward if a damaged path is one that peers may not restore.
+
+    Args:
+        world: The simulated network.
+        rng: The source of random choices.
+        path: The path that a fault has damaged.
+    """
     if path.partition("/")[0] in (*TOP_FOLDERS[:2], layout.MARKER) or path in TOP_FOLDERS:
         world.schedule_recovery(
             draw_duration_ms(world, rng, 8), lambda: restore_steward_documents(world)
         )
 
 
-@register_fault
+@register_fault("damaged")
 def inject_bit_flips(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A bit of a file flips, or a few do.
+    """Flip one or a few bits in a file.
 
-    The length stays the same, so that no listing tells.
+    The length is unchanged, so a listing does not reveal the damage.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    found = choose_file(world, instance, rng)
-    if found is None or not found[1]:
+    file = choose_file(world, instance, rng)
+    if file is None or not file[1]:
         return None
-    path, data = found
+    path, data = file
     changed = bytearray(data)
     bits = 1 + rng.randrange(8) // 7 * rng.randrange(16)
     for _ in range(bits):
@@ -172,70 +241,96 @@ def inject_bit_flips(world: World, instance: Instance, rng: SeededRng) -> str | 
     return f"{path}: {bits} bits of {len(data)} bytes flipped"
 
 
-@register_fault
+@register_fault("torn")
 def inject_torn_file(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A file is cut off somewhere, or empty (a crash of the server, a sync tool at work)."""
-    found = choose_file(world, instance, rng)
-    if found is None or not found[1]:
+    """Truncate or empty a file, as a server crash or an unfinished sync would.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    file = choose_file(world, instance, rng)
+    if file is None or not file[1]:
         return None
-    path, data = found
-    left = 0 if rng.roll_permille(300) else rng.randrange(len(data))
+    path, data = file
+    kept_bytes = 0 if rng.roll_permille(300) else rng.randrange(len(data))
     zeros = rng.roll_permille(150)
-    torn = data[:left] + bytes(len(data) - left) if zeros else data[:left]
+    torn = data[:kept_bytes] + bytes(len(data) - kept_bytes) if zeros else data[:kept_bytes]
     write_node(world, get_visible_store(world, instance), path, torn)
     schedule_steward_repair(world, rng, path)
-    return f"{path}: {left} of {len(data)} bytes are left{', then zeros' if zeros else ''}"
+    return f"{path}: {kept_bytes} of {len(data)} bytes are left{', then zeros' if zeros else ''}"
 
 
-@register_fault
+@register_fault("struck-out")
 def inject_removed_item(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """An item is struck out of a page: null, in JSON that is canonical still.
+    """Replace an item in a page with null, keeping the JSON canonical.
 
-    The signature covers hashes only, so it still verifies.
+    The signature covers only the item hashes, so it still verifies.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    found = choose_file(world, instance, rng, ("message", "feed", "mail"))
-    if found is None:
+    file = choose_file(world, instance, rng, ("message", "feed", "mail"))
+    if file is None:
         return None
-    path, data = found
+    path, data = file
     try:
         page = canonical.decode(data)
         items = page["items"]
-        place = rng.randrange(len(items))
+        index = rng.randrange(len(items))
     except (RuleError, KeyError, TypeError, ValueError):
-        return None  # something else has struck there
-    if items[place] is None:
+        return None  # Another fault has already damaged the file.
+    if items[index] is None:
         return None
-    items[place] = None
+    items[index] = None
     write_node(world, get_visible_store(world, instance), path, canonical.encode(page))
-    return f"{path}: item {place} of {len(items)} struck out"
+    return f"{path}: item {index} of {len(items)} struck out"
 
 
-@register_fault
+@register_fault("deleted")
 def inject_deletion(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Somebody deletes a file, all files of a folder, or a whole folder of the shared folder."""
-    found = choose_file(world, instance, rng)
-    if found is None:
+    """Delete a file, all files in a folder, or a whole folder from the drive.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    file = choose_file(world, instance, rng)
+    if file is None:
         return None
-    path = found[0]
+    path = file[0]
     store = get_visible_store(world, instance)
-    how = rng.randrange(10)
-    if how < 6:
+    variant = rng.randrange(10)
+    if variant < 6:
         remove_node(world, store, path)
         schedule_steward_repair(world, rng, path)
         return path
     folder = path.rpartition("/")[0]
-    if how < 8:
-        inside = [
+    if variant < 8:
+        folder_files = [
             other
             for files in group_files_by_kind(world, instance).values()
             for other, _ in files
             if other.rpartition("/")[0] == folder
         ]
-        for other in inside:
+        for other in folder_files:
             remove_node(world, store, other)
         schedule_steward_repair(world, rng, path)
-        return f"all {len(inside)} files in {folder}"
-    if how == 9:
+        return f"all {len(folder_files)} files in {folder}"
+    if variant == 9:
         parts = path.split("/")
         folder = "/".join(parts[:2]) if parts[0] == layout.PEERS else parts[0]
     remove_node(world, store, folder)
@@ -243,13 +338,21 @@ def inject_deletion(world: World, instance: Instance, rng: SeededRng) -> str | N
     return f"the folder {folder}"
 
 
-@register_fault
+@register_fault("swept")
 def inject_repeated_document_deletion(
     world: World, instance: Instance, rng: SeededRng
 ) -> str | None:
-    """Somebody deletes every document of stewards again and again, for some rounds.
+    """Delete all steward documents repeatedly for several rounds.
 
-    What a peer heard in between holds all the same, and stands there again afterwards.
+    Documents that a peer read in the meantime stay effective and are written back afterwards.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     store = get_visible_store(world, instance)
     times = 2 + rng.randrange(6)
@@ -260,58 +363,88 @@ def inject_repeated_document_deletion(
                 for name in sorted(store.get_folder_nodes(folder)):
                     remove_node(world, store, f"{folder}/{name}")
 
-    for time in range(times):
-        world.schedule(time * world.every_ms // 2, sweep)
+    for repetition in range(times):
+        world.schedule(repetition * world.every_ms // 2, sweep)
     schedule_steward_repair(world, rng, TOP_FOLDERS[0])
     return f"every half round, {times} times"
 
 
-@register_fault
+@register_fault("resurrected")
 def inject_resurrected_files(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Files that were replaced or removed are back as they were (Syncthing: modification wins)."""
-    past = world.drive.history
+    """Bring back files that were replaced or removed, as a Syncthing conflict can.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    history = world.drive.history
     store = get_visible_store(world, instance)
-    back = []
+    restored = []
     for _ in range(1 + rng.randrange(4) // 3 * rng.randrange(12)):
-        if not past:
+        if not history:
             return None
-        path, data = rng.choice(past)
+        path, data = rng.choice(history)
         if restore_old_content(world, store, rng, path, data):
-            back.append(path)
-    return ", ".join(back[:3]) + (f" and {len(back) - 3} more" if len(back) > 3 else "") or None
+            restored.append(path)
+    return (
+        ", ".join(restored[:3]) + (f" and {len(restored) - 3} more" if len(restored) > 3 else "")
+        or None
+    )
 
 
-@register_fault
+@register_fault("swap")
 def inject_swapped_files(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Two files of one kind exchange places."""
+    """Swap the contents of two files of the same kind.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     files = {
-        kind: found
-        for kind, found in group_files_by_kind(world, instance).items()
-        if len(found) > 1
+        kind: entries
+        for kind, entries in group_files_by_kind(world, instance).items()
+        if len(entries) > 1
     }
     kinds = [kind for kind in FILE_KINDS if kind in files]
     if not kinds:
         return None
-    (path, data), (other, rest) = rng.sample(files[rng.choice(kinds)], 2)
-    if data == rest:
+    (path, data), (other_path, other_data) = rng.sample(files[rng.choice(kinds)], 2)
+    if data == other_data:
         return None
     store = get_visible_store(world, instance)
-    write_node(world, store, path, rest)
-    write_node(world, store, other, data)
+    write_node(world, store, path, other_data)
+    write_node(world, store, other_path, data)
     schedule_steward_repair(world, rng, path)
-    return f"{path} and {other}"
+    return f"{path} and {other_path}"
 
 
 COPYABLE_KINDS = ("message", "feed", "mail", "receipt", "heartbeat", "card")
 
 
-@register_fault
+@register_fault("duplicated")
 def inject_misplaced_copy(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A file is copied to another name of the right form: other author, number, inbox, feed."""
-    found = choose_file(world, instance, rng, COPYABLE_KINDS)
-    if found is None:
+    """Copy a file to another valid name, with a different author, number, inbox or feed.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    file = choose_file(world, instance, rng, COPYABLE_KINDS)
+    if file is None:
         return None
-    path, data = found
+    path, data = file
     target = _choose_copy_target(world, path, rng)
     if target == path or not write_node(world, get_visible_store(world, instance), target, data):
         return None
@@ -319,15 +452,16 @@ def inject_misplaced_copy(world: World, instance: Instance, rng: SeededRng) -> s
 
 
 def _choose_copy_target(world: World, path: str, rng: SeededRng) -> str:
+    """Return a random, well-formed path at which a file does not belong."""
     parts = path.split("/")
     owner = parts[1]
     name = parts[-1]
-    others = [one.name for one in world.list_members()]
-    another = rng.choice(others)
+    names = [member.name for member in world.list_members()]
+    other_name = rng.choice(names)
     if "inbox" not in parts and "outbox" not in parts:
         if "receipts" in parts and rng.roll_permille(500):
-            return layout.receipt_path(owner, world.cluster, another)
-        return "/".join([parts[0], another, *parts[2:]])
+            return layout.receipt_path(owner, world.cluster, other_name)
+        return "/".join([parts[0], other_name, *parts[2:]])
     page = layout.parse_inbox_file_name(name) or layout.parse_outbox_file_name(name, owner)
     if page is None:
         return path
@@ -335,30 +469,39 @@ def _choose_copy_target(world: World, path: str, rng: SeededRng) -> str:
         seq = max(1, page.seq + rng.choice((-1, 1, 2, 100)))
         page = PageName(page.author, page.epoch8, seq)
     if rng.roll_permille(300):
-        page = PageName(another, page.epoch8, page.seq)
-    where = rng.randrange(3)
-    if where == 0:
-        return f"{layout.inbox_folder(rng.choice(others))}/{layout.inbox_file_name(page)}"
+        page = PageName(other_name, page.epoch8, page.seq)
+    variant = rng.randrange(3)
+    if variant == 0:
+        return f"{layout.inbox_folder(rng.choice(names))}/{layout.inbox_file_name(page)}"
     folder = layout.feed_folder(page.author)
-    if where == 1:
-        folder = layout.mail_folder(page.author, rng.choice(others))
+    if variant == 1:
+        folder = layout.mail_folder(page.author, rng.choice(names))
     return f"{folder}/{layout.outbox_file_name(page)}"
 
 
 MAX_CONFLICT_COPIES = 200
 
 
-@register_fault
+@register_fault("conflict-copy")
 def inject_conflict_copies(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A sync tool keeps copies beside files: `x.sync-conflict-20261121-015315-N3EJAFG.json`."""
-    found = choose_file(world, instance, rng)
+    """Add conflict copies of a file, such as `x.sync-conflict-20261121-015315-N3EJAFG.json`.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    file = choose_file(world, instance, rng)
     store = get_visible_store(world, instance)
     if (
-        found is None
-        or len(store.get_folder_nodes(found[0].rpartition("/")[0])) > MAX_CONFLICT_COPIES
+        file is None
+        or len(store.get_folder_nodes(file[0].rpartition("/")[0])) > MAX_CONFLICT_COPIES
     ):
         return None
-    path, data = found
+    path, data = file
     copies = 1 + rng.randrange(6) // 5 * rng.randrange(6)
     for number in range(copies):
         write_node(world, store, _choose_copy_name(path, rng.fork(number)), data)
@@ -367,7 +510,7 @@ def inject_conflict_copies(world: World, instance: Instance, rng: SeededRng) -> 
 
 def _choose_copy_name(path: str, rng: SeededRng) -> str:
     stem, _, extension = path.rpartition(".")
-    ours = (
+    candidates = (
         make_conflict_name(path, rng),
         f"{stem} (conflicted copy {rng.randrange(30) + 1}).{extension}",
         f"{stem}-{rng.randrange(9) + 1}.{extension}",
@@ -375,7 +518,7 @@ def _choose_copy_name(path: str, rng: SeededRng) -> str:
         f"{path}~",
         f"{stem}.{extension.upper()}",
     )
-    return rng.choice(ours)
+    return rng.choice(candidates)
 
 
 ODD_NAMES = (
@@ -407,31 +550,40 @@ ODD_NAMES = (
 )
 
 
-@register_fault
+@register_fault("junk")
 def inject_junk(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Folders, devices and odd names stand where files belong, and files where folders belong."""
-    how = rng.randrange(10)
-    if how < 4:
+    """Put folders, devices and odd names where files belong, and files where folders belong.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    variant = rng.randrange(10)
+    if variant < 4:
         return _replace_file_with_junk(world, instance, rng)
-    if how < 7:
+    if variant < 7:
         return _replace_folder_with_junk(world, instance, rng)
-    found = choose_file(world, instance, rng)
-    if found is None:
+    file = choose_file(world, instance, rng)
+    if file is None:
         return None
     name = rng.choice(ODD_NAMES)
-    path = f"{found[0].rpartition('/')[0]}/{name}"
-    nodes: tuple[Node, ...] = (b"", b"junk", found[1], {}, None)
+    path = f"{file[0].rpartition('/')[0]}/{name}"
+    nodes: tuple[Node, ...] = (b"", b"junk", file[1], {}, None)
     write_node(world, get_visible_store(world, instance), path, rng.choice(nodes))
     return f"{path!a} appears"
 
 
 def _replace_file_with_junk(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    found = choose_file(world, instance, rng)
-    if found is None:
+    file = choose_file(world, instance, rng)
+    if file is None:
         return None
-    path = found[0]
-    if rng.roll_permille(300):  # where there will be a file
-        owner = rng.choice([one.name for one in world.list_members()])
+    path = file[0]
+    if rng.roll_permille(300):  # Block a path that will be written later.
+        owner = rng.choice([member.name for member in world.list_members()])
         epoch8 = instance.home.state.epoch[:8]
         seq = 1 + rng.randrange(20)
         path = rng.choice(
@@ -442,68 +594,76 @@ def _replace_file_with_junk(world: World, instance: Instance, rng: SeededRng) ->
                 f"{layout.peer_folder(owner)}/canary",
             )
         )
-    inside: Node = {"core.aaaaaaaa.1.page": b"x", "deeper": {"y": b"z"}}
+    filled_folder: Node = {"core.aaaaaaaa.1.page": b"x", "deeper": {"y": b"z"}}
     nodes: tuple[tuple[str, Node], ...] = (
         ("a folder", {}),
-        ("a folder with things in it", inside),
+        ("a folder with things in it", filled_folder),
         ("a device", None),
     )
-    word, node = rng.choice(nodes)
+    label, node = rng.choice(nodes)
     if not write_node(world, get_visible_store(world, instance), path, node):
         return None
     schedule_steward_repair(world, rng, path)
-    return f"{word} at {path}"
+    return f"{label} at {path}"
 
 
 def _replace_folder_with_junk(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    owner = rng.choice([one.name for one in world.list_members()])
-    mine = layout.peer_folder(owner)
+    owner = rng.choice([member.name for member in world.list_members()])
+    base = layout.peer_folder(owner)
     path = rng.choice(
         (
-            f"{mine}/inbox",
-            f"{mine}/outbox",
-            f"{mine}/outbox/feed",
-            f"{mine}/outbox/mail",
-            f"{mine}/outbox/mail/{instance.name}",
-            f"{mine}/receipts",
-            f"{mine}/receipts/{world.cluster}",
-            mine,
+            f"{base}/inbox",
+            f"{base}/outbox",
+            f"{base}/outbox/feed",
+            f"{base}/outbox/mail",
+            f"{base}/outbox/mail/{instance.name}",
+            f"{base}/receipts",
+            f"{base}/receipts/{world.cluster}",
+            base,
             rng.choice(TOP_FOLDERS),
         )
     )
-    what: Node = b"no folder" if rng.roll_permille(700) else None
-    if not write_node(world, get_visible_store(world, instance), path, what):
+    node: Node = b"no folder" if rng.roll_permille(700) else None
+    if not write_node(world, get_visible_store(world, instance), path, node):
         return None
     schedule_steward_repair(world, rng, path)
-    return f"{'a file' if what else 'a device'} in place of the folder {path}"
+    return f"{'a file' if node else 'a device'} in place of the folder {path}"
 
 
-@register_fault
+@register_fault("marker-gone")
 def inject_broken_marker(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """NETWORK.json is missing, damaged or another network's for a while; its steward puts it back.
+    """Remove, damage or replace NETWORK.json until the steward restores it.
 
-    Without it a folder is no network, and whatever was a network must not become another.
+    Peers must refuse a folder without a valid marker, and must not adopt another network's.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     store = get_visible_store(world, instance)
     marker = world.steward.marker
     if marker is None:
         return None
-    word = rng.choice(("missing", "damaged", "torn", "empty", "a folder", "another network's"))
-    if word == "missing":
+    variant = rng.choice(("missing", "damaged", "torn", "empty", "a folder", "another network's"))
+    if variant == "missing":
         if not remove_node(world, store, layout.MARKER):
             return None
     else:
-        middle = rng.randrange(len(marker))
+        offset = rng.randrange(len(marker))
         nodes: dict[str, Node] = {
-            "damaged": marker[:middle] + bytes([marker[middle] ^ 1]) + marker[middle + 1 :],
-            "torn": marker[:middle],
+            "damaged": marker[:offset] + bytes([marker[offset] ^ 1]) + marker[offset + 1 :],
+            "torn": marker[:offset],
             "empty": b"",
             "a folder": {},
             "another network's": _make_foreign_marker(world, rng),
         }
-        write_node(world, store, layout.MARKER, nodes[word])
+        write_node(world, store, layout.MARKER, nodes[variant])
     schedule_steward_repair(world, rng, layout.MARKER)
-    return f"{layout.MARKER} is {word}"
+    return f"{layout.MARKER} is {variant}"
 
 
 def _make_foreign_marker(world: World, rng: SeededRng) -> bytes:

@@ -1,4 +1,4 @@
-"""Documents that are false: signed by somebody who may not, or changed after they were signed."""
+"""Builders for forged documents: signed with the wrong key, or modified after signing."""
 
 from __future__ import annotations
 
@@ -33,28 +33,42 @@ from soma_registry import layout
 
 
 def replace_signature(data: bytes, signer: Signer, *, use_signer_key: bool) -> bytes | None:
-    """A document with another signature: under the key of its signer, or under the old one's."""
+    """Re-sign a document with another key.
+
+    Args:
+        data: The encoded document.
+        signer: The attacker's key.
+        use_signer_key: True to name the signer's key in the document; False to claim that the
+            original key made the signature.
+
+    Returns:
+        The re-signed document, or None if `data` is not a signed document.
+    """
     value = _decode_envelope(data)
     if value is None:
         return None
     signed = value["signed"]
-    old = value["signatures"][0]["key"]
+    original_key = value["signatures"][0]["key"]
     if use_signer_key and "key" in signed:
         signed["key"] = signer.key
-    _sign_envelope(value, signer, signer.key if use_signer_key else old)
+    _sign_envelope(value, signer, signer.key if use_signer_key else original_key)
     return canonical.encode(value)
 
 
 def tamper_with_field(data: bytes, rng: SeededRng) -> tuple[bytes, str] | None:
-    """A document with another word in what was signed, under the old signature."""
+    """Change one signed field of a document while keeping the old signature.
+
+    Returns:
+        The new bytes and the name of the field, or None if `data` is not a signed document.
+    """
     value = _decode_envelope(data)
     if value is None:
         return None
     signed = value["signed"]
-    words = [word for word in sorted(signed) if word != "items"]
-    word = rng.choice(words)
-    signed[word] = _mutate_value(signed[word], rng)
-    return canonical.encode(value), word
+    fields = [field for field in sorted(signed) if field != "items"]
+    field = rng.choice(fields)
+    signed[field] = _mutate_value(signed[field], rng)
+    return canonical.encode(value), field
 
 
 def _mutate_value(value: Any, rng: SeededRng) -> Any:
@@ -70,11 +84,12 @@ def _mutate_value(value: Any, rng: SeededRng) -> Any:
 
 
 def _decode_envelope(data: bytes) -> dict[str, Any] | None:
+    """Decode a signed document, or return None if it is malformed."""
     try:
         value = canonical.decode(data)
         value["signed"]["type"], value["signatures"][0]["key"]
     except (RuleError, KeyError, TypeError, IndexError):
-        return None  # something else has struck there
+        return None  # Another fault has already damaged the file.
     return value if isinstance(value, dict) else None
 
 
@@ -86,7 +101,15 @@ def _sign_envelope(value: dict[str, Any], signer: Signer, key: str = "") -> None
 
 
 def forge_item(author: str, body: Body, rng: SeededRng, timestamp_ms: int, **head: Any) -> Item:
-    """An item that says it is by a full address."""
+    """Build an item that claims to be from any author.
+
+    Args:
+        author: The full address to claim.
+        body: The content of the item.
+        rng: The source of random choices.
+        timestamp_ms: The creation time to claim.
+        **head: Further fields of the item's head.
+    """
     salt = canonical.encode_base32(rng.random_bytes(16))
     return build_item(
         ItemHead(author=author, kind=body.kind, salt=salt, at=timestamp_ms, **head), body
@@ -96,7 +119,14 @@ def forge_item(author: str, body: Body, rng: SeededRng, timestamp_ms: int, **hea
 def forge_page(
     world: World, signer: Signer, position: tuple[str, str, str, int], items: list[Item]
 ) -> bytes:
-    """A page at (author, epoch, audience, seq) that is sound but for who signed it."""
+    """Build a well-formed page signed with an arbitrary key.
+
+    Args:
+        world: The simulated network.
+        signer: The attacker's key.
+        position: The (author, epoch, audience, seq) to claim.
+        items: The items to include.
+    """
     author, epoch, audience, seq = position
     header = PageHeader(
         network=world.steward.network,
@@ -112,7 +142,13 @@ def forge_page(
 
 
 def forge_card(world: World, signer: Signer, name: str) -> bytes:
-    """A card that asks for a name under somebody else's key."""
+    """Build a card that claims a peer name under an attacker's key.
+
+    Args:
+        world: The simulated network.
+        signer: The attacker's key.
+        name: The peer name to claim.
+    """
     card = Card(
         network=world.steward.network,
         name=name,
@@ -126,7 +162,14 @@ def forge_card(world: World, signer: Signer, name: str) -> bytes:
 def forge_order(
     world: World, signer: Signer, rng: SeededRng, instance: Instance
 ) -> tuple[str, bytes]:
-    """(path, bytes) of a halt, or of a resume of everything, that no steward signed."""
+    """Return (path, bytes) of a halt or resume order that no steward signed.
+
+    Args:
+        world: The simulated network.
+        signer: The attacker's key.
+        rng: The source of random choices.
+        instance: The peer that the order targets, unless it targets all peers.
+    """
     halts = [path[7:23] for path in world.drive.list_files(layout.ORDERS)]
     resume = bool(halts) and rng.roll_permille(400)
     body = Order(
@@ -141,7 +184,13 @@ def forge_order(
 
 
 def forge_roster(world: World, signer: Signer, version: int) -> tuple[str, bytes]:
-    """(path, bytes) of a roster that knows only its signer."""
+    """Return (path, bytes) of a roster whose only member is its signer.
+
+    Args:
+        world: The simulated network.
+        signer: The attacker's key.
+        version: The roster version to claim.
+    """
     body = Roster(
         network=world.steward.network,
         cluster=world.cluster,
@@ -165,7 +214,17 @@ IMPOSTOR = "mallory"
 def forge_steward_document(
     world: World, instance: Instance, rng: SeededRng, signer: Signer
 ) -> ForgedFile:
-    """A document that says what a usurper wants, signed in one way or another."""
+    """Forge a random delegation, revocation, root, decision, charter or halt.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+        signer: The attacker's key.
+
+    Returns:
+        The path, the content and a description of the forgery.
+    """
     body = rng.choice(
         (
             _make_delegation,
@@ -178,33 +237,48 @@ def forge_steward_document(
         )
     )(world, instance, rng, signer)
     value = canonical.decode(verify.sign_document(body, world.steward.network, signer))
-    how = rng.choice(
+    signing_mode = rng.choice(
         ("a key of no steward", "a key of no steward", "a steward's key, not by it", "both keys")
     )
-    if how != "a key of no steward":
-        value = _attach_stolen_signatures(world, value, keep=how == "both keys")
-    words = f"a {body.type.split('/')[1]} signed with {how}"
-    return _encode_document_or_part(value, signer, rng, words)
+    if signing_mode != "a key of no steward":
+        value = _attach_stolen_signatures(world, value, keep=signing_mode == "both keys")
+    description = f"a {body.type.split('/')[1]} signed with {signing_mode}"
+    return _encode_document_or_part(value, signer, rng, description)
 
 
 def tamper_with_steward_document(world: World, rng: SeededRng, signer: Signer) -> ForgedFile | None:
-    """What a steward did sign, said otherwise, or with another signature."""
+    """Modify a genuine steward document, replace its signature, or do both.
+
+    Args:
+        world: The simulated network.
+        rng: The source of random choices.
+        signer: The attacker's key.
+
+    Returns:
+        The path, the content and a description of the forgery.
+    """
     value = canonical.decode(rng.choice(sorted(world.ledger.signed.values())))
     signed = value["signed"]
-    how = rng.randrange(3)
-    if how:
-        word = rng.choice([w for w in ("scope", "at", "of", "key", "cluster") if w in signed])
-        signed[word] = _mutate_steward_field(signed[word], signer, world.cluster)
+    variant = rng.randrange(3)
+    if variant:
+        field = rng.choice(
+            [name for name in ("scope", "at", "of", "key", "cluster") if name in signed]
+        )
+        signed[field] = _mutate_steward_field(signed[field], signer, world.cluster)
         value["head"]["signed"]["hash"] = _compute_digest(value["signed"])
-    if how < 2:  # the head as well
+    if variant < 2:  # Re-sign the document and its head.
         _sign_envelope(value, signer)
         _sign_envelope(value["head"], signer)
-    what = "as it was" if not how else f"with another {word}"
-    return _encode_document_or_part(value, signer, rng, f"what a steward signed, {what}")
+    change = "as it was" if not variant else f"with another {field}"
+    return _encode_document_or_part(value, signer, rng, f"what a steward signed, {change}")
 
 
 def misplace_steward_document(world: World, rng: SeededRng) -> ForgedFile | None:
-    """The very bytes of a steward at the name of another document, or as a part."""
+    """Pair a genuine steward document with the path of another document or partial signature.
+
+    Returns:
+        The path, the content and a description of the forgery.
+    """
     signed = sorted(world.ledger.signed.values())
     data = rng.choice(signed)
     other = canonical.decode(rng.choice(signed))
@@ -239,8 +313,8 @@ def _make_delegation(
 def _make_revocation(
     world: World, instance: Instance, rng: SeededRng, signer: Signer
 ) -> StewardBody:
-    honest = [one.signer.key for one in world.list_honest_members()]
-    key = rng.choice([*honest, instance.signer.key, world.steward.signing.identity.key])
+    honest_keys = [member.signer.key for member in world.list_honest_members()]
+    key = rng.choice([*honest_keys, instance.signer.key, world.steward.signing.identity.key])
     scope = rng.choice(("*", world.cluster))
     return Revocation(
         network=world.steward.network, scope=scope, key=key, at=_steward_time_ms(world)
@@ -259,22 +333,24 @@ def _make_root(world: World, instance: Instance, rng: SeededRng, signer: Signer)
 
 
 def _make_decision(world: World, instance: Instance, rng: SeededRng, signer: Signer) -> StewardBody:
-    """Over what waits for a yes, where anything does: also over what a steward denied."""
-    asked = [
-        (row[0], one.identity.address)
-        for one in world.list_honest_members()
-        for row in one.home.db.read("SELECT hash FROM ask ORDER BY hash")
+    """Build a decision on a real approval request if any exists, including denied ones."""
+    requests = [
+        (row[0], member.identity.address)
+        for member in world.list_honest_members()
+        for row in member.home.db.read("SELECT hash FROM ask ORDER BY hash")
     ]
-    of, scope = rng.choice(asked or [(rng.random_bytes(32).hex(), instance.identity.address)])
-    yes = rng.roll_permille(700)
+    request_hash, scope = rng.choice(
+        requests or [(rng.random_bytes(32).hex(), instance.identity.address)]
+    )
+    approve = rng.roll_permille(700)
     return Decision(
         network=world.steward.network,
-        decision="approve" if yes else "deny",
+        decision="approve" if approve else "deny",
         scope=scope,
-        of=of,
+        of=request_hash,
         salt=canonical.encode_base32(rng.random_bytes(16)),
         at=_steward_time_ms(world),
-        until=_steward_time_ms(world) + 10**9 if yes else None,
+        until=_steward_time_ms(world) + 10**9 if approve else None,
     )
 
 
@@ -303,12 +379,12 @@ def _steward_time_ms(world: World) -> int:
 
 
 def _attach_stolen_signatures(world: World, value: dict[str, Any], *, keep: bool) -> dict[str, Any]:
-    """With a signature from something else that a steward signed: of this it is none."""
+    """Add a steward's signatures from another document; they do not verify for this one."""
     stolen = canonical.decode(next(iter(sorted(world.ledger.signed.values()))))
     for part, genuine in ((value, stolen), (value["head"], stolen["head"])):
-        mine = part["signatures"] if keep else []
+        forged = part["signatures"] if keep else []
         part["signatures"] = sorted(
-            [*mine, *genuine["signatures"]], key=lambda one: str(one["key"])
+            [*forged, *genuine["signatures"]], key=lambda signature: str(signature["key"])
         )
     return value
 
@@ -324,7 +400,7 @@ def _mutate_steward_field(value: Any, signer: Signer, cluster: str) -> Any:
 def _encode_document_or_part(
     value: dict[str, Any], signer: Signer, rng: SeededRng, description: str
 ) -> ForgedFile:
-    """As a document, or as the part of one that waits for others to sign it."""
+    """Encode a forgery as a complete document or as one that awaits more signatures."""
     if not rng.roll_permille(200):
         return _get_document_path(value), canonical.encode(value), description
     number = value["signed"].get("version", 0)

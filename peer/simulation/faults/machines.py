@@ -1,4 +1,4 @@
-"""What happens to machines: death in a step, no power, wrong clocks, old or double homes."""
+"""Machine faults: process kills, power cuts, wrong clocks, restored and cloned homes."""
 
 from __future__ import annotations
 
@@ -17,114 +17,159 @@ from soma_registry import layout
 
 
 def make_kill_action(world: World, view: DriveView, *, torn: bool) -> StepAction:
-    """The process is gone; `torn`: where it was about to place a file, half of that is there.
+    """Return a step action that kills the running process.
 
-    Not what `place` does, but what a drive without atomic renames leaves behind.
+    Args:
+        world: The simulated network.
+        view: The drive view of the process.
+        torn: Whether a kill just before a write leaves half of the file, as on a drive without
+            atomic renames.
     """
 
-    def die(when: str, op: str, path: str, data: bytes) -> None:
-        if torn and (when, op) == ("before", "place"):
+    def kill(phase: str, op: str, path: str, data: bytes) -> None:
+        if torn and (phase, op) == ("before", "place"):
             before = peek_node(view.store, path)
             if not isinstance(before, dict):
                 view.store.write(path, data[: len(data) // 2])
                 world.drive.record_change(view, view.store, path, before)
         raise Killed
 
-    return die
+    return kill
 
 
 def make_power_cut_action(world: World, instance: Instance) -> StepAction:
-    """The machine is without power; for one whose `power_may_go`."""
+    """Return a step action that cuts a machine's power; set `power_cut_armed` before using it."""
 
-    def die(when: str, op: str, path: str, data: bytes) -> None:
-        if instance.running_processes > 1:  # a second process of it is about, which ends first
-            instance.arm_action(instance.steps + 1, die)
+    def cut_power(phase: str, op: str, path: str, data: bytes) -> None:
+        if instance.running_processes > 1:  # Let the nested process finish first.
+            instance.arm_action(instance.steps + 1, cut_power)
             return
         world.lose_power(instance)
         raise Killed
 
-    return die
+    return cut_power
 
 
-MAX_SEND_STEPS = 16  # a send passes about as many
+MAX_SEND_STEPS = 16  # The approximate number of steps in a send.
 
 
 def run_during_send(
     world: World, instance: Instance, rng: SeededRng, action: StepAction
 ) -> str | None:
-    """Let it send a note now, and something happen at a step of that."""
-    readers = [one.name for one in world.list_members() if one.name != instance.name]
-    if not readers or instance.name in world.clones:
+    """Make a peer send a note now, and run an action at a random step of that send.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+        action: The action to run, such as a kill.
+
+    Returns:
+        A description of the timing, or None if the peer cannot send.
+    """
+    recipients = [member.name for member in world.list_members() if member.name != instance.name]
+    if not recipients or instance.name in world.clones:
         return None
-    to = rng.choice(["all", *readers])
-    at = 1 + rng.randrange(MAX_SEND_STEPS)
+    to = rng.choice(["all", *recipients])
+    step = 1 + rng.randrange(MAX_SEND_STEPS)
     with instance.suspend_armed_actions():
-        instance.arm_action(at, action)
+        instance.arm_action(step, action)
         world.send_message(instance, [to], Note(text=f"cut short {instance.name} {world.round}"))
-    return f"at step {at} of a send to {to}"
+    return f"at step {step} of a send to {to}"
 
 
-@register_fault
+@register_fault("kill")
 def inject_process_kill(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The process dies in the middle of a step of its tick, or of a send."""
-    at = 1 + rng.randrange(instance.expected_steps)
-    die = make_kill_action(world, instance.view, torn=rng.roll_permille(300))
+    """Kill the process at a random step of its next tick or of a send.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    step = 1 + rng.randrange(instance.expected_steps)
+    kill = make_kill_action(world, instance.view, torn=rng.roll_permille(300))
     if rng.roll_permille(250):
-        words = run_during_send(world, instance, rng, die)
-        return words and f"killed {words}"
-    instance.arm_action(at, die)
-    return f"killed at step {at}"
+        timing = run_during_send(world, instance, rng, kill)
+        return timing and f"killed {timing}"
+    instance.arm_action(step, kill)
+    return f"killed at step {step}"
 
 
-@register_fault
+@register_fault("power-cut")
 def inject_power_cut(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The machine loses power, in the middle of a step or later: only what was durable is left."""
+    """Cut a machine's power, during an operation or later, so that only durable data remains.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     if instance.power_cut_scheduled or instance.name in world.clones:
         return None
     if rng.roll_permille(350):
         return _schedule_power_cut(world, instance, rng)
-    at = 1 + rng.randrange(instance.expected_steps)
+    step = 1 + rng.randrange(instance.expected_steps)
     instance.power_cut_armed = True
     if rng.roll_permille(250):
-        words = run_during_send(world, instance, rng, make_power_cut_action(world, instance))
-        return words and f"the power goes {words}"
-    instance.arm_action(at, make_power_cut_action(world, instance))
-    return f"the power goes at step {at}"
+        timing = run_during_send(world, instance, rng, make_power_cut_action(world, instance))
+        return timing and f"the power goes {timing}"
+    instance.arm_action(step, make_power_cut_action(world, instance))
+    return f"the power goes at step {step}"
 
 
 def _schedule_power_cut(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Rounds later all is lost that was not durable and that nothing durable came after.
+    """Schedule a power cut that loses every commit after the last durable one.
 
-    A kernel writes back within a minute what nobody syncs, and a machine that sleeps, or a virtual
-    one, does not: nobody promises anything but what SQLite does.
+    A kernel normally writes back unsynced data within a minute, but a suspended or virtual machine
+    may not. Only SQLite's guarantees are assumed.
     """
     instance.power_cut_scheduled = True
     instance.durable_state = instance.create_backup(world.round)
-    ms = 1 + rng.randrange(rng.choice((2, 2, 6)) * world.every_ms)
-    at = 1 + rng.randrange(instance.expected_steps)
-    falls = [at] if rng.roll_permille(400) else []
+    delay_ms = 1 + rng.randrange(rng.choice((2, 2, 6)) * world.every_ms)
+    step = 1 + rng.randrange(instance.expected_steps)
+    pending_steps = [step] if rng.roll_permille(400) else []
 
-    def goes() -> object:
+    def cut_power() -> object:
         if not instance.power_cut_scheduled:
             return True
-        if falls and not world.quiet:  # in what it does next, or else after that
-            instance.arm_action(falls.pop(), make_power_cut_action(world, instance))
+        # Cut during the next operation, or on the retry if the step is never reached.
+        if pending_steps and not world.quiet:
+            instance.arm_action(pending_steps.pop(), make_power_cut_action(world, instance))
             return False
         world.lose_power(instance)
         return True
 
-    world.schedule_recovery(ms, goes)
-    return f"the power goes in {ms // 60_000} minutes{f', at step {at} of a tick' if falls else ''}"
+    world.schedule_recovery(delay_ms, cut_power)
+    return (
+        f"the power goes in {delay_ms // 60_000} "
+        f"minutes{f', at step {step} of a tick' if pending_steps else ''}"
+    )
 
 
 MAX_OFFLINE_SLOTS = 5
 
 
-@register_fault
+@register_fault("reboot")
 def inject_reboot(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The machine is off for a while, or only for a moment, and boots anew."""
+    """Reboot a machine, either immediately or after it has been off for some rounds.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     slots = rng.randrange(MAX_OFFLINE_SLOTS)
-    if rng.roll_permille(150):  # its owner is away, too
+    if rng.roll_permille(150):  # Occasionally the machine stays off much longer.
         slots += 4 + rng.randrange(16)
     instance.kill_processes()
     if slots == 0:
@@ -133,7 +178,7 @@ def inject_reboot(world: World, instance: Instance, rng: SeededRng) -> str | Non
     instance.powered_on = False
 
     def boot() -> None:
-        if world.instances.get(instance.name) is instance:  # nobody else has taken over the name
+        if world.instances.get(instance.name) is instance:  # Skip this if the name was reused.
             instance.powered_on = True
             instance.clock.reboot()
 
@@ -141,17 +186,26 @@ def inject_reboot(world: World, instance: Instance, rng: SeededRng) -> str | Non
     return f"off for {slots} slots"
 
 
-@register_fault
+@register_fault("lost-machine")
 def inject_lost_machine(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The machine is gone for good, with its home, and nobody takes its place."""
+    """Destroy a machine and its home permanently, without a replacement.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     if (
         instance.name in world.clones
-        or sum(one.powered_on for one in world.list_honest_members()) <= MIN_HONEST_PEERS
+        or sum(member.powered_on for member in world.list_honest_members()) <= MIN_HONEST_PEERS
     ):
         return None
-    for one in (instance, *instance.remote_identities.values()):
-        one.kill_processes()
-        one.powered_on = one.is_member = False
+    for member in (instance, *instance.remote_identities.values()):
+        member.kill_processes()
+        member.powered_on = member.is_member = False
     return "gone for good"
 
 
@@ -159,75 +213,101 @@ MAX_CLOCK_ERROR_MS = 24 * HOUR_MS
 
 
 def draw_clock_error_ms(rng: SeededRng, current_ms: int) -> int:
-    """A new error of a clock whose error is `now`: small, or anything up to a day."""
-    most = rng.choice((120_000, HOUR_MS, 6 * HOUR_MS, MAX_CLOCK_ERROR_MS))
-    drawn = rng.randrange(2 * most + 1) - most
-    return max(-MAX_CLOCK_ERROR_MS, min(current_ms + drawn, MAX_CLOCK_ERROR_MS))
+    """Draw a new clock offset, within one day of true time, starting from `current_ms`."""
+    max_change_ms = rng.choice((120_000, HOUR_MS, 6 * HOUR_MS, MAX_CLOCK_ERROR_MS))
+    change_ms = rng.randrange(2 * max_change_ms + 1) - max_change_ms
+    return max(-MAX_CLOCK_ERROR_MS, min(current_ms + change_ms, MAX_CLOCK_ERROR_MS))
 
 
 def format_offset(offset_ms: int) -> str:
-    """An error of a clock for a person."""
+    """Format a clock offset as signed minutes, such as "+90 min"."""
     return f"{'-' if offset_ms < 0 else '+'}{abs(offset_ms) // 60_000} min"
 
 
-@register_fault
+@register_fault("clock-jump")
 def inject_clock_jump(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The wall clock jumps by up to a day and stays there."""
-    error = draw_clock_error_ms(rng, instance.clock.offset_ms) - instance.clock.offset_ms
-    if error == 0:
+    """Make the wall clock jump permanently by up to a day.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    change_ms = draw_clock_error_ms(rng, instance.clock.offset_ms) - instance.clock.offset_ms
+    if change_ms == 0:
         return None
 
     def jump() -> None:
-        instance.clock.offset_ms += error
+        instance.clock.offset_ms += change_ms
 
     if rng.roll_permille(600):
         jump()
-        return f"the wall clock jumps by {format_offset(error)}"
-    at = 1 + rng.randrange(instance.expected_steps)
-    instance.arm_action(at, lambda when, op, path, data: jump())
-    return f"the wall clock jumps by {format_offset(error)} at step {at}"
+        return f"the wall clock jumps by {format_offset(change_ms)}"
+    step = 1 + rng.randrange(instance.expected_steps)
+    instance.arm_action(step, lambda phase, op, path, data: jump())
+    return f"the wall clock jumps by {format_offset(change_ms)} at step {step}"
 
 
-@register_fault
+@register_fault("clock-skew")
 def inject_clock_skew(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The wall clock is wrong by up to a day for a while, and then right again."""
-    error = draw_clock_error_ms(rng, instance.clock.offset_ms) - instance.clock.offset_ms
-    if error == 0:
+    """Set the wall clock wrong by up to a day for a while, then correct it.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    change_ms = draw_clock_error_ms(rng, instance.clock.offset_ms) - instance.clock.offset_ms
+    if change_ms == 0:
         return None
-    instance.clock.offset_ms += error
+    instance.clock.offset_ms += change_ms
 
-    def right_again() -> None:
-        instance.clock.offset_ms -= error
+    def correct_clock() -> None:
+        instance.clock.offset_ms -= change_ms
 
-    world.schedule_recovery(draw_duration_ms(world, rng, 8), right_again)
-    return f"the wall clock is off by {format_offset(error)}"
+    world.schedule_recovery(draw_duration_ms(world, rng, 8), correct_clock)
+    return f"the wall clock is off by {format_offset(change_ms)}"
 
 
-@register_fault
+@register_fault("twin")
 def inject_clone(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A copy of a home runs beside the first for some slots, on a machine of its own.
+    """Run a copy of a peer's home on a second machine for several rounds.
 
-    Both believe that they are the only one, until one sees what the other signed.
+    Each copy assumes that it is the only one until it sees something that the other signed.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     if instance.name in world.clones or not instance.honest:
         return None
-    twin = world.start_clone(instance)
-    # Of what strikes drives it has what strikes all of them: its machine is another one.
-    twin.view.lags += DRIVE_LAGS[world.plan.scenario.drive]
+    clone = world.start_clone(instance)
+    # The clone is on another machine, so it inherits only the faults common to all views.
+    clone.view.lags += DRIVE_LAGS[world.plan.scenario.drive]
     slots = 1 + rng.randrange(6)
     world.schedule_recovery(slots * world.every_ms, lambda: world.stop_clone(instance.name))
     return f"a second {instance.name} runs for {slots} slots"
 
 
 def _is_rollback_detectable(world: World, instance: Instance) -> bool:
-    """Whether the shared folder shows that the restored home had a later life.
+    """Return whether the shared folder shows activity later than the restored backup.
 
-    Where all proof of it is gone, too, no software can know; then the person who restored it does
-    what the manual says, and repairs it.
+    If that evidence is gone, the software cannot detect the rollback. The simulated operator then
+    follows the manual and runs a repair.
     """
     data = peek_node(get_visible_store(world, instance), layout.heartbeat_path(instance.name))
     try:
-        beat = verify_heartbeat(
+        heartbeat = verify_heartbeat(
             data if isinstance(data, bytes) else b"",
             world.steward.network,
             instance.identity.address,
@@ -236,15 +316,23 @@ def _is_rollback_detectable(world: World, instance: Instance) -> bool:
         return False
     epoch = instance.home.state.epoch
     seq = instance.home.state.get_int("beat_seq")
-    later = beat.epoch == epoch and beat.seq > seq
-    return beat.key == instance.signer.key and (later or epoch in beat.earlier_epochs)
+    is_newer = heartbeat.epoch == epoch and heartbeat.seq > seq
+    return heartbeat.key == instance.signer.key and (is_newer or epoch in heartbeat.earlier_epochs)
 
 
-@register_fault
+@register_fault("restored")
 def inject_backup_restore(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A home is put back from a backup that was made some slots before.
+    """Back up a home now and restore that backup several rounds later.
 
-    Back up now, restore later. What only the later home held is lost, and taken back.
+    Messages created in between are lost, and the ledger waives their delivery.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     if instance.name in world.clones or not instance.honest:
         return None
@@ -252,12 +340,12 @@ def inject_backup_restore(world: World, instance: Instance, rng: SeededRng) -> s
     slots = 1 + rng.randrange(3) // 2 * rng.randrange(24) + rng.randrange(4)
 
     def restore() -> None:
-        still = (
+        is_present = (
             world.instances.get(instance.name) is instance
             and instance.is_member
             and instance.honest
         )
-        if still and instance.name not in world.clones and instance.running_processes == 0:
+        if is_present and instance.name not in world.clones and instance.running_processes == 0:
             world.restore_backup(instance, backup)
             if not _is_rollback_detectable(world, instance):
                 world.repair(instance)
@@ -270,29 +358,37 @@ MAX_UNHEALTHY_SLOTS = 24
 CHECK_NAME = "model"
 
 
-@register_fault
+@register_fault("unwell")
 def inject_health_issue(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A peer has a trouble of its own: it lasts or flickers, may become worse, and goes away.
+    """Give a peer a temporary health issue that may flap or get worse.
 
-    One at a time; the check that finds it stays when it finds nothing any more.
+    A peer has one such issue at a time. Its check stays installed after the issue is resolved.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     if CHECK_NAME in instance.checks and list(instance.checks[CHECK_NAME]()):
         return None
     slots = 1 + rng.randrange(MAX_UNHEALTHY_SLOTS)
-    begin = world.now_ms
-    end = world.now_ms + slots * world.every_ms
-    worse = begin + rng.randrange(2 * slots) * world.every_ms
+    start_ms = world.now_ms
+    end_ms = world.now_ms + slots * world.every_ms
+    critical_ms = start_ms + rng.randrange(2 * slots) * world.every_ms
     flickers = rng.roll_permille(300)
-    over: list[bool] = []
+    resolved: list[bool] = []
 
-    def look() -> list[HealthIssue]:
-        gone = over or world.now_ms >= end
-        if gone or (flickers and (world.now_ms - begin) // world.every_ms % 2):
+    def run_check() -> list[HealthIssue]:
+        is_resolved = resolved or world.now_ms >= end_ms
+        if is_resolved or (flickers and (world.now_ms - start_ms) // world.every_ms % 2):
             return []
-        if world.now_ms >= worse:
+        if world.now_ms >= critical_ms:
             return [HealthIssue("slow", "critical", "nobody answers")]
         return [HealthIssue("slow", "warn", "answers take long")]
 
-    instance.checks[CHECK_NAME] = look
-    world.schedule_recovery(slots * world.every_ms, lambda: over.append(True))
+    instance.checks[CHECK_NAME] = run_check
+    world.schedule_recovery(slots * world.every_ms, lambda: resolved.append(True))
     return f"unwell for {slots} slots{', now and then' if flickers else ''}"

@@ -1,4 +1,4 @@
-"""What people do, or leave half done: join, leave, come back, take over a name, act in between."""
+"""Membership events, interrupted commands and interleaved operations."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from soma_protocol.messages import Answer, Note, Question
 
 
 def lift_halts(world: World, scope: str) -> bool:
-    """The steward lifts every halt within a scope; False where the drive refused."""
+    """Make the steward lift every halt within a scope; return whether none remains."""
     if world.steward.resume(scope):
         return True
     orders: dict[str, Order] = {}
-    for data in world.ledger.signed.values():  # also what no folder remembers
+    for data in world.ledger.signed.values():  # This includes orders deleted from the drive.
         value = canonical.decode(data)
         if value["signed"]["type"] == ORDER:
             orders[value["head"]["signed"]["hash"]] = wire.trusted(Order, value["signed"])
@@ -34,17 +34,17 @@ def lift_halts(world: World, scope: str) -> bool:
 
 
 def can_leave(world: World, instance: Instance) -> bool:
-    """Whether it is there to say goodbye, and enough stay."""
+    """Return whether an admitted honest peer can leave while enough others remain."""
     if (
         not (instance.is_member and instance.honest and is_admitted(instance))
         or instance.name in world.clones
     ):
         return False
-    return sum(one.powered_on for one in world.list_honest_members()) > MIN_HONEST_PEERS
+    return sum(member.powered_on for member in world.list_honest_members()) > MIN_HONEST_PEERS
 
 
 def leave_network(world: World, instance: Instance) -> bool:
-    """It leaves; False where the drive did not let it say so, or it died before it knew."""
+    """Run `peer leave` for a peer; return False if a drive error or a crash prevented it."""
     world.run_operation(
         instance, "leave", lambda: join_module.leave_network(instance.get_context())
     )
@@ -56,9 +56,9 @@ def leave_network(world: World, instance: Instance) -> bool:
 
 
 def try_admit(world: World, instance: Instance) -> object:
-    """The steward admits a newcomer or another holder; False: not yet, ask again.
+    """Make the steward admit a peer; return False if this must be retried later.
 
-    Whose join died, or whose card is another's by now (the steward says so), joins again first.
+    If the peer's join crashed or its card was replaced, the peer joins again first.
     """
     if world.instances.get(instance.name) is not instance or instance.home.state.get_int("left"):
         return True
@@ -66,27 +66,33 @@ def try_admit(world: World, instance: Instance) -> object:
         instance.name, instance.signer, reuse=instance.reuses_name
     ):
         return True
-    entered = world.join_network(instance)
-    return entered and world.steward.admit(
+    joined = world.join_network(instance)
+    return joined and world.steward.admit(
         instance.name, instance.signer, reuse=instance.reuses_name
     )
 
 
 def is_admitted(instance: Instance) -> bool:
-    """Whether a tick of it has gone through once: it has beaten, so it is a member."""
+    """Return whether a peer has written a heartbeat, which it does only once admitted."""
     return instance.home.state.get_int("beat_seq") > 0
 
 
-JOIN_CRASH_PERMILLE = 200  # permille of the joins that others do on their way
-COMMAND_STEPS = {"repair": 12, "join": 11, "goodbye": 7}  # about as many as each passes
+JOIN_CRASH_PERMILLE = 200  # The share of joins that crash.
+COMMAND_STEPS = {"repair": 12, "join": 11, "goodbye": 7}  # Approximate step counts.
 
 
 def defer_until_commit(instance: Instance, phase: str, action: StepAction) -> StepAction:
-    """The same where a transaction of it is about to end ("commit"), or has ("committed")."""
+    """Wrap a step action so that it waits for the peer's next database commit.
 
-    def wait(when: str, op: str, path: str, data: bytes) -> None:
-        if when == phase:
-            action(when, op, path, data)
+    Args:
+        instance: The peer in whose slot the fault occurs.
+        phase: "commit" to run just before the commit, or "committed" to run just after it.
+        action: The action to defer.
+    """
+
+    def wait(current_phase: str, op: str, path: str, data: bytes) -> None:
+        if current_phase == phase:
+            action(current_phase, op, path, data)
         else:
             instance.arm_action(instance.steps + 1, wait)
 
@@ -97,36 +103,54 @@ def defer_until_commit(instance: Instance, phase: str, action: StepAction) -> St
 def crash_during_command(
     world: World, instance: Instance, rng: SeededRng, command: str
 ) -> Iterator[str]:
-    """The command in the block dies at a step of it, unless it has ended by then; in words."""
-    at = 1 + rng.randrange(COMMAND_STEPS[command])
-    power = rng.roll_permille(350)
-    how = "without power" if power else "killed"
+    """Crash the command run inside this context at a random step, unless it finishes first.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+        command: The key of the command in `COMMAND_STEPS`.
+
+    Yields:
+        A description of the crash.
+    """
+    step = 1 + rng.randrange(COMMAND_STEPS[command])
+    is_power_cut = rng.roll_permille(350)
+    cause = "without power" if is_power_cut else "killed"
     with instance.suspend_armed_actions():
-        instance.power_cut_armed = power
+        instance.power_cut_armed = is_power_cut
         torn = rng.roll_permille(300)
-        end = (
+        crash = (
             make_power_cut_action(world, instance)
-            if power
+            if is_power_cut
             else make_kill_action(world, instance.view, torn=torn)
         )
         if rng.roll_permille(400):
-            moment = rng.choice(("commit", "committed"))
-            instance.arm_action(1, defer_until_commit(instance, moment, end))
-            yield f"{how} when it {'would have ' * (moment == 'commit')}committed"
+            phase = rng.choice(("commit", "committed"))
+            instance.arm_action(1, defer_until_commit(instance, phase, crash))
+            yield f"{cause} when it {'would have ' * (phase == 'commit')}committed"
         else:
-            instance.arm_action(at, end)
-            yield f"{how} at step {at}"
+            instance.arm_action(step, crash)
+            yield f"{cause} at step {step}"
 
 
 def maybe_retry_command(
     world: World, instance: Instance, rng: SeededRng, command: Callable[[], object]
 ) -> str:
-    """What its owner does about a command that died: the same at once, or in a while, or nothing.
+    """Retry a crashed command immediately, later or never, as an operator might.
 
-    Nothing, because what it died of was the last thing it showed, and what was wanted is done as
-    far as anybody can see.
+    An operator may never retry because the command appeared to have finished.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+        command: Runs the command again.
+
+    Returns:
+        A description of the choice.
     """
-    when = rng.choice(("at once", "in a while", "never"))
+    timing = rng.choice(("at once", "in a while", "never"))
 
     def try_again() -> None:
         if (
@@ -136,30 +160,48 @@ def maybe_retry_command(
         ):
             command()
 
-    if when == "at once":
+    if timing == "at once":
         with instance.suspend_armed_actions():
             try_again()
-    elif when == "in a while":
+    elif timing == "in a while":
         world.schedule(draw_duration_ms(world, rng, 3), try_again)
-    return f"tried again {when}"
+    return f"tried again {timing}"
 
 
 def join_with_possible_crash(world: World, instance: Instance, rng: SeededRng) -> bool:
-    """It joins, and may die on the way (then it is no member yet); False: the drive refused."""
+    """Run `peer join`, sometimes crashing it so that the peer is not yet a member.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        False if a drive error prevented the join.
+    """
     if not rng.roll_permille(JOIN_CRASH_PERMILLE):
         return world.join_network(instance)
     with crash_during_command(world, instance, rng, "join"):
-        entered = world.join_network(instance)
-    if entered or instance.failure != "killed":
-        return entered
+        joined = world.join_network(instance)
+    if joined or instance.failure != "killed":
+        return joined
     instance.is_member = False
     return True
 
 
-@register_fault
+@register_fault("join")
 def inject_join(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A newcomer puts its card in the shared folder; the steward admits it after a while."""
-    name = next((one for one in NEWCOMERS if one not in world.instances), None)
+    """Make a new peer join; the steward admits it after a while.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    name = next((name for name in NEWCOMERS if name not in world.instances), None)
     if name is None:
         return None
     newcomer = world.create_instance(name)
@@ -173,11 +215,19 @@ def inject_join(world: World, instance: Instance, rng: SeededRng) -> str | None:
     return f"{name} asks to be admitted{'' if newcomer.is_member else ', and dies of it'}"
 
 
-@register_fault
+@register_fault("leave")
 def inject_leave(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A peer says goodbye; at least three stay.
+    """Make a peer leave the network, as long as at least three honest peers remain.
 
-    What the drive does not let it say, it has not said: it stays.
+    If the drive rejects the final heartbeat, the peer stays.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     if not can_leave(world, instance):
         return None
@@ -185,81 +235,110 @@ def inject_leave(world: World, instance: Instance, rng: SeededRng) -> str | None
         return "said goodbye" if leave_network(world, instance) else None
 
 
-@register_fault
+@register_fault("rejoin")
 def inject_rejoin(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Somebody who left comes back, with the home and the key that it had.
+    """Make a peer that left rejoin with its old home and key.
 
-    It enters again; no steward is needed, because the roster still names it.
+    No steward is needed, because the roster still lists the peer.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    gone = [
-        one for _, one in sorted(world.instances.items()) if not one.is_member and one.powered_on
+    departed = [
+        member
+        for _, member in sorted(world.instances.items())
+        if not member.is_member and member.powered_on
     ]
-    if not gone:
+    if not departed:
         return None
-    back = rng.choice(gone)
-    if not join_with_possible_crash(world, back, rng.fork("enter")):
+    returning = rng.choice(departed)
+    if not join_with_possible_crash(world, returning, rng.fork("enter")):
         return None
-    if back.is_member:
-        return f"{back.name} is back"
+    if returning.is_member:
+        return f"{returning.name} is back"
 
-    def once_more() -> object:
-        still = world.instances.get(back.name) is back and not back.is_member
-        return not still or world.join_network(back)
+    def retry_join() -> object:
+        is_pending = world.instances.get(returning.name) is returning and not returning.is_member
+        return not is_pending or world.join_network(returning)
 
-    world.schedule_recovery(draw_duration_ms(world, rng), once_more)
-    return f"{back.name} was to be back, and its join died"
+    world.schedule_recovery(draw_duration_ms(world, rng), retry_join)
+    return f"{returning.name} was to be back, and its join died"
 
 
 MAX_NAME_REUSES = 2
 
 
-@register_fault
+@register_fault("new-holder")
 def inject_name_reuse(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A machine is lost with its home and key; another one takes the name over with a new key.
+    """Replace a lost machine with a new peer that reuses its name under a new key.
 
-    The name goes to a new instance; `admit --reuse` makes the old key compromised.
+    `admit --reuse` marks the old key as compromised. Messages from the old home that no recipient
+    has stored are lost, and are refused from then on. Messages to the old holder need not reach the
+    new one, but all later messages must.
 
-    What is promised then: what the old home wrote and nobody had journalled is lost with it, and
-    refused once the key is compromised. What was written to the old holder need not reach the
-    new one. What others write from now on must.
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    taken = sum(one.reuses_name for one in world.instances.values())
-    alone = instance.name in world.clones or not instance.honest or not is_admitted(instance)
-    if alone or taken >= MAX_NAME_REUSES or world.drive.partitions:
+    reuse_count = sum(member.reuses_name for member in world.instances.values())
+    is_ineligible = (
+        instance.name in world.clones or not instance.honest or not is_admitted(instance)
+    )
+    if is_ineligible or reuse_count >= MAX_NAME_REUSES or world.drive.partitions:
         return None
-    heir = world.create_instance(instance.name, "holder", world.round)
-    heir.reuses_name = True
-    heir.view.lags += DRIVE_LAGS[world.plan.scenario.drive]
-    if not join_with_possible_crash(world, heir, rng.fork("enter")):
-        world.drive.views.pop(heir.view.owner)
+    successor = world.create_instance(instance.name, "holder", world.round)
+    successor.reuses_name = True
+    successor.view.lags += DRIVE_LAGS[world.plan.scenario.drive]
+    if not join_with_possible_crash(world, successor, rng.fork("enter")):
+        world.drive.views.pop(successor.view.owner)
         return None
     instance.powered_on = instance.is_member = False
     instance.kill_processes()
     world.drive.views.pop(instance.view.owner, None)
-    world.instances[instance.name] = heir
+    world.instances[instance.name] = successor
     world.ledger.waive_lost_messages(instance.name, ())
     world.ledger.waive_messages_to(instance.name)
-    world.schedule_recovery(draw_duration_ms(world, rng), lambda: try_admit(world, heir))
-    return f"{instance.name} is another one from now on{'' if heir.is_member else ', once it has joined'}"
+    world.schedule_recovery(draw_duration_ms(world, rng), lambda: try_admit(world, successor))
+    return (
+        f"{instance.name} is another one from now "
+        f"on{'' if successor.is_member else ', once it has joined'}"
+    )
 
 
-@register_fault
+@register_fault("half-done")
 def inject_interrupted_command(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A repair, a join or a goodbye dies in the middle; its owner does it again, or not.
+    """Crash a repair, join or leave partway; the operator may or may not retry it.
 
-    Whether it needed that or not: to repair or to join once more is harmless.
+    The peer need not have required the command, because repairing or joining again is harmless.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     if instance.name in world.clones or not instance.honest:
         return None
-    what = rng.choice(("repair", "repair", "join", "goodbye"))
-    if what == "goodbye" and not can_leave(world, instance):
+    command_name = rng.choice(("repair", "repair", "join", "goodbye"))
+    if command_name == "goodbye" and not can_leave(world, instance):
         return None
-    command = _make_command(world, instance, what)
-    with crash_during_command(world, instance, rng, what) as words:
+    command = _make_command(world, instance, command_name)
+    with crash_during_command(world, instance, rng, command_name) as crash:
         command()
     if instance.failure != "killed":
-        return f"a {what} came through"
-    return f"a {what} died, {words}; {maybe_retry_command(world, instance, rng, command)}"
+        return f"a {command_name} came through"
+    return f"a {command_name} died, {crash}; {maybe_retry_command(world, instance, rng, command)}"
 
 
 def _make_command(world: World, instance: Instance, command_name: str) -> Callable[[], object]:
@@ -270,47 +349,61 @@ def _make_command(world: World, instance: Instance, command_name: str) -> Callab
     return lambda: can_leave(world, instance) and leave_network(world, instance)
 
 
-@register_fault
+@register_fault("interleave")
 def inject_interleaving(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """In a tick or a send somebody else acts first: a neighbour, a second process, the steward."""
-    send = rng.fork("send")
-    if send.roll_permille(200):
-        text, act = _choose_concurrent_action(world, instance, send)
-        words = run_during_send(world, instance, send, _defer_until_idle(instance, act))
-        return words and f"{text} {words}"
-    told = []
+    """Let a neighbour, a second process or the steward act in the middle of a tick or send.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    send_rng = rng.fork("send")
+    if send_rng.roll_permille(200):
+        text, action = _choose_concurrent_action(world, instance, send_rng)
+        timing = run_during_send(world, instance, send_rng, _defer_until_idle(instance, action))
+        return timing and f"{text} {timing}"
+    descriptions = []
     for number in range(1 + rng.randrange(3)):
-        one = rng.fork(number)
-        text, act = _choose_concurrent_action(world, instance, one)
-        at = 1 + one.randrange(instance.expected_steps)
-        instance.arm_action(at, _defer_until_idle(instance, act))
-        told.append(f"{text} at step {at}")
-    return ", ".join(told)
+        action_rng = rng.fork(number)
+        text, action = _choose_concurrent_action(world, instance, action_rng)
+        step = 1 + action_rng.randrange(instance.expected_steps)
+        instance.arm_action(step, _defer_until_idle(instance, action))
+        descriptions.append(f"{text} at step {step}")
+    return ", ".join(descriptions)
 
 
-def _defer_until_idle(instance: Instance, act: Callable[[], None]) -> StepAction:
-    def when_free(when: str, op: str, path: str, data: bytes) -> None:
+def _defer_until_idle(instance: Instance, action: Callable[[], None]) -> StepAction:
+    """Wrap an action so that it waits for a step outside transactions and nested processes."""
+
+    def run_when_idle(phase: str, op: str, path: str, data: bytes) -> None:
         if instance.database.has_open_transaction or instance.running_processes != 1:
-            instance.arm_action(instance.steps + 1, when_free)
+            instance.arm_action(instance.steps + 1, run_when_idle)
         else:
-            act()
+            action()
 
-    return when_free
+    return run_when_idle
 
 
 def _choose_concurrent_action(
     world: World, instance: Instance, rng: SeededRng
 ) -> tuple[str, Callable[[], None]]:
-    others = [one for one in world.list_members() if one is not instance and one.powered_on]
-    others += [one for _, one in sorted(world.clones.items())]
-    what = rng.randrange(12)
-    if what < 4 or not others:
-        to = [one.name for one in world.list_members() if one.name != instance.name]
+    """Return a description and a callable for a random concurrent tick, send or steward action."""
+    others = [
+        member for member in world.list_members() if member is not instance and member.powered_on
+    ]
+    others += [member for _, member in sorted(world.clones.items())]
+    variant = rng.randrange(12)
+    if variant < 4 or not others:
+        to = [member.name for member in world.list_members() if member.name != instance.name]
         return "it sends, too", lambda: _send_concurrently(world, instance, to, rng)
-    if what >= 10:
+    if variant >= 10:
         return _choose_steward_action(world, instance, rng.fork("steward"))
     other = rng.choice(others)
-    if what < 8:
+    if variant < 8:
         return f"{_describe_instance(world, other)} ticks", lambda: _tick_if_idle(world, other)
     return f"{_describe_instance(world, other)} sends", lambda: _send_concurrently(
         world, other, [instance.name], rng
@@ -320,10 +413,10 @@ def _choose_concurrent_action(
 def _choose_steward_action(
     world: World, instance: Instance, rng: SeededRng
 ) -> tuple[str, Callable[[], None]]:
-    waiting = [one for one in world.list_members() if not is_admitted(one)]
+    waiting = [member for member in world.list_members() if not is_admitted(member)]
     if waiting and rng.roll_permille(600):
-        one = instance if instance in waiting else rng.choice(waiting)
-        return f"the steward admits {one.name}", lambda: _admit_if_present(world, one)
+        member = instance if instance in waiting else rng.choice(waiting)
+        return f"the steward admits {member.name}", lambda: _admit_if_present(world, member)
     scope = rng.choice((f"{instance.name}@{world.cluster}", "*"))
     if rng.roll_permille(500) and world.steward.halt(scope):
         world.schedule_recovery(2 * world.every_ms, lambda: lift_halts(world, scope))
@@ -345,16 +438,16 @@ def _tick_if_idle(world: World, other: Instance) -> None:
 
 
 def _send_concurrently(world: World, instance: Instance, to: list[str], rng: SeededRng) -> None:
-    reader = rng.choice(["all", *to])
-    if reader == instance.name or (
+    recipient = rng.choice(["all", *to])
+    if recipient == instance.name or (
         instance.running_processes and instance.database.has_open_transaction
     ):
         return
-    failed = instance.failure
+    failure = instance.failure
     report = instance.report
-    words = f"meanwhile {instance.name} {world.now_ms}"
-    world.send_message(instance, [reader], Note(text=words))
-    instance.failure = failed
+    text = f"meanwhile {instance.name} {world.now_ms}"
+    world.send_message(instance, [recipient], Note(text=text))
+    instance.failure = failure
     instance.report = report
 
 
@@ -372,22 +465,33 @@ def _halt_temporarily(world: World, scope: str) -> None:
         world.schedule_recovery(2 * world.every_ms, lambda: lift_halts(world, scope))
 
 
-@register_fault
+@register_fault("talkative")
 def inject_chatty_handlers(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """An agent gets handlers that answer whatever comes, and ask everybody about it, for ever."""
+    """Install handlers that answer every item and ask all peers a follow-up question.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     if instance.has_custom_handlers or not instance.honest:
         return None
 
-    def talk(received: Received, view: HandlerView) -> list[Effect]:
-        back = received.item if received.cause is None else received.cause
+    def reply_to_everything(received: Received, view: HandlerView) -> list[Effect]:
+        origin = received.item if received.cause is None else received.cause
         others = [
-            one.identity.address for one in world.list_honest_members() if one is not instance
+            member.identity.address
+            for member in world.list_honest_members()
+            if member is not instance
         ]
         return [
-            Send(to=back.head.author, body=Answer(text="so it is")),
+            Send(to=origin.head.author, body=Answer(text="so it is")),
             Publish(body=Question(text="and what do you all say?")),
             *(Send(to=to, body=Question(text="and what do you say?")) for to in others),
         ]
 
-    instance.add_custom_handler(talk)
+    instance.add_custom_handler(reply_to_everything)
     return "has something to say about everything"

@@ -1,4 +1,4 @@
-"""What somebody does who can write the drive and has no key that counts."""
+"""Attacks by an outsider who can write to the drive but has no admitted key."""
 
 from __future__ import annotations
 
@@ -44,23 +44,32 @@ from soma_registry.layout import PageName
 from soma_registry.memory import MemoryShare
 
 
-@register_fault
+@register_fault("forge")
 def inject_forgery(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """An outsider writes pages, receipts, heartbeats, cards and orders in others' names."""
+    """Forge a page, receipt, heartbeat, card, order or roster as an outsider.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     signer = Signer(rng.random_bytes(32))
-    how = rng.randrange(8)
-    if how < 3:
+    variant = rng.randrange(8)
+    if variant < 3:
         return _forge_existing_file(world, instance, rng, signer)
-    if how < 6:
+    if variant < 6:
         return _forge_new_page(world, instance, rng, signer)
-    if how == 6:
+    if variant == 6:
         path, data = forge_order(world, signer, rng, instance)
     else:
         path, data = forge_roster(world, signer, 2 + rng.randrange(40))
     store = get_visible_store(world, instance)
     if not write_node(world, store, path, data):
         return None
-    # It stays a nuisance until a person clears it away.
+    # The forgery stays until an operator removes it.
     world.schedule_recovery(
         draw_duration_ms(world, rng, 8), lambda: _remove_forgery(world, path, data)
     )
@@ -70,34 +79,39 @@ def inject_forgery(world: World, instance: Instance, rng: SeededRng) -> str | No
 def _forge_existing_file(
     world: World, instance: Instance, rng: SeededRng, signer: Signer
 ) -> str | None:
-    found = choose_file(world, instance, rng)
-    if found is None:
+    """Modify or re-sign an existing file."""
+    file = choose_file(world, instance, rng)
+    if file is None:
         return None
-    path, data = found
-    how = rng.randrange(3)
-    if how == 2:
-        other = tamper_with_field(data, rng)
-        forged, word = other if other is not None else (None, "")
-        text = f"with another {word}"
+    path, data = file
+    variant = rng.randrange(3)
+    if variant == 2:
+        tampered = tamper_with_field(data, rng)
+        forged, field = tampered if tampered is not None else (None, "")
+        description = f"with another {field}"
     else:
-        lie = tamper_with_field(data, rng) if rng.roll_permille(500) else None
-        forged = replace_signature(data if lie is None else lie[0], signer, use_signer_key=how == 0)
-        text = "signed by another key" if how == 0 else "under a signature of somebody else"
+        modified = tamper_with_field(data, rng) if rng.roll_permille(500) else None
+        forged = replace_signature(
+            data if modified is None else modified[0], signer, use_signer_key=variant == 0
+        )
+        description = (
+            "signed by another key" if variant == 0 else "under a signature of somebody else"
+        )
     if forged is None or forged == data:
         return None
     write_node(world, get_visible_store(world, instance), path, forged)
     schedule_steward_repair(world, rng, path)
-    return f"{path} {text}"
+    return f"{path} {description}"
 
 
 def _forge_new_page(world: World, instance: Instance, rng: SeededRng, signer: Signer) -> str | None:
-    """A page in the name of `who`, to a neighbour's inbox or into its own feed."""
-    others = [one for one in world.list_members() if one is not instance]
+    """Forge a page in a peer's name, in a neighbour's inbox or in the peer's own feed."""
+    others = [member for member in world.list_members() if member is not instance]
     if not others:
         return None
-    reader = rng.choice(others)
+    recipient = rng.choice(others)
     home = instance.home
-    audience = rng.choice((reader.identity.address, "all"))
+    audience = rng.choice((recipient.identity.address, "all"))
     epoch = (
         home.state.epoch
         if rng.roll_permille(700)
@@ -105,19 +119,19 @@ def _forge_new_page(world: World, instance: Instance, rng: SeededRng, signer: Si
     )
     last = home.sent.get_last_seq(epoch, audience)
     seq = max(1, last + rng.choice((-1, 0, 1, 1, 2)))
-    words = f"not by {instance.name}"
+    text = f"not by {instance.name}"
     bodies: tuple[Body, ...] = (
-        Note(text=words),
-        Question(text=words, topics=("tin",)),
-        Insight(text=words),
+        Note(text=text),
+        Question(text=text, topics=("tin",)),
+        Insight(text=text),
     )
-    at = instance.clock.wall_ms()
-    item = forge_item(instance.identity.address, rng.choice(bodies), rng, at)
+    now_ms = instance.clock.wall_ms()
+    item = forge_item(instance.identity.address, rng.choice(bodies), rng, now_ms)
     data = forge_page(world, signer, (instance.identity.address, epoch, audience, seq), [item])
     if rng.roll_permille(500):
         data = replace_signature(data, signer, use_signer_key=False) or data
     page = PageName(instance.name, epoch[:8], seq)
-    path = f"{layout.inbox_folder(reader.name)}/{layout.inbox_file_name(page)}"
+    path = f"{layout.inbox_folder(recipient.name)}/{layout.inbox_file_name(page)}"
     if audience == "all":
         path = f"{layout.feed_folder(instance.name)}/{layout.outbox_file_name(page)}"
     if not write_node(world, get_visible_store(world, instance), path, data):
@@ -131,14 +145,24 @@ def _remove_forgery(world: World, path: str, data: bytes) -> None:
             remove_node(world, store, path)
 
 
-@register_fault
+@register_fault("foreign-card")
 def inject_foreign_card(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A card with an outsider's key stands in the place of somebody's card, or of nobody's.
+    """Write a card with an outsider's key, under a member's name or a new name.
 
-    Whoever admits by the fingerprint that the owner told is not taken in.
+    A steward who checks the fingerprint given by the real owner is not deceived.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    names = [one.name for one in world.list_members()]
-    waiting = [one.name for one in world.list_members() if not one.home.state.get_int("beat_seq")]
+    names = [member.name for member in world.list_members()]
+    waiting = [
+        member.name for member in world.list_members() if not member.home.state.get_int("beat_seq")
+    ]
     name = rng.choice(waiting) if waiting else rng.choice([*names, "mallory"])
     data = forge_card(world, Signer(rng.random_bytes(32)), name)
     if not write_node(world, get_visible_store(world, instance), layout.card_path(name), data):
@@ -146,130 +170,173 @@ def inject_foreign_card(world: World, instance: Instance, rng: SeededRng) -> str
     return f"a foreign card of {name}"
 
 
-@register_fault
+@register_fault("usurp")
 def inject_steward_impersonation(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Agents sign as stewards: delegations, revocations, roots, decisions; and replay theirs.
+    """Forge, modify or misplace a steward document without holding a steward's key.
 
-    One file: from what anybody can read, and a key that is in no role of a root.
+    The attacker writes one file, using only public data and a key that has no role in the root.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
-    # An agent's own key may be tried, too: it is as good as a stranger's.
+    # A member's own key has no more steward authority than a stranger's.
     signer = Signer(instance.signer.seed if rng.roll_permille(600) else rng.random_bytes(32))
-    how = rng.randrange(10)
-    found: ForgedFile | None
-    if how < 6:
-        found = forge_steward_document(world, instance, rng, signer)
-    elif how < 8:
-        found = tamper_with_steward_document(world, rng, signer)
+    variant = rng.randrange(10)
+    forgery: ForgedFile | None
+    if variant < 6:
+        forgery = forge_steward_document(world, instance, rng, signer)
+    elif variant < 8:
+        forgery = tamper_with_steward_document(world, rng, signer)
     else:
-        found = misplace_steward_document(world, rng)
+        forgery = misplace_steward_document(world, rng)
     store = get_visible_store(world, instance)
-    if found is None or peek_node(store, found[0]) == found[1]:
+    if forgery is None or peek_node(store, forgery[0]) == forgery[1]:
         return None
-    path, data, words = found
+    path, data, description = forgery
     if not write_node(world, store, path, data):
         return None
-    # A nuisance until a person clears it away, and puts back what may have stood there.
+    # The forgery stays until an operator removes it and restores any overwritten document.
     world.schedule_recovery(
         draw_duration_ms(world, rng, 8), partial(_remove_forgery, world, path, data)
     )
     schedule_steward_repair(world, rng, path)
-    return f"{path}: {words}"
+    return f"{path}: {description}"
 
 
 MAX_FLOOD_FILES = 300
-MAX_FLOOD_DOCUMENTS = 60  # each is read by everybody at every tick
+MAX_FLOOD_DOCUMENTS = 60  # Every peer reads each of them on every tick.
 
 
-@register_fault
+@register_fault("flood")
 def inject_file_flood(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """An outsider fills an inbox, the orders or the charter with junk, some hundred files."""
+    """Flood an inbox, the orders folder or the charter folder with junk files.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     store = get_visible_store(world, instance)
     folder = rng.choice((layout.inbox_folder(instance.name),) * 3 + (layout.ORDERS, layout.CHARTER))
-    inbox = folder not in (layout.ORDERS, layout.CHARTER)
-    count = 20 + rng.randrange((MAX_FLOOD_FILES if inbox else MAX_FLOOD_DOCUMENTS) - 20)
-    formed = rng.roll_permille(600)
+    is_inbox = folder not in (layout.ORDERS, layout.CHARTER)
+    count = 20 + rng.randrange((MAX_FLOOD_FILES if is_inbox else MAX_FLOOD_DOCUMENTS) - 20)
+    well_formed = rng.roll_permille(600)
     try:
         if len(store.get_folder_nodes(folder)) > MAX_FLOOD_FILES:
-            return None  # that is enough
-        if inbox:
+            return None  # The folder is already flooded.
+        if is_inbox:
             files = _make_junk_messages(world, instance, rng, count)
         else:
             files = _make_junk_documents(folder, rng, count)
-        if not formed:
+        if not well_formed:
             files = {
                 f"{canonical.encode_base32(rng.random_bytes(8))}.tmp": b"junk" for _ in range(count)
             }
         store.get_folder_nodes(folder).update(files)
     except ShareError:
         return None
-    if not inbox or not formed:
+    if not is_inbox or not well_formed:
         world.schedule_recovery(
             draw_duration_ms(world, rng, 8), lambda: _remove_junk(world, store, folder, [*files])
         )
-    return f"{count} {'well formed' if formed else 'odd'} names in {folder}"
+    return f"{count} {'well formed' if well_formed else 'odd'} names in {folder}"
 
 
 def _make_junk_messages(
     world: World, instance: Instance, rng: SeededRng, count: int
 ) -> dict[str, bytes]:
-    """Messages to `who` in the names of its neighbours, and of nobody."""
+    """Return forged inbox pages for a peer, from a neighbour's name or an unknown one."""
     signer = Signer(rng.random_bytes(32))
-    authors = [one.name for one in world.list_members() if one is not instance] + ["mallory"]
+    authors = [member.name for member in world.list_members() if member is not instance] + [
+        "mallory"
+    ]
     author = f"{rng.choice(authors)}@{instance.identity.cluster}"
     epoch = canonical.encode_base32(rng.random_bytes(16))
     note = forge_item(author, Note(text="flood"), rng, instance.clock.wall_ms())
-    place = (author, epoch, instance.identity.address, 1)
-    data = forge_page(world, signer, place, [note])
+    position = (author, epoch, instance.identity.address, 1)
+    data = forge_page(world, signer, position, [note])
     names = (PageName(author.partition("@")[0], epoch[:8], seq + 1) for seq in range(count))
     return {layout.inbox_file_name(name): data for name in names}
 
 
 def _make_junk_documents(folder: str, rng: SeededRng, count: int) -> dict[str, bytes]:
-    found = {}
+    files = {}
     for number in range(count):
         digest = rng.random_bytes(8).hex()
         numbered = f"{number + 2}.roster.{digest[:8]}.json"
         name = f"{digest}.json" if folder == layout.ORDERS else numbered
-        found[name] = b'{"signatures":[],"signed":{}}'
-    return found
+        files[name] = b'{"signatures":[],"signed":{}}'
+    return files
 
 
 def _remove_junk(world: World, store: MemoryShare, folder: str, names: list[str]) -> None:
-    for one in {id(s): s for s in (store, world.drive.store)}.values():
+    for side in {id(candidate): candidate for candidate in (store, world.drive.store)}.values():
         for name in names:
-            remove_node(world, one, f"{folder}/{name}")
+            remove_node(world, side, f"{folder}/{name}")
 
 
 MAX_REPLAYED_FILES = 12
 
 
-@register_fault
+@register_fault("replay")
 def inject_replay(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """An outsider puts back genuine old bytes: heartbeats, receipts, messages, feed pages."""
+    """Replay old genuine heartbeats, receipts, messages or feed pages.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     kind = rng.choice(("heartbeat", "receipt", "message", "feed"))
     owner = "" if rng.roll_permille(300) else f"peers/{instance.name}/"
-    kept = [one for one in world.drive.history if classify_path(one[0]) == kind]
-    kept = [one for one in kept if one[0].startswith(owner)]
-    if not kept:
+    history = [entry for entry in world.drive.history if classify_path(entry[0]) == kind]
+    history = [entry for entry in history if entry[0].startswith(owner)]
+    if not history:
         return None
-    oldest = rng.roll_permille(300)
-    some = kept[:MAX_REPLAYED_FILES]
-    chosen = some if oldest else [rng.choice(kept) for _ in range(MAX_REPLAYED_FILES // 2)]
+    use_oldest = rng.roll_permille(300)
+    oldest_files = history[:MAX_REPLAYED_FILES]
+    chosen = (
+        oldest_files
+        if use_oldest
+        else [rng.choice(history) for _ in range(MAX_REPLAYED_FILES // 2)]
+    )
     store = get_visible_store(world, instance)
-    done = sum(restore_old_content(world, store, rng, path, data) for path, data in chosen)
+    restored = sum(restore_old_content(world, store, rng, path, data) for path, data in chosen)
     return (
-        f"{done} times an old {kind} of {instance.name if owner else 'anybody'}" if done else None
+        f"{restored} times an old {kind} of {instance.name if owner else 'anybody'}"
+        if restored
+        else None
     )
 
 
-@register_fault
+@register_fault("hide-orders")
 def inject_hidden_orders(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Orders are deleted or overwritten as soon as they appear, for a while."""
+    """Delete or overwrite halt and resume orders as soon as they appear, for a while.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     store = world.drive.store
     overwrite = rng.roll_permille(400)
-    all_of_them = rng.roll_permille(500)
+    hide_all = rng.roll_permille(500)
     try:
-        spared = [] if all_of_them else sorted(store.get_folder_nodes(layout.ORDERS))
+        spared = [] if hide_all else sorted(store.get_folder_nodes(layout.ORDERS))
     except ShareError:
         return None
     hiding = [True]
@@ -292,37 +359,45 @@ def inject_hidden_orders(world: World, instance: Instance, rng: SeededRng) -> st
     for view in views:
         view.interceptors["hide-orders"] = hide
 
-    def over() -> None:
+    def stop_hiding() -> None:
         hiding.clear()
         restore_steward_documents(world)
 
-    world.schedule_recovery(draw_duration_ms(world, rng, 8), over)
-    how = "overwritten" if overwrite else "deleted"
-    return f"{'all' if all_of_them else 'new'} orders are {how}"
+    world.schedule_recovery(draw_duration_ms(world, rng, 8), stop_hiding)
+    method = "overwritten" if overwrite else "deleted"
+    return f"{'all' if hide_all else 'new'} orders are {method}"
 
 
-@register_fault
+@register_fault("delete-receipts")
 def inject_deleted_receipts(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Receipts are deleted, once or for a while: of one reader, or of everybody.
+    """Delete the receipts of one peer or all peers, once or repeatedly.
 
-    Its authors keep their messages in the shared folder until they see a receipt again.
+    Authors must keep their messages in the shared folder until they see a receipt again.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     below = layout.PEERS if rng.roll_permille(300) else layout.peer_folder(instance.name)
     store = get_visible_store(world, instance)
-    once = [
+    paths = [
         path
         for path, _ in group_files_by_kind(world, instance).get("receipt", [])
         if path.startswith(below)
     ]
-    for path in once:
+    for path in paths:
         remove_node(world, store, path)
-    words = "everybody" if below == layout.PEERS else instance.name
+    affected = "everybody" if below == layout.PEERS else instance.name
     if rng.roll_permille(500):
-        return f"{len(once)} of {words}" if once else None
+        return f"{len(paths)} of {affected}" if paths else None
 
     def delete(op: str, path: str) -> None:
         if op == "read" and "/receipts/" in path and path.startswith(f"{below}/"):
             remove_node(world, store, path)
 
     install_interceptor(world, sorted(world.drive.views), draw_duration_ms(world, rng, 4), delete)
-    return f"all of {words}, for a while"
+    return f"all of {affected}, for a while"

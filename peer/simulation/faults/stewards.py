@@ -1,4 +1,4 @@
-"""What stewards do: halts that overlap or are half signed, charters that ask first, votes."""
+"""Steward actions as faults: halts, crashed signing commands, approval policies and votes."""
 
 from __future__ import annotations
 
@@ -17,9 +17,18 @@ from soma_protocol.errors import ShareError, SomaError
 from soma_protocol.governance.documents import Rule
 
 
-@register_fault
+@register_fault("halt")
 def inject_halt(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The steward halts one peer, or everybody, and lifts it after a while."""
+    """Make the steward halt one peer or all peers, and resume them after a while.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
     scope = rng.choice((f"{instance.name}@{world.cluster}",) * 3 + (world.cluster, "*"))
     if not world.steward.halt(scope):
         return None
@@ -27,10 +36,19 @@ def inject_halt(world: World, instance: Instance, rng: SeededRng) -> str | None:
     return f"{scope} is halted"
 
 
-@register_fault
+@register_fault("halt-again")
 def inject_overlapping_halts(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Several halts overlap; some are lifted before the others, or several times over."""
-    other = rng.choice([one.name for one in world.list_members()])
+    """Make the steward sign overlapping halts and lift them in any order, some repeatedly.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    other = rng.choice([member.name for member in world.list_members()])
     scopes = ["*", world.cluster, f"{instance.name}@{world.cluster}", f"{other}@{world.cluster}"]
     chosen = [rng.choice(scopes) for _ in range(2 + rng.randrange(3))]
     if not world.steward.halt(chosen[0]):
@@ -45,52 +63,61 @@ def inject_overlapping_halts(world: World, instance: Instance, rng: SeededRng) -
     return f"halts of {', '.join(chosen)}"
 
 
-# Where the command may die: what is only read changes nothing.
+# The steps at which a steward command can crash. Reads are omitted because they change nothing.
 CRASH_POINTS = (("before", "place"), ("after", "place"), ("before", "keep"), ("after", "keep"))
 
 
-@register_fault
+@register_fault("half-signed")
 def inject_steward_crash(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """The steward's command dies in the middle, with a document half placed or not yet kept."""
-    waiting = [one for one in world.list_members() if not is_admitted(one)]
+    """Crash a steward command while its document is half written or not yet archived.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
+    """
+    waiting = [member for member in world.list_members() if not is_admitted(member)]
     if waiting and rng.roll_permille(700):
         return _crash_during_admission(world, rng, rng.choice(waiting))
     scope = rng.choice(
         (f"{instance.name}@{world.cluster}", f"{instance.name}@{world.cluster}", "*")
     )
-    return (_crash_during_halt if rng.roll_permille(500) else _crash_during_resume)(
-        world, rng, scope
-    )
+    if rng.roll_permille(500):
+        return _crash_during_halt(world, rng, scope)
+    return _crash_during_resume(world, rng, scope)
 
 
 def _crash_during_admission(world: World, rng: SeededRng, instance: Instance) -> str | None:
     def admit() -> bool:
         return world.steward.admit(instance.name, instance.signer, reuse=instance.reuses_name)
 
-    words = _run_with_crash(world, rng, admit)
-    # Whoever is not admitted asks again, and so the same is run once more.
-    return words and f"the admission of {instance.name} {words}"
+    crash = _run_with_crash(world, rng, admit)
+    # No retry is scheduled here, because a peer that is not admitted asks again.
+    return crash and f"the admission of {instance.name} {crash}"
 
 
 def _crash_during_halt(world: World, rng: SeededRng, scope: str) -> str | None:
-    words = _run_with_crash(world, rng, lambda: world.steward.halt(scope))
-    if words is None:
+    crash = _run_with_crash(world, rng, lambda: world.steward.halt(scope))
+    if crash is None:
         return None
-    if rng.roll_permille(700):  # or what it was about is over by then
+    if rng.roll_permille(700):  # Otherwise the steward no longer needs the halt.
         world.schedule(draw_duration_ms(world, rng, 2), lambda: world.steward.halt(scope))
     world.schedule_recovery(
         2 * world.every_ms + draw_duration_ms(world, rng), lambda: lift_halts(world, scope)
     )
-    return f"the halt of {scope} {words}"
+    return f"the halt of {scope} {crash}"
 
 
 def _crash_during_resume(world: World, rng: SeededRng, scope: str) -> str | None:
     if not world.steward.halt(scope):
         return None
-    end = rng.fork("end")
+    crash_rng = rng.fork("end")
     world.schedule(
         draw_duration_ms(world, rng, 2),
-        lambda: _run_with_crash(world, end, lambda: world.steward.resume(scope)),
+        lambda: _run_with_crash(world, crash_rng, lambda: world.steward.resume(scope)),
     )
     world.schedule_recovery(
         2 * world.every_ms + draw_duration_ms(world, rng), lambda: lift_halts(world, scope)
@@ -99,19 +126,19 @@ def _crash_during_resume(world: World, rng: SeededRng, scope: str) -> str | None
 
 
 def _run_with_crash(world: World, rng: SeededRng, command: Callable[[], object]) -> str | None:
-    """Run it, and let it die; None where it never came so far."""
-    moment = rng.choice(CRASH_POINTS)
-    die = make_kill_action(world, world.steward.view, torn=rng.roll_permille(500))
+    """Crash a steward command at a random point; return None if it never reaches that point."""
+    crash_point = rng.choice(CRASH_POINTS)
+    kill = make_kill_action(world, world.steward.view, torn=rng.roll_permille(500))
     reached = []
 
-    def step(when: str, op: str, path: str, data: bytes) -> None:
-        if (when, op) == moment:
+    def step(phase: str, op: str, path: str, data: bytes) -> None:
+        if (phase, op) == crash_point:
             reached.append(path)
-            die(when, op, path, data)
+            kill(phase, op, path, data)
 
     with world.steward.observe_steps(step):
         command()
-    return f"died {' '.join(moment)} {reached[0]}" if reached else None
+    return f"died {' '.join(crash_point)} {reached[0]}" if reached else None
 
 
 APPROVAL_POLICIES = (
@@ -126,11 +153,19 @@ APPROVAL_POLICIES = (
 )
 
 
-@register_fault
+@register_fault("asked")
 def inject_approval_policy(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """A charter asks for a steward's yes to what peers write, and that, or a no, may come late.
+    """Sign a charter that requires steward approval for messages; decisions may come late.
 
-    Another charter ends that; what was asked for goes on waiting for its answer.
+    A later charter drops the requirement. Requests that are already open still need a decision.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     rules = rng.choice(APPROVAL_POLICIES)
     if not world.steward.amend_charter(policy=rules):
@@ -148,11 +183,19 @@ YES_VOTE_PERMILLE = 800
 RIVAL_PROPOSAL_PERMILLE = 200
 
 
-@register_fault
+@register_fault("vote")
 def inject_vote(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Somebody proposes a value; members vote, and certify what has enough votes.
+    """Make a peer propose a value, and let members vote on it and certify the result.
 
-    First the charter must let them; of two proposals at a time each voter takes one.
+    The steward first makes the key votable. If there are two rival proposals, each voter picks one.
+
+    Args:
+        world: The simulated network.
+        instance: The peer in whose slot the fault occurs.
+        rng: The source of random choices.
+
+    Returns:
+        A description of the fault, or None if it could not be injected.
     """
     key = rng.choice(VOTE_KEYS)
     if not instance.honest or not is_admitted(instance) or not world.steward.allow_voting(key):
@@ -167,11 +210,11 @@ def inject_vote(world: World, instance: Instance, rng: SeededRng) -> str | None:
             draw_duration_ms(world, rng, 2), partial(_propose_value, world, instance, key, value)
         )
     for voter in world.list_honest_members():
-        for _ in range(2):  # who did not see the proposal the first time votes the second
-            ballot = rng.fork(f"{voter.name} {len(world.injected_faults)}")
+        for _ in range(2):  # A second attempt covers voters that had not yet seen the proposal.
+            voter_rng = rng.fork(f"{voter.name} {len(world.injected_faults)}")
             world.schedule(
                 2 * world.every_ms + draw_duration_ms(world, rng, 4),
-                partial(_cast_vote, world, voter, key, ballot),
+                partial(_cast_vote, world, voter, key, voter_rng),
             )
     return f"{key} is to be {' or '.join(values)}"
 
@@ -186,22 +229,26 @@ def _propose_value(world: World, instance: Instance, key: str, value: str) -> No
 
 
 def _cast_vote(world: World, instance: Instance, key: str, rng: SeededRng) -> None:
-    open_ = [one for one in proposals.list_proposals(instance.get_context()) if one.key == key]
-    if open_:
-        one = rng.choice(open_)
+    candidates = [
+        proposal
+        for proposal in proposals.list_proposals(instance.get_context())
+        if proposal.key == key
+    ]
+    if candidates:
+        proposal = rng.choice(candidates)
         yes = rng.roll_permille(YES_VOTE_PERMILLE)
         _run_user_command(
             world,
             instance,
             "vote",
-            lambda: proposals.cast_vote(instance.get_context(), one.id, yes),
+            lambda: proposals.cast_vote(instance.get_context(), proposal.id, yes),
         )
 
 
 def _run_user_command(
-    world: World, instance: Instance, operation: str, act: Callable[[], object]
+    world: World, instance: Instance, operation: str, action: Callable[[], object]
 ) -> None:
-    """A command of its owner; that it is over, or voted on otherwise, is said, and that is all."""
+    """Run a user's command on an idle peer, recording a refusal instead of failing the run."""
     if (
         world.instances.get(instance.name) is not instance
         or not instance.powered_on
@@ -210,12 +257,12 @@ def _run_user_command(
     ):
         return
 
-    def tried() -> None:
+    def run_command() -> None:
         try:
-            act()
+            action()
         except ShareError:
             raise
         except SomaError:
             world.record_reaction(f"may not {operation}")
 
-    world.run_operation(instance, operation, tried)
+    world.run_operation(instance, operation, run_command)
