@@ -1,5 +1,5 @@
-"""What stewards have signed, as every peer obeys it: members, halts, policy, approvals.
+"""Enforce steward-signed documents on a peer: membership, halts, policy and approvals.
 
-This room reads and verifies the documents, and says what is in force. It does *not* sign anything:
-the tools of people who hold a steward's key are in `peer.stewards`.
+This package reads and verifies the documents and determines which of them are effective. It never
+signs one; the signing tools for humans are in `peer.stewards`.
 """

@@ -1,13 +1,15 @@
-"""Asking stewards: an item that needs a yes waits in the home until one names exactly it.
+"""Hold outgoing items that need a steward's approval, and apply the stewards' decisions.
 
-Rules: the item is composed in full before anybody is asked, so its bytes, its id and the hash that
-a decision must name are fixed. It has a state that no page takes. Only a decision that a steward
-signed over this very hash, for this very peer, makes it go; that, a no, the end of its term and a
-charter that forbids it meanwhile are each one transaction. What never stood in a page is judged
-again whenever a charter or a decision is new; nothing automatic makes a verdict milder.
+An item is fully composed before approval is requested, so its bytes, its id and the hash that a
+decision must name are fixed. While it is held, it has a state that page building skips. Only an
+approval signed for exactly this hash and this peer releases it. Release, denial, expiry and
+rejection by a newer charter each happen in one transaction.
 
-What asks to be run here (`peer.tasks.permissions`) waits in the same way, but never goes out: a yes lets
-its task begin, anything else ends that.
+Items that have not been written to a page yet are re-evaluated whenever a charter or a decision
+changes. Re-evaluation never relaxes a verdict.
+
+A request to run a task locally (`peer.tasks.permissions`) is held in the same way but is never
+sent. Approval lets the task start; any other outcome ends it.
 """
 
 from __future__ import annotations
@@ -51,16 +53,22 @@ _STALE_NOTICE_KEY = "approvals-stale"
 
 
 def find_refusal_reason(peer: Context, items: list[Item]) -> str | None:
-    """Why these cannot be asked for; None: they can."""
+    """Return the reason why approval cannot be requested for these items, or None if it can."""
     if any(len(item.data) > limits.asked_bytes_max for item in items):
-        return f"an item of over {limits.asked_bytes_max} bytes fits in no request; shorten it"
+        return (
+            f"items over {limits.asked_bytes_max} bytes are too large for an approval request; "
+            "shorten it"
+        )
     if is_request_queue_full(peer, len(items)):
-        return f"{MAX_OPEN_REQUESTS} items wait for a yes already; `peer approvals` lists them"
+        return (
+            f"{MAX_OPEN_REQUESTS} items are already waiting for approval; list them with `peer "
+            "approvals`"
+        )
     return None
 
 
 def is_request_queue_full(peer: Context, additional: int) -> bool:
-    """Whether so many wait for a yes that so many more cannot: only a human changes that."""
+    """Return whether `additional` new approval requests would exceed the limit on open ones."""
     return len(peer.home.approvals.list_open()) + additional > MAX_OPEN_REQUESTS
 
 
@@ -73,7 +81,18 @@ def hold_for_approval(
     due_ms: int | None = None,
     cause: str | None = None,
 ) -> None:
-    """Keep an item that needs a yes, and remember to ask for it; inside a transaction."""
+    """Store an outgoing item without sending it, and create an approval request for it.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        item: The fully composed item.
+        audience: The recipient's full address, or `ALL` for a broadcast.
+        decision: The policy decision that requires approval.
+        due_ms: The home's monotonic age at which the item expires, or None if it has no expiry.
+        cause: The result of `hash_cause`, if a handler produced the item.
+    """
     peer.home.sent.add([item], audience, peer.clock.wall_ms(), due_ms=due_ms, state="asked")
     _create_request(peer, item.id, item.data, audience, decision, due_ms, cause)
 
@@ -87,55 +106,70 @@ def _create_request(
     due_ms: int | None,
     cause: str | None,
 ) -> ApprovalRecord:
+    """Store an approval request that expires with the item or after `REQUEST_TTL_DAYS`."""
+    # Deferred, like the other imports in this module: most calls of `peer send` hold nothing.
+    from peer.storage.approvals import ApprovalRecord
     from soma_protocol.governance.request import compute_request_hash
 
     now = peer.clock.wall_ms()
-    end = peer.age_ms + REQUEST_TTL_DAYS * DAY_MS
-    term = min(end, end if due_ms is None else due_ms)
+    latest_age_ms = peer.age_ms + REQUEST_TTL_DAYS * DAY_MS
+    expiry_age_ms = latest_age_ms if due_ms is None else min(latest_age_ms, due_ms)
     digest = compute_request_hash(peer.identity.network, peer.address, audience, item_hash(data))
-    until = now + term - peer.age_ms
-    from peer.storage.approvals import ApprovalRecord
-
-    ask = ApprovalRecord(
-        item_id, digest, decision.effect, audience, decision.kind, decision.rule, now, until, term
+    deadline_ms = now + expiry_age_ms - peer.age_ms
+    request = ApprovalRecord(
+        item_id,
+        digest,
+        decision.effect,
+        audience,
+        decision.kind,
+        decision.rule,
+        now,
+        deadline_ms,
+        expiry_age_ms,
     )
-    peer.home.approvals.add(ask, cause)
-    return ask
+    peer.home.approvals.add(request, cause)
+    return request
 
 
 def hash_cause(effect: Send | Publish, item: Item) -> str:
-    """What wanted an item, as one hash: the same effect for the same item is asked for once."""
-    said = {
+    """Hash a handler's effect and the item that triggered it, to deduplicate approval requests."""
+    fields = {
         "audience": getattr(effect, "to", ALL),
         "body": wire.dump(effect.body),
         "item": item.id,
         "kind": effect.body.kind,
     }
-    return hashlib.sha256(canonical.encode_unchecked(said)).hexdigest()
+    return hashlib.sha256(canonical.encode_unchecked(fields)).hexdigest()
 
 
 def send_approval_requests(peer: Context) -> set[str]:
-    """Ask every mailbox for what it was not asked for yet; inside a transaction.
+    """Queue each open approval request for every steward mailbox that has not been sent it.
 
-    Returns the mailboxes that are asked now. Where there is no mailbox a person is told.
+    Opens a notice if the cluster has no mailbox. Must be called inside a transaction.
+
+    Returns:
+        The addresses of the mailboxes for which new messages were queued.
     """
-    asks = peer.home.approvals.list_open()
+    requests = peer.home.approvals.list_open()
     mailboxes = get_authorization(peer).mailboxes
-    alone = not mailboxes and not get_authorization(peer).is_mailbox
-    _update_no_mailbox_notice(peer, len(asks) if alone else 0)
-    told = peer.home.approvals.list_notified() if asks else set()
-    asked = set[str]()
-    for ask in asks:
+    has_no_mailbox = not mailboxes and not get_authorization(peer).is_mailbox
+    _update_no_mailbox_notice(peer, len(requests) if has_no_mailbox else 0)
+    already_sent = peer.home.approvals.list_notified() if requests else set()
+    recipients = set[str]()
+    for request in requests:
         for mailbox in map(peer.full_address, mailboxes):
-            if (ask.item, mailbox) in told or not is_within_auto_send_limit(peer, mailbox):
+            if (request.item, mailbox) in already_sent or not is_within_auto_send_limit(
+                peer, mailbox
+            ):
                 continue
-            peer.home.sent.add([_compose_request(peer, ask)], mailbox, peer.clock.wall_ms())
-            peer.home.approvals.mark_notified(ask.item, mailbox)
-            asked.add(mailbox)
-    return asked
+            peer.home.sent.add([_compose_request(peer, request)], mailbox, peer.clock.wall_ms())
+            peer.home.approvals.mark_notified(request.item, mailbox)
+            recipients.add(mailbox)
+    return recipients
 
 
 def _compose_request(peer: Context, request: ApprovalRecord) -> Item:
+    """Build the message that asks a steward to approve a held item."""
     stored = peer.home.messages.get(request.item)
     item = canonical.decode(stored.data)
     return compose_automatic(
@@ -149,7 +183,15 @@ def _compose_request(peer: Context, request: ApprovalRecord) -> Item:
 def compose_automatic(
     peer: Context, body: Body, priority: int = 1, attachments: tuple[Attachment, ...] = ()
 ) -> Item:
-    """An item that nobody typed and nothing caused: to stewards more urgent than others are."""
+    """Build a system-generated item that is not a reply to any other item.
+
+    Args:
+        peer: The local peer, which becomes the author.
+        body: The content of the item.
+        priority: The delivery priority. The default, meant for messages to stewards, is above that
+            of ordinary items.
+        attachments: The files that the item refers to.
+    """
     head = ItemHead(
         author=peer.address,
         kind=body.kind,
@@ -163,71 +205,73 @@ def compose_automatic(
 
 
 def _update_no_mailbox_notice(peer: Context, pending_count: int) -> None:
-    concerns = peer.home.notices
+    """Open or resolve the notice that requests are pending but no steward has a mailbox."""
+    notices = peer.home.notices
     now = peer.clock.wall_ms()
     if not pending_count:
-        concerns.resolve("no-mailbox", now)
+        notices.resolve("no-mailbox", now)
         return
-    count = "an item waits" if pending_count == 1 else f"{pending_count} items wait"
-    concerns.open_or_update(
+    subject = "1 item is" if pending_count == 1 else f"{pending_count} items are"
+    notices.open_or_update(
         "no-mailbox",
         "human",
-        f"{count} for a steward's yes, and no steward has a mailbox here",
-        "a steward joins as a peer, and is admitted with `peer admit NAME --steward`",
+        f"{subject} waiting for approval, but no steward has a mailbox in this cluster",
+        "a steward must join as a peer and be admitted with `peer admit NAME --steward`",
         now,
     )
 
 
 def apply_decisions(peer: Context) -> None:
-    """Let decisions and charters that are new have their effect; inside a transaction.
+    """Apply new steward decisions and charter changes to held and queued items.
 
-    Whoever forms a page calls it first, so that nothing is signed under rules of yesterday.
+    Call this before building a page, so that nothing is signed under outdated rules. Must be called
+    inside a transaction.
     """
     if not have_rules_changed(peer):
         return
-    holds = get_authorization(peer)
-    for ask in peer.home.approvals.list_unfinished():
-        _apply_decision(peer, holds, ask)
+    auth = get_authorization(peer)
+    for request in peer.home.approvals.list_unfinished():
+        _apply_decision(peer, auth, request)
     for item in peer.home.approvals.list_unpaged():
         _reevaluate_queued_item(peer, item)
     peer.home.state.put("rules", get_rules_hash(peer))
 
 
 def _apply_decision(peer: Context, auth: Authorization, request: ApprovalRecord) -> None:
-    """What decisions and charters say now of something that was asked for."""
+    """Release or drop one held item according to the current decisions and charters."""
     now = peer.clock.wall_ms()
-    said = auth.get_decision(request.hash, peer.address)
-    if said is not None and said.decision == "deny":
-        peer.home.approvals.drop_item(request.item, "denied", said.because, now)
-        why = f": {said.because}" if said.because else ""
-        _report_rejection(peer, request, f"a steward said no{why}")
+    decision = auth.get_decision(request.hash, peer.address)
+    if decision is not None and decision.decision == "deny":
+        peer.home.approvals.drop_item(request.item, "denied", decision.because, now)
+        suffix = f": {decision.because}" if decision.because else ""
+        _report_rejection(peer, request, f"denied by a steward{suffix}")
         return
-    in_time = said is not None and (said.until is None or now < said.until)
-    if request.effect == RUN_EFFECT:  # which is judged again when it begins
-        if in_time:
+    is_approved = decision is not None and (decision.until is None or now < decision.until)
+    if request.effect == RUN_EFFECT:  # Policy is checked again when the task starts.
+        if is_approved:
             peer.home.approvals.drop_item(request.item, "approved", "", now)
             peer.home.tasks.approve(_get_task_id(peer, request), now)
         return
-    permit = evaluate_policy(
+    evaluation = evaluate_policy(
         peer, _get_policy_kinds(peer, peer.home.messages.get(request.item).data), request.audience
     )
-    if permit.verdict == "forbidden":
-        peer.home.approvals.drop_item(request.item, "forbidden", permit.rule, now)
-        peer.home.approvals.count_action("forbidden", permit.effect, permit.kind)
-        _report_rejection(peer, request, permit.rule)
-    elif request.state == "open" and in_time and peer.home.approvals.approve(request.item, now):
+    if evaluation.verdict == "forbidden":
+        peer.home.approvals.drop_item(request.item, "forbidden", evaluation.rule, now)
+        peer.home.approvals.count_action("forbidden", evaluation.effect, evaluation.kind)
+        _report_rejection(peer, request, evaluation.rule)
+    elif request.state == "open" and is_approved and peer.home.approvals.approve(request.item, now):
         _store_published_knowledge(peer, request)
 
 
 def _get_task_id(peer: Context, request: ApprovalRecord) -> str:
-    """The id of the task that something asks to run."""
+    """Return the id of the task that a request asks to run."""
     body = load_stored_item(peer.home.messages.get(request.item).data, understood=True).body
     assert isinstance(body, TaskOffer)
     return body.task
 
 
 def _store_published_knowledge(peer: Context, request: ApprovalRecord) -> None:
-    """My own insights answer questions, from when they are published on."""
+    """Add a released item to the local knowledge graph, so that it can answer questions."""
     from peer.storage import ingest
 
     item = load_stored_item(peer.home.messages.get(request.item).data, understood=True)
@@ -235,95 +279,110 @@ def _store_published_knowledge(peer: Context, request: ApprovalRecord) -> None:
 
 
 def _reevaluate_queued_item(peer: Context, item: UnpagedItem) -> None:
-    """What waits for its first page, by the rules of now."""
+    """Check an item that is not in a page yet against the current policy."""
     if peer.home.approvals.is_approved(item.id):
         return
-    permit = evaluate_policy(peer, _get_policy_kinds(peer, item.data), item.audience)
+    evaluation = evaluate_policy(peer, _get_policy_kinds(peer, item.data), item.audience)
     now = peer.clock.wall_ms()
-    if permit.verdict == "forbidden":
-        peer.home.approvals.drop_item(item.id, "forbidden", permit.rule, now)
-        peer.home.approvals.count_action("forbidden", permit.effect, permit.kind)
+    if evaluation.verdict == "forbidden":
+        peer.home.approvals.drop_item(item.id, "forbidden", evaluation.rule, now)
+        peer.home.approvals.count_action("forbidden", evaluation.effect, evaluation.kind)
         peer.home.notices.open_or_update(
-            f"item:forbidden:{permit.effect}:{permit.kind}",
+            f"item:forbidden:{evaluation.effect}:{evaluation.kind}",
             "warn",
-            f"what waited was not sent any more, last {item.id[:8]}: {permit.rule}",
-            "`peer network show` tells the charter; ask a steward",
+            f"queued items were dropped by policy, most recently {item.id[:8]}: {evaluation.rule}",
+            "see the charter with `peer network show`, or ask a steward",
             now,
         )
-    elif permit.verdict == "approve" or _is_denied(peer, item):
+    elif evaluation.verdict == "approve" or _is_denied(peer, item):
         peer.home.approvals.hold_item(item.id)
-        ask = _create_request(peer, item.id, item.data, item.audience, permit, item.due_ms, None)
+        request = _create_request(
+            peer, item.id, item.data, item.audience, evaluation, item.due_ms, None
+        )
         if _is_denied(peer, item):
-            _apply_decision(peer, get_authorization(peer), ask)
+            _apply_decision(peer, get_authorization(peer), request)
 
 
 def _is_denied(peer: Context, item: UnpagedItem) -> bool:
-    """ASK-5: a restored home may have forgotten that it asked, and the no holds all the same."""
+    """Return whether a steward has denied this item (ASK-5).
+
+    A home restored from a backup may have lost the request, but the denial still applies.
+    """
     from soma_protocol.governance.request import compute_request_hash
 
     digest = compute_request_hash(
         peer.identity.network, peer.address, item.audience, item_hash(item.data)
     )
-    said = get_authorization(peer).get_decision(digest, peer.address)
-    return said is not None and said.decision == "deny"
+    decision = get_authorization(peer).get_decision(digest, peer.address)
+    return decision is not None and decision.decision == "deny"
 
 
 def _get_policy_kinds(peer: Context, data: bytes) -> list[str]:
-    """What policy is asked about: the kind, and of what I encrypted also that of what is in it."""
+    """Return the kinds to check against policy, including the inner kind of an encrypted item."""
     from soma_protocol.encryption import parse_plaintext
 
     stored = load_stored_item(data, understood=True)
     if stored.head.kind != Encrypted.kind:
         return [stored.head.kind]
-    plain = peer.home.attachments.get_plaintext(stored.id)
-    opened = None if plain is None else parse_plaintext(stored, plain)
-    return [Encrypted.kind] if opened is None else [Encrypted.kind, opened.item.head.kind]
+    plaintext = peer.home.attachments.get_plaintext(stored.id)
+    decrypted = None if plaintext is None else parse_plaintext(stored, plaintext)
+    return [Encrypted.kind] if decrypted is None else [Encrypted.kind, decrypted.item.head.kind]
 
 
 def expire_requests(peer: Context) -> None:
-    """What nobody answered in its term waits no more, nor what was stopped; in a transaction."""
-    for ask in peer.home.approvals.list_open():
+    """Drop approval requests that have timed out or whose task was stopped.
+
+    Must be called inside a transaction.
+    """
+    for request in peer.home.approvals.list_open():
         now = peer.clock.wall_ms()
-        if ask.effect == RUN_EFFECT and not peer.home.tasks.is_awaiting_approval(
-            task := _get_task_id(peer, ask)
+        if request.effect == RUN_EFFECT and not peer.home.tasks.is_awaiting_approval(
+            task_id := _get_task_id(peer, request)
         ):
-            peer.home.approvals.drop_item(ask.item, "withdrawn", "", now)
-            peer.home.tasks.approve(task, now)  # should somebody try it again, that asks again
-        elif ask.due_ms <= peer.age_ms:
-            peer.home.approvals.drop_item(ask.item, "lapsed", "", now)
-            _report_rejection(peer, ask, "no steward answered in time")
+            peer.home.approvals.drop_item(request.item, "withdrawn", "", now)
+            peer.home.tasks.approve(task_id, now)  # Retrying the task creates a new request.
+        elif request.due_ms <= peer.age_ms:
+            peer.home.approvals.drop_item(request.item, "lapsed", "", now)
+            _report_rejection(peer, request, "the approval request expired without a decision")
 
 
 def report_unanswered(peer: Context) -> None:
-    """A person is told of what nobody answered for a day that this home lived; so are stewards."""
-    early = peer.age_ms + (REQUEST_TTL_DAYS - 1) * DAY_MS
-    waiting = [ask for ask in peer.home.approvals.list_open() if ask.due_ms <= early]
-    if len(waiting) == peer.home.state.get_int("stale_asks"):
+    """Open or resolve the notice about approval requests that have been open for over a day.
+
+    The day is measured by the home's monotonic age. The notice is also escalated to the stewards.
+    """
+    stale_before_ms = peer.age_ms + (REQUEST_TTL_DAYS - 1) * DAY_MS
+    stale = [
+        request for request in peer.home.approvals.list_open() if request.due_ms <= stale_before_ms
+    ]
+    if len(stale) == peer.home.state.get_int("stale_asks"):
         return
     now = peer.clock.wall_ms()
-    peer.home.state.put("stale_asks", len(waiting))
-    if not waiting:
+    peer.home.state.put("stale_asks", len(stale))
+    if not stale:
         peer.home.notices.resolve(_STALE_NOTICE_KEY, now)
         return
-    count = "an item has" if len(waiting) == 1 else f"{len(waiting)} items have"
+    subject = "1 item has" if len(stale) == 1 else f"{len(stale)} items have"
     peer.home.notices.open_or_update(
         _STALE_NOTICE_KEY,
         "human",
-        f"{count} waited for a steward's yes for a day or longer, first {waiting[0].item[:8]}",
-        f"a steward: `peer approvals`, then `peer approve {waiting[0].item[:8]}` or `peer deny`",
+        f"{subject} been waiting for approval for over a day; the oldest is {stale[0].item[:8]}",
+        f"a steward must run `peer approvals`, then `peer approve {stale[0].item[:8]}` or `peer "
+        "deny`",
         now,
     )
 
 
 def _report_rejection(peer: Context, request: ApprovalRecord, reason: str) -> None:
-    short = request.item[:8]
-    if request.effect == RUN_EFFECT:  # among what failed it is shown with the reason
+    """Fail the task, or open a notice for the item, of a request that was not approved."""
+    short_id = request.item[:8]
+    if request.effect == RUN_EFFECT:  # The reason is shown in the list of failed tasks.
         peer.home.tasks.deny(_get_task_id(peer, request), reason, peer.clock.wall_ms())
         return
     peer.home.notices.open(
         f"item:approval:{request.item}",
         "warn",
-        f"{short} ({request.effect} {request.kind}) will not go out: {reason}",
-        f"`peer read {short}` shows it; write it otherwise, or ask a steward",
+        f"item {short_id} ({request.effect} {request.kind}) will not be sent: {reason}",
+        f"view it with `peer read {short_id}`, then revise it or ask a steward",
         peer.clock.wall_ms(),
     )

@@ -1,11 +1,12 @@
-"""What is in force by the steward documents that a home remembers, and what it means for this peer.
+"""Determine which stored steward documents are effective and what they allow this peer to do.
 
-Rules: in force is what was verified once and is remembered; nothing that vanishes, rots or was
-never signed changes it. The answer follows from the documents and the time alone
-(`soma_protocol.governance.effective`), and is worked out again only where one of them changed.
-`authorization` sums it up for a peer: who belongs, what is halted or hidden, what it may do. No
-drive is touched here, and no pydantic loaded: `refresh` reads the shared folder, `verify` opens
-documents.
+A document counts once it has been verified and stored in the home. Files that disappear, become
+corrupt or were never signed change nothing. The result depends only on the stored documents and the
+time (`soma_protocol.governance.effective`), and is cached until one of them changes.
+
+`get_authorization` summarizes membership, halts, withheld orders and policy for one peer. This
+module neither accesses the shared folder nor imports pydantic: `refresh` reads the files and
+`verify_documents` verifies them.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ from soma_protocol.governance.effective import (
     find_voting_dependencies,
     is_authorized,
 )
-from soma_protocol.governance.effective import StoredDocument as Held
+from soma_protocol.governance.effective import StoredDocument as DocumentSummary
 from soma_protocol.governance.trust import (
     BODY_TYPES,
     SIGNING_RULES,
@@ -62,23 +63,36 @@ T = TypeVar("T")
 
 
 def load_effective_documents(home: Home, network: str, now_ms: int = 0) -> EffectiveDocuments:
-    """What is in force now; HomeError where the home has lost its root.
+    """Return the steward documents that are currently effective in a home, using a cache.
 
-    `now_ms`: the own clock, where somebody has one; time that the home knew before never goes back.
+    Args:
+        home: The home that stores the documents.
+        network: The network id.
+        now_ms: The wall-clock time, if known. The latest time recorded in the home is used if it is
+            later.
+
+    Raises:
+        HomeError: The home does not contain the network's root document.
     """
-    found = home.documents.get_derived(
+    effective = home.documents.get_derived(
         "ruling", lambda: _compute_effective_documents(home, network, now_ms)
     )
-    if is_outdated(home, found, now_ms):
+    if is_outdated(home, effective, now_ms):
         home.documents.invalidate_derived()
-        found = home.documents.get_derived(
+        effective = home.documents.get_derived(
             "ruling", lambda: _compute_effective_documents(home, network, now_ms)
         )
-    return found
+    return effective
 
 
 def is_outdated(home: Home, effective: EffectiveDocuments, now_ms: int) -> bool:
-    """Whether something else may be in force by now, though no document is new."""
+    """Return whether a cached set of effective documents must be recomputed because time passed.
+
+    Args:
+        home: The home, whose latest recorded time is used if it is later than `now_ms`.
+        effective: The cached result.
+        now_ms: The wall-clock time.
+    """
     return (
         effective.recompute_at_ms is not None
         and _latest_time_ms(home, now_ms) >= effective.recompute_at_ms
@@ -86,38 +100,43 @@ def is_outdated(home: Home, effective: EffectiveDocuments, now_ms: int) -> bool:
 
 
 def _latest_time_ms(home: Home, now_ms: int) -> int:
+    """Return the later of `now_ms` and the last recorded time, so that time never goes back."""
     return max(now_ms, home.state.get_int("last_wall"))
 
 
 def _compute_effective_documents(home: Home, network: str, now_ms: int) -> EffectiveDocuments:
-    found = compute_effective_documents(
+    """Compute the effective documents without using the cache."""
+    effective = compute_effective_documents(
         network, _summarize_all_documents(home), _latest_time_ms(home, now_ms)
     )
-    if found is None:
+    if effective is None:
         raise HomeError(
-            "this home has lost its root; run `peer tick` while the shared folder is there"
+            "the network's root document is missing from this home; run `peer tick` while the "
+            "shared folder is available"
         )
-    return found
+    return effective
 
 
-def _summarize_document(home: Home, stored: StoredDocument) -> Held:
-    def read() -> StewardBody:
-        stored_ = home.documents.get(stored.digest)
-        assert stored_ is not None
-        return parse_stored_body(BODY_TYPES[stored.type], stored_.data)
+def _summarize_document(home: Home, stored: StoredDocument) -> DocumentSummary:
+    """Wrap a document's metadata in a summary that loads the body on demand."""
 
-    return Held(
+    def load_body() -> StewardBody:
+        document = home.documents.get(stored.digest)
+        assert document is not None
+        return parse_stored_body(BODY_TYPES[stored.type], document.data)
+
+    return DocumentSummary(
         stored.type,
         stored.scope,
         stored.number,
         stored.digest,
         frozenset(stored.keys.split()),
-        read,
+        load_body,
     )
 
 
 def is_still_valid(stored: StoredDocument, trust: Trust) -> bool:
-    """Whether those who signed a document, whose bytes are at hand, may sign it together now."""
+    """Return whether a stored document's signers are still authorized to sign it under `trust`."""
     body = parse_stored_body(BODY_TYPES[stored.type], stored.data)
     return (
         find_authorization_error(body, stored.scope, frozenset(stored.keys.split()), trust) is None
@@ -126,16 +145,17 @@ def is_still_valid(stored: StoredDocument, trust: Trust) -> bool:
 
 @memoized
 def parse_stored_body(body_type: type[T], data: bytes) -> T:
-    """What is signed in a document that this home verified before."""
+    """Parse the signed body of an already verified steward document, skipping validation."""
     return wire.trusted(body_type, canonical.decode(data)["signed"])
 
 
 def get_known_paths(home: Home) -> set[str]:
-    """Where in the shared folder the documents stand that a home remembers."""
+    """Return the shared-folder paths of all steward documents stored in a home."""
     return home.documents.get_derived(
         "paths",
         lambda: {
-            layout.document_path(d.type, d.number, d.digest) for d in home.documents.list_metadata()
+            layout.document_path(stored.type, stored.number, stored.digest)
+            for stored in home.documents.list_metadata()
         },
     )
 
@@ -143,13 +163,28 @@ def get_known_paths(home: Home) -> set[str]:
 def get_effective_document(
     home: Home, network: str, type_: str, scope: str, now_ms: int = 0
 ) -> StoredDocument | None:
-    """The document of a type and scope that is in force, or None."""
+    """Return the effective steward document of a type and scope, or None if there is none.
+
+    Args:
+        home: The home that stores the documents.
+        network: The network id.
+        type_: The document type, such as `CHARTER`.
+        scope: The document's exact scope, such as `*` or a cluster address.
+        now_ms: The wall-clock time, if known.
+    """
     digest = load_effective_documents(home, network, now_ms).newest.get((type_, scope))
     return None if digest is None else home.documents.get(digest)
 
 
 def load_effective_roster(home: Home, network: str, cluster: str, now_ms: int = 0) -> Roster | None:
-    """The roster in force of a cluster; keys that were revoked there count as compromised."""
+    """Return a cluster's effective roster with revoked keys marked as compromised, or None.
+
+    Args:
+        home: The home that stores the documents.
+        network: The network id.
+        cluster: The cluster's address.
+        now_ms: The wall-clock time, if known.
+    """
     trust = load_effective_documents(home, network, now_ms).trust
     return home.documents.get_derived(
         f"roster:{cluster}", lambda: _load_roster(home, trust, cluster)
@@ -157,115 +192,145 @@ def load_effective_roster(home: Home, network: str, cluster: str, now_ms: int = 
 
 
 def cache_roster_digest(peer: Context) -> None:
-    """Note which roster is in force, so that whoever shows messages need not weigh all documents.
+    """Store the effective roster's digest, so that listing messages need not evaluate documents.
 
-    Not where a key was revoked since. `Documents.remember` forgets it.
+    The value is left empty if any key has been revoked. Saving a new document clears it.
     """
-    found = get_effective_documents(peer)
-    digest = found.newest.get((ROSTER, peer.identity.cluster))
-    noted = (
-        "" if digest is None or found.trust.revoked else f"{digest} {found.recompute_at_ms or ''}"
+    effective = get_effective_documents(peer)
+    digest = effective.newest.get((ROSTER, peer.identity.cluster))
+    value = (
+        ""
+        if digest is None or effective.trust.revoked
+        else f"{digest} {effective.recompute_at_ms or ''}"
     )
-    if peer.home.state.get_text("roster") != noted:
+    if peer.home.state.get_text("roster") != value:
         with peer.home.transaction(durable=False):
-            peer.home.state.put("roster", noted)
+            peer.home.state.put("roster", value)
 
 
 def cache_halt_status(peer: Context) -> None:
-    """Note up to when no halt covers me by what is known, for whoever has to ask very often.
+    """Store the time until which the local peer is known not to be halted, for fast checks.
 
-    Nothing is noted where one does. `Documents.remember` forgets it.
+    Stores 0 if the peer is halted. Saving a new document clears the value.
     """
-    free = not get_authorization(peer).halted
-    until = (get_effective_documents(peer).recompute_at_ms or limits.int_abs_max) if free else 0
-    if peer.home.state.get_int("free_until") != until:
+    is_unhalted = not get_authorization(peer).halted
+    until_ms = (
+        (get_effective_documents(peer).recompute_at_ms or limits.int_abs_max) if is_unhalted else 0
+    )
+    if peer.home.state.get_int("free_until") != until_ms:
         with peer.home.transaction(durable=False):
-            peer.home.state.put("free_until", until)
+            peer.home.state.put("free_until", until_ms)
 
 
 def get_voting_documents(home: Home, network: str) -> frozenset[str]:
-    """The documents by which votes are judged, by their digests."""
-    found = load_effective_documents(home, network)
+    """Return the digests of the charters and rosters that are needed to validate votes."""
+    effective = load_effective_documents(home, network)
     return home.documents.get_derived(
-        "for votes", lambda: find_voting_dependencies(_summarize_all_documents(home), found)
+        "for votes", lambda: find_voting_dependencies(_summarize_all_documents(home), effective)
     )
 
 
 def find_reissue_candidates(
     home: Home, network: str
 ) -> tuple[list[StoredDocument], list[StoredDocument]]:
-    """What would count if somebody signed it again who may sign it now; without the bytes.
+    """Find stored documents that would count again if an authorized steward re-signed them.
 
-    First where nothing else is in force that counts now, then what only stands back behind
-    something else, and what votes rest on.
+    Returns:
+        Two lists of metadata, without the document bytes. The first has the documents of each type
+        and scope that lacks any authorized version. The second has those that an authorized version
+        currently outranks, and those that votes depend on.
     """
-    found = load_effective_documents(home, network)
-    return home.documents.get_derived("anew", lambda: _find_reissue_candidates(home, found))
+    effective = load_effective_documents(home, network)
+    return home.documents.get_derived("anew", lambda: _find_reissue_candidates(home, effective))
 
 
 def _find_reissue_candidates(
     home: Home, effective: EffectiveDocuments
 ) -> tuple[list[StoredDocument], list[StoredDocument]]:
-    every = [
-        one for one in home.documents.list_metadata() if (one.type, one.scope) in effective.newest
+    """Compute the result of `find_reissue_candidates` without using the cache."""
+    candidates = [
+        stored
+        for stored in home.documents.list_metadata()
+        if (stored.type, stored.scope) in effective.newest
     ]
-    first = [one for one in every if (one.type, one.scope) in effective.unauthorized]
-    numbers = {one.digest: one.number for one in every}
-    votes = get_voting_documents(home, effective.trust.network)
-    others = [
-        one
-        for one in every
-        if (one.type, one.scope) not in effective.unauthorized
-        and (one.number >= numbers[effective.newest[one.type, one.scope]] or one.digest in votes)
-        and one.type != ROOT
-        and not is_authorized(_summarize_document(home, one), effective.trust)
+    urgent = [
+        stored for stored in candidates if (stored.type, stored.scope) in effective.unauthorized
     ]
-    return first, others
+    numbers = {stored.digest: stored.number for stored in candidates}
+    voting_digests = get_voting_documents(home, effective.trust.network)
+    outranked = [
+        stored
+        for stored in candidates
+        if (stored.type, stored.scope) not in effective.unauthorized
+        and (
+            stored.number >= numbers[effective.newest[stored.type, stored.scope]]
+            or stored.digest in voting_digests
+        )
+        and stored.type != ROOT
+        and not is_authorized(_summarize_document(home, stored), effective.trust)
+    ]
+    return urgent, outranked
 
 
-def _summarize_all_documents(home: Home) -> list[Held]:
-    return [_summarize_document(home, one) for one in home.documents.list_metadata()]
+def _summarize_all_documents(home: Home) -> list[DocumentSummary]:
+    """Return a summary of every stored steward document."""
+    return [_summarize_document(home, stored) for stored in home.documents.list_metadata()]
 
 
 def _load_roster(home: Home, trust: Trust, cluster: str) -> Roster | None:
+    """Parse a cluster's effective roster and apply revocations to it."""
     stored = get_effective_document(home, trust.network, ROSTER, cluster)
     if stored is None:
         return None
-    found = parse_stored_body(Roster, stored.data)
-    return apply_revocations(trust, found) if trust.revoked else found
+    roster = parse_stored_body(Roster, stored.data)
+    return apply_revocations(trust, roster) if trust.revoked else roster
 
 
 def apply_revocations(trust: Trust, roster: Roster) -> Roster:
-    """A roster as it counts after revocations."""
+    """Return a copy of a roster in which every revoked key is marked as compromised."""
     return replace(
-        roster, members=tuple(_mark_revoked_keys(trust, m, roster.cluster) for m in roster.members)
+        roster,
+        members=tuple(
+            _mark_revoked_keys(trust, member, roster.cluster) for member in roster.members
+        ),
     )
 
 
 def _mark_revoked_keys(trust: Trust, member: Member, cluster: str) -> Member:
+    """Return the member with its revoked keys marked as compromised."""
     address = f"{member.name}@{cluster}"
-    if not any(trust.is_revoked(known.key, address) for known in member.keys):
+    if not any(trust.is_revoked(entry.key, address) for entry in member.keys):
         return member
-    kept = [
-        replace(known, state="compromised") if trust.is_revoked(known.key, address) else known
-        for known in member.keys
+    keys = [
+        replace(entry, state="compromised") if trust.is_revoked(entry.key, address) else entry
+        for entry in member.keys
     ]
-    return replace(member, keys=tuple(kept))
+    return replace(member, keys=tuple(keys))
 
 
-# Many signers make a head long, and a heartbeat has to hold other things, too.
+# Heads grow with the number of signers, and a heartbeat needs space for other fields too.
 MAX_HEADS_BYTES = 40 * 1024
 
 
 @record
 class Authorization:
-    """What holds for this peer now. `member` None: not admitted under this key.
+    """A snapshot of the membership, halts and policy that currently apply to the local peer.
 
-    `mailboxes` are the names of stewards' mailboxes, `others` those of all other members, both
-    without me, as the roster orders them; `active` of all who have an active key. `decisions` are
-    by what they decide, every one that counts somewhere: `decided` says which does where.
-    `ends_lived_ms`: what this home will have lived when the next pause is over; None: there is
-    none.
+    Attributes:
+        trust: The stewards' current signing permissions.
+        roster: The cluster's effective roster, or None if none is known.
+        member: The local peer's roster entry, or None if its current key is not admitted.
+        address: The local peer's full address.
+        all_halts: The active halts and pauses of every scope, by digest.
+        withheld_orders: The number of binding orders that are known to exist but cannot be read.
+        other_members: The names of all members except mailboxes and the local peer, in roster
+            order.
+        mailboxes: The names of the active steward mailboxes except the local peer, in roster order.
+        active_members: The names of all members with an active key.
+        policy: The rules of the charters that apply to the local peer.
+        decisions: The valid approvals and denials of every scope, by request hash. Use
+            `get_decision` to find the one that applies to a peer.
+        next_pause_end_ms: The home's monotonic age at which the next pause ends, or None.
     """
 
     trust: Trust
@@ -282,22 +347,22 @@ class Authorization:
     next_pause_end_ms: int | None
 
     def find_member(self, name: str) -> Member | None:
-        """The member called `name`, or None."""
+        """Return the roster entry with this short name, or None if there is none."""
         return None if self.roster is None else self.roster.get_member(name)
 
     def admits(self, address: str) -> bool:
-        """Whether a full address is a member's who has an active key."""
+        """Return whether a full address belongs to a member of this cluster with an active key."""
         name, _, cluster = address.partition("@")
         return name in self.active_members and cluster == self.address.partition("@")[2]
 
     @property
     def is_mailbox(self) -> bool:
-        """Whether I am the mailbox of a steward."""
+        """Whether the local peer is a steward's mailbox, where a human reads requests."""
         return self.member is not None and STEWARD_ROLE in self.member.roles
 
     @property
     def linked_clusters(self) -> tuple[str, ...]:
-        """The clusters from which I may bring knowledge."""
+        """The clusters from which the local peer may forward knowledge as a bridge."""
         roles = self.member.roles if self.member else ()
         return tuple(
             role.removeprefix(LINK_ROLE_PREFIX)
@@ -307,108 +372,139 @@ class Authorization:
 
     @property
     def halts(self) -> list[Order]:
-        """The halts in force that cover me."""
+        """The active halts and pauses that apply to the local peer."""
         return self.get_halts_for(self.address)
 
     @property
     def halted(self) -> bool:
-        """Whether a halt in force covers me."""
+        """Whether an active halt or pause applies to the local peer."""
         return bool(self.halts)
 
     def get_halts_for(self, address: str) -> list[Order]:
-        """The halts in force that cover an address."""
+        """Return the active halts and pauses whose scope includes a full address."""
         return [order for order in self.all_halts.values() if is_in_scope(address, order.scope)]
 
     def get_decision(self, request_hash: str, address: str) -> Decision | None:
-        """What stewards said to `address` of a hash: a no of whoever speaks for it, else a yes.
+        """Return the stewards' decision on a peer's approval request, or None if there is none.
 
-        A yes is for exactly who asked; of several the one that ends last. What is said for somebody
-        else neither is an answer nor hides one.
+        A denial whose scope includes `address` always wins. An approval must name exactly that
+        address; of several, the one that expires last is returned. Decisions for other peers are
+        ignored.
         """
-        said = self.decisions.get(request_hash, ())
-        no = (d for d in said if d.decision == "deny" and scope_contains(d.scope, address))
-        yes = [d for d in said if d.decision == "approve" and d.scope == address]
-        return next(no, None) or max(yes, key=_get_expiry_ms, default=None)
+        decisions = self.decisions.get(request_hash, ())
+        denials = (
+            entry
+            for entry in decisions
+            if entry.decision == "deny" and scope_contains(entry.scope, address)
+        )
+        approvals = [
+            entry for entry in decisions if entry.decision == "approve" and entry.scope == address
+        ]
+        return next(denials, None) or max(approvals, key=_get_expiry_ms, default=None)
 
     @property
     def may_act(self) -> bool:
-        """Whether I may act: admitted, not halted, and neither orders nor the charter are hidden.
+        """Whether the local peer is admitted, not halted, and missing no order and no charter.
 
-        What is processed without a charter would have no effect, and never gets one.
+        Without a charter every effect is forbidden, so items processed then would permanently lose
+        their effects.
         """
-        ruled = self.policy.has_network_charter or self.is_mailbox
-        return self.member is not None and ruled and not self.halts and not self.withheld_orders
+        has_policy = self.policy.has_network_charter or self.is_mailbox
+        return (
+            self.member is not None and has_policy and not self.halts and not self.withheld_orders
+        )
 
 
 def get_authorization(peer: Context) -> Authorization:
-    """What holds by the documents that the home remembers; the shared folder is not touched."""
+    """Return the membership, halts and policy that apply to the local peer now.
+
+    Uses only the documents stored in the home and never accesses the shared folder.
+    """
     documents = peer.home.documents
-    ruling, found = documents.get_derived("standing", lambda: _compute_authorization(peer))
-    ends = found.next_pause_end_ms
-    if is_outdated(peer.home, ruling, peer.clock.wall_ms()) or (
-        ends is not None and peer.age_ms >= ends
+    effective, auth = documents.get_derived("standing", lambda: _compute_authorization(peer))
+    pause_end_ms = auth.next_pause_end_ms
+    if is_outdated(peer.home, effective, peer.clock.wall_ms()) or (
+        pause_end_ms is not None and peer.age_ms >= pause_end_ms
     ):
         documents.invalidate_derived()
-        _, found = documents.get_derived("standing", lambda: _compute_authorization(peer))
-    return found
+        _, auth = documents.get_derived("standing", lambda: _compute_authorization(peer))
+    return auth
 
 
 def list_live_members(peer: Context) -> dict[str, Neighbour]:
-    """The other members who seem alive and have a key to act with, by their full addresses.
+    """Return the other active members that appear to be alive, keyed by full address.
 
-    No mailbox of a steward is among them: a person reads there, and nothing answers by itself.
+    Steward mailboxes are excluded, because a human reads them and they never reply automatically.
     """
-    holds = get_authorization(peer)
-    rows = peer.home.neighbours.all()
+    auth = get_authorization(peer)
+    neighbours = peer.home.neighbours.all()
     return {
-        peer.full_address(name): row
-        for name, row in rows.items()
-        if row.state == "alive"
-        and row.lifecycle != "left"
-        and name in holds.other_members
-        and holds.admits(peer.full_address(name))
+        peer.full_address(name): neighbour
+        for name, neighbour in neighbours.items()
+        if neighbour.state == "alive"
+        and neighbour.lifecycle != "left"
+        and name in auth.other_members
+        and auth.admits(peer.full_address(name))
     }
 
 
 def get_effective_documents(peer: Context) -> EffectiveDocuments:
-    """The ruling of a peer's own network, by its clock."""
+    """Return the steward documents that are effective now, according to the local peer's clock."""
     return load_effective_documents(peer.home, peer.identity.network, peer.clock.wall_ms())
 
 
 def _compute_authorization(peer: Context) -> tuple[EffectiveDocuments, Authorization]:
+    """Compute the authorization snapshot, together with the documents it is based on."""
     documents = peer.home.documents
-    ruling = get_effective_documents(peer)
-    found = load_effective_roster(peer.home, peer.identity.network, peer.identity.cluster)
-    member = None if found is None else found.get_member(peer.name)
+    effective = get_effective_documents(peer)
+    roster = load_effective_roster(peer.home, peer.identity.network, peer.identity.cluster)
+    member = None if roster is None else roster.get_member(peer.name)
     if member is not None and member.get_key_state(peer.signer.key) != "active":
         member = None
-    others = [m for m in (found.members if found else ()) if m.name != peer.name]
-    ends = {digest: get_pause_end_ms(peer, digest, body) for digest, body in ruling.halts.items()}
-    open_ = {d: end for d, end in ends.items() if end is None or peer.age_ms < end}
-    return ruling, Authorization(
-        trust=ruling.trust,
-        roster=found,
+    others = [entry for entry in (roster.members if roster else ()) if entry.name != peer.name]
+    end_by_digest = {
+        digest: get_pause_end_ms(peer, digest, body) for digest, body in effective.halts.items()
+    }
+    active_halts = {
+        digest: end for digest, end in end_by_digest.items() if end is None or peer.age_ms < end
+    }
+    return effective, Authorization(
+        trust=effective.trust,
+        roster=roster,
         member=member,
         address=peer.address,
-        all_halts={digest: ruling.halts[digest] for digest in open_},
+        all_halts={digest: effective.halts[digest] for digest in active_halts},
         withheld_orders=sum(
             1
-            for one in documents.list_withheld()
-            if is_binding_withheld_order(one, peer.address, ruling.trust)
+            for stored in documents.list_withheld()
+            if is_binding_withheld_order(stored, peer.address, effective.trust)
         ),
-        other_members=tuple(m.name for m in others if STEWARD_ROLE not in m.roles),
-        mailboxes=tuple(m.name for m in others if STEWARD_ROLE in m.roles and m.active),
-        active_members=frozenset(m.name for m in (found.members if found else ()) if m.active),
-        policy=build_policy(_load_applicable_charters(peer, ruling)),
-        decisions=_load_valid_decisions(peer, ruling.trust),
-        next_pause_end_ms=min((end for end in open_.values() if end is not None), default=None),
+        other_members=tuple(entry.name for entry in others if STEWARD_ROLE not in entry.roles),
+        mailboxes=tuple(
+            entry.name for entry in others if STEWARD_ROLE in entry.roles and entry.active
+        ),
+        active_members=frozenset(
+            entry.name for entry in (roster.members if roster else ()) if entry.active
+        ),
+        policy=build_policy(_load_applicable_charters(peer, effective)),
+        decisions=_load_valid_decisions(peer, effective.trust),
+        next_pause_end_ms=min(
+            (end for end in active_halts.values() if end is not None), default=None
+        ),
     )
 
 
 def is_binding_withheld_order(withheld: StoredDocument, address: str, trust: Trust) -> bool:
-    """Whether a hidden order pauses me: one for me, or one by whom the root lets halt me.
+    """Return whether an announced but unreadable order must pause a peer as a precaution.
 
-    Who may halt others only could else pause me by the head of an order that is none.
+    It must if its scope includes the peer, or if the root lets one of its signers halt the peer.
+    Otherwise a steward who may halt only other peers could pause this one by signing the head of an
+    order that does not exist.
+
+    Args:
+        withheld: The withheld document, whose `data` is its signed head.
+        address: The peer's full address.
+        trust: The stewards' current signing permissions.
     """
     if withheld.type != ORDER or not withheld.data or is_in_scope(address, withheld.scope):
         return withheld.type == ORDER
@@ -423,14 +519,20 @@ def is_binding_withheld_order(withheld: StoredDocument, address: str, trust: Tru
 
 
 def get_head_signers(head: bytes) -> frozenset[str]:
-    """The keys whose signatures a signed head carries."""
-    return frozenset(one["key"] for one in canonical.decode(head)["signatures"])
+    """Return the public keys that signed an encoded document head, without verifying them."""
+    return frozenset(signature["key"] for signature in canonical.decode(head)["signatures"])
 
 
 def get_pause_end_ms(peer: Context, digest: str, body: Order) -> int | None:
-    """What this home will have lived when a pause is over; None for a halt.
+    """Return the home's monotonic age at which a pause ends, or None for an indefinite halt.
 
-    It began when I saw it first: clocks differ, and whoever slept has not paused.
+    A pause starts when this home first sees it, because clocks differ and time spent offline does
+    not count as paused.
+
+    Args:
+        peer: The local peer.
+        digest: The digest of the order.
+        body: The halt or pause order.
     """
     if body.ms is None:
         return None
@@ -438,63 +540,67 @@ def get_pause_end_ms(peer: Context, digest: str, body: Order) -> int | None:
 
 
 def _load_applicable_charters(peer: Context, effective: EffectiveDocuments) -> list[Charter]:
-    """The charters in force that speak for me."""
-    found = [
+    """Return the effective charters whose scope includes the local peer."""
+    charters = [
         peer.home.documents.get(digest)
         for (type_, scope), digest in effective.newest.items()
         if type_ == CHARTER and scope_contains(scope, peer.address)
     ]
-    return [parse_stored_body(Charter, stored.data) for stored in found if stored is not None]
+    return [parse_stored_body(Charter, stored.data) for stored in charters if stored is not None]
 
 
 def _load_valid_decisions(peer: Context, trust: Trust) -> dict[str, tuple[Decision, ...]]:
-    """A yes counts while those who signed it may say it; a no stays."""
-    found: dict[str, list[Decision]] = {}
+    """Group all denials, and the approvals whose signers are still authorized, by request hash."""
+    by_request: dict[str, list[Decision]] = {}
     for stored in peer.home.documents.list_by_type(DECISION):
         body = parse_stored_body(Decision, stored.data)
         if body.decision == "deny" or trust.find_grant(
             "approve", body.scope, frozenset(stored.keys.split())
         ):
-            found.setdefault(body.of, []).append(body)
-    return {of: tuple(bodies) for of, bodies in found.items()}
+            by_request.setdefault(body.of, []).append(body)
+    return {request_hash: tuple(bodies) for request_hash, bodies in by_request.items()}
 
 
 def _get_expiry_ms(body: Decision) -> int:
+    """Return when a decision expires, or the largest timestamp if it never does."""
     return limits.int_abs_max if body.until is None else body.until
 
 
 def list_effective_documents(peer: Context) -> list[StoredDocument]:
-    """The documents in force: the newest of each type and scope, every order and revocation."""
-    ruling = get_effective_documents(peer)
+    """Return the effective version of each type and scope, plus all orders and revocations."""
+    effective = get_effective_documents(peer)
     return peer.home.documents.get_derived(
-        "in force", lambda: _list_effective_documents(peer, ruling)
+        "in force", lambda: _list_effective_documents(peer, effective)
     )
 
 
 def _list_effective_documents(peer: Context, effective: EffectiveDocuments) -> list[StoredDocument]:
+    """Compute the result of `list_effective_documents` without using the cache."""
     documents = peer.home.documents
-    newest = [documents.get(effective.newest[place]) for place in sorted(effective.newest)]
-    found = [stored for stored in newest if stored is not None]
-    found += [*documents.list_by_type(REVOCATION), *documents.list_by_type(ORDER)]
-    return [replace(stored, data=intern_bytes(stored.data)) for stored in found]
+    newest = [documents.get(effective.newest[slot]) for slot in sorted(effective.newest)]
+    result = [stored for stored in newest if stored is not None]
+    result += [*documents.list_by_type(REVOCATION), *documents.list_by_type(ORDER)]
+    return [replace(stored, data=intern_bytes(stored.data)) for stored in result]
 
 
 def list_supporting_documents(peer: Context) -> list[StoredDocument]:
-    """What is put back where its file is gone, though nothing new follows from it.
+    """Return the older documents that peers restore to the shared folder if they go missing.
 
-    Former roots, by which newcomers find the present one, decisions, and what votes rest on.
+    These are the earlier roots, which newcomers need in order to reach the current one, the
+    decisions, and the documents that votes depend on.
     """
-    ruling = get_effective_documents(peer)
+    effective = get_effective_documents(peer)
     return peer.home.documents.get_derived(
-        "also kept", lambda: _list_supporting_documents(peer, ruling)
+        "also kept", lambda: _list_supporting_documents(peer, effective)
     )
 
 
 def _list_supporting_documents(
     peer: Context, effective: EffectiveDocuments
 ) -> list[StoredDocument]:
-    votes = get_voting_documents(peer.home, peer.identity.network)
-    former = [*effective.roots[:-1], *sorted(votes - set(effective.newest.values()))]
+    """Compute the result of `list_supporting_documents` without using the cache."""
+    voting_digests = get_voting_documents(peer.home, peer.identity.network)
+    former = [*effective.roots[:-1], *sorted(voting_digests - set(effective.newest.values()))]
     return [
         *filter(None, map(peer.home.documents.get, former)),
         *peer.home.documents.list_by_type(DECISION),
@@ -502,55 +608,62 @@ def _list_supporting_documents(
 
 
 def find_orphaned_documents(peer: Context) -> frozenset[str]:
-    """The digests of what nobody would believe any more who does not hold it: put back no more.
+    """Return the digests of stored documents that a peer seeing them now would reject.
 
-    Not halts in force, since who is to lift them must find them; and nothing that has a number.
+    They are no longer restored to the shared folder. Versioned documents are never included. Nor
+    are active halts, because a steward must be able to find them in order to lift them.
     """
-    ruling = get_effective_documents(peer)
+    effective = get_effective_documents(peer)
     return peer.home.documents.get_derived(
-        "orphaned", lambda: _find_orphaned_documents(peer, ruling)
+        "orphaned", lambda: _find_orphaned_documents(peer, effective)
     )
 
 
 def _find_orphaned_documents(peer: Context, effective: EffectiveDocuments) -> frozenset[str]:
-    found = map(peer.home.documents.list_by_type, (ORDER, DECISION, REVOCATION))
+    """Compute the result of `find_orphaned_documents` without using the cache."""
+    by_type = map(peer.home.documents.list_by_type, (ORDER, DECISION, REVOCATION))
     return frozenset(
         stored.digest
-        for stored in chain.from_iterable(found)
+        for stored in chain.from_iterable(by_type)
         if stored.digest not in effective.halts and not is_still_valid(stored, effective.trust)
     )
 
 
 def get_heartbeat_heads(peer: Context) -> tuple[dict[str, Any], ...]:
-    """The stewards' signed heads of what I hold in force, for my heartbeat.
+    """Return the signed heads of the effective documents, to announce in the local heartbeat.
 
-    Root, charter, roster come first, then the halts in force, then others; at last the former
-    roots, newest first: whoever slept can check only the head of the root that follows.
+    Root, charters and rosters come first, then active halts, then the rest. Earlier roots come
+    last, newest first: a peer that was offline can verify only the head of the root that follows
+    its own.
     """
-    ruling = get_effective_documents(peer)
-    return peer.home.documents.get_derived("heads", lambda: _select_heartbeat_heads(peer, ruling))
+    effective = get_effective_documents(peer)
+    return peer.home.documents.get_derived(
+        "heads", lambda: _select_heartbeat_heads(peer, effective)
+    )
 
 
 def _select_heartbeat_heads(
     peer: Context, effective: EffectiveDocuments
 ) -> tuple[dict[str, Any], ...]:
+    """Select heads in order of importance until the size or count limit is reached."""
     ranked = sorted(
         list_effective_documents(peer), key=lambda stored: _head_sort_key(stored, effective.halts)
     )
-    former = map(peer.home.documents.get, reversed(effective.roots[1:-1]))
-    found: list[dict[str, Any]] = []
-    room = MAX_HEADS_BYTES
-    for stored in (*ranked, *filter(None, former)):
+    earlier_roots = map(peer.home.documents.get, reversed(effective.roots[1:-1]))
+    heads: list[dict[str, Any]] = []
+    remaining_bytes = MAX_HEADS_BYTES
+    for stored in (*ranked, *filter(None, earlier_roots)):
         head = canonical.decode(stored.data)["head"]
         size = len(canonical.encode_unchecked(head)) + 1
-        if size <= room and len(found) < limits.heads_max:
-            found.append(head)
-            room -= size
-    return tuple(found)
+        if size <= remaining_bytes and len(heads) < limits.heads_max:
+            heads.append(head)
+            remaining_bytes -= size
+    return tuple(heads)
 
 
 def _head_sort_key(stored: StoredDocument, halts: dict[str, Order]) -> tuple[int, int, str]:
+    """Return a sort key that puts the most important documents first."""
     if stored.type == ORDER:
-        at = parse_stored_body(Order, stored.data).at
-        return (1 if stored.digest in halts else 3, -at, stored.digest)
+        signed_ms = parse_stored_body(Order, stored.data).at
+        return (1 if stored.digest in halts else 3, -signed_ms, stored.digest)
     return (0 if stored.type in (ROOT, CHARTER, ROSTER) else 2, 0, stored.digest)

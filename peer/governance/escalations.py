@@ -1,9 +1,12 @@
-"""Telling stewards: what only a person can mend, what needs a yes, and what policy wants told.
+"""Send steward mailboxes the notices that need a human, approval requests and daily digests.
 
-Rules: each matter is told once to each mailbox, again when it is still open after a day of this
-home's life, at most so many times, and its end once. A mailbox tells itself nothing. What was
-published as an alert every mailbox hears from its author. A peer that is paused or halted tells
-nothing, and nobody more than the hourly bound of automatic messages allows.
+Each topic is sent to each mailbox once. While it stays open it is repeated once a day (by the
+home's monotonic age), up to `MAX_REPORTS` times, and its resolution is sent once. A mailbox sends
+nothing to itself. Broadcast alerts are not escalated, because every mailbox receives them from
+their author.
+
+A paused or halted peer sends nothing, and all messages respect the hourly rate limit on automatic
+messages.
 """
 
 from __future__ import annotations
@@ -22,22 +25,22 @@ from soma_protocol.messages import Alert, Digest, Escalation
 from soma_protocol.page import ALL
 
 REMINDER_INTERVAL_MS = DAY_MS
-MAX_REPORTS = 8  # the first time, and then seven times more
+MAX_REPORTS = 8  # The first report and seven reminders.
 MAX_TEXT_CHARS = 4_000
-MAX_ESCALATIONS_PER_REMOTE_PEER = 3  # troubles of one other peer, the oldest that are open
-_VERDICT_SUFFIXES = {"notice": "", "forbidden": ", refused: forbidden"}
+MAX_ESCALATIONS_PER_REMOTE_PEER = 3  # The oldest open notices of each peer are chosen.
+_VERDICT_SUFFIXES = {"notice": "", "forbidden": ", blocked by policy"}
 
 
 def send_escalations(peer: Context) -> None:
-    """Write whatever stewards are to hear now, and let what they decided have its effect."""
+    """Queue all due messages to steward mailboxes and apply the stewards' new decisions."""
     with peer.home.transaction(durable=False):
         _resolve_former_member_notices(peer)
         approval_requests.report_unanswered(peer)
-        told = list(_find_due_escalations(peer))
+        due = list(_find_due_escalations(peer))
         approval_requests.apply_decisions(peer)
         approval_requests.expire_requests(peer)
         approval_requests.send_approval_requests(peer)
-        for mailbox, body, report in told:
+        for mailbox, body, report in due:
             _send_escalation(peer, mailbox, body, report)
         _send_digest(peer)
 
@@ -46,23 +49,23 @@ DueEscalation = tuple[str, Escalation, SentEscalation]
 
 
 def _find_due_escalations(peer: Context) -> Iterator[DueEscalation]:
-    """(mailbox, what it is told, what is remembered of that) of everything that is due."""
+    """Yield the mailbox, the message and the bookkeeping record of each escalation that is due."""
     mailboxes = [peer.full_address(name) for name in get_authorization(peer).mailboxes]
-    known = {(one.key, one.mailbox): one for one in peer.home.escalations.list_sent()}
-    if not mailboxes and not known:
+    sent = {(entry.key, entry.mailbox): entry for entry in peer.home.escalations.list_sent()}
+    if not mailboxes and not sent:
         return
-    for concern in _select_notices(peer):
+    for notice in _select_notices(peer):
         for mailbox in mailboxes:
-            before = known.pop((concern.key, mailbox), None)
-            times = _next_report_number(peer, concern, before)
-            if times and (before is not None or not _is_published_alert(peer, concern)):
-                body = _build_escalation(concern, times)
-                report = SentEscalation(concern.key, mailbox, concern.since_ms, peer.age_ms, times)
+            previous = sent.pop((notice.key, mailbox), None)
+            times = _next_report_number(peer, notice, previous)
+            if times and (previous is not None or not _is_published_alert(peer, notice)):
+                body = _build_escalation(notice, times)
+                report = SentEscalation(notice.key, mailbox, notice.since_ms, peer.age_ms, times)
                 yield mailbox, body, report
-    # What is open is not over, though newer words may have taken its place among the few.
-    open_ = {one.key for one in peer.home.notices.list_open() if one.level == "human"}
-    for report in [one for one in known.values() if one.key not in open_]:
-        text = "it is over: what was told before needs nobody any more"
+    # A notice that was displaced by others from the same peer is still open.
+    open_keys = {entry.key for entry in peer.home.notices.list_open() if entry.level == "human"}
+    for report in [entry for entry in sent.values() if entry.key not in open_keys]:
+        text = "resolved: the problem reported earlier no longer needs attention"
         body = Escalation(
             key=_to_printable_line(report.key), text=text, times=report.times, over=True
         )
@@ -70,48 +73,57 @@ def _find_due_escalations(peer: Context) -> Iterator[DueEscalation]:
 
 
 def _select_notices(peer: Context) -> list[StoredNotice]:
-    """What only a person can mend: my own troubles, then those of others, a few of each.
+    """Return the notices that need a human: all local ones, then a few from each other peer.
 
-    Whoever alarms me without end takes neither my room nor that of others.
+    The limit per peer keeps one noisy peer from crowding out the rest.
     """
-    open_ = [one for one in peer.home.notices.list_open() if one.level == "human"]
-    places: Counter[str] = Counter()
-    theirs = []
-    for one in [one for one in open_ if one.author is not None]:
-        assert one.author is not None
-        theirs.append((places[one.author], one.since_ms, one.key, one))
-        places[one.author] += 1
-    few = [one for place, _, _, one in sorted(theirs) if place < MAX_ESCALATIONS_PER_REMOTE_PEER]
-    return [*(one for one in open_ if one.author is None), *few]
+    notices = [notice for notice in peer.home.notices.list_open() if notice.level == "human"]
+    count_by_author: Counter[str] = Counter()
+    remote = []
+    for notice in [notice for notice in notices if notice.author is not None]:
+        assert notice.author is not None
+        remote.append((count_by_author[notice.author], notice.since_ms, notice.key, notice))
+        count_by_author[notice.author] += 1
+    selected = [
+        notice
+        for position, _, _, notice in sorted(remote)
+        if position < MAX_ESCALATIONS_PER_REMOTE_PEER
+    ]
+    return [*(notice for notice in notices if notice.author is None), *selected]
 
 
 def _resolve_former_member_notices(peer: Context) -> None:
-    """What somebody told who is no member with a good key any more is over."""
-    holds = get_authorization(peer)
-    own = f"@{peer.identity.cluster}"
-    for one in peer.home.notices.list_open():
-        if one.author is not None and one.author.endswith(own) and not holds.admits(one.author):
-            peer.home.notices.resolve(one.key, peer.clock.wall_ms())
+    """Resolve the notices raised by peers of this cluster that are no longer active members."""
+    auth = get_authorization(peer)
+    local_suffix = f"@{peer.identity.cluster}"
+    for notice in peer.home.notices.list_open():
+        if (
+            notice.author is not None
+            and notice.author.endswith(local_suffix)
+            and not auth.admits(notice.author)
+        ):
+            peer.home.notices.resolve(notice.key, peer.clock.wall_ms())
 
 
 def _next_report_number(
     peer: Context, notice: StoredNotice, previous: SentEscalation | None
 ) -> int:
-    """How often it will have been told when it is told now; 0: it is not to be told now."""
+    """Return the 1-based number of the report to send now, or 0 if none is due."""
     if previous is None or previous.since_ms != notice.since_ms:
         return 1
-    due = peer.age_ms - previous.last_ms >= REMINDER_INTERVAL_MS and previous.times < MAX_REPORTS
-    return previous.times + 1 if due else 0
+    is_due = peer.age_ms - previous.last_ms >= REMINDER_INTERVAL_MS and previous.times < MAX_REPORTS
+    return previous.times + 1 if is_due else 0
 
 
 def _is_published_alert(peer: Context, notice: StoredNotice) -> bool:
-    """Whether it is an alert that its author told everybody, also the mailboxes."""
+    """Return whether a notice stems from a broadcast alert, which the mailboxes also received."""
     if not notice.key.startswith("item:"):
         return False
     return peer.home.escalations.has_item(notice.key.rpartition(":")[2], Alert.kind, ALL)
 
 
 def _build_escalation(notice: StoredNotice, times: int) -> Escalation:
+    """Convert a notice to an escalation message, truncating long texts."""
     return Escalation(
         key=_to_printable_line(notice.key),
         text=notice.text[:MAX_TEXT_CHARS],
@@ -122,13 +134,15 @@ def _build_escalation(notice: StoredNotice, times: int) -> Escalation:
 
 
 def _to_printable_line(text: str) -> str:
-    return "".join(c if c.isprintable() else "?" for c in text)[: limits.line_chars_max]
+    """Replace unprintable characters and truncate the text to the protocol's line limit."""
+    return "".join(char if char.isprintable() else "?" for char in text)[: limits.line_chars_max]
 
 
 def _send_escalation(peer: Context, mailbox: str, body: Escalation, report: SentEscalation) -> None:
+    """Queue one escalation and record it, unless the rate limit is reached."""
     if peer.short_name(mailbox) in get_authorization(peer).mailboxes:
         if not is_within_auto_send_limit(peer, mailbox):
-            return  # the next tick tells it
+            return  # The next tick retries.
         item = approval_requests.compose_automatic(peer, body)
         peer.home.sent.add([item], mailbox, peer.clock.wall_ms())
     if body.over:
@@ -138,7 +152,7 @@ def _send_escalation(peer: Context, mailbox: str, body: Escalation, report: Sent
 
 
 def _send_digest(peer: Context) -> None:
-    """Once a day what was done with notice, or refused, to every mailbox."""
+    """Send every mailbox a daily count of the actions that policy reported or blocked."""
     if not peer.home.approvals.list_action_counts() or (
         peer.age_ms - peer.home.state.get_int("digest_ms") < DAY_MS
     ):
@@ -155,7 +169,7 @@ def _send_digest(peer: Context) -> None:
 
 
 def format_digest_lines(peer: Context) -> list[str]:
-    """What the next digest says so far."""
+    """Return the next daily digest's lines: counts of actions that policy reported or blocked."""
     return [
         f"{times} × {effect} {kind}".rstrip() + _VERDICT_SUFFIXES.get(verdict, f", {verdict}")
         for verdict, effect, kind, times in peer.home.approvals.list_action_counts()

@@ -1,8 +1,8 @@
-"""What the stewards want, as a home knows it: charters in force, their goals, what serves none.
+"""Look up effective charters and goals, and re-check announcements that served no goal.
 
-Rules: a goal is in force for whoever its charter speaks for, so what somebody announces is measured
-by the goals for its author, not by those for its reader. What was flagged because it served none
-may serve one now: then that is over. The shared folder is not touched.
+A goal applies to the peers within its charter's scope. An announcement is therefore checked against
+its author's goals, not the recipient's. If a flagged announcement serves a goal that was added
+later, its notice is resolved. This module never accesses the shared folder.
 """
 
 from __future__ import annotations
@@ -23,31 +23,41 @@ from soma_protocol.messages import Announcement, load_stored_item
 def load_effective_charters(
     home: Home, network: str, address: str | None = None
 ) -> tuple[Charter, ...]:
-    """The charters in force that a home holds, widest first; only those that speak for `address`.
+    """Return the effective charters stored in a home, broadest scope first.
 
-    Without one: all of every scope.
+    Args:
+        home: The home that stores the documents.
+        network: The network id.
+        address: If given, return only the charters that apply to this peer.
     """
-    ruling = authorization.load_effective_documents(home, network)
-    found = home.documents.get_derived("charters", lambda: _parse_charters(home, ruling))
+    effective = authorization.load_effective_documents(home, network)
+    charters = home.documents.get_derived("charters", lambda: _parse_charters(home, effective))
     if address is None:
-        return found
-    return tuple(one for one in found if scope_contains(one.scope, address))
+        return charters
+    return tuple(charter for charter in charters if scope_contains(charter.scope, address))
 
 
 def load_policy(home: Home, network: str, address: str) -> Policy:
-    """What holds for a peer, as far as this home knows."""
+    """Return the policy that applies to a peer, based on the charters stored in a home.
+
+    Args:
+        home: The home that stores the documents.
+        network: The network id.
+        address: The full address of any peer, not necessarily the local one.
+    """
     return Policy(load_effective_charters(home, network, address))
 
 
 def _parse_charters(home: Home, effective: EffectiveDocuments) -> tuple[Charter, ...]:
-    found = [
+    """Parse every effective charter and sort them by scope, broadest first."""
+    documents = [
         home.documents.get(digest)
         for (type_, _), digest in effective.newest.items()
         if type_ == CHARTER
     ]
     bodies = [
         authorization.parse_stored_body(Charter, stored.data)
-        for stored in found
+        for stored in documents
         if stored is not None
     ]
     return build_policy(bodies).charters
@@ -56,9 +66,13 @@ def _parse_charters(home: Home, effective: EffectiveDocuments) -> tuple[Charter,
 def list_goals(
     charters: Iterable[Charter], *, include_inactive: bool = False
 ) -> list[dict[str, Any]]:
-    """The goals of charters as JSON has them, active ones only unless `everything`.
+    """Return the goals of some charters as JSON rows with `id`, `text` and `scope`.
 
-    Of goals of one id the widest charter says what it is, for everybody it speaks for.
+    If nested scopes use the same goal id, the broadest charter defines the goal.
+
+    Args:
+        charters: The charters, in any order.
+        include_inactive: Also list retired and overridden goals, and add `state` and `because`.
     """
     rows: list[dict[str, Any]] = []
     for charter in build_policy(list(charters)).charters:
@@ -72,41 +86,43 @@ def list_goals(
 
 
 def _is_overridden(rows: list[dict[str, Any]], row: dict[str, Any]) -> bool:
+    """Return whether a charter with an enclosing scope already defines this goal id."""
     return any(
-        one["id"] == row["id"] and scope_contains(one["scope"], row["scope"]) for one in rows
+        broader["id"] == row["id"] and scope_contains(broader["scope"], row["scope"])
+        for broader in rows
     )
 
 
 def unflag_announcements(peer: Context) -> None:
-    """Resolve what was said of announcements that the goals in force explain."""
+    """Resolve the "serves no goal" notices of announcements that now serve an effective goal."""
     charters = load_effective_charters(peer.home, peer.identity.network)
-    ids = " ".join(f"{row['scope']}/{row['id']}" for row in list_goals(charters))
-    if ids == (peer.home.state.get_text("goals") or ""):
+    goal_ids = " ".join(f"{row['scope']}/{row['id']}" for row in list_goals(charters))
+    if goal_ids == (peer.home.state.get_text("goals") or ""):
         return
     now = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
-        for concern in peer.home.notices.list_open():
-            message = _find_announcement(peer, concern.key)
+        for notice in peer.home.notices.list_open():
+            message = _find_announcement(peer, notice.key)
             if message is not None and not _evaluate_announcement(peer, message):
-                peer.home.notices.resolve(concern.key, now)
-        peer.home.state.put("goals", ids)
+                peer.home.notices.resolve(notice.key, now)
+        peer.home.state.put("goals", goal_ids)
 
 
 def _find_announcement(peer: Context, key: str) -> StoredMessage | None:
-    """The announcement that a concern is about, where it is about one."""
+    """Return the announcement that a notice key refers to, or None."""
     if not key.startswith("item:"):
         return None
     try:
         message = peer.home.messages.get(key.rpartition(":")[2])
     except NotFoundError:
-        return None  # its time at home is over
+        return None  # The message has expired from the home.
     if message.kind != Announcement.kind or not message.understood or message.state == "erased":
         return None
     return message
 
 
 def _evaluate_announcement(peer: Context, message: StoredMessage) -> GoalWarning | None:
-    """What is odd about it by the goals in force for its author."""
+    """Check an announcement against its author's goals and return the warning, if any."""
     body = load_stored_item(message.data, understood=True).body
     assert isinstance(body, Announcement)
     return load_policy(peer.home, peer.identity.network, message.author).check_goals(body.serves)

@@ -1,4 +1,4 @@
-"""Handlers of what stewards, goals and votes are about."""
+"""Message handlers for announcements, votes and escalations to stewards."""
 
 from __future__ import annotations
 
@@ -19,52 +19,67 @@ from soma_protocol.page import ALL
 
 
 def flag_announcement_without_goal(received: Received, view: HandlerView) -> list[Effect]:
-    """What serves no goal, where there are goals, is told once; it is not silenced."""
+    """Open a notice if goals exist and an announcement names none, or names an unknown one.
+
+    The announcement itself is still delivered.
+    """
     item = received.item
     assert isinstance(item.body, Announcement)
     goals = view.get_goals(item.head.author)
     flag = check_served_goals(goals, item.body.serves)
     if flag is None:
         return []
-    line = " ".join(item.body.text.split())[:200]
-    known = {goal.id for goal in goals}
-    odd = ", ".join(id for id in item.body.serves if id not in known)
-    what = "serves no goal" if flag == "no-goal" else "names an unknown goal"
-    text = f"{item.head.author} announced what {what}{f' ({odd})' if odd else ''}: {line}"
-    ask = f"ask {item.head.author}: `peer reply {item.id[:8]} TEXT`"
+    excerpt = " ".join(item.body.text.split())[:200]
+    goal_ids = {goal.id for goal in goals}
+    unknown_ids = ", ".join(goal_id for goal_id in item.body.serves if goal_id not in goal_ids)
+    problem = "serves no goal" if flag == "no-goal" else "names an unknown goal"
+    text = (
+        f"an announcement from {item.head.author} "
+        f"{problem}{f' ({unknown_ids})' if unknown_ids else ''}: {excerpt}"
+    )
+    reply_hint = f"ask {item.head.author} with `peer reply {item.id[:8]} TEXT`"
     return [
-        Escalate(text=text, remedy=f"{ask}; or a steward: `peer goal add ID TEXT`", level="info")
+        Escalate(
+            text=text,
+            remedy=f"{reply_hint}, or have a steward run `peer goal add ID TEXT`",
+            level="info",
+        )
     ]
 
 
 def count_vote(received: Received, view: HandlerView) -> list[Effect]:
-    """What is published in a vote counts; a message, which others cannot see, does not."""
+    """Count a broadcast proposal, vote or certificate; ignore one sent as a direct message.
+
+    Direct messages do not count because the other voters cannot see them. A proposal for a key that
+    is not votable also opens a notice.
+    """
     item = received.item
     assert isinstance(item.body, Proposal | Vote | Certificate)
     if received.audience != ALL:
         return []
     if not isinstance(item.body, Proposal) or item.body.key in view.votable_keys:
         return [CountVote()]
-    text = f"{item.head.author} proposes a value for {item.body.key}, which nobody may vote on"
-    mend = "a steward can declare it votable in the charter; until then it counts for nothing"
-    return [CountVote(), Escalate(text=text, remedy=mend, level="info")]
+    text = f"{item.head.author} proposed a value for {item.body.key}, which is not open to voting"
+    remedy = "the proposal is ignored until a steward declares that key votable in the charter"
+    return [CountVote(), Escalate(text=text, remedy=remedy, level="info")]
 
 
 def record_escalation_topic(received: Received, view: HandlerView) -> list[Effect]:
-    """In a steward's mailbox each matter stands once: what is told again replaces what was told.
+    """File an escalation, approval request or digest under its topic in a steward's mailbox.
 
-    Anywhere else it is nobody's business.
+    A repeated report replaces the earlier one on the same topic. Peers that are not mailboxes
+    ignore these messages.
     """
     item = received.item
     if not view.is_mailbox or received.audience != view.address:
         return []
     match item.body:
-        case Escalation(key=key, over=over):
-            return [RecordEscalation(topic=f"escalation:{key}", resolved=over)]
-        case Request(audience=audience, item=asked):
+        case Escalation(key=key, over=resolved):
+            return [RecordEscalation(topic=f"escalation:{key}", resolved=resolved)]
+        case Request(audience=audience, item=held_item):
             return [
                 RecordEscalation(
-                    topic=f"request:{audience}:{item_id(canonical.encode_unchecked(asked))}"
+                    topic=f"request:{audience}:{item_id(canonical.encode_unchecked(held_item))}"
                 )
             ]
     return [RecordEscalation(topic=f"digest:{item.id}")]

@@ -1,4 +1,4 @@
-"""Which root a home trusts: its fingerprint, and that a known place still shows it."""
+"""Pin a network's root: format its fingerprint and detect that a shared folder was replaced."""
 
 from __future__ import annotations
 
@@ -8,28 +8,47 @@ from soma_protocol.signing import format_fingerprint, is_same_fingerprint, root_
 
 
 def format_root_fingerprint(network: str) -> str:
-    """A network id as people compare it: the start of the root's hash."""
+    """Format a network id as the short root fingerprint that users compare."""
     return format_fingerprint(root_fingerprint(network))
 
 
 def check_root_fingerprint(network: str, expected: str | None) -> None:
-    """WrongShareError where a network's root has another fingerprint than the expected one."""
-    shown = format_root_fingerprint(network)
-    if expected is None or expected.lower() == network or is_same_fingerprint(expected, shown):
+    """Check that a network matches the root fingerprint or full id that the user expects.
+
+    Args:
+        network: The id of the network found in the shared folder.
+        expected: The fingerprint or full id. None skips the check.
+
+    Raises:
+        WrongShareError: The network does not match.
+    """
+    actual = format_root_fingerprint(network)
+    if expected is None or expected.lower() == network or is_same_fingerprint(expected, actual):
         return
     raise WrongShareError(
-        f"this network's root is {shown}, not {expected}; check the path, and ask a steward"
+        f"this network's root fingerprint is {actual}, not {expected}; check the path or ask a "
+        "steward"
     )
 
 
 def check_pinned_root(home: str, path: str, network: str, expected: str | None) -> None:
-    """A path that this home knows as another network is not trusted again on first use."""
+    """Refuse trust on first use if this home already knows the path as a different network.
+
+    Args:
+        home: The `PEER_HOME` directory.
+        path: The location of the shared folder.
+        network: The id of the network that is there now.
+        expected: The root fingerprint that the user gave. If set, this check is skipped.
+
+    Raises:
+        WrongShareError: A peer of this home joined a different network at that path.
+    """
     if expected is not None:
         return
-    for _, known in list_identities(home, "peers", errors=[]):
-        if known.network != network and is_same_path(known.share, path):
+    for _, identity in list_identities(home, "peers", errors=[]):
+        if identity.network != network and is_same_path(identity.share, path):
             raise WrongShareError(
-                f"{path} was the network {format_root_fingerprint(known.network)} until now, and shows"
-                f" the root {format_root_fingerprint(network)}; ask a steward, and give the right one"
-                " with --root"
+                f"{path} used to hold the network {format_root_fingerprint(identity.network)} but "
+                f"now holds {format_root_fingerprint(network)}; ask a steward for the correct "
+                "root fingerprint and pass it with --root"
             )

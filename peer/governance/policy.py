@@ -1,10 +1,15 @@
-"""What policy says of something that a peer wants to write: free, notice, approve or forbidden.
+"""Evaluate charter policy, budgets and rate limits for the actions of the local peer.
 
-Rules: every item that leaves a home is judged here, whether a handler or a person wrote it. What
-reaches a human (messages to stewards' mailboxes, escalations, requests, digests) is free, so is
-taking back one's own words; a vote never waits for a yes, or stewards would vote. The mailboxes of
-stewards are bound by no policy: what humans want binds agents. Not here: what follows from a
-verdict (`approvals`, `peer.tick.effects`, `peer.mail.send`).
+The verdicts are `free` (allowed), `notice` (allowed and reported to the stewards), `approve` (needs
+approval) and `forbidden`. Every item that leaves a home is evaluated here, whether a handler or a
+user wrote it.
+
+Anything addressed to a human (messages to steward mailboxes, escalations, requests and digests) is
+always allowed, and so is erasing one's own items. Votes never wait for approval, because that would
+let the stewards do the voting. Steward mailboxes are exempt, since policy exists to constrain
+agents.
+
+The verdicts are acted on in `approval_requests`, `peer.tick.effects` and `peer.mail.send`.
 """
 
 from __future__ import annotations
@@ -14,6 +19,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from peer.core.context import Context
+from peer.core.text import format_duration
 from peer.governance.authorization import Authorization, get_authorization
 from soma_protocol import HOUR_MS
 from soma_protocol.governance.effective import (
@@ -28,26 +34,33 @@ from soma_protocol.names import describe_scope
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 
-MAX_AUTO_SENDS_PER_HOUR = 30  # automatic messages to one reader
-RATE_LIMIT_NOTICE_KEY = (
-    "automatic"  # of what a person is told, for a day, where automatic items hit a bound
-)
+MAX_AUTO_SENDS_PER_HOUR = 30  # Per recipient.
+# The key of the notice that stays open for a day after automatic items hit a rate limit.
+RATE_LIMIT_NOTICE_KEY = "automatic"
 EXEMPT_KINDS: Final = frozenset((Escalation.kind, Request.kind, Digest.kind, Erasure.kind))
 KINDS_WITHOUT_APPROVAL: Final = frozenset(("vote", "certificate"))
-# Whoever has not heard yet what is allowed asks nobody; every network has a charter from the start.
-_NO_CHARTER_REASON: Final = "no charter of the network is known here yet; `peer tick` looks for it"
+# Every network starts with a charter, so a peer without one is out of date and may do nothing.
+_NO_CHARTER_REASON: Final = (
+    "the network's charter has not been received yet; run `peer tick` to fetch it"
+)
 _VERDICT_PHRASES: Final = {
-    "notice": "told to stewards",
-    "approve": "needs a yes",
+    "notice": "reported to the stewards, as required",
+    "approve": "approval required",
     "forbidden": "forbidden",
 }
 
 
 @record
 class PolicyDecision:
-    """A verdict on one effect that writes one kind of item, and in words the rule that says so.
+    """The result of checking one action against the charters.
 
-    `exempt`: whatever any charter says, and however much was written.
+    Attributes:
+        verdict: `free` (allowed), `notice` (allowed and reported), `approve` (needs a steward's
+            approval) or `forbidden`.
+        effect: The action, such as `send`, `publish` or `run`.
+        kind: The kind of item, or the task method for `run`.
+        rule: A description of the matching rule, or empty if no rule matched.
+        exempt: Whether the action is exempt from all rules and budgets.
     """
 
     verdict: Verdict
@@ -58,135 +71,165 @@ class PolicyDecision:
 
 
 def evaluate_policy(peer: Context, kinds: Collection[str], audience: str) -> PolicyDecision:
-    """Whether an item may go to an audience; of several kinds all must be allowed."""
+    """Decide whether the charters allow the local peer to send an item to an audience.
+
+    Args:
+        peer: The local peer.
+        kinds: All kinds that the item counts as. The strictest verdict is returned.
+        audience: The recipient's full address, or `ALL` for a broadcast.
+    """
     return evaluate_policy_batch(peer, [tuple(kinds)], audience)[0]
 
 
 def evaluate_policy_batch(
     peer: Context, items: Sequence[tuple[str, ...]], audience: str
 ) -> list[PolicyDecision]:
-    """The same for many items, by the kinds of each; like ones are judged once."""
-    holds = get_authorization(
-        peer
-    )  # which first forgets what was derived, where something else holds
+    """Return one policy decision per item, evaluating each combination of kinds only once.
+
+    Args:
+        peer: The local peer.
+        items: For each item, all kinds that it counts as.
+        audience: The recipient's full address, or `ALL` for a broadcast.
+    """
+    # This call must come first, because it invalidates cached verdicts that are out of date.
+    auth = get_authorization(peer)
     by_audience = peer.home.documents.get_derived(
         "verdicts", dict[str, dict[tuple[str, ...], PolicyDecision]]
     )
-    found = by_audience.setdefault(audience, {})
+    cache = by_audience.setdefault(audience, {})
     for kinds in items:
-        if kinds not in found:
-            permits = [_evaluate_kind(peer, holds, kind, audience) for kind in kinds]
-            found[kinds] = max(permits, key=lambda one: STRICTNESS.index(one.verdict))
-    return [found[kinds] for kinds in items]
+        if kinds not in cache:
+            decisions = [_evaluate_kind(peer, auth, kind, audience) for kind in kinds]
+            cache[kinds] = max(decisions, key=lambda decision: STRICTNESS.index(decision.verdict))
+    return [cache[kinds] for kinds in items]
 
 
 def _evaluate_kind(peer: Context, auth: Authorization, kind: str, audience: str) -> PolicyDecision:
+    """Evaluate the policy for sending one kind of item to an audience."""
     effect = effect_for_audience(audience, peer.address)
-    to_human = audience != ALL and peer.short_name(audience) in auth.mailboxes
-    if kind in EXEMPT_KINDS or to_human or auth.is_mailbox:
+    is_to_mailbox = audience != ALL and peer.short_name(audience) in auth.mailboxes
+    if kind in EXEMPT_KINDS or is_to_mailbox or auth.is_mailbox:
         return PolicyDecision("free", effect, kind, exempt=True)
     if not auth.policy.has_network_charter:
         return PolicyDecision("forbidden", effect, kind, _NO_CHARTER_REASON)
-    ruled = auth.policy.evaluate(effect, kind)
-    named = effect
-    if audience != ALL and "@" in peer.short_name(audience):  # it has to leave the cluster, too
-        leaves = auth.policy.evaluate("carry", kind)
-        if STRICTNESS.index(leaves.verdict) > STRICTNESS.index(ruled.verdict):
-            ruled = leaves
-            named = "carry"
-    verdict = ruled.verdict
+    match = auth.policy.evaluate(effect, kind)
+    matched_effect = effect
+    # A message to another cluster must also satisfy the rules for forwarding.
+    if audience != ALL and "@" in peer.short_name(audience):
+        forward_match = auth.policy.evaluate("carry", kind)
+        if STRICTNESS.index(forward_match.verdict) > STRICTNESS.index(match.verdict):
+            match = forward_match
+            matched_effect = "carry"
+    verdict = match.verdict
     if verdict == "approve" and kind in KINDS_WITHOUT_APPROVAL:
         verdict = "notice"
-    return PolicyDecision(verdict, effect, kind, _describe_rule(ruled, named, kind))
+    return PolicyDecision(verdict, effect, kind, _describe_rule(match, matched_effect, kind))
 
 
 def evaluate_run_policy(peer: Context, methods: Collection[str]) -> PolicyDecision:
-    """What charters say of running something here that counts as all of these methods.
+    """Return the strictest policy decision for running a task with any of these methods locally.
 
-    They bind stewards, too: whoever wanted it, a program or an agent does it.
+    Steward mailboxes are not exempt here, because a program or an agent runs the task no matter who
+    submitted it.
     """
     policy = get_authorization(peer).policy
-    ruled = [(policy.evaluate(RUN_EFFECT, method), method) for method in methods]
-    found, method = max(ruled, key=lambda one: STRICTNESS.index(one[0].verdict))
+    matches = [(policy.evaluate(RUN_EFFECT, method), method) for method in methods]
+    strictest, method = max(matches, key=lambda pair: STRICTNESS.index(pair[0].verdict))
     return PolicyDecision(
-        found.verdict, RUN_EFFECT, method, _describe_rule(found, RUN_EFFECT, method)
+        strictest.verdict, RUN_EFFECT, method, _describe_rule(strictest, RUN_EFFECT, method)
     )
 
 
 def evaluate_local_effect(peer: Context, effect: str) -> PolicyDecision:
-    """Whether an effect that writes no item may happen. What cannot be asked for is forbidden."""
-    holds = get_authorization(peer)
-    if not holds.policy.has_network_charter and not holds.is_mailbox:
+    """Decide whether the charters allow a handler effect that sends no item.
+
+    There is no item to approve, so a verdict of `approve` becomes `forbidden`.
+    """
+    auth = get_authorization(peer)
+    if not auth.policy.has_network_charter and not auth.is_mailbox:
         return PolicyDecision("forbidden", effect, "", _NO_CHARTER_REASON)
-    ruled = RuleMatch("free") if holds.is_mailbox else holds.policy.evaluate(effect, "")
-    verdict: Verdict = "forbidden" if ruled.verdict == "approve" else ruled.verdict
-    return PolicyDecision(verdict, effect, "", _describe_rule(ruled, effect, ""))
+    match = RuleMatch("free") if auth.is_mailbox else auth.policy.evaluate(effect, "")
+    verdict: Verdict = "forbidden" if match.verdict == "approve" else match.verdict
+    return PolicyDecision(verdict, effect, "", _describe_rule(match, effect, ""))
 
 
 def _describe_rule(match: RuleMatch, effect: str, kind: str) -> str:
+    """Describe the matching rule for users, or return an empty string if no rule matched."""
     if match.rule is None:
         return ""
-    verdict = _VERDICT_PHRASES.get(match.verdict, "free")
+    verdict = _VERDICT_PHRASES.get(match.verdict, "allowed")
     return f"{verdict} by the charter of {describe_scope(match.scope)}: {effect} {kind}"
 
 
 def have_rules_changed(peer: Context) -> bool:
-    """Whether charters or decisions are others than `apply_decisions` saw last."""
+    """Return whether charters or approval decisions changed since `apply_decisions` last ran."""
     return (peer.home.state.get_text("rules") or "") != get_rules_hash(peer)
 
 
 def get_rules_hash(peer: Context) -> str:
-    """What verdicts rest on, as one hash; empty where nothing is ruled."""
-    holds = get_authorization(peer)
-    return peer.home.documents.get_derived("rules", lambda: _hash_rules(holds))
+    """Return a hash of all inputs to policy verdicts, or "" if there are no rules or decisions."""
+    auth = get_authorization(peer)
+    return peer.home.documents.get_derived("rules", lambda: _hash_rules(auth))
 
 
 def _hash_rules(auth: Authorization) -> str:
-    if not auth.decisions and not any(one.policy for one in auth.policy.charters):
+    """Hash the charters, decisions and mailboxes that verdicts depend on."""
+    if not auth.decisions and not any(charter.policy for charter in auth.policy.charters):
         return ""
-    decided = sorted(
-        (one.of, one.decision, one.scope, str(one.until))
-        for said in auth.decisions.values()
-        for one in said
+    decisions = sorted(
+        (decision.of, decision.decision, decision.scope, str(decision.until))
+        for group in auth.decisions.values()
+        for decision in group
     )
-    said = repr((auth.policy.charters, decided, auth.mailboxes, auth.is_mailbox))
-    return hashlib.sha256(said.encode()).hexdigest()
+    inputs = repr((auth.policy.charters, decisions, auth.mailboxes, auth.is_mailbox))
+    return hashlib.sha256(inputs.encode()).hexdigest()
 
 
 def find_exceeded_budget(peer: Context, effect: str, count: int) -> str | None:
-    """Why so many more items are too many, and when they are not any more; None: they are not.
+    """Check whether sending more items would exceed a budget (rate limit) set by a charter.
 
-    Counted by the wall clock over everything written, also what waits for a yes or was refused one:
-    asking has a bound, too.
+    Usage is measured by the wall clock. Held and denied items count too, which also limits the rate
+    of approval requests.
+
+    Args:
+        peer: The local peer.
+        effect: `send` or `publish`.
+        count: The number of new items.
+
+    Returns:
+        A message that names the budget and says when to retry, or None if the items fit.
     """
-    holds = get_authorization(peer)
+    auth = get_authorization(peer)
     now = peer.clock.wall_ms()
     published = effect == "publish"
-    but = EXEMPT_KINDS if published else EXEMPT_KINDS | {Relay.kind}  # what is carried for others
-    for budget in () if holds.is_mailbox else holds.policy.get_budgets(effect):
-        asks = peer.home.approvals
-        since = now - budget.ms
-        used = asks.count_written(published=published, since_ms=since, exclude=but)
+    # Messages forwarded for other peers do not count.
+    excluded_kinds = EXEMPT_KINDS if published else EXEMPT_KINDS | {Relay.kind}
+    for budget in () if auth.is_mailbox else auth.policy.get_budgets(effect):
+        approvals = peer.home.approvals
+        since_ms = now - budget.ms
+        used = approvals.count_written(
+            published=published, since_ms=since_ms, exclude=excluded_kinds
+        )
         if used + count <= budget.amount:
             continue
-        said = f"over the budget of the charter: {budget.amount} × {effect} in {_format_rounded_duration(budget.ms)}"
-        if count > budget.amount:
-            return said
-        first = asks.get_written_time_ms(
-            published=published, since_ms=since, exclude=but, ordinal=used + count - budget.amount
+        message = (
+            f"charter budget exceeded: at most {budget.amount} × {effect} in "
+            f"{format_duration(budget.ms / 1000, round_up=True)}"
         )
-        return f"{said}; possible again in {_format_rounded_duration((first or now) + budget.ms - now)}"
+        if count > budget.amount:
+            return message
+        oldest_ms = approvals.get_written_time_ms(
+            published=published,
+            since_ms=since_ms,
+            exclude=excluded_kinds,
+            ordinal=used + count - budget.amount,
+        )
+        wait_ms = (oldest_ms or now) + budget.ms - now
+        return f"{message}; try again in {format_duration(wait_ms / 1000, round_up=True)}"
     return None
 
 
 def is_within_auto_send_limit(peer: Context, audience: str) -> bool:
-    """Whether one more automatic item may go to an audience in this hour."""
-    since = peer.clock.wall_ms() - HOUR_MS
-    return peer.home.sent.count_automatic(audience, since) < MAX_AUTO_SENDS_PER_HOUR
-
-
-def _format_rounded_duration(duration_ms: int) -> str:
-    for unit, size in (("d", 24 * HOUR_MS), ("h", HOUR_MS), ("min", 60_000)):
-        if duration_ms >= size and (duration_ms % size == 0 or duration_ms >= 2 * size):
-            return f"{-(-duration_ms // size)} {unit}"
-    return f"{max(-(-duration_ms // 1000), 1)} s"
+    """Return whether the hourly rate limit allows another automatic message to an audience."""
+    since_ms = peer.clock.wall_ms() - HOUR_MS
+    return peer.home.sent.count_automatic(audience, since_ms) < MAX_AUTO_SENDS_PER_HOUR

@@ -1,9 +1,9 @@
-"""One quota for each steward of a part of the network: nobody fills homes with what is valid.
+"""Limit how many valid documents each delegated steward can store in other peers' homes.
 
-Everything here verifies, so no check of signatures helps; who gave the right can revoke it. Beyond
-the quota a home takes in only what changes something for its peer now, a halt above all.
-The rest is judged again at each look, and is hidden by nobody. Keys to which the root itself gives
-a role everywhere have no quota.
+Signature checks cannot stop a steward who signs too much; only revoking the key can. Once a
+steward's quota is used up, a home accepts only documents that affect its peer now, above all a
+halt. The rest is re-evaluated on each scan and does not count as withheld. Keys that the root gives
+a network-wide role have no quota.
 """
 
 from __future__ import annotations
@@ -36,21 +36,21 @@ MAX_BYTES_PER_STEWARD = 1024 * 1024
 
 
 class StewardQuota:
-    """What each key has used up of its quota."""
+    """A counter of the documents and bytes that each steward key has charged to its quota."""
 
     def __init__(self, trust: Trust) -> None:
-        everywhere = (one for one in trust.grants if not one.depth and one.scope == "*")
-        self._exempt_keys = frozenset(key for grant in everywhere for key in grant.keys)
+        network_wide = (grant for grant in trust.grants if not grant.depth and grant.scope == "*")
+        self._exempt_keys = frozenset(key for grant in network_wide for key in grant.keys)
         self._documents = Counter[str]()
         self._bytes = Counter[str]()
 
     def charge(self, keys: frozenset[str], size_bytes: int) -> None:
-        """One document more that these keys signed."""
+        """Charge one document of `size_bytes` to the quota of each key that signed it."""
         self._documents.update(keys)
         self._bytes.update(dict.fromkeys(keys, size_bytes))
 
     def is_full(self, keys: frozenset[str]) -> bool:
-        """Whether none of those who signed a document has room for it."""
+        """Return whether all these signing keys have exhausted their quota and none is exempt."""
         return not keys & self._exempt_keys and all(
             self._documents[key] >= MAX_DOCUMENTS_PER_STEWARD
             or self._bytes[key] >= MAX_BYTES_PER_STEWARD
@@ -58,7 +58,7 @@ class StewardQuota:
         )
 
     def try_charge(self, keys: frozenset[str], size_bytes: int) -> bool:
-        """Count a document, unless there is no room for it."""
+        """Charge a document to its signers unless their quota is full; return whether it fit."""
         if self.is_full(keys):
             return False
         self.charge(keys, size_bytes)
@@ -66,16 +66,29 @@ class StewardQuota:
 
 
 def check_quota(peer: Context, document: StewardDocument, trust: Trust) -> None:
-    """RuleError AUTH-26 where the quota is used up, and the document changes nothing here now."""
+    """Reject an order, decision or revocation over quota, unless it affects the local peer now.
+
+    Args:
+        peer: The local peer.
+        document: A verified document that is not stored yet.
+        trust: The stewards' current signing permissions.
+
+    Raises:
+        RuleError: The signers have exhausted their quota (AUTH-26).
+    """
     if document.type not in UNVERSIONED_TYPES:
         return
     quota = peer.home.documents.get_derived("quota", lambda: _load_quota_usage(peer, trust))
     if quota.is_full(document.keys) and not _affects_local_peer(peer, document):
-        who = ", ".join(sorted(trust.get_steward_name(key) for key in document.keys))
-        raise RuleError(QUOTA_RULE, f"{who} signed {MAX_DOCUMENTS_PER_STEWARD} or 1 MiB before it")
+        signers = ", ".join(sorted(trust.get_steward_name(key) for key in document.keys))
+        raise RuleError(
+            QUOTA_RULE,
+            f"{signers} exceeded the quota of {MAX_DOCUMENTS_PER_STEWARD} documents or 1 MiB",
+        )
 
 
 def _load_quota_usage(peer: Context, trust: Trust) -> StewardQuota:
+    """Charge all stored unversioned documents to a new quota."""
     quota = StewardQuota(trust)
     for keys, size in peer.home.documents.list_signers_and_sizes(UNVERSIONED_TYPES):
         quota.charge(frozenset(keys.split()), size)
@@ -83,39 +96,47 @@ def _load_quota_usage(peer: Context, trust: Trust) -> StewardQuota:
 
 
 def _affects_local_peer(peer: Context, document: StewardDocument) -> bool:
-    holds = get_authorization(peer)
+    """Return whether storing a document would change anything for the local peer now."""
+    auth = get_authorization(peer)
     match document.body:
         case Order(order="resume", lifts=lifts):
-            return not holds.all_halts.keys().isdisjoint(lifts)
+            return not auth.all_halts.keys().isdisjoint(lifts)
         case Order(scope=scope):
-            return is_in_scope(peer.address, scope) and not holds.halted
-        case Decision(decision=word, scope=scope, of=of):
-            asked = (ask.hash for ask in peer.home.approvals.list_open())
-            proposed = (one.hash for one in peer.home.votes.list_proposals())
-            said = {one.decision for one in holds.decisions.get(of, ())}
-            mine = scope_contains(scope, peer.address) and of in {*asked, *proposed}
-            return mine and word not in said
+            return is_in_scope(peer.address, scope) and not auth.halted
+        case Decision(decision=verdict, scope=scope, of=request_hash):
+            requested = (request.hash for request in peer.home.approvals.list_open())
+            proposed = (entry.hash for entry in peer.home.votes.list_proposals())
+            known_verdicts = {entry.decision for entry in auth.decisions.get(request_hash, ())}
+            is_relevant = scope_contains(scope, peer.address) and request_hash in {
+                *requested,
+                *proposed,
+            }
+            return is_relevant and verdict not in known_verdicts
         case Revocation(key=key, scope=scope):
-            members = holds.roster.members if holds.roster else ()
-            named = any(key in grant.keys for grant in holds.trust.grants) or any(
-                key == known.key for member in members for known in member.keys
+            members = auth.roster.members if auth.roster else ()
+            is_known_key = any(key in grant.keys for grant in auth.trust.grants) or any(
+                key == member_key.key for member in members for member_key in member.keys
             )
-            return named and not holds.trust.is_revoked(key, scope)
+            return is_known_key and not auth.trust.is_revoked(key, scope)
     return True
 
 
 def report_quota_exceeded(peer: Context) -> None:
-    """Say once that something was left out; inside a transaction."""
+    """Open a notice that a steward exceeded the document quota.
+
+    Must be called inside a transaction.
+    """
     peer.home.notices.open(
         "left-out",
         "human",
-        f"a steward signed more than {MAX_DOCUMENTS_PER_STEWARD} orders, decisions and revocations, or 1 MiB;"
-        " of further ones only those count that change something here",
-        "`peer quarantine` says whose they are; who gave the right can `peer revoke` that key",
+        f"a steward exceeded the quota of {MAX_DOCUMENTS_PER_STEWARD} orders, decisions and "
+        "revocations, or 1 MiB; further ones are ignored unless they affect this peer",
+        "find the signer with `peer quarantine`; the delegating steward can revoke that key with "
+        "`peer revoke`",
         peer.clock.wall_ms(),
     )
 
 
 def get_over_quota_paths(peer: Context) -> set[str]:
-    """The paths of what was left out; none of it is hidden."""
+    """Return the paths of the documents that were quarantined for exceeding a steward's quota."""
     return peer.home.quarantine.list_files_by_rule(QUOTA_RULE)

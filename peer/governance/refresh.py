@@ -1,11 +1,15 @@
-"""Reading what stewards signed: the marker, their documents, and heads in heartbeats.
+"""Read new steward documents from the shared folder and restore missing ones.
 
-Rules: what verifies is remembered for good; what does not changes nothing and goes to quarantine;
-what is in force and missing in the shared folder is put back. What a steward of this machine signed
-is read from that steward's directory, too: whoever deletes it in the shared folder stops nothing.
-So is what peers of this machine in other clusters of the network hold in force for this one: that
-is how a halt gets from one shared folder to the next. `verify` opens it, and is imported only where
-there is something new: a tick that finds nothing new pays for no validation.
+A document that verifies is stored permanently. One that does not is quarantined and changes
+nothing. An effective document that is missing from the shared folder is written back.
+
+Two local sources are read as well. Documents that a steward signed on this machine are read from
+that steward's directory, so deleting them from the shared folder does not suppress them. Documents
+that apply to this peer are read from local peers of the network's other clusters, which is how a
+halt passes from one shared folder to the next.
+
+`verify_documents` is imported only when there is something new, so an idle tick does not pay for
+loading the validator.
 """
 
 from __future__ import annotations
@@ -60,10 +64,18 @@ MAX_REISSUE_CHECKS = 4
 
 
 def refresh_documents(peer: Context, *, fail_fast: bool = False) -> list[str]:
-    """Read marker and documents, unless that was done less than a second ago; returns problems.
+    """Verify the network marker and load new steward documents, at most once per second.
 
-    `hasty`: a shared folder that does not answer within seconds counts as away
-    (ShareUnavailableError).
+    Args:
+        peer: The local peer.
+        fail_fast: Treat a shared folder that does not respond within seconds as unavailable.
+
+    Returns:
+        Descriptions of the problems found, such as invalid documents.
+
+    Raises:
+        WrongShareError: The shared folder belongs to another network.
+        ShareUnavailableError: The shared folder cannot be reached.
     """
     if peer.should_skip_poll("stewards"):
         return []
@@ -71,75 +83,96 @@ def refresh_documents(peer: Context, *, fail_fast: bool = False) -> list[str]:
         problems = read_local_documents(peer)
         verify_marker(peer, fail_fast=fail_fast)
         return problems + read_shared_documents(peer)
-    except BaseException:  # also a death: whoever goes on must look again
+    except BaseException:
+        # After any failure, even a simulated crash, the next call must poll again.
         peer.last_polled_ms.pop("stewards")
         raise
 
 
 def read_local_documents(peer: Context) -> list[str]:
-    """Learn what this machine knows of stewards beside the shared folder; returns problems."""
-    signed = find_local_steward_documents(peer.folder, peer.identity.network)
-    here: dict[str, Callable[[], bytes]] = {
-        path: partial(read_private, file) for path, file in signed.items()
+    """Load new steward documents from the stewards and other peers on this machine.
+
+    Returns:
+        Descriptions of the problems found.
+    """
+    archived = find_local_steward_documents(peer.folder, peer.identity.network)
+    loaders: dict[str, Callable[[], bytes]] = {
+        path: partial(read_private, file) for path, file in archived.items()
     }
     for folder in find_sibling_identities(peer.folder):
-        here |= _find_documents_in_other_home(peer, folder)
+        loaders |= _find_documents_in_other_home(peer, folder)
     problems: list[str] = []
-    learned = peer.identity.network in peer.home.documents.get_digests()
-    while learned and (new := here.keys() - authorization.get_known_paths(peer.home)):
+    made_progress = peer.identity.network in peer.home.documents.get_digests()
+    while made_progress and (
+        new_paths := loaders.keys() - authorization.get_known_paths(peer.home)
+    ):
         trust = get_authorization(peer).trust
-        learned = False
-        told = []
-        for path in sorted(new, key=_trust_order_key):  # what one says may make another one valid
+        made_progress = False
+        round_problems = []
+        for path in sorted(
+            new_paths, key=_trust_order_key
+        ):  # One document can make a later one valid.
             try:
-                _, said, document = _ingest_bytes(peer, trust, path, here[path]())
-            except HomeError as error:  # a steward's trouble stops no peer
-                said = [str(error)]
+                _, file_problems, document = _ingest_bytes(peer, trust, path, loaders[path]())
+            except HomeError as error:  # A steward's unreadable directory must not stop the peer.
+                file_problems = [str(error)]
                 document = None
-            told += said
+            round_problems += file_problems
             if document is not None:
-                learned = True
+                made_progress = True
                 if _may_change_trust(trust, document):
                     trust = get_authorization(peer).trust
-        problems += told
+        problems += round_problems
     return problems
 
 
 def _find_documents_in_other_home(peer: Context, folder: str) -> dict[str, Callable[[], bytes]]:
-    """What is in force for me in the home of a peer of another cluster, and news: path → bytes."""
-    found: dict[str, Callable[[], bytes]] = {}
-    known = peer.home.documents.get_digests()
+    """Return loaders, by path, for new documents that apply to this peer in a sibling's home."""
+    loaders: dict[str, Callable[[], bytes]] = {}
+    known_digests = peer.home.documents.get_digests()
     with suppress(HomeError), closing(open_home(join(folder, DATABASE_FILE))) as home:
-        new = {
-            one.digest
-            for one in home.documents.list_metadata()
-            if one.digest not in known and scope_contains(one.scope, peer.address)
+        new_digests = {
+            stored.digest
+            for stored in home.documents.list_metadata()
+            if stored.digest not in known_digests and scope_contains(stored.scope, peer.address)
         }
-        there = replace(peer, home=home)
-        new -= find_orphaned_documents(there) if new else set()
-        for one in (
-            (*list_effective_documents(there), *list_supporting_documents(there)) if new else ()
+        sibling = replace(peer, home=home)
+        new_digests -= find_orphaned_documents(sibling) if new_digests else set()
+        for stored in (
+            (*list_effective_documents(sibling), *list_supporting_documents(sibling))
+            if new_digests
+            else ()
         ):
-            if one.digest in new:
-                path = layout.document_path(one.type, one.number, one.digest)
-                found[path] = partial(bytes, one.data)
-    return found
+            if stored.digest in new_digests:
+                path = layout.document_path(stored.type, stored.number, stored.digest)
+                loaders[path] = partial(bytes, stored.data)
+    return loaders
 
 
 def _trust_order_key(path: str) -> tuple[bool, bool, str]:
-    """Roots first, then delegations: they say who may sign the others."""
+    """Sort roots first and delegations next, because they authorize the other documents."""
     return ".root." not in path, ".delegation." not in path, path
 
 
 def verify_marker(peer: Context, *, fail_fast: bool = False) -> None:
-    """The shared folder is the network that this home pinned, or WrongShareError."""
-    look = partial(steward_documents.fetch_marker, peer.share)
+    """Check that the shared folder's NETWORK.json marker names the network that this home pinned.
+
+    A deleted marker is restored if the folder can be recognized without it.
+
+    Args:
+        peer: The local peer.
+        fail_fast: Treat a shared folder that does not respond within seconds as unavailable.
+
+    Raises:
+        WrongShareError: The folder holds another network, or none.
+    """
+    fetch = partial(steward_documents.fetch_marker, peer.share)
     try:
-        data = peer.call_with_timeout(look) if fail_fast else look()
+        data = peer.call_with_timeout(fetch) if fail_fast else fetch()
     except WrongShareError:
         data = _restore_marker(peer)
-    known = peer.identity.network in peer.home.documents.get_digests()
-    if known and data == peer.home.state.get_bytes("marker"):
+    has_root = peer.identity.network in peer.home.documents.get_digests()
+    if has_root and data == peer.home.state.get_bytes("marker"):
         return
     from peer.governance.verify_documents import open_marker
 
@@ -150,16 +183,17 @@ def verify_marker(peer: Context, *, fail_fast: bool = False) -> None:
 
 
 def _restore_marker(peer: Context) -> bytes:
-    """Put back a marker that somebody deleted; WrongShareError where this is another folder.
+    """Restore a deleted marker if the folder still has the first root or the last local heartbeat.
 
-    It is the network where the first root stands there, or my last heartbeat, as I know them.
+    Raises:
+        WrongShareError: The folder has neither, so it is not the pinned network.
     """
     marker = peer.home.state.get_bytes("marker")
     root = peer.home.documents.get(peer.identity.network)
-    known = {layout.heartbeat_path(peer.name): peer.home.state.get_bytes("beat")}
+    expected_files = {layout.heartbeat_path(peer.name): peer.home.state.get_bytes("beat")}
     if root is not None:
-        known[layout.document_path(root.type, root.number, root.digest)] = root.data
-    for path, data in known.items():
+        expected_files[layout.document_path(root.type, root.number, root.digest)] = root.data
+    for path, data in expected_files.items():
         with suppress(MissingError, SpecialFileError, OversizedError):
             if marker and data and peer.share.read(path, len(data)) == data:
                 peer.share.write(layout.MARKER, marker)
@@ -168,52 +202,61 @@ def _restore_marker(peer: Context) -> bytes:
 
 
 def read_shared_documents(peer: Context, heads: Iterable[DocumentHead] = ()) -> list[str]:
-    """Learn every new document in the shared folder and mend the known ones; returns problems.
+    """Load new steward documents from the shared folder and restore missing or corrupt ones.
 
-    In a flood of files that are named like documents and are none: first those that these heads
-    name, and of the others so many at each look, in turn (`unknown_files`).
+    If the folder is flooded with junk files, each call reads only some of them (see `scan`).
+
+    Args:
+        peer: The local peer.
+        heads: Signed heads from other peers' heartbeats. The documents that they name are read
+            first.
+
+    Returns:
+        Descriptions of the problems found.
     """
-    known = authorization.get_known_paths(peer.home)
-    flood = scan.DocumentScan(peer, heads)
+    known_paths = authorization.get_known_paths(peer.home)
+    document_scan = scan.DocumentScan(peer, heads)
     paths = steward_documents.list_document_paths(
-        peer.share, flood.get_listing_limit(known), flood.make_sort_key(known)
+        peer.share,
+        document_scan.get_listing_limit(known_paths),
+        document_scan.make_sort_key(known_paths),
     )
     problems: list[str] = []
     for _ in range(limits.delegation_depth_max):
-        told = []
+        round_problems = []
         trust = get_authorization(peer).trust
-        learned = False
-        now = trust
-        known = authorization.get_known_paths(peer.home)
-        for path in flood.order_paths([path for path in paths if path not in known]):
-            size, said, document = _ingest_file(peer, now, path)
-            told += said
-            learned |= document is not None
-            if document is not None and _may_change_trust(now, document):
-                now = get_authorization(
-                    peer
-                ).trust  # worked out from everything, so only where it must be
-            if flood.record_read(path, size):
+        made_progress = False
+        current_trust = trust
+        known_paths = authorization.get_known_paths(peer.home)
+        for path in document_scan.order_paths([path for path in paths if path not in known_paths]):
+            junk_bytes, file_problems, document = _ingest_file(peer, current_trust, path)
+            round_problems += file_problems
+            made_progress |= document is not None
+            if document is not None and _may_change_trust(current_trust, document):
+                # Recomputing trust evaluates every document, so it is done only when necessary.
+                current_trust = get_authorization(peer).trust
+            if document_scan.record_read(path, junk_bytes):
                 break
         _check_for_reissues(peer, set(paths))
         if get_authorization(peer).trust == trust and not (
-            learned and quotas.get_over_quota_paths(peer)
+            made_progress and quotas.get_over_quota_paths(peer)
         ):
-            break  # else what was refused may say something now
+            break  # Another round is needed only if a rejected document may now be accepted.
     withheld.prune_withheld(peer)
-    problems += [*told, *flood.finish()]
-    holds = get_authorization(peer)
-    if holds.member is not None and not holds.withheld_orders:
+    problems += [*round_problems, *document_scan.finish()]
+    auth = get_authorization(peer)
+    if auth.member is not None and not auth.withheld_orders:
         _restore_missing_documents(peer, set(paths))
     _report_conflicting_versions(peer)
-    _report_root_expiry(peer, holds.trust)
+    _report_root_expiry(peer, auth.trust)
     return problems
 
 
 def _store_document(peer: Context, document: StewardDocument) -> None:
-    """Keep it; and where it says who may sign, look again at what was refused for that (AUTH-20).
+    """Store a document and, if it changes trust, release the files rejected under the old trust.
 
-    Both or neither: who dies in between would never look again.
+    Both steps must share one transaction; after a crash between them, the files would never be
+    checked again (AUTH-20).
     """
     now = peer.clock.wall_ms()
     if isinstance(document.body, Order) and document.body.ms is not None:
@@ -226,11 +269,11 @@ def _store_document(peer: Context, document: StewardDocument) -> None:
 
 
 def _may_change_trust(trust: Trust, document: StewardDocument) -> bool:
-    """Whether others may be worth something else once this one is known."""
+    """Return whether storing this document can change the validity of other documents."""
     body = document.body
     if isinstance(body, Revocation):
-        named = any(body.key in grant.keys for grant in trust.grants)
-        return named and not trust.is_revoked(body.key, body.scope)
+        is_steward_key = any(body.key in grant.keys for grant in trust.grants)
+        return is_steward_key and not trust.is_revoked(body.key, body.scope)
     return document.type in TRUST_DOCUMENT_TYPES
 
 
@@ -238,24 +281,26 @@ IngestResult = tuple[int | None, list[str], "StewardDocument | None"]
 
 
 def _ingest_file(peer: Context, trust: Trust, path: str) -> IngestResult:
-    """Read a file of the shared folder that I do not know.
+    """Read an unknown file from the shared folder, then store or quarantine it.
 
-    Returns how many bytes of junk it has, None if it is none; problems; the document.
+    Returns:
+        The number of junk bytes (None for a valid document), the problems found, and the document
+        if it was stored.
     """
     try:
         data = steward_documents.fetch_document(peer.share, path)
     except ShareError as error:
-        rule = to_rule_violation(error)
-        if rule is not None:
+        violation = to_rule_violation(error)
+        if violation is not None:
             with peer.home.transaction(durable=False):
-                peer.home.quarantine.add(path, b"", rule, peer.clock.wall_ms())
-        size = limits.steward_bytes_max if isinstance(error, OversizedError) else 0
-        return size, [f"{path}: {rule or error}"], None
+                peer.home.quarantine.add(path, b"", violation, peer.clock.wall_ms())
+        junk_bytes = limits.steward_bytes_max if isinstance(error, OversizedError) else 0
+        return junk_bytes, [f"{path}: {violation or error}"], None
     return _ingest_bytes(peer, trust, path, data)
 
 
 def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> IngestResult:
-    """The same for bytes that were read: remember them, or put them into quarantine."""
+    """Store or quarantine the content of a file, and return the same as `_ingest_file`."""
     from peer.governance.verify_documents import open_document_at
 
     if peer.home.quarantine.contains(path, data):
@@ -268,87 +313,91 @@ def _ingest_bytes(peer: Context, trust: Trust, path: str, data: bytes) -> Ingest
     except RuleError as error:
         with peer.home.transaction(durable=False):
             tick = peer.home.state.get_int("tick")
-            done = peer.home.quarantine.add_unless_incomplete(path, data, error, tick, now, None)
+            quarantined = peer.home.quarantine.add_unless_incomplete(
+                path, data, error, tick, now, None
+            )
             if document is not None:
                 quotas.report_quota_exceeded(peer)
                 withheld.clear_withheld(peer, [document.digest])
         _report_conflicting_root(peer, data, error)
-        return len(data), [f"{path}: {error}"] if done else [], None
+        return len(data), [f"{path}: {error}"] if quarantined else [], None
     with peer.home.transaction():
         _store_document(peer, document)
     return None, [], document
 
 
 def _check_for_reissues(peer: Context, present: set[str]) -> None:
-    """What is by nobody who may sign it now may be signed anew, by those who may.
+    """Check whether documents whose signers lost their authority have been re-signed.
 
-    Where something else is in force all the same, some in each tick, in turn: a thief whose key was
-    withdrawn may have left many that nobody signs ever again.
+    Outranked documents are checked a few per tick, in rotation, because a thief whose key was
+    revoked may have left many that will never be re-signed.
     """
-    first, others = authorization.find_reissue_candidates(peer.home, peer.identity.network)
-    turn = peer.home.state.get_int("tick") * MAX_REISSUE_CHECKS % max(len(others), 1)
-    chosen = [*others[turn:], *others[:turn]][:MAX_REISSUE_CHECKS]
-    for stored in (*first, *chosen):
+    urgent, outranked = authorization.find_reissue_candidates(peer.home, peer.identity.network)
+    offset = peer.home.state.get_int("tick") * MAX_REISSUE_CHECKS % max(len(outranked), 1)
+    chosen = [*outranked[offset:], *outranked[:offset]][:MAX_REISSUE_CHECKS]
+    for stored in (*urgent, *chosen):
         path = layout.document_path(stored.type, stored.number, stored.digest)
         if path in present:
-            whole = peer.home.documents.get(stored.digest)
-            assert whole is not None
-            _reconcile_shared_copy(peer, path, whole)
+            document = peer.home.documents.get(stored.digest)
+            assert document is not None
+            _reconcile_shared_copy(peer, path, document)
 
 
 def _report_conflicting_root(peer: Context, data: bytes, error: RuleError) -> None:
-    """Two roots that follow one: what I follow stays, and its stewards have to know."""
+    """Open a notice if two roots have the same predecessor; the one seen first stays effective."""
     if error.rule != "ROOT-7":
         return
     from peer.governance.verify_documents import find_conflicting_root
 
     chain = authorization.load_effective_documents(peer.home, peer.identity.network).roots
-    found = find_conflicting_root(
+    conflicting = find_conflicting_root(
         data, [(digest, peer.home.documents.get(digest)) for digest in chain]
     )
-    if found is None:
+    if conflicting is None:
         return
     with peer.home.transaction(durable=False):
         peer.home.notices.open(
-            f"rival-root:{found.digest}",
+            f"rival-root:{conflicting.digest}",
             "human",
-            f"another root {found.number} ({found.digest[:8]}…) was signed by stewards of root"
-            f" {found.number - 1}; the one that I saw first holds",
-            "ask the stewards which one is theirs; if it is the other one, keys of theirs were"
-            " stolen or they signed at once, and peers that follow different roots must join again",
+            f"the stewards of root {conflicting.number - 1} signed a second root "
+            f"{conflicting.number} ({conflicting.digest[:8]}…); this peer keeps the one that it "
+            "saw first",
+            "ask the stewards which root is genuine; if it is the second, their keys were stolen "
+            "or they signed concurrently, and peers that follow different roots must join again",
             peer.clock.wall_ms(),
         )
 
 
 def _restore_missing_documents(peer: Context, present: set[str]) -> None:
-    """Documents in force that vanished or rotted are placed again, where I can."""
-    left = find_orphaned_documents(peer)
+    """Rewrite effective documents that are missing or corrupt in the shared folder, if possible."""
+    orphaned = find_orphaned_documents(peer)
     for stored in list_effective_documents(peer):
         path = layout.document_path(stored.type, stored.number, stored.digest)
         try:
             if path in present and _reconcile_shared_copy(peer, path, stored):
                 continue
-            if stored.digest not in left:
+            if stored.digest not in orphaned:
                 _overwrite_file(peer, path, stored.data)
         except (ShareDeniedError, MissingError, SpecialFileError, OversizedError):
-            continue  # somebody else can, or a person must
+            continue  # Another peer may be able to write it; otherwise a human has to.
     for stored in list_supporting_documents(peer):
         path = layout.document_path(stored.type, stored.number, stored.digest)
-        if path not in present and stored.digest not in left:
+        if path not in present and stored.digest not in orphaned:
             with suppress(ShareDeniedError, MissingError, SpecialFileError):
                 peer.share.write(path, stored.data)
 
 
 def _overwrite_file(peer: Context, path: str, data: bytes) -> None:
+    """Write a file, replacing a directory or special file at that path."""
     try:
         peer.share.write(path, data)
     except SpecialFileError:
-        peer.share.remove(path)  # no document is a folder
+        peer.share.remove(path)  # Only a regular file can be a document, so nothing is lost.
         peer.share.write(path, data)
 
 
 def _reconcile_shared_copy(peer: Context, path: str, stored: StoredDocument) -> bool:
-    """Whether the document stands there, with my signatures or with others that hold as well."""
+    """Return whether a document's shared copy is intact, adopting better signatures from it."""
     try:
         data = steward_documents.fetch_document(peer.share, path)
     except (MissingError, SpecialFileError, OversizedError):
@@ -357,9 +406,9 @@ def _reconcile_shared_copy(peer: Context, path: str, stored: StoredDocument) -> 
 
 
 def _adopt_shared_copy(peer: Context, path: str, stored: StoredDocument, data: bytes) -> bool:
-    """Other bytes in the place of a document that I hold: whether they are better than mine.
+    """Store a differing shared copy if it is better, and return whether to leave the file alone.
 
-    Of two forms that verify, all keep the one with more signatures, then the lower bytes.
+    Of two valid copies, every peer prefers the one with more signatures, then the lower bytes.
     """
     from peer.governance.verify_documents import (
         has_same_signed_content,
@@ -368,27 +417,27 @@ def _adopt_shared_copy(peer: Context, path: str, stored: StoredDocument, data: b
     )
 
     trust = get_authorization(peer).trust
-    mine = is_document_valid(stored.data, path, trust)
+    is_local_valid = is_document_valid(stored.data, path, trust)
     try:
-        found = open_document_at(data, path, trust)
+        shared = open_document_at(data, path, trust)
     except RuleError:
-        return not mine and has_same_signed_content(
-            data, stored.data
-        )  # neither helps anybody: no quarrel
-    if found.digest != stored.digest:
+        # If neither copy verifies, peers must not keep overwriting each other's.
+        return not is_local_valid and has_same_signed_content(data, stored.data)
+    if shared.digest != stored.digest:
         return False
-    if mine and (-len(stored.keys.split()), stored.data) < (-len(found.keys), data):
+    if is_local_valid and (-len(stored.keys.split()), stored.data) < (-len(shared.keys), data):
         return False
     with peer.home.transaction():
-        peer.home.documents.save(found, peer.clock.wall_ms())
-        if found.type in TRUST_DOCUMENT_TYPES:  # others signed it than I knew
+        peer.home.documents.save(shared, peer.clock.wall_ms())
+        if shared.type in TRUST_DOCUMENT_TYPES:  # Different signers can change who is trusted.
             peer.home.quarantine.clear_by_rules(steward_documents.FOLDERS, TRUST_DEPENDENT_RULES)
     return True
 
 
 def _report_conflicting_versions(peer: Context) -> None:
+    """Open a notice for each document that lost to another with the same version number."""
     for type_, scope, number, digest in peer.home.documents.list_conflicts():
-        word = type_.split("/")[1]
+        type_name = type_.split("/")[1]
         newest = authorization.get_effective_document(
             peer.home, peer.identity.network, type_, scope
         )
@@ -398,27 +447,34 @@ def _report_conflicting_versions(peer: Context) -> None:
             peer.home.notices.open(
                 f"rivals:{type_}:{scope}:{number}",
                 "human",
-                f"two {word} documents of {scope} carry number {number}; the lower hash holds,"
-                f" and {layout.document_path(type_, number, digest)} does not",
-                "ask the stewards who signed that one, and sign its changes again",
+                f"two {type_name} documents for {scope} have version {number}; the one with the "
+                f"lower hash applies, and {layout.document_path(type_, number, digest)} is ignored",
+                "ask the stewards who signed the ignored document, and sign its changes again",
                 peer.clock.wall_ms(),
             )
 
 
 def _report_root_expiry(peer: Context, trust: Trust) -> None:
-    """A root with an end is told of 30 days before; nothing new counts two days after it."""
+    """Open a notice 30 days before the root expires.
+
+    Two days after it expires, peers stop accepting most new documents.
+    """
     key = f"root-ends:{trust.digest}"
     now = peer.clock.wall_ms()
-    left = None if trust.root.until is None else trust.root.until - now
-    if left is None or left > ROOT_EXPIRY_WARNING_MS:
+    remaining_ms = None if trust.root.until is None else trust.root.until - now
+    if remaining_ms is None or remaining_ms > ROOT_EXPIRY_WARNING_MS:
         return
-    days = max(left, 0) // DAY_MS
-    text = f"root {trust.root.version} ends in {days} days" if left > 0 else "the root has ended"
+    days = max(remaining_ms, 0) // DAY_MS
+    text = (
+        f"root {trust.root.version} expires in {days} days"
+        if remaining_ms > 0
+        else "the root has expired"
+    )
     with peer.home.transaction(durable=False):
         peer.home.notices.open_or_update(
             key,
             "human",
-            f"{text}; then only halts and the next root are accepted",
-            "its stewards run `peer steward rotate --until 365d`",
+            f"{text}; after expiry, only halts and the next root are accepted",
+            "the root's stewards must run `peer steward rotate --until 365d`",
             now,
         )

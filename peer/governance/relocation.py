@@ -1,4 +1,4 @@
-"""Where stewards say that the shared folder is now, for whoever still looks at the old place."""
+"""Find the new location of a shared folder that the stewards have moved."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from soma_registry.interface import Share
 
 
 class NewLocation(NamedTuple):
-    """An identity as it is in the new place, and the shared folder there."""
+    """A relocated shared folder, opened, and the identity updated to point to it."""
 
     identity: Identity
     share: Share
@@ -25,29 +25,47 @@ class NewLocation(NamedTuple):
 def find_new_location(
     identity: Identity, roster: Roster | None, entropy: Entropy
 ) -> NewLocation | None:
-    """The new place of an identity's share; None where there is none, or it is there already.
+    """Open and verify the new shared folder if the roster says that the cluster has moved.
 
-    ShareUnavailableError where this machine cannot use it.
+    Args:
+        identity: The local peer or steward, with the location that it currently uses.
+        roster: The cluster's effective roster, if known.
+        entropy: The source of randomness for the opened folder.
+
+    Returns:
+        The new location, or None if the cluster has not moved or the identity has already followed.
+
+    Raises:
+        ShareUnavailableError: The new location cannot be used from this machine.
     """
-    to = roster.share if roster else None
-    if to is None or to in (identity.followed, identity.share):
+    destination = roster.share if roster else None
+    if destination is None or destination in (identity.followed, identity.share):
         return None
     try:
-        share = open_share(to, identity.name, entropy)
+        share = open_share(destination, identity.name, entropy)
         marker = call_with_timeout(partial(steward_documents.fetch_marker, share))
         open_marker(marker, identity.network, identity.cluster)
     except (ShareError, UsageError) as error:
-        why, _, mend = str(error).partition("; ")
-        if not (is_nats_url(to) and mend):
-            mend = f"run `peer join DIR --name {identity.name}` with its path on this machine"
+        reason, _, remedy = str(error).partition("; ")
+        if not (is_nats_url(destination) and remedy):
+            remedy = (
+                f"run `peer join DIR --name {identity.name}` with the folder's path on this machine"
+            )
         raise ShareUnavailableError(
-            f"the shared folder was moved to {to}, which cannot be used here ({why}); {mend}"
+            f"the shared folder was moved to {destination}, which this machine cannot use "
+            f"({reason}); {remedy}"
         ) from error
-    return NewLocation(identity.with_share(to, to), share)
+    return NewLocation(identity.with_share(destination, destination), share)
 
 
 def relocate_stewards(home: str, previous: Identity, new_path: str) -> None:
-    """The stewards of a home who worked where `before` did look in the new place from now on."""
+    """Point the local stewards that used a moved shared folder to its new location.
+
+    Args:
+        home: The `PEER_HOME` directory.
+        previous: An identity with the network and the old location.
+        new_path: The new location.
+    """
     for _, steward in list_identities(home, "stewards", errors=[]):
         if (steward.network, steward.share) == (previous.network, previous.share):
             save_identity(home, "stewards", steward.with_share(new_path, new_path))

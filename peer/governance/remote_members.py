@@ -1,9 +1,12 @@
-"""Who belongs to other clusters, by what their own stewards signed.
+"""Track the members of other clusters, as signed by those clusters' own stewards.
 
-A member who carries shows in its folder who belongs to the other cluster, and to those from which
-it brought mail (`peer.gossip.routing`). Whoever gets mail from one of them looks there, and after that
-once a day. Shown is a chain of signed documents (`soma_protocol.governance.remote_roster`), so it does not
-matter who shows it. None is forgotten: an older one, or one of another root, could take its place.
+A bridge publishes, in its own folder, the roster of the linked cluster and of every cluster from
+which it has forwarded mail (`peer.gossip.routing`). A peer fetches a roster when it first receives
+mail from that cluster, and once a day after that.
+
+A roster is published as a chain of signed documents (`soma_protocol.governance.remote_roster`), so
+the bridge need not be trusted. Stored chains are never deleted, because an older chain, or one
+under another root, could then replace them.
 """
 
 from __future__ import annotations
@@ -27,51 +30,58 @@ if TYPE_CHECKING:
     from peer.core.context import Context
     from soma_protocol.governance.documents import Member, Roster
 
-MAX_REMOTE_CLUSTERS = (
-    1_000  # are kept, beside those that my own stewards name: others can invent any
-)
+# Remote stewards can invent any number of clusters. Those that the local roster links are exempt.
+MAX_REMOTE_CLUSTERS = 1_000
 
 
 def get_remote_member(peer: Context, address: str) -> Member | None:
-    """The member of another cluster who has this full address, where that is proved."""
+    """Return the verified roster entry of a peer in another cluster, or None if there is none."""
     name, _, cluster = address.partition("@")
     roster = get_remote_roster(peer, cluster)
     return None if roster is None else roster.get_member(name)
 
 
 def get_remote_roster(peer: Context, cluster: str) -> Roster | None:
-    """The members of another cluster, where they are proved."""
+    """Return the verified roster of another cluster, or None if no valid one is stored."""
     return _verify_chain(peer, cluster, peer.home.state.get_bytes(MEMBERS_PREFIX + cluster))
 
 
 def _verify_chain(peer: Context, cluster: str, data: bytes | None) -> Roster | None:
-    from soma_protocol.governance.remote_roster import (
-        verify_roster_chain,  # few clusters are linked
-    )
+    """Verify a roster chain and return its roster with revocations applied, or None if invalid."""
+    # Deferred: most clusters have no links, and an idle tick should not load this module.
+    from soma_protocol.governance.remote_roster import verify_roster_chain
 
-    own = get_authorization(peer).roster
-    if own is None or data is None:
+    local_roster = get_authorization(peer).roster
+    if local_roster is None or data is None:
         return None
     try:
-        roster, trust = verify_roster_chain(data, cluster, own, peer.clock.wall_ms())
+        roster, trust = verify_roster_chain(data, cluster, local_roster, peer.clock.wall_ms())
     except RuleError:
         return None
     return apply_revocations(trust, roster)
 
 
 def refresh_remote_rosters(peer: Context) -> None:
-    """Read once a day what is shown of every cluster that is known here."""
+    """Fetch the roster of each known remote cluster from its bridge, at most once a day."""
     state = peer.home.state
     for cluster in list(state.list_suffixes(MEMBERS_SOURCE_PREFIX)):
-        by, _, looked = (state.get_text(MEMBERS_SOURCE_PREFIX + cluster) or "").partition(" ")
-        if looked != str(state.age_days):
+        bridge, _, last_fetch_day = (
+            state.get_text(MEMBERS_SOURCE_PREFIX + cluster) or ""
+        ).partition(" ")
+        if last_fetch_day != str(state.age_days):
             with peer.home.transaction(durable=False):
-                state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{by} {state.age_days}")
-            fetch_remote_roster(peer, cluster, by)
+                state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{bridge} {state.age_days}")
+            fetch_remote_roster(peer, cluster, bridge)
 
 
 def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:
-    """Keep what the member `by` shows of another cluster, where that is proved and no step back."""
+    """Fetch another cluster's roster from a bridge, and store it if it is valid and no rollback.
+
+    Args:
+        peer: The local peer.
+        cluster: The address of the remote cluster.
+        bridge: The name or address of the local member that publishes the roster.
+    """
     if cluster == peer.identity.cluster:
         return
     state = peer.home.state
@@ -80,82 +90,92 @@ def fetch_remote_roster(peer: Context, cluster: str, bridge: str) -> None:
         data = peer_folder.fetch_roster_chain(peer.share, name, cluster)
     except ShareError:
         return
-    known_ms = state.get_int(MEMBERS_TIME_PREFIX + cluster)
+    latest_roster_ms = state.get_int(MEMBERS_TIME_PREFIX + cluster)
     if data != state.get_bytes(MEMBERS_PREFIX + cluster):
         roster = _verify_chain(peer, cluster, data)
-        if roster is None or not _should_store_chain(peer, cluster, data, known_ms):
+        if roster is None or not _should_store_chain(peer, cluster, data, latest_roster_ms):
             return
-        known_ms = max(known_ms, min(roster.at, peer.clock.wall_ms()))
+        latest_roster_ms = max(latest_roster_ms, min(roster.at, peer.clock.wall_ms()))
     with peer.home.db.atomic():
-        state.put_all({MEMBERS_PREFIX + cluster: data, MEMBERS_TIME_PREFIX + cluster: known_ms})
+        state.put_all(
+            {MEMBERS_PREFIX + cluster: data, MEMBERS_TIME_PREFIX + cluster: latest_roster_ms}
+        )
         state.put(MEMBERS_SOURCE_PREFIX + cluster, f"{name} {state.age_days}")
 
 
 def _should_store_chain(peer: Context, cluster: str, data: bytes, known_ms: int) -> bool:
-    """Whether it says more than what is kept: nobody can go back to members who are none now."""
+    """Return whether a verified chain may be stored without a rollback or exceeding the limit."""
     from soma_protocol.governance.remote_roster import can_replace_chain
 
-    own = get_authorization(peer).roster
-    kept = peer.home.state.get_bytes(MEMBERS_PREFIX + cluster)
-    if own is None:
+    local_roster = get_authorization(peer).roster
+    stored = peer.home.state.get_bytes(MEMBERS_PREFIX + cluster)
+    if local_roster is None:
         return False
-    if kept is None:
+    if stored is None:
         return (
-            bool(own.get_linked_root(cluster))
+            bool(local_roster.get_linked_root(cluster))
             or len(peer.home.state.list_suffixes(MEMBERS_PREFIX)) < MAX_REMOTE_CLUSTERS
         )
-    return can_replace_chain(data, kept, own, peer.clock.wall_ms(), known_ms)
+    return can_replace_chain(data, stored, local_roster, peer.clock.wall_ms(), known_ms)
 
 
 def publish_remote_rosters(
     peer: Context, remote: Context, direct_clusters: tuple[str, ...]
 ) -> None:
-    """Show my cluster who belongs to that of my identity `other`, and to those behind it.
+    """Publish the rosters of a linked cluster, and of the clusters behind it, as their bridge.
 
-    `direct` are the clusters from which I carry. Once a day also where nothing is new: somebody may
-    have deleted it.
+    Unchanged rosters are rewritten once a day in case they were deleted.
+
+    Args:
+        peer: The bridge's identity in the cluster where the rosters are published.
+        remote: The bridge's identity in the linked cluster.
+        direct_clusters: The clusters that this bridge links directly, which need no indirect chain.
     """
     from soma_protocol.governance.remote_roster import build_roster_chain
 
     source = remote.identity.cluster
     today = peer.home.state.age_days
-    beyond = {*remote.home.state.list_suffixes(MEMBERS_PREFIX)} - {
+    indirect_clusters = {*remote.home.state.list_suffixes(MEMBERS_PREFIX)} - {
         *direct_clusters,
         peer.identity.cluster,
     }
     documents = _collect_chain_documents(remote)
-    for cluster in (source, *sorted(beyond)):
-        rest = None if cluster == source else remote.home.state.get_bytes(MEMBERS_PREFIX + cluster)
-        data = build_roster_chain(source, documents, rest)
-        shown = f"{content_digest(data).hex()} {today} {peer.identity.share}"
+    for cluster in (source, *sorted(indirect_clusters)):
+        onward_chain = (
+            None if cluster == source else remote.home.state.get_bytes(MEMBERS_PREFIX + cluster)
+        )
+        data = build_roster_chain(source, documents, onward_chain)
+        publication = f"{content_digest(data).hex()} {today} {peer.identity.share}"
         if len(data) <= limits.steward_bytes_max and (
-            peer.home.state.get_text(PUBLISHED_MEMBERS_PREFIX + cluster) != shown
+            peer.home.state.get_text(PUBLISHED_MEMBERS_PREFIX + cluster) != publication
         ):
             peer_folder.write_roster_chain(peer.share, peer.name, cluster, data)
             with peer.home.transaction(durable=False):
-                peer.home.state.put(PUBLISHED_MEMBERS_PREFIX + cluster, shown)
+                peer.home.state.put(PUBLISHED_MEMBERS_PREFIX + cluster, publication)
 
 
 def _collect_chain_documents(peer: Context) -> list[bytes]:
-    """All by which the members' list of my cluster holds, the first root first."""
+    """Return every document needed to verify the peer's roster, starting with the first root."""
     from soma_protocol.governance.remote_roster import scope_overlaps
 
     cluster = peer.identity.cluster
     documents = peer.home.documents
-    found = load_effective_documents(peer.home, peer.identity.network, peer.clock.wall_ms())
+    effective = load_effective_documents(peer.home, peer.identity.network, peer.clock.wall_ms())
     newest = [
         digest
-        for (type_, scope), digest in found.newest.items()
+        for (type_, scope), digest in effective.newest.items()
         if type_ in (DELEGATION, ROSTER) and scope_contains(scope, cluster)
     ]
-    revoked = [
-        one for one in documents.list_by_type(REVOCATION) if scope_overlaps(one.scope, cluster)
+    revocations = [
+        stored
+        for stored in documents.list_by_type(REVOCATION)
+        if scope_overlaps(stored.scope, cluster)
     ]
-    # Who revoked may be a steward no more: then a former delegation shows that it had the right.
-    former = [
-        one
-        for one in documents.list_by_type(DELEGATION)
-        if revoked and one.digest not in newest and scope_overlaps(one.scope, cluster)
+    # If a revocation's signer is no longer a steward, an earlier delegation proves its authority.
+    former_delegations = [
+        stored
+        for stored in documents.list_by_type(DELEGATION)
+        if revocations and stored.digest not in newest and scope_overlaps(stored.scope, cluster)
     ]
-    held = [*map(documents.get, (*found.roots, *newest)), *former, *revoked]
-    return [one.data for one in held if one is not None]
+    chain = [*map(documents.get, (*effective.roots, *newest)), *former_delegations, *revocations]
+    return [stored.data for stored in chain if stored is not None]

@@ -1,10 +1,12 @@
-"""Files that are named like steward documents and that I do not know: which are read, and when.
+"""Rate-limit the reading of unknown files that are named like steward documents.
 
-Rules: most are new documents, and all are read at each look. Whoever can write the shared folder
-can put 100,000 there that are none. Then nothing stops; a person is told, and so many of them are
-read at each look: first what signed heads name, then what was never read, and at every fourth tick
-first what was found to be none, because a document may stand there now; each sort in turn from a
-mark.
+Normally these files are new documents, and each scan reads all of them. But anyone who can write to
+the shared folder can add 100,000 junk files. In that case the peer keeps working, opens a notice
+and reads a limited number per scan.
+
+Files that signed heads announce come first, then files that were never read. On every fourth tick,
+quarantined files come before unread ones, because a real document may have replaced them. Each
+group is read in rotation from a stored cursor.
 """
 
 from __future__ import annotations
@@ -21,83 +23,106 @@ if TYPE_CHECKING:
 
 MAX_JUNK_FILES = 512
 MAX_JUNK_BYTES = 64 * 1024 * 1024
-_BACKLOG_KEY = "flooded"
+_BACKLOG_KEY = "flooded"  # This key and the cursor keys are stored in existing databases.
 _CURSOR_KEYS = {False: "strangers", True: "strangers_judged"}
 
 
 class DocumentScan:
-    """One look at the strangers, of whom there may be too many."""
+    """One rate-limited pass over the unverified steward-document files in the shared folder."""
 
     def __init__(self, peer: Context, heads: Iterable[DocumentHead]) -> None:
-        hidden = ((row.type, row.number, row.digest) for row in peer.home.documents.list_withheld())
-        named = (*((head.of, head.number, head.hash) for head in heads), *hidden)
+        withheld = (
+            (row.type, row.number, row.digest) for row in peer.home.documents.list_withheld()
+        )
+        announced = (*((head.of, head.number, head.hash) for head in heads), *withheld)
         self._peer = peer
-        self._announced = {layout.document_path(*one) for one in named}
+        self._announced = {layout.document_path(*fields) for fields in announced}
         self._quarantined = peer.home.quarantine.list_files(steward_documents.FOLDERS)
         self._cursors = {
-            bad: peer.home.state.get_text(mark) or "" for bad, mark in _CURSOR_KEYS.items()
+            is_quarantined: peer.home.state.get_text(key) or ""
+            for is_quarantined, key in _CURSOR_KEYS.items()
         }
         self._quarantined_first = peer.home.state.get_int("tick") % 4 == 0
         self._files = self._bytes = 0
         self._last_read: dict[bool, str] = {}
         self._remaining = 0
 
-    def get_listing_limit(self, known: set[str]) -> int:
-        """How much of a listing of each folder is asked for."""
-        return len(known) + len(self._announced) + steward_documents.MAX_LISTED_NAMES
+    def get_listing_limit(self, known_paths: set[str]) -> int:
+        """Return how many file names to list per folder, given the stored documents' paths."""
+        return len(known_paths) + len(self._announced) + steward_documents.MAX_LISTED_NAMES
 
-    def make_sort_key(self, known: set[str]) -> Rank:
-        """What comes first in a listing: what I know, what heads name, then the others in turn."""
+    def make_sort_key(self, known_paths: set[str]) -> Rank:
+        """Return a sort key for listings: stored documents, then announced ones, then the rest."""
 
-        def place(path: str) -> tuple[int, bool, str]:
-            return (0, False, path) if path in known else self._sort_key(path)
+        def sort_key(path: str) -> tuple[int, bool, str]:
+            return (0, False, path) if path in known_paths else self._sort_key(path)
 
-        return place
+        return sort_key
 
     def order_paths(self, paths: list[str]) -> list[str]:
-        """Those to be read, in order; `paths` are the first of each folder by `rank`."""
+        """Start a pass over these unknown paths and return them in the order to read them."""
         self._remaining = len(paths)
-        few = len(paths) <= MAX_JUNK_FILES and self._peer.home.state.get_text(_BACKLOG_KEY) is None
-        return sorted(paths, key=layout.document_read_order if few else self._sort_key)
+        is_small = (
+            len(paths) <= MAX_JUNK_FILES and self._peer.home.state.get_text(_BACKLOG_KEY) is None
+        )
+        return sorted(paths, key=layout.document_read_order if is_small else self._sort_key)
 
     def record_read(self, path: str, junk_bytes: int | None) -> bool:
-        """Count one (None: it was a document); whether that was enough for this look."""
+        """Count a file as read, and return whether this scan has reached its junk limit.
+
+        Args:
+            path: The file's path in the shared folder.
+            junk_bytes: The file's size if it was junk, or None if it was a valid document.
+        """
         self._remaining -= 1
         if junk_bytes is not None and path not in self._announced:
-            self._files = self._files + 1
-            self._bytes = self._bytes + junk_bytes
+            self._files += 1
+            self._bytes += junk_bytes
             self._last_read[path in self._quarantined] = path
         return self._files >= MAX_JUNK_FILES or self._bytes >= MAX_JUNK_BYTES
 
     def finish(self) -> list[str]:
-        """Keep the marks, and tell a person while it lasts; returns problems."""
+        """Save the scan's cursors, and open or resolve the notice about a flood of junk files.
+
+        Returns:
+            A description of the problem if files remain unread, or an empty list.
+        """
         state = self._peer.home.state
-        concerns = self._peer.home.notices
+        notices = self._peer.home.notices
         if not self._remaining:
             if state.get_text(_BACKLOG_KEY) is not None:
                 with self._peer.home.transaction(durable=False):
                     for name in (_BACKLOG_KEY, *_CURSOR_KEYS.values()):
                         state.delete(name)
-                    concerns.resolve(_BACKLOG_KEY, self._peer.clock.wall_ms())
+                    notices.resolve(_BACKLOG_KEY, self._peer.clock.wall_ms())
             return []
         text = (
-            f"charter/ and orders/ hold more than {MAX_JUNK_FILES} files, or 64 MiB, that are named like"
-            " documents and are none that I know; they are read in turn"
+            f"charter/ and orders/ contain more than {MAX_JUNK_FILES} files, or 64 MiB, that are "
+            "named like steward documents but are not valid ones; each tick checks only some of "
+            "them"
         )
-        mend = (
-            "see who can write there; the owner of these folders may empty them, since peers put"
-            " back every document that they know"
+        remedy = (
+            "check who has write access to these folders; their owner can safely empty them, "
+            "because peers restore every valid document"
         )
         with self._peer.home.transaction(durable=False):
             state.put_all(
                 {_BACKLOG_KEY: 1}
-                | {_CURSOR_KEYS[bad]: path for bad, path in self._last_read.items()}
+                | {
+                    _CURSOR_KEYS[is_quarantined]: path
+                    for is_quarantined, path in self._last_read.items()
+                }
             )
-            concerns.open(_BACKLOG_KEY, "human", text, mend, self._peer.clock.wall_ms())
+            notices.open(_BACKLOG_KEY, "human", text, remedy, self._peer.clock.wall_ms())
         return [text]
 
     def _sort_key(self, path: str) -> Any:
+        """Sort announced files first, then each remaining group starting after its cursor."""
         if path in self._announced:
             return (1, False, path)
-        bad = path in self._quarantined
-        return (2 + (bad != self._quarantined_first), path <= self._cursors[bad], path)
+        is_quarantined = path in self._quarantined
+        return (
+            2 + (is_quarantined != self._quarantined_first),
+            path <= self._cursors[is_quarantined],
+            path,
+        )

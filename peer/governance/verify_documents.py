@@ -1,6 +1,6 @@
-"""Opening what claims to be a steward's: the marker, documents and signed heads, on bytes.
+"""Verify the bytes of network markers, steward documents and signed document heads.
 
-Imported only where there is something new to verify.
+This module loads the validator, so ticks import it only when there is something new to verify.
 """
 
 from __future__ import annotations
@@ -23,38 +23,57 @@ from soma_registry import layout
 def open_marker(
     data: bytes, network: str | None, cluster: str | None = None
 ) -> tuple[str, StewardDocument]:
-    """(cluster, root version 1) of a marker.
+    """Verify a NETWORK.json marker and return its cluster address and first root document.
 
-    WrongShareError where it is another network's, or that of another cluster than the named one.
+    Args:
+        data: The content of the marker file.
+        network: The expected network id, or None to accept any network.
+        cluster: The expected cluster, or None to accept any cluster.
+
+    Raises:
+        WrongShareError: The marker is invalid or belongs to another network or cluster.
     """
     try:
-        found = verify.verify_marker(data, network)
-        if cluster not in (None, found[0]):
-            raise RuleError("ROOT-5", f"it is that of {found[0]}, not of {cluster}")
-        return found
+        marker = verify.verify_marker(data, network)
+        if cluster not in (None, marker[0]):
+            raise RuleError("ROOT-5", f"it belongs to cluster {marker[0]}, not {cluster}")
+        return marker
     except RuleError as error:
         raise WrongShareError(
-            f"NETWORK.json is not that of this network ({error}); check the path,"
-            " and ask a steward for the root's fingerprint"
+            f"NETWORK.json does not belong to this network ({error}); check the path, and ask a "
+            "steward for the root fingerprint"
         ) from error
 
 
 def open_document_at(data: bytes, path: str, trust: Trust) -> StewardDocument:
-    """A document found at a path of the shared folder; AUTH-13 where that is not its own."""
+    """Verify a steward document and check that it is stored under its canonical path.
+
+    Args:
+        data: The content of the file.
+        path: The file's path in the shared folder.
+        trust: The stewards' current signing permissions.
+
+    Raises:
+        RuleError: The document is invalid, or its path is wrong (AUTH-13).
+    """
     document = verify.verify_document(data, trust)
-    right = layout.document_path(document.type, document.number, document.digest)
-    if path != right:
-        raise RuleError("AUTH-13", f"a copy of {right} under another name")
+    expected_path = layout.document_path(document.type, document.number, document.digest)
+    if path != expected_path:
+        raise RuleError("AUTH-13", f"the file is a copy of {expected_path} under another name")
     return document
 
 
 def open_head(value: dict[str, Any], trust: Trust) -> DocumentHead:
-    """A signed head as a heartbeat carries it; RuleError where no steward signed it."""
+    """Verify a signed document head taken from a heartbeat.
+
+    Raises:
+        RuleError: The head is malformed or not signed by an authorized steward.
+    """
     return verify.verify_head(canonical.encode(value), trust)
 
 
 def is_head_valid(data: bytes, trust: Trust) -> bool:
-    """Whether those who signed a head may do that now."""
+    """Return whether an encoded document head is signed by currently authorized stewards."""
     try:
         verify.verify_head(data, trust)
     except RuleError:
@@ -63,7 +82,13 @@ def is_head_valid(data: bytes, trust: Trust) -> bool:
 
 
 def is_document_valid(data: bytes, path: str, trust: Trust) -> bool:
-    """Whether a document verifies now, with the signatures that it carries."""
+    """Return whether a steward document verifies and is stored under its canonical path.
+
+    Args:
+        data: The content of the file.
+        path: The file's path in the shared folder.
+        trust: The stewards' current signing permissions.
+    """
     try:
         open_document_at(data, path, trust)
     except RuleError:
@@ -72,7 +97,7 @@ def is_document_valid(data: bytes, path: str, trust: Trust) -> bool:
 
 
 def has_same_signed_content(first: bytes, second: bytes) -> bool:
-    """Whether two files differ in their signatures alone."""
+    """Return whether two document files have the same content, ignoring their signatures."""
     try:
         signed = [canonical.decode(data)["signed"] for data in (first, second)]
     except (RuleError, KeyError, TypeError):
@@ -83,15 +108,20 @@ def has_same_signed_content(first: bytes, second: bytes) -> bool:
 def find_conflicting_root(
     data: bytes, chain: Sequence[tuple[str, StoredDocument | None]]
 ) -> StewardDocument | None:
-    """The root that follows one of this chain, as another one does that is in it; else None."""
-    for (before, stored), (after, _) in pairwise(chain):
+    """Return the root in `data` if it validly forks the known chain of roots, or None.
+
+    Args:
+        data: The content of a root document that is not part of the chain.
+        chain: The digest and stored copy of each known root, oldest first.
+    """
+    for (digest, stored), (successor_digest, _) in pairwise(chain):
         if stored is None:
             continue
-        trust = build_root_trust(chain[0][0], parse_stored_body(Root, stored.data), before)
+        trust = build_root_trust(chain[0][0], parse_stored_body(Root, stored.data), digest)
         try:
-            found = verify.verify_next_root(data, trust)
+            candidate = verify.verify_next_root(data, trust)
         except RuleError:
             continue
-        if found.digest != after:
-            return found
+        if candidate.digest != successor_digest:
+            return candidate
     return None

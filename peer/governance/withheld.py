@@ -1,8 +1,12 @@
-"""Signed heads of documents that neither home nor share holds: proof that somebody hides them.
+"""Detect steward documents that are being withheld from the local peer.
 
-Rules: what only a peer says proves nothing. Of each steward whose signature they carry so many are
-kept, half of them only where they pause me: whoever has a key can sign heads of documents that
-never were. A person is told of each that is kept, and once that there are more.
+Heartbeats carry steward-signed heads of the documents that their authors hold. A valid head whose
+document is neither in the home nor in the shared folder proves that someone is hiding the document.
+An unsigned claim proves nothing.
+
+A steward can sign heads of documents that never existed, so only a limited number are stored per
+steward. Half of that limit is reserved for orders that pause the local peer. Each stored head opens
+a notice, and so does reaching the limit.
 """
 
 from __future__ import annotations
@@ -29,7 +33,7 @@ from soma_registry import layout
 if TYPE_CHECKING:
     from soma_protocol.governance.documents import DocumentHead
 
-MAX_WITHHELD_PER_STEWARD = 16  # documents, of each steward
+MAX_WITHHELD_PER_STEWARD = 16
 _OVERFLOW_NOTICE_PREFIX: Final = "hidden-more:"
 
 _signed = itemgetter("signed")
@@ -37,142 +41,161 @@ _hash = itemgetter("hash")
 
 
 class VerifiedHead(NamedTuple):
-    """A signed head, and its bytes: who may sign it can be another question one day."""
+    """A verified document head and its bytes, kept for verifying it again if trust changes."""
 
     head: DocumentHead
     data: bytes
 
 
 def find_unknown_heads(peer: Context, heads: Sequence[dict[str, Any]]) -> list[VerifiedHead]:
-    """The heads among these that a steward signed for a document which I do not hold."""
-    known = peer.home.documents.get_digests()
-    with suppress(KeyError, TypeError):  # the usual case at one go: nothing that I do not hold
-        if known.issuperset(map(_hash, map(_signed, heads))):
+    """Return the validly signed heads whose documents are neither stored locally nor superseded."""
+    known_digests = peer.home.documents.get_digests()
+    with suppress(KeyError, TypeError):  # Fast path: usually every document is already stored.
+        if known_digests.issuperset(map(_hash, map(_signed, heads))):
             return []
     unknown: dict[str, VerifiedHead] = {}
     for value in heads:
         try:
             digest = value["signed"]["hash"]
-            if digest in known or digest in unknown:
+            if digest in known_digests or digest in unknown:
                 continue
             head = _open_head(peer, value)
         except (RuleError, KeyError, TypeError):
-            continue  # a peer's unsigned claim proves nothing
+            continue  # A head without a valid steward signature proves nothing.
         if not _is_superseded(peer, head):
             unknown[head.hash] = VerifiedHead(head, canonical.encode(value))
     return list(unknown.values())
 
 
 def _open_head(peer: Context, value: dict[str, Any]) -> DocumentHead:
+    """Verify a head, importing the validator only when it is needed."""
     from peer.governance.verify_documents import open_head
 
     return open_head(value, get_authorization(peer).trust)
 
 
 def _is_superseded(peer: Context, head: DocumentHead) -> bool:
+    """Return whether the effective document is at least as new as the one that a head names."""
     if head.of == ORDER:
         return False
-    mine = authorization.get_effective_document(
+    current = authorization.get_effective_document(
         peer.home, peer.identity.network, head.of, head.scope
     )
-    return mine is not None and mine.number >= head.number
+    return current is not None and current.number >= head.number
 
 
 def get_document_path(head: DocumentHead) -> str:
-    """Where the document stands that a head names."""
+    """Return the shared-folder path of the document that a signed head refers to."""
     return layout.document_path(head.of, head.number, head.hash)
 
 
 def record_withheld(
     peer: Context, heads: Sequence[VerifiedHead], named_by: Mapping[str, str]
 ) -> list[str]:
-    """Signed heads name what neither home nor share holds: somebody hides it. Returns problems.
+    """Record announced documents that are missing from the shared folder, and open notices.
 
-    `named_by`: whose heartbeat names it, by its hash.
+    Args:
+        peer: The local peer.
+        heads: Verified heads of documents that could not be found.
+        named_by: For each document hash, the peer whose heartbeat announced it.
+
+    Returns:
+        Descriptions of the problems found.
     """
     problems = list[str]()
     trust = get_authorization(peer).trust
     with peer.home.transaction():
-        for heard in sorted(heads, key=lambda one: one.head.hash):
-            head = heard.head
-            one = StoredDocument(head.hash, head.of, head.scope, head.number, heard.data)
-            most = (
+        for verified in sorted(heads, key=lambda entry: entry.head.hash):
+            head = verified.head
+            entry = StoredDocument(head.hash, head.of, head.scope, head.number, verified.data)
+            limit = (
                 MAX_WITHHELD_PER_STEWARD
-                if is_binding_withheld_order(one, peer.address, trust)
+                if is_binding_withheld_order(entry, peer.address, trust)
                 else MAX_WITHHELD_PER_STEWARD // 2
             )
-            if full := _find_signers_over_limit(peer, one, most):
-                problems += _report_overflow(peer, full)
+            if signers_over_limit := _find_signers_over_limit(peer, entry, limit):
+                problems += _report_overflow(peer, signers_over_limit)
                 continue
-            peer.home.documents.record_withheld(heard.head, heard.data, peer.clock.wall_ms())
-            problems.append(_report_withheld(peer, heard.head, named_by.get(heard.head.hash)))
+            peer.home.documents.record_withheld(verified.head, verified.data, peer.clock.wall_ms())
+            problems.append(_report_withheld(peer, verified.head, named_by.get(verified.head.hash)))
     return problems
 
 
 def _find_signers_over_limit(
     peer: Context, candidate: StoredDocument, limit: int
 ) -> frozenset[str]:
-    """Who signed it, if so many of each are kept already; else nobody."""
-    many: Counter[str] = Counter()
-    for one in peer.home.documents.list_withheld():
-        if one.digest == candidate.digest:
+    """Return a new head's signers if all of them have reached the limit, or an empty set."""
+    count_by_key: Counter[str] = Counter()
+    for stored in peer.home.documents.list_withheld():
+        if stored.digest == candidate.digest:
             return frozenset()
-        many.update(get_head_signers(one.data) if one.data else ())
+        count_by_key.update(get_head_signers(stored.data) if stored.data else ())
     signers = get_head_signers(candidate.data)
-    return signers if all(many[key] >= limit for key in signers) else frozenset()
+    return signers if all(count_by_key[key] >= limit for key in signers) else frozenset()
 
 
 def _report_withheld(peer: Context, head: DocumentHead, reporter: str | None) -> str:
-    word = head.of.split("/")[1]
+    """Open a notice for one withheld document and return its text."""
+    type_name = head.of.split("/")[1]
     text = (
-        f"a {word} for {head.scope} that a steward signed is missing in the shared folder:"
-        f" {get_document_path(head)}"
-        + (f", which the heartbeat of {reporter} names" if reporter else "")
-    )
+        f"a steward-signed {type_name} for {head.scope} is missing from the shared folder: "
+        f"{get_document_path(head)}"
+    ) + (f" (announced in the heartbeat of {reporter})" if reporter else "")
     peer.home.notices.open(
         f"hidden:{head.hash}",
         "human",
         text,
-        "ask the steward to place it again, and see who can write the shared folder",
+        "ask the steward to publish it again, and check who can write to the shared folder",
         peer.clock.wall_ms(),
     )
     return text
 
 
 def _report_overflow(peer: Context, signers: frozenset[str]) -> list[str]:
-    """Once; a tick has other things to say."""
+    """Open a notice that these signers reached the limit, and return its text the first time."""
     names = sorted(get_authorization(peer).trust.get_steward_name(key) for key in signers)
     text = (
-        f"more than {MAX_WITHHELD_PER_STEWARD} documents that {', '.join(names)} signed are missing in the"
-        " shared folder; no more of them are told"
+        f"more than {MAX_WITHHELD_PER_STEWARD} documents signed by {', '.join(names)} are missing "
+        "from the shared folder; further ones are not reported"
     )
-    new = peer.home.notices.open(
+    is_new = peer.home.notices.open(
         _OVERFLOW_NOTICE_PREFIX + " ".join(sorted(signers)),
         "human",
         text,
-        "ask that steward whether they ever were; who gave the right can `peer revoke` that key",
+        "ask that steward whether the documents exist; the delegating steward can revoke the key "
+        "with `peer revoke`",
         peer.clock.wall_ms(),
     )
-    return [text] if new else []
+    return [text] if is_new else []
 
 
 def clear_withheld(peer: Context, digests: Sequence[str]) -> None:
-    """These are not missed any more; inside a transaction."""
+    """Stop treating these documents as withheld, and resolve their notices.
+
+    Must be called inside a transaction.
+    """
     peer.home.documents.clear_withheld(digests)
     for digest in digests:
         peer.home.notices.resolve(f"hidden:{digest}", peer.clock.wall_ms())
 
 
 def prune_withheld(peer: Context) -> None:
-    """What only a key says that has no right any more is not hidden: maybe it never was."""
-    hidden = peer.home.documents.list_withheld()
-    if not hidden:
+    """Drop the records of withheld documents whose signers are no longer authorized.
+
+    Such a document may never have existed.
+    """
+    withheld = peer.home.documents.list_withheld()
+    if not withheld:
         return
     from peer.governance.verify_documents import is_head_valid
 
     trust = get_authorization(peer).trust
-    over = [one.digest for one in hidden if one.data and not is_head_valid(one.data, trust)]
-    if over:
+    invalid = [
+        stored.digest
+        for stored in withheld
+        if stored.data and not is_head_valid(stored.data, trust)
+    ]
+    if invalid:
         with peer.home.transaction():
-            clear_withheld(peer, over)
+            clear_withheld(peer, invalid)
             peer.home.notices.resolve_prefix(_OVERFLOW_NOTICE_PREFIX, peer.clock.wall_ms())
