@@ -1,4 +1,4 @@
-"""Becoming a peer and staying one: join, leave, repair a home, move to another machine.
+"""Manage a peer's own membership: join, leave, rekey, repair, export and follow a move.
 
-Nobody here admits anybody: that takes a steward's key (`peer.stewards.admission`).
+Admitting a peer needs a steward's key and is in `peer.stewards.admission`.
 """

@@ -1,8 +1,8 @@
-"""Moving: a peer goes on on another machine, with everything it knows, and this home lets it go.
+"""Move a peer to another machine by exporting it to a file and importing it there.
 
-Rules: first this home says that it has moved, where everybody who takes a number asks in the same
-transaction; only then it is copied. So nothing is numbered in both, and nothing that was numbered
-is missing from the copy. The file holds the key: whoever has it is the peer.
+The old home is marked as moved before it is copied, and every transaction that allocates a sequence
+number checks that mark. So no number is used on both machines, and none is missing from the copy.
+The file contains the private key: anyone who has it can act as the peer.
 """
 
 from __future__ import annotations
@@ -36,106 +36,129 @@ from soma_protocol import canonical, names, wire
 from soma_protocol.errors import HomeError, RuleError, UsageError
 
 REQUIRED_ENTRIES = ("identity.json", "key", DATABASE_FILE)
-_match_extra_key = re.compile(r"key\.(next|[1-9][0-9]{0,3})\Z").match  # asked for, and former ones
-_match_blob = re.compile(rf"{BLOB_FOLDER}/([0-9a-f]{{64}})\Z").match  # attachments
+# The pending key and former keys.
+_match_extra_key = re.compile(r"key\.(next|[1-9][0-9]{0,3})\Z").match
+_match_blob = re.compile(rf"{BLOB_FOLDER}/([0-9a-f]{{64}})\Z").match  # Attachments.
 _MOVED_SUFFIX = "moved"
 MAX_ENTRY_BYTES = 8 * 1024**3
 
 
 def export_peer(folder: str, identity: Identity, path: str, clock: Clock) -> None:
-    """Put the identity of `folder` into one private file; from now on it has moved.
+    """Write a peer's keys, database and attachments to a file, and deactivate the peer here.
 
-    Again and again the same, should the file get lost: nothing happens here any more. HomeError
-    where a tick is running, or where the file cannot be written (then it has moved all the same,
-    and says so).
+    The export can be repeated if the file is lost, because a moved home no longer changes.
+
+    Args:
+        folder: The peer's directory.
+        identity: The peer to export.
+        path: The file to create, readable only by its owner.
+        clock: The source of the time of the move.
+
+    Raises:
+        UsageError: The file already exists.
+        HomeError: A tick is running, or the file cannot be written. In the latter case the peer is
+            still marked as moved.
     """
     if os.path.exists(path):
-        raise UsageError(f"{path} exists already; name another file, or remove it")
-    with lock.try_acquire(folder) as mine:
-        if not mine:
-            raise HomeError("a tick of this peer is running; try again when it has ended")
+        raise UsageError(f"{path} already exists; choose another file name or remove it")
+    with lock.try_acquire(folder) as acquired:
+        if not acquired:
+            raise HomeError("a tick of this peer is running; try again when it has finished")
         with closing(open_home_in(folder)) as home, home.transaction():
             if home.state.get_text("moved") is None:
                 home.state.put("moved", clock.wall_ms())
         try:
-            parts = _collect_entries(folder, identity)
+            entries = _collect_entries(folder, identity)
         except OSError as error:
             raise make_write_error(folder, error) from error
         with open_atomic_private(path) as file:
-            _write_archive(file, parts, FolderBlobStore(os.path.join(folder, BLOB_FOLDER)))
+            _write_archive(file, entries, FolderBlobStore(os.path.join(folder, BLOB_FOLDER)))
 
 
 def import_peer(home: str, path: str, share: str | None) -> tuple[str, Identity]:
-    """Unpack an exported peer into a home; (its directory, who it is).
+    """Install a peer from a file written by `export_peer`.
 
-    `share` is where the shared folder is on this machine, if that is another place. UsageError
-    where the file is none, or the peer lives here already.
+    Args:
+        home: The `PEER_HOME` directory to import into.
+        path: The exported file.
+        share: The shared folder's location on this machine, or None if it is unchanged.
+
+    Returns:
+        The peer's new directory and its identity.
+
+    Raises:
+        UsageError: The file is not a valid export, or the peer is already active in this home.
     """
-    parts = _read_archive(path)
+    entries = _read_archive(path)
     try:
-        identity = wire.trusted(Identity, canonical.decode(parts["identity.json"]))
-        names.Address.parse(identity.address)  # they name a folder here
+        identity = wire.trusted(Identity, canonical.decode(entries["identity.json"]))
+        names.Address.parse(identity.address)  # Both values become part of a directory name.
         bytes.fromhex(identity.network)
     except (RuleError, ValueError, TypeError) as error:
-        raise _make_invalid_export_error(path, f"its identity.json says {error}") from error
+        raise _make_invalid_export_error(path, f"invalid identity.json: {error}") from error
     folder = get_identity_dir(home, "peers", identity.address, identity.network)
     if share is not None:
         identity = replace(identity, share=normalize_share_path(share))
     make_private_folder(folder)
-    with lock.try_acquire(folder) as mine:
-        if not mine or not _can_import_into(folder):
+    with lock.try_acquire(folder) as acquired:
+        if not acquired or not _can_import_into(folder):
             raise UsageError(
-                f"{identity.name} lives in {home} already; import it into another home"
-                " (`--home DIR`), or export it from here first"
+                f"{identity.name} already exists in {home}; import it into another home with "
+                "`--home DIR`, or export it from here first"
             )
         archive_database(os.path.join(folder, DATABASE_FILE), _MOVED_SUFFIX)
         for name in [*filter(_match_extra_key, os.listdir(folder))]:
-            os.unlink(os.path.join(folder, name))  # of a life here that went on elsewhere
-        for name in parts.keys() - {"identity.json"}:
-            write_private(os.path.join(folder, name), parts[name])
+            # These keys date from before the peer moved away.
+            os.unlink(os.path.join(folder, name))
+        for name in entries.keys() - {"identity.json"}:
+            write_private(os.path.join(folder, name), entries[name])
         _unpack_blobs(path, FolderBlobStore(os.path.join(folder, BLOB_FOLDER)))
-        save_identity(home, "peers", identity)  # last: what is half there is nobody
+        # Written last, so that a partial import is not a usable peer.
+        save_identity(home, "peers", identity)
     return folder, identity
 
 
 def _collect_entries(folder: str, identity: Identity) -> dict[str, bytes]:
-    """All that is exported but for attachments, by name; keys also of earlier days."""
-    parts = {
+    """Return the identity, the database and all keys, including former ones, by file name."""
+    entries = {
         "identity.json": canonical.encode(wire.dump(identity)),
         DATABASE_FILE: _snapshot_database(folder),
     }
     for name in keys.list_key_files(folder):
         with open(os.path.join(folder, name), "rb") as file:
-            parts[name] = file.read()
-    return parts
+            entries[name] = file.read()
+    return entries
 
 
 def _write_archive(file: IO[bytes], entries: dict[str, bytes], blobs: FolderBlobStore) -> None:
+    """Write the entries and all complete attachments to a ZIP file."""
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, data in entries.items():
             archive.writestr(name, data)
         for name in sorted(blobs.list_sizes()):
-            if _match_blob(f"{BLOB_FOLDER}/{name}"):  # the rest is begun, and begins again
-                with archive.open(f"{BLOB_FOLDER}/{name}", "w") as out:
-                    out.writelines(blobs.read_chunks(name))
+            # Partial downloads are skipped and start again.
+            if _match_blob(f"{BLOB_FOLDER}/{name}"):
+                with archive.open(f"{BLOB_FOLDER}/{name}", "w") as entry:
+                    entry.writelines(blobs.read_chunks(name))
 
 
 def _unpack_blobs(path: str, blobs: FolderBlobStore) -> None:
+    """Copy the attachments from an exported file into a blob store."""
     with zipfile.ZipFile(path) as archive:
         for name in filter(_match_blob, archive.namelist()):
-            blobs.put(
-                _iter_chunks(archive, name)
-            )  # under the name of what it is, whatever it is called
+            # The store names a blob by its hash, so the name in the archive is not trusted.
+            blobs.put(_iter_chunks(archive, name))
 
 
 def _iter_chunks(archive: zipfile.ZipFile, name: str) -> Iterator[bytes]:
+    """Yield the content of an archive entry in chunks."""
     with archive.open(name) as file:
-        while part := file.read(CHUNK_BYTES):
-            yield part
+        while chunk := file.read(CHUNK_BYTES):
+            yield chunk
 
 
 def _snapshot_database(folder: str) -> bytes:
-    """The database as it is, except that it has not moved."""
+    """Return a copy of the database without the mark that says the peer has moved."""
     temporary = os.path.join(folder, f"{DATABASE_FILE}.{os.getpid()}.export")
     try:
         with closing(open_home_in(folder)) as home:
@@ -143,7 +166,8 @@ def _snapshot_database(folder: str) -> bytes:
         with closing(open_home(temporary)) as copy, copy.transaction():
             copy.state.delete("moved")
         with closing(sqlite3.connect(temporary)) as database:
-            database.execute("PRAGMA journal_mode = DELETE")  # so that one file is all of it
+            # This merges the write-ahead log into the main file.
+            database.execute("PRAGMA journal_mode = DELETE")
         with open(temporary, "rb") as file:
             return file.read()
     finally:
@@ -153,6 +177,7 @@ def _snapshot_database(folder: str) -> bytes:
 
 
 def _read_archive(path: str) -> dict[str, bytes]:
+    """Validate an exported file and return all entries except attachments."""
     try:
         with zipfile.ZipFile(path) as archive:
             sizes = {
@@ -164,27 +189,30 @@ def _read_archive(path: str) -> dict[str, bytes]:
                 REQUIRED_ENTRIES
             ):
                 raise _make_invalid_export_error(
-                    path, f"it holds {', '.join(sorted(sizes))[:200] or 'nothing'}"
+                    path, f"it contains {', '.join(sorted(sizes))[:200] or 'nothing'}"
                 )
             if max(sizes.values()) > MAX_ENTRY_BYTES:
-                raise _make_invalid_export_error(path, "what it holds is too large")
+                raise _make_invalid_export_error(path, "an entry is too large")
             return {name: archive.read(name) for name in sizes}
     except (zipfile.BadZipFile, EOFError, NotImplementedError, RuntimeError) as error:
         raise _make_invalid_export_error(path, str(error)) from error
     except OSError as error:
-        raise UsageError(f"{path} cannot be read ({error.strerror}); check the path") from error
+        raise UsageError(f"cannot read {path} ({error.strerror}); check the path") from error
 
 
 def _make_invalid_export_error(path: str, reason: str) -> UsageError:
-    return UsageError(f"{path} is no exported peer ({reason}); make one with `peer export FILE`")
+    """Build the error for a file that is not a valid export."""
+    return UsageError(
+        f"{path} is not an exported peer ({reason}); create one with `peer export FILE`"
+    )
 
 
 def _can_import_into(folder: str) -> bool:
-    """Whether nobody lives in a directory, or whoever did has moved."""
+    """Return whether a directory holds no peer, or only one that has moved away."""
     path = os.path.join(folder, DATABASE_FILE)
     if not os.path.exists(os.path.join(folder, "identity.json")):
         return True
     if not os.path.exists(path) and os.path.exists(f"{path}.{_MOVED_SUFFIX}-1"):
-        return True  # an import died after it had made way
+        return True  # An earlier import crashed after archiving the old database.
     with closing(open_home(path)) as home:
         return home.state.get_text("moved") is not None

@@ -1,11 +1,14 @@
-"""Joining, leaving, asking for a new key: a peer's part of membership. Admitting is a steward's."""
+"""Join or leave a network, and request a new key.
+
+These are the steps that a peer takes itself. A steward completes a join or a key change by
+admitting the key (`peer.stewards.admission`).
+"""
 
 from __future__ import annotations
 
 import os
 from contextlib import closing, suppress
 from shlex import quote
-from typing import TYPE_CHECKING
 
 from peer.core import keys, lock
 from peer.core.clock import Clock, Entropy
@@ -28,6 +31,7 @@ from peer.membership.relocate import UNREACHABLE_NOTICE_KEY
 from peer.stewards.catalog import build_catalog
 from peer.stewards.create_network import CreatedNetwork, create_cluster, create_network
 from peer.stewards.invitations import find_code_usage, parse_code
+from peer.stewards.signing import SigningSession
 from peer.storage import Home, create_home
 from peer.storage.drive_type import check_home_location
 from peer.storage.paths import (
@@ -60,16 +64,19 @@ from soma_protocol.signing import Signer, compute_fingerprint, format_fingerprin
 from soma_registry import peer_folder, steward_documents
 from soma_registry.interface import Share
 
-if TYPE_CHECKING:
-    from peer.stewards.signing import SigningSession
-
 
 @record
 class JoinResult:
-    """Who joined which network; `pinned`: the root's fingerprint was given, not taken on trust.
+    """The outcome of joining a network.
 
-    `admit` is what a steward has to run, None where the key is admitted; `links` are the clusters
-    from which an invitation lets it bring knowledge.
+    Attributes:
+        identity: The peer that joined.
+        fingerprint: The fingerprint of the peer's key.
+        root: The fingerprint of the network's root.
+        pinned: Whether the user supplied the root fingerprint instead of trusting it on first use.
+        admit: The command that a steward must run, or None if the key is already admitted.
+        warning: A warning about the location of the home or the shared folder, if any.
+        links: The clusters from which the invitation lets the peer forward knowledge.
     """
 
     identity: Identity
@@ -90,11 +97,21 @@ def create_network_with_mailbox(
     clock: Clock,
     entropy: Entropy,
 ) -> CreatedNetwork:
-    """`create_network`, with a mailbox: a peer of the steward's name, in the same home.
+    """Create a network and join it with a mailbox: a peer that receives the steward's messages.
 
-    It has a key of its own, as agents have; the steward's key signs no messages.
+    The mailbox has the steward's name and home but its own key, because a steward's key never signs
+    messages.
+
+    Args:
+        home: The `PEER_HOME` directory.
+        share_path: The new or empty shared folder.
+        cluster: The address of the first cluster.
+        steward: The name of the first steward.
+        passphrase: The passphrase for the steward's key, or None to store the key unencrypted.
+        clock: The source of time.
+        entropy: The source of randomness for the keys.
     """
-    made = create_network(
+    created = create_network(
         home,
         share_path,
         cluster,
@@ -104,15 +121,23 @@ def create_network_with_mailbox(
         entropy,
         mailbox_seed=entropy.random_bytes(limits.seed_bytes),
     )
-    join_network(home, share_path, steward, made.network, clock, entropy)
-    return made
+    join_network(home, share_path, steward, created.network, clock, entropy)
+    return created
 
 
 def create_cluster_with_mailbox(signing: SigningSession, share_path: str, cluster: str) -> None:
-    """`create_cluster`, with a mailbox in it for the steward who signs."""
+    """Add a cluster to an existing network and join it with a mailbox for the signing steward.
+
+    Args:
+        signing: The steward's session.
+        share_path: The new or empty shared folder for the cluster.
+        cluster: The address of the new cluster.
+    """
     create_cluster(signing, share_path, cluster, signing.entropy.random_bytes(limits.seed_bytes))
-    me = signing.identity
-    join_network(signing.home, share_path, me.name, me.network, signing.clock, signing.entropy)
+    steward = signing.identity
+    join_network(
+        signing.home, share_path, steward.name, steward.network, signing.clock, signing.entropy
+    )
 
 
 def join_network(
@@ -128,97 +153,122 @@ def join_network(
     by_code: bool = False,
     for_link: bool = False,
 ) -> JoinResult:
-    """Make an identity in the home, and place its folder with a card; again is harmless.
+    """Create a local identity and publish its card in the shared folder. Idempotent.
 
-    `rekey`: it is who has this name already, and lost the home with the key. `by_code`: `seed` came
-    in a steward's code, and the card asks for a key that nobody else saw. `for_link`: see
-    `Identity`; who joined before stays what it was. Raises UsageError for a bad name, and without
-    `rekey` for one that has another key; WrongShareError where the folder is no network or the root
-    has another fingerprint than `root`, ShareError where it cannot be written.
+    Args:
+        home: The `PEER_HOME` directory.
+        share_path: The location of the shared folder.
+        name: The peer's short name.
+        root: The expected root fingerprint, or None to trust the folder on first use.
+        clock: The source of time.
+        entropy: The source of randomness for new keys.
+        seed: The seed of the peer's key, or None for a random one.
+        rekey: Claim a name that is in use, because its home and key were lost.
+        by_code: `seed` comes from an invitation code, so the card also requests a new private key.
+        for_link: Mark a new identity as the remote end of a link. An existing identity is
+            unchanged.
+
+    Raises:
+        UsageError: The name is invalid, or belongs to another key and `rekey` is not set.
+        WrongShareError: The folder is not a network, or its root does not match `root`.
+        ShareError: The shared folder cannot be written.
     """
     try:
         names.check_name(name)
     except RuleError as error:
-        raise UsageError(f"{name!r} cannot be a name: {error.reason}") from error
+        raise UsageError(f"invalid peer name {name!r}: {error.reason}") from error
     path = normalize_share_path(share_path)
     share = open_share(path, name, entropy)
     marker = steward_documents.fetch_marker(share)
-    warning = check_home_location(
-        home, path
-    )  # of a shared folder, and not of any that somebody is in
-    cluster, document = open_marker(marker, None)
-    check_root_fingerprint(document.digest, root)
-    check_pinned_root(home, path, document.digest, root)
-    members = _load_verified_roster(share, document, cluster, clock)
-    here = Identity(name=name, cluster=cluster, network=document.digest, share=path, key="")
-    there, warning = _resolve_relocation(here, members, entropy, warning)
-    if there is not None:  # should it have moved on from there, ticks follow
-        path = there.identity.share
-        share = there.share
+    # The marker is read first, so that the home is only compared with a real shared folder.
+    warning = check_home_location(home, path)
+    cluster, first_root = open_marker(marker, None)
+    check_root_fingerprint(first_root.digest, root)
+    check_pinned_root(home, path, first_root.digest, root)
+    roster = _load_verified_roster(share, first_root, cluster, clock)
+    requested = Identity(name=name, cluster=cluster, network=first_root.digest, share=path, key="")
+    relocated, warning = _resolve_relocation(requested, roster, entropy, warning)
+    if relocated is not None:  # If the folder has moved more than once, later ticks follow it.
+        path = relocated.identity.share
+        share = relocated.share
         warning = check_home_location(home, path)
-        members = replace(_load_verified_roster(share, document, cluster, clock), share=path)
+        roster = replace(_load_verified_roster(share, first_root, cluster, clock), share=path)
     if by_code:
         assert seed is not None
-        _check_code_unused(home, share, members, there.identity if there else here, seed)
+        _check_code_unused(
+            home, share, roster, relocated.identity if relocated else requested, seed
+        )
     elif not rekey:
-        _check_name_available(home, path, share, members, name, document.digest)
+        _check_name_available(home, path, share, roster, name, first_root.digest)
     identity, folder = _ensure_identity(
-        home, path, name, members, document.digest, entropy, seed, for_link=for_link
+        home, path, name, roster, first_root.digest, entropy, seed, for_link=for_link
     )
     signer = keys.load_key(folder)
     invited = by_code and seed is not None and signer.key == Signer(seed).key
     if invited and keys.load_next_key(folder) is None:
         keys.store_key(folder, entropy.random_bytes(limits.seed_bytes), keys.NEXT_KEY_FILE)
-    _relocate_mailbox_steward(home, identity, path, members)
-    stored = create_home(os.path.join(folder, DATABASE_FILE), entropy.random_bytes)
+    _relocate_mailbox_steward(home, identity, path, roster)
+    peer_home = create_home(os.path.join(folder, DATABASE_FILE), entropy.random_bytes)
     if invited:
-        with stored.transaction():
-            stored.state.put("code", 1)
-    register_peer(identity, stored, share, signer, clock, keys.load_next_key(folder))
-    if rekey:  # so that its home knows that the name has another key, and asks for the right thing
-        refresh_documents(open_peer(folder, identity, clock=clock, entropy=entropy, home=stored))
-    stored.close()
-    shown = format_fingerprint(compute_fingerprint(signer.public))
-    admit = _build_admit_command(members, name, signer.key, shown)
-    pinned = root is not None
+        with peer_home.transaction():
+            peer_home.state.put("code", 1)
+    register_peer(identity, peer_home, share, signer, clock, keys.load_next_key(folder))
+    if rekey:  # The home must learn that the name has another key to suggest the right command.
+        refresh_documents(open_peer(folder, identity, clock=clock, entropy=entropy, home=peer_home))
+    peer_home.close()
+    fingerprint = format_fingerprint(compute_fingerprint(signer.public))
     return JoinResult(
-        identity, shown, format_root_fingerprint(document.digest), pinned, admit, warning
+        identity,
+        fingerprint,
+        format_root_fingerprint(first_root.digest),
+        pinned=root is not None,
+        admit=_build_admit_command(roster, name, signer.key, fingerprint),
+        warning=warning,
     )
 
 
 def _resolve_relocation(
     identity: Identity, roster: Roster, entropy: Entropy, warning: str | None
 ) -> tuple[NewLocation | None, str | None]:
-    """Where a network went; a warning instead where `here` may be that under another name."""
+    """Follow a move, or return a warning if the given path may be the new folder's local name."""
     try:
         return find_new_location(identity, roster, entropy), warning
     except ShareUnavailableError as error:
         if is_nats_url(roster.share or "") != is_nats_url(identity.share):
             raise
-        return None, f"make sure that {identity.share} is in use: {error}"
+        return None, f"check that {identity.share} is the current shared folder: {error}"
 
 
 def _build_admit_command(roster: Roster, name: str, key: str, key_fingerprint: str) -> str | None:
-    """What a steward has to run for a key; None where it is admitted."""
+    """Return the command that a steward must run to admit a key, or None if it is admitted."""
     member = roster.get_member(name)
     if member is not None and member.get_key_state(key) == "active":
         return None
-    again = " --rekey" if member is not None and member.active else ""
-    return f"peer admit {name}{again} --fingerprint {key_fingerprint}"
+    rekey_option = " --rekey" if member is not None and member.active else ""
+    return f"peer admit {name}{rekey_option} --fingerprint {key_fingerprint}"
 
 
 def join_by_code(
     home: str, share_path: str, text: str, clock: Clock, entropy: Entropy
 ) -> JoinResult:
-    """Become the member that `peer invite` made, in the very network that it means.
+    """Join a network as the member that an invitation code from `peer invite` stands for.
 
-    UsageError where it is no code, HumanNeededError where it has ended or somebody used it.
+    Args:
+        home: The `PEER_HOME` directory.
+        share_path: The location of the shared folder, whose root must match the code.
+        text: The invitation code.
+        clock: The source of time.
+        entropy: The source of randomness for the peer's own key.
+
+    Raises:
+        UsageError: The code is malformed.
+        HumanNeededError: The code has expired or was used by another home.
     """
     code = parse_code(text)
     if clock.wall_ms() >= code.expires_ms and not list_identities(home, "peers", code.name):
         raise HumanNeededError(
-            f"the code for {code.name} has ended; ask a steward for a new one:"
-            f" `peer invite {code.name}`"
+            f"the invitation code for {code.name} has expired; ask a steward to run `peer invite "
+            f"{code.name}` again"
         )
     joined = join_network(
         home, share_path, code.name, code.root, clock, entropy, code.seed, by_code=True
@@ -226,7 +276,7 @@ def join_by_code(
     folder = get_identity_dir(home, "peers", joined.identity.address, joined.identity.network)
     peer = open_peer(folder, joined.identity, clock=clock, entropy=entropy)
     with closing(peer.home):
-        refresh_documents(peer)  # it is a member, and its home knows that before the first tick
+        refresh_documents(peer)  # The home should know before its first tick that it is admitted.
         member = get_authorization(peer).member
     links = linked_clusters(member.roles if member else ())
     if links:
@@ -246,62 +296,77 @@ def _check_code_unused(
     key = Signer(seed).key
     folder = get_identity_dir(home, "peers", invitee.address, invitee.network)
     if os.path.exists(folder) and key in keys.list_public_keys(folder):
-        return  # it was this home
+        return  # This home used the code earlier.
     member = roster.get_member(name)
     state = None if member is None else member.get_key_state(key)
     if state is None:
         raise HumanNeededError(
-            f"the code for {name} has ended, or other stewards have yet to sign it; ask one, or for"
-            f" a new one: `peer invite {name}`"
+            f"the invitation code for {name} has expired or still needs other stewards' "
+            f"signatures; ask a steward, who can issue a new one with `peer invite {name}`"
         )
     if state != "active" or find_code_usage(share, replace(invitee, key=key)) is not None:
         raise HumanNeededError(
-            f"somebody has joined as {name} with this code already; if that was not you, tell a"
-            f" steward, who runs `peer revoke {name}` and invites you again"
+            f"this invitation code was already used to join as {name}; if that was not you, ask a "
+            f"steward to run `peer revoke {name}` and invite you again"
         )
 
 
 def find_name_conflict(
     home: str, path: str, name: str, clock: Clock, entropy: Entropy
 ) -> str | None:
-    """Whether a key that is not of this home has the name, or asks for it: in words, else None."""
+    """Check whether a key from another home holds or has applied for a peer name.
+
+    Args:
+        home: The `PEER_HOME` directory, whose own keys are no conflict.
+        path: The location of the shared folder.
+        name: The short name to check.
+        clock: The source of time.
+        entropy: The source of randomness for the opened folder.
+
+    Returns:
+        A phrase such as "is already a member", or None if the name is available.
+    """
     share = open_share(path, name, entropy)
-    cluster, document = open_marker(steward_documents.fetch_marker(share), None)
-    members = _load_verified_roster(share, document, cluster, clock)
-    return _find_name_conflict(home, share, members, name, document.digest)
+    cluster, first_root = open_marker(steward_documents.fetch_marker(share), None)
+    roster = _load_verified_roster(share, first_root, cluster, clock)
+    return _find_name_conflict(home, share, roster, name, first_root.digest)
 
 
 def _find_name_conflict(
     home: str, share: Share, roster: Roster, name: str, network: str
 ) -> str | None:
+    """Describe how a key from another home claims a name, or return None."""
     member = roster.get_member(name)
-    theirs = {known.key for known in member.keys} if member is not None and member.active else set()
-    said = "is a member already"
-    if not theirs:
-        with suppress(ShareError, RuleError):  # where there is no card nobody asks
+    claimed_keys = (
+        {entry.key for entry in member.keys} if member is not None and member.active else set()
+    )
+    conflict = "is already a member"
+    if not claimed_keys:
+        # Without a valid card, no peer has applied for the name.
+        with suppress(ShareError, RuleError):
             data = peer_folder.fetch_card(share, name)
-            theirs = {verify_card(data, network, name, roster.cluster).key}
-            said = "has joined already"
+            claimed_keys = {verify_card(data, network, name, roster.cluster).key}
+            conflict = "has already joined"
     folder = get_identity_dir(home, "peers", f"{name}@{roster.cluster}", network)
-    mine = keys.list_public_keys(folder) if os.path.exists(folder) else []
-    return said if theirs and theirs.isdisjoint(mine) else None
+    local_keys = keys.list_public_keys(folder) if os.path.exists(folder) else []
+    return conflict if claimed_keys and claimed_keys.isdisjoint(local_keys) else None
 
 
 def _check_name_available(
     home: str, path: str, share: Share, roster: Roster, name: str, network: str
 ) -> None:
-    """UsageError where a key that is not of this home has the name, or asks for it."""
-    said = _find_name_conflict(home, share, roster, name, network)
-    if said is not None:
+    """Raise UsageError if a key from another home holds or has applied for the name."""
+    conflict = _find_name_conflict(home, share, roster, name, network)
+    if conflict is not None:
         raise UsageError(
-            f"{name} {said}, with a key that is not in this home. Another peer takes another name;"
-            f" if {name} itself lost its home, run `peer join {quote(path)} --name {name} --rekey`,"
-            f" and if the old one still works move it: `peer export FILE --as {name}` there"
+            f"{name} {conflict} with a key that is not in this home; choose another name. If "
+            f"{name} lost its home, run `peer join {quote(path)} --name {name} --rekey`. If the "
+            f"old home still works, move it by running `peer export FILE --as {name}` there"
         )
 
 
 def _relocate_mailbox_steward(home: str, mailbox: Identity, path: str, roster: Roster) -> None:
-    """The steward of a mailbox follows it to where the drive is now."""
+    """Point the steward that owns a mailbox to the shared folder that the mailbox joined."""
     for _, steward in list_identities(home, "stewards", mailbox.name):
         if (steward.network, steward.cluster) == (mailbox.network, mailbox.cluster):
             save_identity(home, "stewards", steward.with_share(path, roster.share))
@@ -315,14 +380,20 @@ def register_peer(
     clock: Clock,
     next_signer: Signer | None = None,
 ) -> None:
-    """Pin the root in a home, and place its folder with a card; again is harmless.
+    """Pin the network's root in a home, then create the peer's folders and card. Idempotent.
 
-    `asked`: the key that it asked to change to.
+    Args:
+        identity: The joining peer.
+        home: The peer's database.
+        share: The shared folder.
+        signer: The peer's current key.
+        clock: The source of time.
+        next_signer: The key that the peer has asked to change to, if any.
     """
     marker = steward_documents.fetch_marker(share)
-    _, document = open_marker(marker, identity.network, identity.cluster)
+    _, first_root = open_marker(marker, identity.network, identity.cluster)
     with home.transaction():
-        home.documents.save(document, clock.wall_ms())
+        home.documents.save(first_root, clock.wall_ms())
         home.state.put("marker", marker)
         home.state.delete("left")
         home.state.put("card", CARD_VERSION)
@@ -333,7 +404,14 @@ def register_peer(
 
 @record
 class RekeyResult:
-    """Who asked for a new key, and the fingerprints of both; `again`: it had asked before."""
+    """The outcome of requesting a new peer key.
+
+    Attributes:
+        name: The peer's short name.
+        old_fingerprint: The fingerprint of the key that is still in use.
+        fingerprint: The fingerprint of the requested key.
+        already_requested: Whether the same key had been requested before.
+    """
 
     name: str
     old_fingerprint: str
@@ -342,50 +420,57 @@ class RekeyResult:
 
 
 def request_new_key(peer: Context) -> RekeyResult:
-    """Ask for a new key; the peer goes on under the present one until a steward admits it.
+    """Generate a new key and publish a card that asks the stewards to admit it.
 
-    Again is harmless, and places the card again. HumanNeededError where the peer is paused,
-    ShareError where the card cannot be written: then asking again is all that is needed.
+    The peer keeps using its current key until then. Calling this again republishes the same
+    request.
+
+    Raises:
+        HumanNeededError: The peer is paused.
+        HomeError: A tick is running.
+        ShareError: The card cannot be written. Retrying is safe.
     """
     key_state.require_not_paused(peer)
     verify_marker(peer)
     assert peer.folder is not None
-    with lock.try_acquire(peer.folder) as mine:  # so that two at once do not ask for two keys
-        if not mine:
-            raise HomeError("a tick of this peer is running; try again when it has ended")
-        asked = keys.load_next_key(peer.folder)
-        again = asked is not None
-        if asked is None:
-            asked = keys.store_key(
+    # The lock keeps concurrent calls from requesting two keys.
+    with lock.try_acquire(peer.folder) as acquired:
+        if not acquired:
+            raise HomeError("a tick of this peer is running; try again when it has finished")
+        next_signer = keys.load_next_key(peer.folder)
+        already_requested = next_signer is not None
+        if next_signer is None:
+            next_signer = keys.store_key(
                 peer.folder, peer.entropy.random_bytes(limits.seed_bytes), keys.NEXT_KEY_FILE
             )
-        peer.next_signer = asked
-        shown = format_fingerprint(compute_fingerprint(asked.public))
+        peer.next_signer = next_signer
+        fingerprint = format_fingerprint(compute_fingerprint(next_signer.public))
         with peer.home.transaction():
             peer.home.notices.open(
                 "rekey",
                 "human",
-                f"{peer.name} asks for a new key, {shown}, and goes on under the old one",
-                f"a steward: `peer admit {peer.name} --rekey --fingerprint {shown}`",
+                f"{peer.name} has requested the new key {fingerprint} and uses the old one until "
+                "it is admitted",
+                f"a steward must run `peer admit {peer.name} --rekey --fingerprint {fingerprint}`",
                 peer.clock.wall_ms(),
             )
-        publish_card(peer.identity, peer.share, peer.signer, peer.clock, asked)
-    return RekeyResult(peer.name, peer.fingerprint, shown, again)
+        publish_card(peer.identity, peer.share, peer.signer, peer.clock, next_signer)
+    return RekeyResult(peer.name, peer.fingerprint, fingerprint, already_requested)
 
 
 def _load_verified_roster(
     share: Share, first_root: StewardDocument, cluster: str, clock: Clock
 ) -> Roster:
-    """The roster in force of the cluster that the marker names; a hint alone is not enough."""
-    known = build_catalog((), share, first_root, clock.wall_ms())
-    found = known.get_effective(ROSTER, cluster)
-    if found is None:
+    """Return the effective roster of the marker's cluster, which proves that the cluster exists."""
+    catalog = build_catalog((), share, first_root, clock.wall_ms())
+    document = catalog.get_effective(ROSTER, cluster)
+    if document is None:
         raise WrongShareError(
-            f"no steward signed who belongs to {cluster} here, though NETWORK.json names it;"
-            " ask a steward"
+            f"NETWORK.json names the cluster {cluster}, but the folder has no signed roster for "
+            "it; ask a steward"
         )
-    assert isinstance(found.body, Roster)
-    return authorization.apply_revocations(known.trust, found.body)
+    assert isinstance(document.body, Roster)
+    return authorization.apply_revocations(catalog.trust, document.body)
 
 
 def _ensure_identity(
@@ -399,21 +484,21 @@ def _ensure_identity(
     *,
     for_link: bool = False,
 ) -> tuple[Identity, str]:
-    """The identity and its directory, made if need be; an existing key is never replaced."""
+    """Load or create an identity and return it with its directory. Never replaces a key."""
     folder = get_identity_dir(home, "peers", f"{name}@{roster.cluster}", network)
-    known = _read_existing_identity(folder)
-    if known is not None:
+    existing = _read_existing_identity(folder)
+    if existing is not None:
         signer = keys.load_key(folder)
-        if known.network != network or known.key != signer.key:
+        if existing.network != network or existing.key != signer.key:
             raise HomeError(f"{folder} belongs to another network or key; use another --home")
     else:
         make_private_folder(folder)
         if os.path.exists(os.path.join(folder, "key")):
-            signer = keys.load_key(folder)  # an earlier join was interrupted
+            signer = keys.load_key(folder)  # An earlier join was interrupted.
         else:
             signer = keys.store_key(folder, seed or entropy.random_bytes(32))
-    if known is None:
-        known = Identity(
+    if existing is None:
+        existing = Identity(
             name=name,
             cluster=roster.cluster,
             network=network,
@@ -421,13 +506,13 @@ def _ensure_identity(
             key=signer.key,
             for_link=for_link,
         )
-    identity = known.with_share(path, roster.share)
+    identity = existing.with_share(path, roster.share)
     save_identity(home, "peers", identity)
     return identity, folder
 
 
 def _read_existing_identity(folder: str) -> Identity | None:
-    """Who a directory belongs to; None where it is new, or lost that and kept its key."""
+    """Return a directory's identity, or None if it is new or only the key is still readable."""
     if not os.path.exists(os.path.join(folder, "identity.json")):
         return None
     try:
@@ -439,10 +524,13 @@ def _read_existing_identity(folder: str) -> Identity | None:
 
 
 def leave_network(peer: Context) -> int:
-    """Say goodbye in a last heartbeat; returns its seq. The home keeps everything."""
+    """Announce in a final heartbeat that the peer has left, and return its sequence number.
+
+    The home keeps all of its data.
+    """
     key_state.require_not_paused(peer)
     verify_marker(peer)
-    # Said first, then remembered: who could not say it has not left.
+    # Publish first, so that a peer that could not announce its departure has not left.
     seq = publish_heartbeat(peer, "left", halted=get_authorization(peer).halted)
     with peer.home.transaction():
         peer.home.state.put("left", 1)

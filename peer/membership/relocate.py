@@ -1,7 +1,7 @@
-"""Going on where the shared folder is now, once stewards have moved it.
+"""Switch a peer to the new shared folder after the stewards have moved the cluster.
 
-Nothing is carried over: what is missing in the new place everybody puts there, as after a loss. So
-a peer may follow late, and the old place is needed only until it has.
+No files are copied. Each peer rewrites whatever is missing in the new location, as it would after
+data loss. A peer may therefore follow late, and the old location is needed only until it has.
 """
 
 from __future__ import annotations
@@ -16,37 +16,40 @@ from peer.storage.paths import get_home_root, save_identity
 from soma_protocol.errors import ShareUnavailableError
 from soma_registry import peer_folder
 
-UNREACHABLE_NOTICE_KEY = "moved-away"  # of what a person is told
+UNREACHABLE_NOTICE_KEY = "moved-away"  # Stored in existing databases.
 
 
 def follow_relocation(peer: Context) -> bool:
-    """Whether this peer works in another place from now on; again is harmless.
+    """Switch the peer to the shared folder that the roster names, if it has moved. Idempotent.
 
-    One that this machine cannot use changes nothing, and a person is told.
+    If this machine cannot use the new location, the peer stays and a notice is opened.
+
+    Returns:
+        Whether the peer switched.
     """
-    before = peer.identity
+    previous = peer.identity
     now = peer.clock.wall_ms()
     try:
-        found = find_new_location(before, get_authorization(peer).roster, peer.entropy)
+        location = find_new_location(previous, get_authorization(peer).roster, peer.entropy)
     except ShareUnavailableError as error:
-        what, _, mend = str(error).rpartition("; ")
+        problem, _, remedy = str(error).rpartition("; ")
         with peer.home.transaction():
-            peer.home.notices.open_or_update(UNREACHABLE_NOTICE_KEY, "human", what, mend, now)
+            peer.home.notices.open_or_update(UNREACHABLE_NOTICE_KEY, "human", problem, remedy, now)
         return False
     with peer.home.transaction(durable=False):
         peer.home.notices.resolve(UNREACHABLE_NOTICE_KEY, now)
-    if found is None or peer.folder is None:
+    if location is None or peer.folder is None:
         return False
-    peer_folder.ensure_peer_folders(found.share, peer.name)
+    peer_folder.ensure_peer_folders(location.share, peer.name)
     # The card must repeat a pending key request. Without it, an invited peer disputes its own code.
-    publish_card(found.identity, found.share, peer.signer, peer.clock, load_pending_key(peer))
+    publish_card(location.identity, location.share, peer.signer, peer.clock, load_pending_key(peer))
     home = get_home_root(peer.folder)
-    relocate_stewards(home, before, found.identity.share)
-    save_identity(home, "peers", found.identity)
-    peer.identity = found.identity
+    relocate_stewards(home, previous, location.identity.share)
+    save_identity(home, "peers", location.identity)
+    peer.identity = location.identity
     if isinstance(peer.share, WatchdogShare):
-        peer.share.switch_backend(found.share)
+        peer.share.switch_backend(location.share)
     else:
-        peer.share = found.share
+        peer.share = location.share
     peer.last_polled_ms.clear()
     return True

@@ -1,8 +1,10 @@
-"""Repair: a new epoch after a restored backup, a twin or a lost database; nothing readable is lost.
+"""Repair a home after a restored backup, a cloned peer or a lost or corrupt database.
 
-A new epoch is a clean start of every stream under the same key: what no receipt covers is queued
-again, readers know items by id, and authors offer again what the restored cursors lack. No steward
-is needed. A damaged database is set aside, and every row that can still be read is carried over.
+Repair starts a new epoch, which restarts every stream under the same key. Items that no receipt
+covers are queued again, recipients deduplicate them by id, and other peers resend whatever the
+restored cursors lack. No steward is needed.
+
+A corrupt database is archived, and every row that can still be read is copied to a new one.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from soma_protocol.errors import DamagedHomeError, HomeError
 from soma_protocol.records import record
 
 _RESCUED_SUFFIX = ".rescued"
-# What may be better in a moment: nothing may be given up for it.
+# These errors may go away on a retry, so they never justify discarding data.
 _TRANSIENT_ERROR_CODES = (
     sqlite3.SQLITE_BUSY,
     sqlite3.SQLITE_CANTOPEN,
@@ -89,7 +91,14 @@ _TABLES = (
 
 @record
 class RepairResult:
-    """What repair did; `salvaged` is None where the database was sound."""
+    """The outcome of repairing a home.
+
+    Attributes:
+        epoch: The id of the new epoch.
+        queued_again: The number of unacknowledged items that were requeued.
+        salvaged: The number of rows recovered, or None if the database was intact.
+        set_aside: The path of the archived corrupt database, if there was one.
+    """
 
     epoch: str
     queued_again: int
@@ -98,73 +107,89 @@ class RepairResult:
 
 
 def repair_home(folder: str, identity: Identity, clock: Clock, entropy: Entropy) -> RepairResult:
-    """Begin a new epoch for the identity in `folder`, over a sound or a rescued database."""
-    with lock.try_acquire(folder) as mine:
-        if not mine:
-            raise HomeError("a tick of this peer is running; try again when it has ended")
+    """Start a new epoch for a peer, first rebuilding its database if it is corrupt or missing.
+
+    Args:
+        folder: The peer's directory.
+        identity: The peer to repair.
+        clock: The source of time.
+        entropy: The source of randomness for the epoch id.
+
+    Raises:
+        HomeError: A tick is running, or the directory cannot be read or written now.
+    """
+    with lock.try_acquire(folder) as acquired:
+        if not acquired:
+            raise HomeError("a tick of this peer is running; try again when it has finished")
         try:
             return _repair_database(folder, identity, clock, entropy)
         except OSError as error:
-            raise HomeError(f"{folder} cannot be repaired ({error.strerror}); try again") from error
+            raise HomeError(f"cannot repair {folder} ({error.strerror}); try again") from error
 
 
 def _repair_database(
     folder: str, identity: Identity, clock: Clock, entropy: Entropy
 ) -> RepairResult:
+    """Start a new epoch in the existing database, or rebuild it if it is corrupt."""
     path = os.path.join(folder, DATABASE_FILE)
     share = open_share(identity.share, identity.name, entropy)
-    lives = load_epoch_history(share, identity, keys.list_public_keys(folder))
+    epochs = load_epoch_history(share, identity, keys.list_public_keys(folder))
     try:
         if not os.path.exists(path) and os.path.exists(path + _RESCUED_SUFFIX):
-            _swap_in_rescued(path)  # a repair died between two names; what it saved is whole
+            # An earlier repair crashed between two renames; its copy is complete.
+            _swap_in_rescued(path)
         with closing(open_home(path)) as home:
             home.db.check_integrity()
-            epoch, again = start_new_epoch(home, lives, clock, entropy)
-            return RepairResult(epoch, again, None, None)
+            epoch, requeued = start_new_epoch(home, epochs, clock, entropy)
+            return RepairResult(epoch, requeued, None, None)
     except DamagedHomeError:
-        pass  # the error must be gone: what it holds open cannot be renamed on Windows
-    return _rebuild_database(path, lives, clock, entropy)
+        pass  # Release the exception first: Windows cannot rename a file that it keeps open.
+    return _rebuild_database(path, epochs, clock, entropy)
 
 
 def _rebuild_database(
     path: str, epochs: EpochHistory, clock: Clock, entropy: Entropy
 ) -> RepairResult:
-    """A new database beside the damaged one takes its place once it has all that can be saved.
+    """Copy all readable rows to a new database, then replace the corrupt one with it.
 
-    A death or a full disk on the way leaves the damaged one where it was, to be read again.
+    A crash or a full disk leaves the corrupt database in place for another attempt.
     """
     delete_database(path + _RESCUED_SUFFIX)
     with closing(create_home(path + _RESCUED_SUFFIX, entropy.random_bytes)) as home:
         salvaged = _salvage_rows(path, home.db) if os.path.exists(path) else 0
-        epoch, again = start_new_epoch(home, epochs, clock, entropy)
-        home.db.merge_wal()  # closing would keep quiet about what it cannot bring over
-    return RepairResult(epoch, again, salvaged, _swap_in_rescued(path))
+        epoch, requeued = start_new_epoch(home, epochs, clock, entropy)
+        home.db.merge_wal()  # Closing would hide a failure to merge the write-ahead log.
+    return RepairResult(epoch, requeued, salvaged, _swap_in_rescued(path))
 
 
 def _swap_in_rescued(path: str) -> str | None:
-    aside = archive_database(path, "damaged")
+    """Replace the database with the rebuilt one, and return where the old one was archived."""
+    archived = archive_database(path, "damaged")
     replace_durably(path + _RESCUED_SUFFIX, path)
-    return aside
+    return archived
 
 
 def _salvage_rows(damaged: str, fresh: Database) -> int:
-    """Copy every row that a damaged database still gives; returns how many."""
+    """Copy every readable row of a corrupt database, and return the number copied."""
     try:
-        # As a URI of its own: a path may hold what a URI has other meanings for.
+        # The path is escaped because it may contain characters that are special in a URI.
         old = sqlite3.connect(f"{Path(damaged).absolute().as_uri()}?mode=ro", uri=True)
     except sqlite3.Error as error:
-        raise HomeError(f"{damaged} cannot be read now ({error}); try again") from error
+        raise HomeError(f"cannot read {damaged} at the moment ({error}); try again") from error
     old.text_factory = _decode_text
     with closing(old), fresh.transaction():
         return sum(_copy_table(old, fresh, table) for table in _TABLES)
 
 
 def _copy_table(old: sqlite3.Connection, fresh: Database, table: str) -> int:
+    """Copy the readable rows of one table, and return the number copied."""
     copied = 0
-    known = [row[1] for row in fresh.read(f"PRAGMA table_info({table})")]
-    columns = [name for name in known if name in _read_old_columns(old, table, known)]
+    current_columns = [row[1] for row in fresh.read(f"PRAGMA table_info({table})")]
+    columns = [
+        name for name in current_columns if name in _read_old_columns(old, table, current_columns)
+    ]
     for direction in ("ASC", "DESC"):
-        # From both ends: a bad page in the middle hides neither what is before nor after it.
+        # Reading from both ends recovers the rows on either side of a corrupt page.
         select = f"SELECT {', '.join(columns)} FROM {table} ORDER BY 1 {direction}"
         try:
             for row in _iter_rows(old, select):
@@ -176,16 +201,16 @@ def _copy_table(old: sqlite3.Connection, fresh: Database, table: str) -> int:
 
 
 def _read_old_columns(old: sqlite3.Connection, table: str, current_columns: list[str]) -> list[str]:
-    """What a table had when the damaged database was last opened; later ones have defaults."""
+    """Return a table's columns in the corrupt database; columns added since then have defaults."""
     try:
-        found = [str(row[1]) for row in _iter_rows(old, f"PRAGMA table_info({table})")]
+        columns = [str(row[1]) for row in _iter_rows(old, f"PRAGMA table_info({table})")]
     except _UnreadableError:
-        found = []
-    return found or current_columns
+        columns = []
+    return columns or current_columns
 
 
 def _decode_text(data: bytes) -> str | None:
-    """A cell of text, None where it is none any more: then its row alone is lost, or no value."""
+    """Decode a text cell, or return None if it is corrupt, so that at most its row is lost."""
     try:
         return data.decode()
     except UnicodeDecodeError:
@@ -193,31 +218,35 @@ def _decode_text(data: bytes) -> str | None:
 
 
 class _UnreadableError(Exception):
-    """From here on a table of the damaged database gives nothing."""
+    """The rest of a table in the corrupt database cannot be read."""
 
 
 def _iter_rows(old: sqlite3.Connection, select: str) -> Iterator[tuple[object, ...]]:
+    """Yield the rows of a query until the database turns out to be corrupt."""
     try:
         cursor = old.execute(select)
         while (row := cursor.fetchone()) is not None:
             yield row
     except sqlite3.Error as error:
-        # Faults that Python finds itself, in what SQLite gave it, have no code.
+        # Errors that Python detects in the data returned by SQLite have no error code.
         if (
             getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF
             in _TRANSIENT_ERROR_CODES
         ):
-            raise HomeError(f"the database cannot be read now ({error}); try again") from error
+            raise HomeError(
+                f"cannot read the database at the moment ({error}); try again"
+            ) from error
         raise _UnreadableError from error
 
 
 def _insert_row(fresh: Database, table: str, columns: list[str], row: tuple[object, ...]) -> int:
-    marks = ", ".join("?" * len(row))
-    # The new database has an epoch already; the old one, if it can be read, is the true one.
+    """Insert a recovered row, and return the number of rows written."""
+    placeholders = ", ".join("?" * len(row))
+    # The old epoch, if it is readable, replaces the one in the new database.
     verb = "REPLACE" if table == "self" else "IGNORE"
     try:
         return fresh.write(
-            f"INSERT OR {verb} INTO {table} ({', '.join(columns)}) VALUES ({marks})", *row
+            f"INSERT OR {verb} INTO {table} ({', '.join(columns)}) VALUES ({placeholders})", *row
         )
     except sqlite3.IntegrityError:
-        return 0  # its parent row is lost, so the row means nothing any more
+        return 0  # The row is useless without its lost parent row.

@@ -1,4 +1,5 @@
-"""Members agree on "how": proposals, who may vote, the tally and its certificate.
+"""Let a cluster's members agree on settings through proposals, votes and certificates.
 
-The rules are `soma_protocol.voting`. This room does *not* decide "what" and "why": stewards do.
+The voting rules are in `soma_protocol.voting`. Members vote only on how to work; the stewards set
+the goals and values.
 """

@@ -1,7 +1,7 @@
-"""Who decides on what in votes, by what stewards signed and this home remembers.
+"""Determine which keys may be voted on and which members may vote.
 
-Rules: the charter in force names the keys, and the version of the roster whose members decide.
-Pure reading: the shared folder is not touched. Not here: what was voted (`peer.voting.tally`).
+The effective charter names each votable key and the roster version whose members vote on it. This
+module only reads the documents stored in the home. Ballots are counted in `peer.voting.tally`.
 """
 
 from __future__ import annotations
@@ -24,10 +24,14 @@ from soma_protocol.voting import Electorate, build_electorate
 
 @record
 class VotableKey:
-    """A key that the members may agree on.
+    """A setting that the charter lets the cluster's members vote on.
 
-    `electors` is None while the roster that decides is not known here; `rosters` are the versions
-    of it that the charter named so far, the present one among them.
+    Attributes:
+        key: The name of the setting.
+        roster: The version of the roster whose members vote.
+        electors: The eligible voters, or None if that roster has not been received yet.
+        rosters: Every roster version that the charter has named for this key, including the current
+            one.
     """
 
     key: str
@@ -37,59 +41,60 @@ class VotableKey:
 
 
 def get_votable_keys(peer: Context) -> dict[str, VotableKey]:
-    """The keys that may be voted on, by the charter in force."""
+    """Return the settings that the effective charter opens to voting, by name."""
     return peer.home.documents.get_derived("polls", lambda: _load_votable_keys(peer))
 
 
 def _load_votable_keys(peer: Context) -> dict[str, VotableKey]:
+    """Compute the result of `get_votable_keys` without using the cache."""
     cluster = peer.identity.cluster
     policy = get_authorization(peer).policy
-    found = {}
+    by_name = {}
     for votable in policy.list_votable_keys(cluster):
-        scope = next(c.scope for c in policy.charters if votable in c.votable)
-        named = frozenset(
-            one.roster
+        scope = next(charter.scope for charter in policy.charters if votable in charter.votable)
+        roster_versions = frozenset(
+            entry.roster
             for stored in peer.home.documents.list_by_type(CHARTER)
             if stored.scope == scope
-            for one in parse_stored_body(Charter, stored.data).votable
-            if (one.key, one.cluster) == (votable.key, cluster)
+            for entry in parse_stored_body(Charter, stored.data).votable
+            if (entry.key, entry.cluster) == (votable.key, cluster)
         )
         electors = get_electors(peer, votable.roster)
-        found[votable.key] = VotableKey(votable.key, votable.roster, electors, named)
-    return found
+        by_name[votable.key] = VotableKey(votable.key, votable.roster, electors, roster_versions)
+    return by_name
 
 
 def get_electors(peer: Context, version: int) -> Electorate | None:
-    """Who decides by a version of my cluster's roster; None where the home does not hold it."""
+    """Return the eligible voters under a roster version, or None if that roster is not stored."""
     return peer.home.documents.get_derived(
         f"electors {version}", lambda: _load_electors(peer, version)
     )
 
 
 def _load_electors(peer: Context, version: int) -> Electorate | None:
-    """Of several of one number one by whoever may sign it now; of those the lowest digest."""
+    """Build the electorate, preferring a roster with authorized signers, then the lowest digest."""
     cluster = peer.identity.cluster
     trust = get_authorization(peer).trust
-    found = [
+    # Documents with the same version are listed in order of digest.
+    candidates = [
         (parse_stored_body(Roster, stored.data), stored)
-        for stored in peer.home.documents.list_by_type(
-            ROSTER
-        )  # of one number the lowest digest first
+        for stored in peer.home.documents.list_by_type(ROSTER)
         if (stored.scope, stored.number) == (cluster, version)
     ]
-    sound = (
+    authorized = (
         (body, stored)
-        for body, stored in found
+        for body, stored in candidates
         if find_authorization_error(body, cluster, frozenset(stored.keys.split()), trust) is None
     )
-    best = next(sound, None) or next(iter(found), None)
+    best = next(authorized, None) or next(iter(candidates), None)
     return None if best is None else build_electorate(best[0], best[1].digest)
 
 
 def get_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str]:
-    """Keys of theirs whose ballots count no more: compromised by the roster in force, or revoked.
+    """Return the voter keys whose ballots no longer count because they are compromised or revoked.
 
-    Keys that are known here only; who knows less counts them, and makes certificates that hold.
+    This reflects local knowledge only. A peer that has not heard of a revocation still counts the
+    key, and its certificates remain valid.
     """
     return peer.home.documents.get_derived(
         f"lost {electors.digest}", lambda: _find_compromised_keys(peer, electors)
@@ -97,28 +102,32 @@ def get_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str]:
 
 
 def _find_compromised_keys(peer: Context, electors: Electorate) -> frozenset[str]:
-    holds = get_authorization(peer)
-    members = holds.roster.members if holds.roster else ()
-    called = {k.key for m in members for k in m.keys if k.state == "compromised"}
+    """Compute the result of `get_compromised_keys` without using the cache."""
+    auth = get_authorization(peer)
+    members = auth.roster.members if auth.roster else ()
+    compromised = {
+        entry.key for member in members for entry in member.keys if entry.state == "compromised"
+    }
     return frozenset(
         key
         for key, name in electors.name_by_key.items()
-        if key in called or holds.trust.is_revoked(key, peer.full_address(name))
+        if key in compromised or auth.trust.is_revoked(key, peer.full_address(name))
     )
 
 
 def get_vetoed_hashes(peer: Context) -> frozenset[str]:
-    """The hashes of what stewards of my cluster denied."""
+    """Return the hashes of the proposals that stewards have vetoed for the whole cluster."""
     return peer.home.documents.get_derived("denied", lambda: _load_vetoed_hashes(peer))
 
 
 def _load_vetoed_hashes(peer: Context) -> frozenset[str]:
-    every = [
+    """Compute the result of `get_vetoed_hashes` without using the cache."""
+    decisions = [
         parse_stored_body(Decision, stored.data)
         for stored in peer.home.documents.list_by_type(DECISION)
     ]
     return frozenset(
-        one.of
-        for one in every
-        if one.decision == "deny" and scope_contains(one.scope, peer.identity.cluster)
+        decision.of
+        for decision in decisions
+        if decision.decision == "deny" and scope_contains(decision.scope, peer.identity.cluster)
     )

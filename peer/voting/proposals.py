@@ -1,7 +1,7 @@
-"""What a person, or an agent's program, does in a vote: propose, vote, see how it stands.
+"""Publish proposals, cast votes and report the state of each proposal.
 
-Rules: our own program never signs two ballots that cannot both stand, not even from two processes,
-nor after its home was lost: it looks at what it published in other lives first.
+This module never signs two conflicting ballots, even from concurrent processes or after the home
+was lost. Before voting, it recovers the ballots that the peer published in earlier epochs.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from peer.core.context import Context
 from peer.core.text import JsonModel, Row, format_timestamp
 from peer.delivery.key_state import NOT_A_DOCUMENT_ERRORS
 from peer.mail.send import Sent, check_may_send, send_items
-from peer.storage.votes import StoredProposal as Stored
+from peer.storage.votes import StoredProposal
 from peer.voting import tally
 from peer.voting.electorate import (
     VotableKey,
@@ -22,7 +22,7 @@ from peer.voting.electorate import (
     get_vetoed_hashes,
     get_votable_keys,
 )
-from soma_protocol import canonical
+from soma_protocol import canonical, voting
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
 from soma_protocol.messages import Item, Proposal, Vote
 from soma_protocol.names import to_short_name
@@ -34,10 +34,9 @@ from soma_protocol.voting import (
     ballots_conflict,
     encode_ballot,
     find_double_votes,
+    tally_ballots,
     verify_vote,
 )
-from soma_protocol.voting import cast_vote as cast
-from soma_protocol.voting import tally_ballots as count
 from soma_registry import outbox
 
 ProposalState = Literal["open", "agreed", "vetoed", "void", "outdated", "early"]
@@ -45,12 +44,26 @@ ProposalState = Literal["open", "agreed", "vetoed", "void", "outdated", "early"]
 
 @record
 class ProposalStatus(JsonModel):
-    """A proposal, and how its vote stands.
+    """A proposal together with the current state of its vote, as shown by `peer vote list`.
 
-    Names say who voted `yes` and `no`, who is `missing`, and whose keys are all `compromised`, so
-    that none of their ballots counts. Each one that is `void` voted both ways: a `name`, and its
-    `ballots`. `needed` yes of all `voters` decide; both are None while it is not known here who may
-    vote.
+    Attributes:
+        id: The id of the proposal's item.
+        key: The setting that is voted on.
+        value: The proposed value.
+        because: The proposer's reason.
+        sender: The proposer's name.
+        at: When it was proposed, as a formatted timestamp.
+        state: `open`, `agreed`, `vetoed`, `void` (its voting round was invalidated), `outdated`, or
+            `early` (an earlier round is still open).
+        version: The voting round for this key.
+        roster: The version of the roster whose members vote.
+        yes: The members who voted yes.
+        no: The members who voted no.
+        missing: The members who have not voted.
+        void: The `name` and the conflicting `ballots` of each member who voted twice.
+        compromised: The members whose ballots do not count because all their keys are compromised.
+        needed: The number of yes votes required, or None if the voters are not known yet.
+        voters: The number of eligible voters, or None if they are not known yet.
     """
 
     id: str
@@ -72,7 +85,15 @@ class ProposalStatus(JsonModel):
 
 
 class ProposalSummary(NamedTuple):
-    """A proposal as a steward decides on it: what is denied, for whom, in our words and theirs."""
+    """A proposal as presented to a steward who may veto it.
+
+    Attributes:
+        id: The id of the proposal's item.
+        hash: The hash that a veto must name.
+        scope: The cluster that votes.
+        description: A locally generated summary.
+        quoted: The proposer's own text, which is untrusted.
+    """
 
     id: str
     hash: str
@@ -82,215 +103,262 @@ class ProposalSummary(NamedTuple):
 
 
 def find_proposal(peer: Context, prefix: str) -> ProposalSummary:
-    """The proposal whose id begins so; NotFoundError, UsageError where it is another thing."""
-    proposed = _load_proposal(peer, prefix)
-    words = (
-        f"{proposed.author} proposes a value for {proposed.key}, its version {proposed.version},"
-        f" on which members' list {proposed.roster} votes"
+    """Look up a proposal by id prefix and summarize it for a steward.
+
+    Raises:
+        NotFoundError: No such item exists, or it was erased or is not processed yet.
+        UsageError: The item is not a proposal.
+    """
+    proposal = _load_proposal(peer, prefix)
+    description = (
+        f"{proposal.author} proposes a value for {proposal.key} (version {proposal.version}); the "
+        f"members of roster {proposal.roster} vote on it"
     )
-    quoted = (f"{proposed.key} = {proposed.value}",)
-    return ProposalSummary(proposed.id, proposed.hash, peer.identity.cluster, words, quoted)
+    quoted = (f"{proposal.key} = {proposal.value}",)
+    return ProposalSummary(proposal.id, proposal.hash, peer.identity.cluster, description, quoted)
 
 
 def publish_proposal(peer: Context, key: str, value: str, reason: str = "") -> Sent:
-    """Publish a value for a key that the charter declares votable.
+    """Broadcast a proposal to set a votable key to a value.
 
-    UsageError for another key, SomaError where the same is proposed already, and as `send`.
+    Args:
+        peer: The local peer.
+        key: A key that the charter declares votable.
+        value: The proposed value.
+        reason: An explanation for the other voters.
+
+    Raises:
+        UsageError: The key is not votable.
+        SomaError: An identical proposal is already open, or `send_items` fails.
     """
     check_may_send(peer)
-    poll = _get_votable_key(peer, key)
-    version = tally.get_open_version(peer, poll)
-    for one in list_proposals(peer):
-        if (one.key, one.value, one.state) == (key, value, "open"):
-            short_id = one.id[:8]
+    votable = _get_votable_key(peer, key)
+    version = tally.get_open_version(peer, votable)
+    for existing in list_proposals(peer):
+        if (existing.key, existing.value, existing.state) == (key, value, "open"):
+            short_id = existing.id[:8]
             raise SomaError(
-                f"{short_id} proposes the same already; vote with `peer vote cast {short_id} yes`"
+                f"proposal {short_id} already proposes this value; vote for it with `peer vote "
+                f"cast {short_id} yes`"
             )
-    body = Proposal(key=key, roster=poll.roster, version=version, value=value, because=reason)
+    body = Proposal(key=key, roster=votable.roster, version=version, value=value, because=reason)
     return send_items(peer, [ALL], [body])
 
 
 def cast_vote(peer: Context, prefix: str, yes: bool) -> Sent:
-    """Publish a ballot; the same one again is harmless and sends nothing.
+    """Sign and broadcast a ballot on a proposal. Repeating the same vote sends nothing.
 
-    NotFoundError for an unknown id, UsageError for what is no proposal, HumanNeededError where the
-    roster that decides does not know this key, SomaError where the vote is over, or another ballot
-    of this peer stands against it.
+    Args:
+        peer: The local peer.
+        prefix: The proposal's id, or a prefix of it.
+        yes: True to vote for the proposal, False to vote against it.
+
+    Raises:
+        NotFoundError: No item has this id.
+        UsageError: The item is not a proposal.
+        HumanNeededError: The local key is not on the roster that votes.
+        SomaError: Voting is closed, or the peer has already cast a conflicting ballot.
     """
     check_may_send(peer)
-    proposed = _load_proposal(peer, prefix)
-    poll = _get_votable_key(peer, proposed.key)
-    _check_open(peer, proposed, poll)
-    electors = _require_eligible_voter(peer, poll)
+    proposal = _load_proposal(peer, prefix)
+    votable = _get_votable_key(peer, proposal.key)
+    _check_open(peer, proposal, votable)
+    electors = _require_eligible_voter(peer, votable)
     _recover_earlier_ballots(peer)
-    slot = electors.make_slot(proposed.key, proposed.version)
-    body = cast(slot, proposed.choice, yes, peer.identity.network, peer.signer)
+    slot = electors.make_slot(proposal.key, proposal.version)
+    body = voting.cast_vote(slot, proposal.choice, yes, peer.identity.network, peer.signer)
     ballot = verify_vote(body, peer.identity.network)
-    before = peer.home.votes.get_ballot_item_id(ballot)
-    if before is not None:
-        return Sent((before,), (ALL,), "delivered")
+    existing_id = peer.home.votes.get_ballot_item_id(ballot)
+    if existing_id is not None:
+        return Sent((existing_id,), (ALL,), "delivered")
 
-    def along() -> None:
-        _check_no_conflicting_ballot(
-            peer, electors, ballot
-        )  # in the transaction: another process may vote as well
+    def check_conflict() -> None:
+        # This runs inside the transaction, because another process may be voting too.
+        _check_no_conflicting_ballot(peer, electors, ballot)
 
-    return send_items(peer, [ALL], [body], re=proposed.id, thread=proposed.id, in_transaction=along)
+    return send_items(
+        peer, [ALL], [body], re=proposal.id, thread=proposal.id, in_transaction=check_conflict
+    )
 
 
 def list_proposals(peer: Context, *, include_closed: bool = False) -> list[ProposalStatus]:
-    """Proposals and how they stand: those that are open or hold, or everything."""
+    """Return the open and agreed proposals with their vote counts, or all if `include_closed`."""
     cluster = peer.identity.cluster
-    known = get_votable_keys(peer)
-    found = []
-    for one in peer.home.votes.list_proposals():
-        state = _get_proposal_state(peer, one, known.get(one.key))
+    votable_keys = get_votable_keys(peer)
+    statuses = []
+    for proposal in peer.home.votes.list_proposals():
+        state = _get_proposal_state(peer, proposal, votable_keys.get(proposal.key))
         if include_closed or state in ("open", "agreed"):
-            proposed = ProposalStatus(
-                id=one.id,
-                key=one.key,
-                value=one.value,
-                because=one.reason,
-                sender=to_short_name(one.author, cluster),
-                at=format_timestamp(one.timestamp_ms),
+            status = ProposalStatus(
+                id=proposal.id,
+                key=proposal.key,
+                value=proposal.value,
+                because=proposal.reason,
+                sender=to_short_name(proposal.author, cluster),
+                at=format_timestamp(proposal.timestamp_ms),
                 state=state,
-                version=one.version,
-                roster=one.roster,
-                **_count_ballots(peer, one),
+                version=proposal.version,
+                roster=proposal.roster,
+                **_count_ballots(peer, proposal),
             )
-            found.append(proposed)
-    return found
+            statuses.append(status)
+    return statuses
 
 
-def _load_proposal(peer: Context, prefix: str) -> Stored:
+def _load_proposal(peer: Context, prefix: str) -> StoredProposal:
+    """Return the stored proposal whose id starts with `prefix`."""
     message = peer.home.messages.get(prefix)
-    found = peer.home.votes.get_proposal(message.id)
+    proposal = peer.home.votes.get_proposal(message.id)
     if message.state == "erased":
-        raise NotFoundError(f"{message.id[:8]} was erased by its author; nobody can vote on it")
-    if found is None and (message.kind, message.audience) == (Proposal.kind, ALL):
-        raise NotFoundError(f"{message.id[:8]} is not processed yet; run `peer tick`")
-    if found is None:
-        raise UsageError(f"{message.id[:8]} is no proposal; `peer vote list` lists them")
-    return found
+        raise NotFoundError(
+            f"proposal {message.id[:8]} was erased by its author and cannot be voted on"
+        )
+    if proposal is None and (message.kind, message.audience) == (Proposal.kind, ALL):
+        raise NotFoundError(
+            f"proposal {message.id[:8]} has not been processed yet; run `peer tick`"
+        )
+    if proposal is None:
+        raise UsageError(
+            f"{message.id[:8]} is not a proposal; list proposals with `peer vote list`"
+        )
+    return proposal
 
 
 def _get_votable_key(peer: Context, key: str) -> VotableKey:
+    """Return a votable key, or raise UsageError if the charter does not list it."""
     votable = get_votable_keys(peer)
     if key not in votable:
-        known = ", ".join(votable) or "none"
+        choices = ", ".join(votable) or "none"
         raise UsageError(
             f"{peer.identity.cluster} cannot vote on {key[:80]!r}; the charter allows votes on:"
-            f" {known}"
+            f" {choices}"
         )
     return votable[key]
 
 
 def _require_eligible_voter(peer: Context, votable: VotableKey) -> Electorate:
-    """Who decides, this peer among them."""
+    """Return the electorate, or raise HumanNeededError if the local key is not part of it."""
     if votable.electors is None:
         raise HumanNeededError(
-            f"who may vote on {votable.key} is not known here yet; run `peer tick`"
+            f"the roster of voters for {votable.key} has not been received yet; run `peer tick`"
         )
     if votable.electors.name_by_key.get(peer.signer.key) != peer.name:
         raise HumanNeededError(
-            f"{peer.name} may not vote on {votable.key}: its key is newer than the list of voters; a"
-            " steward can name a newer one"
+            f"{peer.name} may not vote on {votable.key} because its key is newer than the roster "
+            "of voters; ask a steward to name a newer roster in the charter"
         )
     return votable.electors
 
 
-def _check_open(peer: Context, proposal: Stored, votable: VotableKey) -> None:
+def _check_open(peer: Context, proposal: StoredProposal, votable: VotableKey) -> None:
+    """Raise SomaError unless the proposal is open for voting."""
     state = _get_proposal_state(peer, proposal, votable)
     if state == "open":
         return
-    why = {
+    reasons = {
         "agreed": "is already agreed",
         "vetoed": "was denied by a steward",
-        "void": "can no longer be agreed, because its vote is void; propose it again",
+        "void": "can no longer be agreed because its voting round is void; propose it again",
         "outdated": "is outdated; propose it again",
-        "early": "comes after a vote that is not over as far as this home knows; run `peer tick`",
+        "early": "follows a voting round whose result has not arrived yet; run `peer tick`",
     }
-    raise SomaError(f"{proposal.id[:8]} ({proposal.key}, version {proposal.version}) {why[state]}")
+    raise SomaError(
+        f"proposal {proposal.id[:8]} ({proposal.key}, version {proposal.version}) {reasons[state]}"
+    )
 
 
 def _check_no_conflicting_ballot(peer: Context, electors: Electorate, ballot: SignedBallot) -> None:
+    """Raise SomaError if the local peer has already cast a ballot that conflicts with this one."""
     for other in peer.home.votes.list_ballots(ballot.slot):
         if electors.name_by_key.get(other.voter) == peer.name and ballots_conflict(ballot, other):
-            item = peer.home.votes.get_ballot_item_id(other) or ""
-            said = "yes" if other.yes else "no"
+            item_id = peer.home.votes.get_ballot_item_id(other) or ""
+            answer = "yes" if other.yes else "no"
             raise SomaError(
-                f"{peer.name} has voted {said} to {other.choice.value!r} in this vote"
-                f" ({item[:8]}), which is final; two different votes would not count"
+                f"{peer.name} has already voted {answer} on {other.choice.value!r} in this round "
+                f"({item_id[:8]}); votes are final, and a conflicting vote would void both"
             )
 
 
 def _recover_earlier_ballots(peer: Context) -> None:
-    """Ballots that other lives of mine published, once in each life; ShareError."""
+    """Read this peer's ballots from earlier epochs back from the shared folder, once per epoch."""
     state = peer.home.state
     if not state.earlier_epochs or state.get_text("votes_recalled") == state.epoch:
         return
-    found: list[tuple[Item, SignedBallot]] = []
+    recovered: list[tuple[Item, SignedBallot]] = []
     for name in outbox.list_pages(peer.share, peer.name, None):
         with suppress(RuleError, *NOT_A_DOCUMENT_ERRORS):
-            found += _extract_ballots(outbox.read_page(peer.share, None, name), peer)
+            recovered += _extract_ballots(outbox.read_page(peer.share, None, name), peer)
     with peer.home.transaction():
-        for item, ballot in found:
+        for item, ballot in recovered:
             peer.home.votes.add_ballots([ballot], item.id)
         state.put("votes_recalled", state.epoch)
 
 
 def _extract_ballots(page: bytes, peer: Context) -> list[tuple[Item, SignedBallot]]:
+    """Return the ballots in a page, each with the item that carries it."""
     network = peer.identity.network
-    items = [i for i in verify_page_allowing_erasures(page, network).items if isinstance(i, Item)]
-    return [(i, verify_vote(i.body, network)) for i in items if isinstance(i.body, Vote)]
+    items = [
+        item
+        for item in verify_page_allowing_erasures(page, network).items
+        if isinstance(item, Item)
+    ]
+    return [
+        (item, verify_vote(item.body, network)) for item in items if isinstance(item.body, Vote)
+    ]
 
 
 def _get_proposal_state(
-    peer: Context, proposal: Stored, votable: VotableKey | None
+    peer: Context, proposal: StoredProposal, votable: VotableKey | None
 ) -> ProposalState:
+    """Determine a proposal's state from the stored certificates and vetoes."""
     if proposal.hash in get_vetoed_hashes(peer):
         return "vetoed"
-    holds = tally.get_agreed_values(peer).get(proposal.key)
-    if holds is not None and (holds.proposal, holds.value) == (proposal.hash, proposal.value):
+    agreed = tally.get_agreed_values(peer).get(proposal.key)
+    if agreed is not None and (agreed.proposal, agreed.value) == (proposal.hash, proposal.value):
         return "agreed"
     if votable is None or votable.roster != proposal.roster:
         return "outdated"
     if votable.electors is not None:
         slot = votable.electors.make_slot(proposal.key, proposal.version)
-        known = tally.get_decided_slots(peer)
-        if slot in known:
-            return "void" if known[slot] is None else "outdated"
+        decided = tally.get_decided_slots(peer)
+        if slot in decided:
+            return "void" if decided[slot] is None else "outdated"
     if proposal.version in tally.get_vetoed_versions(peer, votable):
         return "void"
-    first = tally.get_open_version(peer, votable)
-    if proposal.version == first:
+    open_version = tally.get_open_version(peer, votable)
+    if proposal.version == open_version:
         return "open"
-    return "early" if proposal.version > first else "outdated"
+    return "early" if proposal.version > open_version else "outdated"
 
 
-def _count_ballots(peer: Context, proposal: Stored) -> Row:
-    """Who said what, as far as this home knows."""
+def _count_ballots(peer: Context, proposal: StoredProposal) -> Row:
+    """Return the vote-count fields of `ProposalStatus`, based on the ballots received so far."""
     electors = get_electors(peer, proposal.roster)
     if electors is None:
         return {}
     slot = electors.make_slot(proposal.key, proposal.version)
-    casts = peer.home.votes.list_ballots(slot)
-    lost = get_compromised_keys(peer, electors)
-    counted = count(electors, slot, casts, lost)
-    yes, no = (tuple(sorted(said.get(proposal.choice, ()))) for said in (counted.yes, counted.no))
+    ballots = peer.home.votes.list_ballots(slot)
+    compromised_keys = get_compromised_keys(peer, electors)
+    result = tally_ballots(electors, slot, ballots, compromised_keys)
+    yes, no = (
+        tuple(sorted(by_choice.get(proposal.choice, ()))) for by_choice in (result.yes, result.no)
+    )
     network = peer.identity.network
-    void = [
-        {"name": name, "ballots": [canonical.decode(encode_ballot(b, network)) for b in pair]}
-        for name, pair in find_double_votes(electors, slot, casts).items()
+    double_votes = [
+        {
+            "name": name,
+            "ballots": [canonical.decode(encode_ballot(ballot, network)) for ballot in pair],
+        }
+        for name, pair in find_double_votes(electors, slot, ballots).items()
     ]
-    whose = zip(electors.names, electors.keys, strict=True)
-    compromised = {name for name, keys in whose if lost.issuperset(keys)}
-    silent = set(electors.names) - counted.disqualified - {*yes, *no} - compromised
+    keys_by_name = zip(electors.names, electors.keys, strict=True)
+    compromised = {name for name, keys in keys_by_name if compromised_keys.issuperset(keys)}
+    missing = set(electors.names) - result.disqualified - {*yes, *no} - compromised
     return {
         "yes": yes,
         "no": no,
-        "missing": tuple(sorted(silent)),
-        "void": tuple(void),
+        "missing": tuple(sorted(missing)),
+        "void": tuple(double_votes),
         "compromised": tuple(sorted(compromised)),
         "needed": electors.quorum,
         "voters": len(electors.names),

@@ -1,9 +1,12 @@
-"""What the members agreed on: counting ballots, taking over certificates, telling of who cheats.
+"""Count ballots, exchange certificates, and report members who vote twice.
 
-Rules: who decides on what say `peer.voting.electorate`; certificates by a roster that an earlier
-version of the same charter named are taken over, too, so that nobody misses what was agreed on
-before it changed. A certificate that was taken stays; a steward's no makes its slot void. All of it
-follows from what the home holds, so a tick that dies begins it anew. `soma_protocol.voting` decides.
+`peer.voting.electorate` says who votes on which key, and `soma_protocol.voting` has the rules. A
+slot is one voting round for one key.
+
+Certificates are also accepted under rosters that an earlier version of the same charter named, so
+that no peer misses a result from before the change. An accepted certificate is kept permanently,
+but a steward's veto voids its slot. Everything is derived from the home's data, so an interrupted
+tick simply starts over.
 """
 
 from __future__ import annotations
@@ -44,15 +47,23 @@ from soma_protocol.voting import (
     verify_certificate,
 )
 
-# A certificate in force is published anew before feeds drop it (AGE-2), by one peer after another.
+# Peers take turns republishing an effective certificate before feeds drop it (AGE-2).
 MIN_REPUBLISH_DAYS = 45
 REPUBLISH_SPREAD_DAYS = 40
-MAX_CERTIFICATES_PER_TICK = 256  # at claims of one key, in one tick
+MAX_CERTIFICATES_PER_TICK = 256  # Per votable key.
 DOUBLE_VOTE = "double-vote"
 
 
 class AgreedValue(NamedTuple):
-    """What holds for a key; `proposal` is the hash of the item that proposed it."""
+    """The value that the members have agreed on for a votable key.
+
+    Attributes:
+        key: The name of the setting.
+        value: The agreed value.
+        version: The voting round that decided it.
+        roster: The version of the roster whose members voted.
+        proposal: The hash of the item that proposed it.
+    """
 
     key: str
     value: str
@@ -61,46 +72,43 @@ class AgreedValue(NamedTuple):
     proposal: str
 
     def to_json(self) -> dict[str, Any]:
-        """What `peer status --json` prints of it."""
+        """Return the agreed value as printed by `peer status --json`."""
         return self._asdict() | {"proposal": id_of_hash(self.proposal)}
 
 
-# --------------------------------------------------------------------------------- what holds
-
-
 def get_decided_slots(peer: Context) -> dict[Slot, Choice | None]:
-    """What was decided in each slot; None where it is void."""
-    certified = [(one.slot, one.choice) for one in peer.home.votes.list_certificates()]
+    """Return the winning choice of each decided voting round, or None for a round that is void."""
+    certified = [(stored.slot, stored.choice) for stored in peer.home.votes.list_certificates()]
     return resolve_decisions(certified, get_vetoed_hashes(peer))
 
 
 def get_agreed_values(peer: Context) -> dict[str, AgreedValue]:
-    """What holds now of each key that may be voted on, and was."""
+    """Return the currently agreed value of each votable key that has one."""
     if not statistics.has_any_vote(peer.home.db):
         return {}
-    known = get_decided_slots(peer)
-    found = {}
-    for key, poll in get_votable_keys(peer).items():
-        sound = {
-            s: c
-            for s, c in known.items()
-            if s.roster in poll.rosters and _has_current_electors(peer, s)
+    decided = get_decided_slots(peer)
+    agreed = {}
+    for key, votable in get_votable_keys(peer).items():
+        valid = {
+            slot: choice
+            for slot, choice in decided.items()
+            if slot.roster in votable.rosters and _has_current_electors(peer, slot)
         }
-        holds = find_effective_decision(sound, key, poll.roster)
-        if holds is not None:
-            slot, choice = holds
-            found[key] = AgreedValue(key, choice.value, slot.version, slot.roster, choice.proposal)
-    return found
+        decision = find_effective_decision(valid, key, votable.roster)
+        if decision is not None:
+            slot, choice = decision
+            agreed[key] = AgreedValue(key, choice.value, slot.version, slot.roster, choice.proposal)
+    return agreed
 
 
 def _has_current_electors(peer: Context, slot: Slot) -> bool:
-    """Whether those who decided are still the ones who do by the roster of that number."""
+    """Return whether a slot's voters match the roster that now has that version number."""
     electors = get_electors(peer, slot.roster)
     return electors is not None and electors.digest == slot.members
 
 
 def get_open_version(peer: Context, votable: VotableKey) -> int:
-    """The version of a key that is to be decided next; 1 while it is not known who decides."""
+    """Return the number of a key's open voting round, or 1 if the voters are unknown."""
     if votable.electors is None:
         return 1
     return next_version(
@@ -109,36 +117,38 @@ def get_open_version(peer: Context, votable: VotableKey) -> int:
 
 
 def get_vetoed_versions(peer: Context, votable: VotableKey) -> frozenset[int]:
-    """The versions in which a steward denied a proposal."""
-    no = get_vetoed_hashes(peer)
+    """Return the numbers of a key's voting rounds in which a steward vetoed a proposal."""
+    vetoed = get_vetoed_hashes(peer)
     return frozenset(
-        one.version
-        for one in peer.home.votes.list_proposals()
-        if (one.key, one.roster) == (votable.key, votable.roster) and one.hash in no
+        proposal.version
+        for proposal in peer.home.votes.list_proposals()
+        if (proposal.key, proposal.roster) == (votable.key, votable.roster)
+        and proposal.hash in vetoed
     )
 
 
-# ----------------------------------------------------------------------------------- each tick
-
-
 def tally_votes(peer: Context) -> list[str]:
-    """Take over what others certified, certify what has enough ballots; returns problems."""
+    """Verify received certificates, and publish one for each vote that has reached its quorum.
+
+    Returns:
+        Descriptions of the problems found, such as double votes and invalid certificates.
+    """
     if not statistics.has_any_vote(peer.home.db):
         return []
     problems: list[str] = []
-    for poll in get_votable_keys(peer).values():
-        problems += _adopt_certificates(peer, poll)
-        if poll.electors is not None:
-            _certify_decided_slots(peer, poll, poll.electors)
-            problems += _report_double_votes(peer, poll, poll.electors)
-        _republish_certificate(peer, poll)
+    for votable in get_votable_keys(peer).values():
+        problems += _adopt_certificates(peer, votable)
+        if votable.electors is not None:
+            _certify_decided_slots(peer, votable, votable.electors)
+            problems += _report_double_votes(peer, votable, votable.electors)
+        _republish_certificate(peer, votable)
     problems += _report_conflicting_certificates(peer)
     _resolve_double_vote_notices(peer)
     return problems
 
 
 def _adopt_certificates(peer: Context, votable: VotableKey) -> list[str]:
-    """Certificates that others published; what has no roster here yet waits."""
+    """Verify received certificates, skipping those whose roster has not arrived yet."""
     problems = []
     for item_id, version in peer.home.votes.list_unverified_certificates(
         votable.key, votable.rosters
@@ -146,66 +156,70 @@ def _adopt_certificates(peer: Context, votable: VotableKey) -> list[str]:
         electors = get_electors(peer, version)
         if electors is None:
             continue
-        fault = _adopt_certificate(peer, item_id, electors)
-        if fault is not None:
-            problems.append(f"certificate {item_id[:8]} proves nothing: {fault}")
+        error = _adopt_certificate(peer, item_id, electors)
+        if error is not None:
+            problems.append(f"vote certificate {item_id[:8]} is invalid: {error}")
             with peer.home.transaction():
                 peer.home.votes.delete_unverified_certificate(item_id)
     return problems
 
 
 def _adopt_certificate(peer: Context, item_id: str, electors: Electorate) -> str | None:
+    """Verify and store one certificate, and return the reason if it is rejected."""
     if peer.home.erasures.get_item_hash(item_id) is None:
-        return "it is not there any more"
+        return "its item no longer exists"
     item = load_stored_item(peer.home.messages.get(item_id).data, understood=True)
     assert isinstance(item.body, Certificate)
     data = canonical.encode(wire.dump(item.body))
-    casts = tuple[SignedBallot, ...]()
-    if data not in [one.data for one in peer.home.votes.list_certificates()]:
+    ballots = tuple[SignedBallot, ...]()
+    if data not in [stored.data for stored in peer.home.votes.list_certificates()]:
         try:
-            casts = verify_certificate(item.body, peer.identity.network, electors)
+            ballots = verify_certificate(item.body, peer.identity.network, electors)
         except RuleError as error:
             return f"{error} ({item.head.author})"
     with peer.home.transaction():
-        _store_certificate(peer, item_id, item.body, casts)
+        _store_certificate(peer, item_id, item.body, ballots)
     return None
 
 
 def _store_certificate(
-    peer: Context, item_id: str, certificate: Certificate, casts: Iterable[SignedBallot]
+    peer: Context, item_id: str, certificate: Certificate, ballots: Iterable[SignedBallot]
 ) -> None:
+    """Store an accepted certificate and the ballots in it."""
     votes = peer.home.votes
     slot = get_slot(certificate)
     data = canonical.encode(wire.dump(certificate))
     votes.accept_certificate(item_id, slot, get_choice(certificate), data, peer.home.state.age_days)
-    votes.add_ballots(casts, item_id)  # who signed here and something else as well shows itself
+    # Storing the ballots exposes members who also signed a conflicting one.
+    votes.add_ballots(ballots, item_id)
 
 
 def _certify_decided_slots(peer: Context, votable: VotableKey, electors: Electorate) -> None:
-    """Publish what has enough ballots here, once for each slot."""
+    """Publish one certificate for each open slot that has enough ballots."""
     votes = peer.home.votes
-    shut = get_vetoed_versions(peer, votable)
-    lost = get_compromised_keys(peer, electors)
-    first = get_open_version(peer, votable)
+    vetoed_versions = get_vetoed_versions(peer, votable)
+    compromised_keys = get_compromised_keys(peer, electors)
+    open_version = get_open_version(peer, votable)
     for version in votes.list_versions(votable.key, electors.roster, electors.digest):
-        if version < first or version in shut or not _may_publish(peer):
+        if version < open_version or version in vetoed_versions or not _may_publish(peer):
             continue
         slot = electors.make_slot(votable.key, version)
-        casts = votes.list_ballots(slot)
-        certificate = build_certificate(electors, slot, casts, lost)
+        ballots = votes.list_ballots(slot)
+        certificate = build_certificate(electors, slot, ballots, compromised_keys)
         if certificate is not None and certificate.proposal not in get_vetoed_hashes(peer):
             with peer.home.transaction():
                 _store_certificate(peer, _publish_certificate(peer, certificate), certificate, ())
 
 
 def _may_publish(peer: Context) -> bool:
-    since = peer.clock.wall_ms() - HOUR_MS
-    return peer.home.sent.count_automatic(ALL, since) < MAX_AUTO_SENDS_PER_HOUR
+    """Return whether the hourly rate limit allows another automatic broadcast."""
+    since_ms = peer.clock.wall_ms() - HOUR_MS
+    return peer.home.sent.count_automatic(ALL, since_ms) < MAX_AUTO_SENDS_PER_HOUR
 
 
 def _publish_certificate(peer: Context, certificate: Certificate) -> str:
-    """The certificate goes into my feed; inside a transaction. Returns the id of its item."""
-    about = id_of_hash(certificate.proposal)
+    """Queue a certificate for broadcast and return its item id. Needs an open transaction."""
+    proposal_id = id_of_hash(certificate.proposal)
     head = ItemHead(
         author=peer.address,
         kind=certificate.kind,
@@ -213,8 +227,8 @@ def _publish_certificate(peer: Context, certificate: Certificate) -> str:
         at=peer.clock.wall_ms(),
         auto=True,
         depth=1,
-        re=about,
-        thread=about,
+        re=proposal_id,
+        thread=proposal_id,
     )
     item = build_item(head, certificate)
     peer.home.sent.add([item], ALL, peer.clock.wall_ms())
@@ -222,93 +236,99 @@ def _publish_certificate(peer: Context, certificate: Certificate) -> str:
 
 
 def _republish_certificate(peer: Context, votable: VotableKey) -> None:
-    """What holds must stand in some feed, so that those who come later learn it."""
-    holds = get_agreed_values(peer).get(votable.key)
-    for one in peer.home.votes.list_certificates() if holds is not None else ():
-        here = (one.slot.key, one.slot.version, one.slot.roster, one.choice.proposal)
-        mine = holds is not None and here == (
-            votable.key,
-            holds.version,
-            holds.roster,
-            holds.proposal,
+    """Republish the effective certificate when it is due, so that newcomers find it in a feed."""
+    agreed = get_agreed_values(peer).get(votable.key)
+    if agreed is None:
+        return
+    agreed_round_id = (votable.key, agreed.version, agreed.roster, agreed.proposal)
+    for stored in peer.home.votes.list_certificates():
+        round_id = (
+            stored.slot.key,
+            stored.slot.version,
+            stored.slot.roster,
+            stored.choice.proposal,
         )
-        if not mine or one.data is None or not _may_publish(peer):
+        if round_id != agreed_round_id or stored.data is None or not _may_publish(peer):
             continue
-        if peer.home.state.age_days - one.day >= _get_republish_days(peer, one):
-            certificate = wire.trusted(Certificate, canonical.decode(one.data))
+        if peer.home.state.age_days - stored.day >= _get_republish_days(peer, stored):
+            certificate = wire.trusted(Certificate, canonical.decode(stored.data))
             with peer.home.transaction():
                 _publish_certificate(peer, certificate)
-                peer.home.votes.mark_republished(one.item, peer.home.state.age_days)
+                peer.home.votes.mark_republished(stored.item, peer.home.state.age_days)
 
 
 def _get_republish_days(peer: Context, certified: StoredCertificate) -> int:
-    """Each peer has a day of its own; who sees it published by another one waits anew."""
-    drawn = sha256(f"{peer.address} {certified.item}".encode()).digest()
-    return MIN_REPUBLISH_DAYS + int.from_bytes(drawn[:2], "big") % REPUBLISH_SPREAD_DAYS
-
-
-# -------------------------------------------------------------------------------- who cheats
+    """Return this peer's jittered republishing delay, which any peer's republication resets."""
+    digest = sha256(f"{peer.address} {certified.item}".encode()).digest()
+    return MIN_REPUBLISH_DAYS + int.from_bytes(digest[:2], "big") % REPUBLISH_SPREAD_DAYS
 
 
 def get_evidence_key(ballot: SignedBallot) -> str:
-    """What the evidence of a double vote is kept under."""
+    """Return the storage key for the evidence that a ballot's voter voted twice in its round."""
     slot = ballot.slot
     return f"{ballot.voter} {slot.key} {slot.roster} {slot.version}"
 
 
 def _report_double_votes(peer: Context, votable: VotableKey, electors: Electorate) -> list[str]:
+    """Report every new double vote on a key, and return the descriptions."""
     problems = []
     for version in peer.home.votes.list_versions(votable.key, electors.roster, electors.digest):
         slot = electors.make_slot(votable.key, version)
-        found = find_double_votes(electors, slot, peer.home.votes.list_ballots(slot))
-        for name, pair in found.items():
+        double_votes = find_double_votes(electors, slot, peer.home.votes.list_ballots(slot))
+        for name, pair in double_votes.items():
             problem = _report_double_vote(peer, name, pair)
             problems += [problem] if problem else []
     return problems
 
 
 def _report_double_vote(peer: Context, name: str, pair: list[SignedBallot]) -> str | None:
+    """Store the evidence of a double vote and open a notice, unless it is already known."""
     address = peer.full_address(name)
-    by = get_evidence_key(pair[0])
+    evidence_key = get_evidence_key(pair[0])
     slot = pair[0].slot
-    if (DOUBLE_VOTE, by) in [
-        (one.kind, one.key) for one in peer.home.misbehaviour.list_for_peer(address)
+    if (DOUBLE_VOTE, evidence_key) in [
+        (entry.kind, entry.key) for entry in peer.home.misbehaviour.list_for_peer(address)
     ]:
         return None
-    proof = b"\n".join(encode_ballot(one, peer.identity.network) for one in pair)
+    proof = b"\n".join(encode_ballot(entry, peer.identity.network) for entry in pair)
     text = (
-        f"{name} signed two ballots on {slot.key} (version {slot.version}) that cannot both stand;"
-        " none of its ballots there counts"
+        f"{name} signed two conflicting ballots on {slot.key} (version {slot.version}); none of "
+        "its ballots in that round count"
     )
-    mend = f"ask who owns {name}; `peer vote list --all --json` has both ballots as a proof"
+    remedy = (
+        f"contact the owner of {name}; `peer vote list --all --json` shows both ballots as proof"
+    )
     now = peer.clock.wall_ms()
     with peer.home.transaction():
-        peer.home.misbehaviour.add(address, DOUBLE_VOTE, by, proof, now)
-        peer.home.notices.open(f"{DOUBLE_VOTE}:{by}", "human", text, mend, now)
+        peer.home.misbehaviour.add(address, DOUBLE_VOTE, evidence_key, proof, now)
+        peer.home.notices.open(f"{DOUBLE_VOTE}:{evidence_key}", "human", text, remedy, now)
     return text
 
 
 def _report_conflicting_certificates(peer: Context) -> list[str]:
-    """Two certificates in one slot: a person hears once who signed both."""
+    """Open a notice for each slot that has two certificates, naming the members who signed both."""
     by_slot: dict[Slot, list[StoredCertificate]] = {}
-    for one in peer.home.votes.list_certificates():
-        by_slot.setdefault(one.slot, []).append(one)
+    for stored in peer.home.votes.list_certificates():
+        by_slot.setdefault(stored.slot, []).append(stored)
     problems = []
-    for slot, rivals in by_slot.items():
+    for slot, certificates in by_slot.items():
         key = f"certificates:{slot.key}:{slot.roster}:{slot.version}"
-        if len(rivals) < 2 or key in {concern.key for concern in peer.home.notices.list_open()}:
+        if len(certificates) < 2 or key in {notice.key for notice in peer.home.notices.list_open()}:
             continue
         names = (
-            ", ".join(_find_double_signers(peer, slot, rivals))
-            or "a third of the members, at least,"
+            ", ".join(_find_double_signers(peer, slot, certificates))
+            or "at least a third of the members"
         )
         text = (
-            f"two values were agreed on for {slot.key} as version {slot.version}: {names} signed"
-            " both; neither holds, and what was agreed on before does"
+            f"two different values were certified for {slot.key} (version {slot.version}) because "
+            f"{names} signed both; both are void, and the previous value still applies"
         )
-        mend = "ask who owns them, let a steward take their keys out, and propose anew"
+        remedy = (
+            "contact the owners of those peers, have a steward revoke their keys, and propose the "
+            "value again"
+        )
         with peer.home.transaction():
-            peer.home.notices.open(key, "human", text, mend, peer.clock.wall_ms())
+            peer.home.notices.open(key, "human", text, remedy, peer.clock.wall_ms())
         problems.append(text)
     return problems
 
@@ -316,32 +336,36 @@ def _report_conflicting_certificates(peer: Context) -> list[str]:
 def _find_double_signers(
     peer: Context, slot: Slot, conflicting: list[StoredCertificate]
 ) -> list[str]:
+    """Return the names of the members whose ballots appear in more than one certificate."""
     electors = get_electors(peer, slot.roster)
     if electors is None or electors.digest != slot.members:
         return []
-    signed: dict[str, int] = {}
-    for one in conflicting:
-        if one.data is not None:
-            certificate = wire.trusted(Certificate, canonical.decode(one.data))
-            casts = verify_certificate(certificate, peer.identity.network, electors)
-            for name in {electors.name_by_key[ballot.voter] for ballot in casts}:
-                signed[name] = signed.get(name, 0) + 1
-    return sorted(name for name, times in signed.items() if times > 1)
+    count_by_name: dict[str, int] = {}
+    for stored in conflicting:
+        if stored.data is not None:
+            certificate = wire.trusted(Certificate, canonical.decode(stored.data))
+            ballots = verify_certificate(certificate, peer.identity.network, electors)
+            for name in {electors.name_by_key[ballot.voter] for ballot in ballots}:
+                count_by_name[name] = count_by_name.get(name, 0) + 1
+    return sorted(name for name, times in count_by_name.items() if times > 1)
 
 
 def _resolve_double_vote_notices(peer: Context) -> None:
-    """A voter whose key acts no more need not be asked about."""
-    members = get_authorization(peer).roster
-    keys = {
-        k.key for m in (members.members if members else ()) for k in m.keys if k.state == "active"
+    """Resolve the double-vote notices of keys that are no longer active."""
+    roster = get_authorization(peer).roster
+    active_keys = {
+        entry.key
+        for member in (roster.members if roster else ())
+        for entry in member.keys
+        if entry.state == "active"
     }
-    over = [
-        concern.key
-        for concern in peer.home.notices.list_open()
-        if concern.key.startswith(f"{DOUBLE_VOTE}:")
-        and concern.key.partition(":")[2].partition(" ")[0] not in keys
+    resolved = [
+        notice.key
+        for notice in peer.home.notices.list_open()
+        if notice.key.startswith(f"{DOUBLE_VOTE}:")
+        and notice.key.partition(":")[2].partition(" ")[0] not in active_keys
     ]
-    if over:
+    if resolved:
         with peer.home.transaction():
-            for key in over:
+            for key in resolved:
                 peer.home.notices.resolve(key, peer.clock.wall_ms())
