@@ -1,5 +1,5 @@
-"""The tools of people who hold a steward's key: found a network, admit, sign, delegate, audit.
+"""Tools for humans who hold a steward's key: create a network, admit, sign, delegate, audit.
 
-No agent needs this room, and nothing here signs with an agent's key. What the signed documents
-mean for a peer is in `peer.governance`.
+Agents do not need this package, and it never signs with an agent's key. `peer.governance` enforces
+the signed documents on each peer.
 """

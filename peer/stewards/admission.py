@@ -1,4 +1,4 @@
-"""Admitting: a steward makes the key on a card a member's, or changes what a roster says of it."""
+"""Admit peers to a cluster and change their keys and roles by signing a new roster."""
 
 from __future__ import annotations
 
@@ -38,28 +38,33 @@ from soma_protocol.peer_documents import Card, find_predecessor_key, verify_card
 from soma_protocol.signing import is_same_fingerprint, normalize_fingerprint
 from soma_registry import peer_folder
 
-# Why a name that has a key gets another one; None: nobody said.
+# The steward's reason for replacing a member's key, or None if none was given.
 KeyChange = Literal["rekey", "compromised", "reuse"] | None
 
 
 def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
-    """The card of whoever asks to be called `name`; UsageError where that can be no name."""
+    """Read and verify the card that a peer published when it joined under `name`.
+
+    Raises:
+        UsageError: The name is invalid.
+        NotFoundError: The card is missing or invalid.
+    """
     try:
         names.check_name(name)
     except RuleError as error:
-        raise UsageError(f"{name!r} can be no name: {error.reason}") from error
+        raise UsageError(f"invalid peer name {name!r}: {error.reason}") from error
     try:
         data = peer_folder.fetch_card(signing.share, name)
         return verify_card(data, signing.identity.network, name, signing.identity.cluster)
     except MissingError as error:
-        there = quote(signing.identity.share)
+        share_path = quote(signing.identity.share)
         raise NotFoundError(
-            f"no card of {name} in the shared folder; it runs `peer join {there} --name {name}`"
-            " first"
+            f"{name} has no card in the shared folder; it must first run `peer join {share_path} "
+            f"--name {name}`"
         ) from error
     except RuleError as error:
         raise NotFoundError(
-            f"the card of {name} is not valid ({error}); let it join again"
+            f"the card of {name} is invalid ({error}); have it run `peer join` again"
         ) from error
 
 
@@ -77,105 +82,169 @@ def admit_peer(
     root: str | None = None,
     confirm_similar_name: Callable[[str], bool] = lambda other: True,
 ) -> tuple[Roster, bool]:
-    """Make the key on the card of `name` a member; (roster in force, whether it changed).
+    """Add the key on a peer's card to the roster, after checking that it is genuine.
 
-    `expected` is the fingerprint a person got from the peer's owner; without it only a key of this
-    home, or one that `confirm` (asked with the fingerprint) says yes to, or with `rekey` one that
-    the present key vouches for. HumanNeededError else. `rekey`: the same holder has a new key, and
-    the old one retires; `compromised`: somebody else has the old one, whose word then counts for
-    nothing. `reuse`: the name has another holder. `steward`: it is the mailbox of the steward who
-    has this name (UsageError where none has). `link`: it may bring knowledge from this
-    cluster, of whose network `root` is the fingerprint: then that cluster's stewards say who its
-    members are. `distinct` is asked where a new name looks like that of another member: whether
-    people will keep them apart.
+    Without `expected_fingerprint`, the key must belong to this home, be accepted by `confirm`, or
+    (with `rekey`) be endorsed by the member's current key.
+
+    Args:
+        signing: The steward's session.
+        name: The peer's short name.
+        expected_fingerprint: The key fingerprint obtained from the peer's owner, if any.
+        reuse: The name passes to a different owner.
+        confirm: Called with a key fingerprint to ask the user whether to admit it.
+        rekey: The same owner has a new key. The old key is retired.
+        compromised: The old key was stolen, so nothing that it signs counts any more.
+        steward: Admit the peer as the mailbox of the steward with the same name.
+        link: A cluster from which the peer may forward knowledge.
+        root: The root fingerprint of the linked cluster's network. If given, that cluster's own
+            stewards define its members.
+        confirm_similar_name: Called with an existing name that looks like the new one, to ask the
+            user whether to go ahead.
+
+    Returns:
+        The resulting roster, and whether it changed.
+
+    Raises:
+        HumanNeededError: The fingerprint does not match or was not confirmed.
+        UsageError: The change is not allowed, or no steward has the mailbox's name.
+        WaitingError: Other stewards must also sign.
     """
-    known = signing.load_catalog()  # another network's card is nobody's here
+    # This rejects a shared folder of another network before the card is read.
+    catalog = signing.load_catalog()
     card = fetch_applicant_card(signing, name)
-    shown = format_key_fingerprint(card.key)
-    if expected_fingerprint is not None and not is_same_fingerprint(expected_fingerprint, shown):
+    fingerprint = format_key_fingerprint(card.key)
+    if expected_fingerprint is not None and not is_same_fingerprint(
+        expected_fingerprint, fingerprint
+    ):
         raise HumanNeededError(
-            f"the card of {name} shows {shown}, not {expected_fingerprint}; ask its owner what is right"
+            f"the card of {name} has the fingerprint {fingerprint}, not {expected_fingerprint}; "
+            "ask its owner for the correct one"
         )
-    current, draft = get_roster_and_draft(signing, known)
-    member = get_valid_member(known, draft, name)
+    current, draft = get_roster_and_draft(signing, catalog)
+    member = get_valid_member(catalog, draft, name)
     if member is None:
         _check_name_distinct(name, draft, confirm_similar_name)
-    asked: KeyChange = "reuse" if reuse else "compromised" if compromised else None
-    if asked is None and rekey:
-        asked = "rekey"
+    key_change: KeyChange = None
+    if reuse:
+        key_change = "reuse"
+    elif compromised:
+        key_change = "compromised"
+    elif rekey:
+        key_change = "rekey"
     if expected_fingerprint is None:
-        more = " --steward" * steward + (f" --link {link}" if link else "")
-        more += f" --root {root}" if root else ""
-        _check_key_confirmed(signing, member, card, asked, confirm, more)
-    changed = apply_card(member, card, asked)
+        options = " --steward" * steward + (f" --link {link}" if link else "")
+        options += f" --root {root}" if root else ""
+        _check_key_confirmed(signing, member, card, key_change, confirm, options)
+    updated = apply_card(member, card, key_change)
     if steward:
-        _check_steward_exists(known, signing.identity.cluster, name)
-        changed = add_role(changed, STEWARD_ROLE)
+        _check_steward_exists(catalog, signing.identity.cluster, name)
+        updated = add_role(updated, STEWARD_ROLE)
     linked = draft.linked
     if link is not None:
-        changed = add_role(changed, make_link_role(link, signing.identity.cluster))
+        updated = add_role(updated, make_link_role(link, signing.identity.cluster))
         linked = linked if root is None else add_linked_root(draft, link, root)
-    if (changed, linked) == (member, draft.linked):
+    if (updated, linked) == (member, draft.linked):
         signing.restore_missing()
         assert isinstance(current.body, Roster)
-        if (get_valid_member(known, current.body, name), current.body.linked) != (changed, linked):
+        if (get_valid_member(catalog, current.body, name), current.body.linked) != (
+            updated,
+            linked,
+        ):
             raise signing.make_waiting_error(draft)
         return draft, False
     draft = replace(draft, linked=linked)
-    return sign_member_changes(signing, current, draft, {name: changed}), True
+    return sign_member_changes(signing, current, draft, {name: updated}), True
 
 
 def add_linked_root(draft: Roster, cluster: str, root: str) -> tuple[LinkedCluster, ...]:
-    """The linked clusters with the root of one; UsageError where that can be no fingerprint."""
-    plain = normalize_fingerprint(root)
-    if not re.fullmatch(r"[a-z2-7]{26}", plain):
+    """Return a roster's linked clusters with one cluster's root fingerprint added or replaced.
+
+    Args:
+        draft: The roster being edited.
+        cluster: The address of the linked cluster.
+        root: The root fingerprint of that cluster's network.
+
+    Raises:
+        UsageError: `root` is not a valid fingerprint.
+    """
+    fingerprint = normalize_fingerprint(root)
+    if not re.fullmatch(r"[a-z2-7]{26}", fingerprint):
         raise UsageError(
-            f"{root!r} is no fingerprint of a network; `peer network show` of {cluster} has it"
+            f"invalid root fingerprint {root!r}; get it from `peer network show` in {cluster}"
         )
-    roots = {one.cluster: one.root for one in draft.linked or ()} | {cluster: plain}
-    return tuple(LinkedCluster(cluster=one, root=root) for one, root in sorted(roots.items()))
+    roots = {link.cluster: link.root for link in draft.linked or ()} | {cluster: fingerprint}
+    return tuple(LinkedCluster(cluster=name, root=root) for name, root in sorted(roots.items()))
 
 
 def unlink_cluster(signing: SigningSession, cluster: str) -> tuple[list[str], bool]:
-    """Let nobody bring knowledge from a cluster; (who could, whether that changed anything)."""
+    """Sign a roster in which no member may forward knowledge from `cluster` any more.
+
+    Returns:
+        The names of the members that lost the role, and whether there were any.
+    """
     role = make_link_role(cluster, signing.identity.cluster)
-    return _change_roles(signing, lambda one: remove_role(one, role), unlinked=cluster)
+    return _change_roles(signing, lambda member: remove_role(member, role), unlinked=cluster)
 
 
 def update_squad(
     signing: SigningSession, squad: str, member_names: Collection[str], *, add: bool
 ) -> tuple[list[str], bool]:
-    """Members join a squad or leave it; (for whom that is new, whether it is for anybody)."""
+    """Sign a roster that adds members to a squad or removes them from it.
+
+    Args:
+        signing: The steward's session.
+        squad: The squad's name.
+        member_names: The short names of the members.
+        add: True to add them, False to remove them.
+
+    Returns:
+        The names of the members whose roles changed, and whether there were any.
+
+    Raises:
+        NotFoundError: A peer to add is not an active member.
+    """
     role = make_squad_role(squad)
     _, draft = get_roster_and_draft(signing, signing.load_catalog())
-    known = {one.name for one in draft.members if one.active}
-    if add and (strange := sorted({*member_names} - known)):
-        raise NotFoundError(f"no {strange[0]} is a member here; `peer network show` lists them")
+    active_names = {member.name for member in draft.members if member.active}
+    if add and (unknown := sorted({*member_names} - active_names)):
+        raise NotFoundError(
+            f"{unknown[0]} is not a member of this cluster; list the members with `peer network "
+            "show`"
+        )
     change = add_role if add else remove_role
     return _change_roles(
-        signing, lambda one: change(one, role) if one.name in member_names else one
+        signing, lambda member: change(member, role) if member.name in member_names else member
     )
 
 
 def _change_roles(
     signing: SigningSession, change: Callable[[Member], Member], *, unlinked: str = ""
 ) -> tuple[list[str], bool]:
-    """Sign what a change makes of the members; (who is another one then, whether any is)."""
+    """Sign the result of applying `change` to every member; return the changed names and a flag."""
     current, draft = get_roster_and_draft(signing, signing.load_catalog())
-    changed = {one.name: new for one in draft.members if (new := change(one)) != one}
+    changed = {
+        member.name: updated for member in draft.members if (updated := change(member)) != member
+    }
     if changed:
-        left = tuple(one for one in draft.linked or () if one.cluster != unlinked)
-        sign_member_changes(signing, current, replace(draft, linked=left or None), changed)
+        links = tuple(link for link in draft.linked or () if link.cluster != unlinked)
+        sign_member_changes(signing, current, replace(draft, linked=links or None), changed)
     else:
         signing.restore_missing()
         assert isinstance(current.body, Roster)
-        if any(change(one) != one for one in current.body.members):
+        if any(change(member) != member for member in current.body.members):
             raise signing.make_waiting_error(draft)
     return list(changed), bool(changed)
 
 
 def get_valid_member(catalog: DocumentCatalog, roster: Roster, name: str) -> Member | None:
-    """The member of that name, whose revoked keys vouch for nobody."""
+    """Return a roster entry with its revoked keys marked as compromised, or None.
+
+    Args:
+        catalog: The verified documents, which include the revocations.
+        roster: The roster to search.
+        name: The member's short name.
+    """
     return apply_revocations(catalog.trust, roster).get_member(name)
 
 
@@ -185,21 +254,39 @@ def sign_member_changes(
     draft: Roster,
     changed: Mapping[str, Member | None],
 ) -> Roster:
-    """The next members' list: `draft` with these in place of who has the name; None: nobody."""
+    """Sign and return the next roster, with some members added, replaced or removed.
+
+    Args:
+        signing: The steward's session.
+        current: The effective roster document.
+        draft: The roster to start from.
+        changed: The new entry for each name, or None to remove the member.
+    """
     members = {member.name: member for member in draft.members if member.name not in changed}
     members |= {name: member for name, member in changed.items() if member is not None}
     return sign_next_roster(
-        signing, current, draft, members=tuple(one for _, one in sorted(members.items()))
+        signing, current, draft, members=tuple(member for _, member in sorted(members.items()))
     )
 
 
 def sign_next_roster(
     signing: SigningSession, current: StewardDocument, draft: Roster, **changes: Any
 ) -> Roster:
-    """The members' list after the `current` one: `draft` with these changes."""
+    """Sign and return the roster version that follows `current`.
+
+    Args:
+        signing: The steward's session.
+        current: The effective roster document.
+        draft: The roster to start from.
+        **changes: Roster fields to replace.
+
+    Raises:
+        UsageError: The current roster has fields that this release does not know.
+        WaitingError: Other stewards must also sign.
+    """
     if verify.has_unknown_fields(current):
         raise UsageError(
-            "a newer version wrote the members' list; upgrade soma-network before you change it"
+            "the roster was written by a newer release; upgrade soma-network before changing it"
         )
     version, prev = signing.get_next_version(current)
     body = replace(
@@ -216,21 +303,22 @@ def sign_next_roster(
 def _check_name_distinct(
     name: str, roster: Roster, confirm_similar_name: Callable[[str], bool]
 ) -> None:
-    """HumanNeededError where a person says that a new name is too much like another one."""
+    """Raise HumanNeededError if the user rejects a name that looks like an existing member's."""
     for member in roster.members:
         if names.are_confusable(name, member.name) and not confirm_similar_name(member.name):
             raise HumanNeededError(
-                f"{name} was not admitted; let it join under a name that nobody takes for"
-                f" {member.name}"
+                f"{name} was not admitted because it looks like {member.name}; join with a "
+                "different name"
             )
 
 
 def _is_local_key(signing: SigningSession, key: str) -> bool:
+    """Return whether a key belongs to a peer of this network in the steward's own home."""
     network = signing.identity.network
     return any(
-        key == i.key or key in keys.list_public_keys(folder)
-        for folder, i in list_identities(signing.home, "peers")
-        if i.network == network
+        key == identity.key or key in keys.list_public_keys(folder)
+        for folder, identity in list_identities(signing.home, "peers")
+        if identity.network == network
     )
 
 
@@ -242,169 +330,210 @@ def _check_key_confirmed(
     confirm: Callable[[str], bool],
     extra_options: str,
 ) -> None:
-    """HumanNeededError where no person has vouched for the card's key, nor may another key."""
+    """Raise HumanNeededError unless the card's key is local, endorsed or confirmed by the user."""
     if key_change != "reuse" and member is not None and member.get_key_state(card.key) == "active":
-        return  # it admits nobody
-    vouched = key_change in (None, "rekey") and _is_endorsed_by_active_key(member, card)
-    if _is_local_key(signing, card.key) or (vouched and key_change == "rekey"):
+        return  # The key is already admitted.
+    endorsed = key_change in (None, "rekey") and _is_endorsed_by_active_key(member, card)
+    if _is_local_key(signing, card.key) or (endorsed and key_change == "rekey"):
         return
-    shown = format_key_fingerprint(card.key)
-    if not confirm(shown):
-        if key_change is None and not vouched and _has_different_key(member, card):
+    fingerprint = format_key_fingerprint(card.key)
+    if not confirm(fingerprint):
+        if key_change is None and not endorsed and _has_different_key(member, card):
             raise HumanNeededError(_describe_key_conflict(card))
         raise _make_unconfirmed_error(
             card.name,
-            shown,
-            vouched,
+            fingerprint,
+            endorsed,
             f"{extra_options} --{key_change}" if key_change else extra_options,
         )
 
 
 def _has_different_key(member: Member | None, card: Card) -> bool:
-    """Whether the name is in use with another key than the card's."""
+    """Return whether an active member has the card's name but has never had its key."""
     return member is not None and member.active and member.get_key_state(card.key) is None
 
 
 def _describe_key_conflict(card: Card) -> str:
-    """What only a person knows where a name in use gets another key, each with its command."""
+    """Explain that the name has another key, and give the command for each possible cause."""
     name = card.name
-    shown = format_key_fingerprint(card.key)
+    fingerprint = format_key_fingerprint(card.key)
     return (
-        f"{name} is admitted with another key than {shown}; ask its owner. If the home was lost,"
-        f" run `peer admit {name} --rekey --fingerprint {shown}`; if it is another peer, with"
-        " --reuse in place of --rekey"
+        f"{name} is already admitted with a key other than {fingerprint}; ask its owner why. If "
+        f"its home was lost, run `peer admit {name} --rekey --fingerprint {fingerprint}`; if this "
+        "is a different peer, use --reuse instead of --rekey"
     )
 
 
 def _is_endorsed_by_active_key(member: Member | None, card: Card) -> bool:
-    """Whether a key with which the member may act now says that the card's key follows it."""
-    former = find_predecessor_key(card)
-    return former is not None and member is not None and member.get_key_state(former) == "active"
+    """Return whether the member's active key has signed the card's key as its successor."""
+    predecessor = find_predecessor_key(card)
+    return (
+        predecessor is not None
+        and member is not None
+        and member.get_key_state(predecessor) == "active"
+    )
 
 
 def _make_unconfirmed_error(
     name: str, fingerprint: str, endorsed: bool, options: str
 ) -> HumanNeededError:
+    """Build the error that tells the steward how to confirm a key."""
     if endorsed:
         return HumanNeededError(
-            f"{name} asks for the key {fingerprint}, and its present key vouches for that;"
-            f" if its owner wants it, run `peer admit {name} --rekey`"
+            f"{name} has requested the new key {fingerprint}, endorsed by its current key; if its "
+            f"owner intended this, run `peer admit {name} --rekey`"
         )
     return HumanNeededError(
-        f"the key of {name} is not of this home; compare {fingerprint} with its owner,"
-        f" then run `peer admit {name}{options} --fingerprint {fingerprint}`"
+        f"the key of {name} is not from this home; confirm the fingerprint {fingerprint} with its "
+        f"owner, then run `peer admit {name}{options} --fingerprint {fingerprint}`"
     )
 
 
 def apply_card(member: Member | None, card: Card, key_change: KeyChange) -> Member:
-    """The member with the card's key, as far as it has it not."""
+    """Return a roster entry in which the key on a peer's card is the active key.
+
+    Args:
+        member: The existing entry, or None for a new member.
+        card: The peer's verified card.
+        key_change: Why the key is replaced, which decides the fate of the old keys and roles.
+
+    Raises:
+        UsageError: The name has another active key and no reason was given, the card's key was
+            retired or revoked, or the member has had too many keys.
+    """
     if member is None:
         return Member(name=card.name, keys=(_make_member_key(card),))
     if member.get_key_state(card.key) == "active":
-        kept = compromise_former_keys(member) if key_change == "compromised" else member
-        return _update_encryption_key(kept, card)
+        updated = compromise_former_keys(member) if key_change == "compromised" else member
+        return _update_encryption_key(updated, card)
     if key_change is None and _is_endorsed_by_active_key(member, card):
         key_change = "rekey"
     return _replace_key(member, card, key_change)
 
 
 def compromise_former_keys(member: Member) -> Member:
-    """Nothing counts any more that a former key signs."""
+    """Return the member with all of its inactive keys marked as compromised.
+
+    Raises:
+        UsageError: The member has only ever had one key.
+    """
     if len(member.keys) == 1:
         raise UsageError(
-            f"{member.name} never had another key than the one that it works with; let it ask for"
-            f" one: `peer rekey --as {member.name} --compromised`"
+            f"{member.name} has no earlier key to mark as compromised; have it request a new key "
+            f"with `peer rekey --as {member.name} --compromised`"
         )
-    lost = [
-        known if known.state == "active" else replace(known, state="compromised")
-        for known in member.keys
+    entries = [
+        entry if entry.state == "active" else replace(entry, state="compromised")
+        for entry in member.keys
     ]
-    return replace(member, keys=tuple(lost))
+    return replace(member, keys=tuple(entries))
 
 
 def _update_encryption_key(member: Member, card: Card) -> Member:
-    """The member with the encryption key of its card, which the key that is admitted signed."""
+    """Return the member with the encryption key from its card, which its admitted key signed."""
     if card.encryption is None:
         return member
-    known = [_make_member_key(card) if one.key == card.key else one for one in member.keys]
-    return replace(member, keys=tuple(known))
+    entries = [_make_member_key(card) if entry.key == card.key else entry for entry in member.keys]
+    return replace(member, keys=tuple(entries))
 
 
 def _make_member_key(card: Card) -> MemberKey:
-    """The card's key as one to act with from now on, and to encrypt for."""
+    """Return an active roster key with the card's signing and encryption keys."""
     return MemberKey(key=card.key, encryption=card.encryption)
 
 
 def _replace_key(member: Member, card: Card, change: KeyChange) -> Member:
+    """Return the member with the card's key active and the old keys retired or compromised."""
     name = card.name
     if change is None and member.active:
         raise UsageError(_describe_key_conflict(card))
     if member.get_key_state(card.key) is not None:
         raise UsageError(
-            f"the key of {name} was retired or revoked, and never counts again; it needs a new one:"
-            f" `peer rekey --as {name}`, then `peer admit {name} --rekey`"
+            f"the key of {name} was retired or revoked and cannot be reused; run `peer rekey --as "
+            f"{name}`, then `peer admit {name} --rekey`"
         )
     if len(member.keys) >= limits.member_keys_max:
-        raise UsageError(f"{name} has had {len(member.keys)} keys; let it join under another name")
+        raise UsageError(
+            f"{name} has reached the limit of {len(member.keys)} keys; have it join under another "
+            "name"
+        )
     if change == "rekey":
-        # What was signed before still counts; nothing is active but the new key.
-        old = [replace(k, state="retired") if k.state == "active" else k for k in member.keys]
+        # Earlier signatures stay valid, but only the new key is active.
+        old_keys = [
+            replace(entry, state="retired") if entry.state == "active" else entry
+            for entry in member.keys
+        ]
     else:
-        # What somebody else signs from now on must not pass as the new holder's.
-        old = [replace(known, state="compromised") for known in member.keys]
-    if change in (None, "reuse"):  # another holder begins without the rights of the former one
+        # Whoever has the old keys must not be able to pose as the new owner.
+        old_keys = [replace(entry, state="compromised") for entry in member.keys]
+    if change in (None, "reuse"):  # A new owner does not inherit the previous owner's roles.
         member = replace(member, roles=(), reused=member.reused + 1)
-    return replace(member, keys=(*old, _make_member_key(card)))
+    return replace(member, keys=(*old_keys, _make_member_key(card)))
 
 
 def add_role(member: Member, role: str) -> Member:
-    """The member with one more role; UsageError where it has too many."""
+    """Return a copy of a roster entry with a role added.
+
+    Raises:
+        UsageError: The member would have too many roles.
+    """
     roles = tuple(dict.fromkeys((*member.roles, role)))
     if len(roles) > limits.member_roles_max:
-        raise UsageError(f"{member.name} has {len(member.roles)} roles; let another peer do that")
+        raise UsageError(
+            f"{member.name} has reached the limit of {len(member.roles)} roles; give the role to "
+            "another peer"
+        )
     return replace(member, roles=roles)
 
 
 def remove_role(member: Member, role: str) -> Member:
-    """The member without a role."""
-    return replace(member, roles=tuple(one for one in member.roles if one != role))
+    """Return a copy of a roster entry with a role removed."""
+    return replace(member, roles=tuple(existing for existing in member.roles if existing != role))
 
 
 def make_squad_role(squad: str) -> str:
-    """The role of who is in a squad; UsageError where it can have no such name."""
+    """Return the roster role that marks a member as part of a squad.
+
+    Raises:
+        UsageError: The squad name is invalid.
+    """
     try:
         return SQUAD_ROLE_PREFIX + names.check_name(squad)
     except RuleError as error:
-        raise UsageError(f"{squad!r} can be no squad: {error.reason}") from error
+        raise UsageError(f"invalid squad name {squad!r}: {error.reason}") from error
 
 
 def make_link_role(cluster: str, local_cluster: str) -> str:
-    """The role of who may bring what a cluster knows into its own; UsageError where none may."""
+    """Return the roster role that lets a member forward knowledge from `cluster`.
+
+    Raises:
+        UsageError: The cluster address is invalid, too long, or the same as `local_cluster`.
+    """
     try:
         names.check_cluster(cluster)
     except RuleError as error:
-        raise UsageError(f"{cluster!r} can be no cluster: {error.reason}") from error
+        raise UsageError(f"invalid cluster name {cluster!r}: {error.reason}") from error
     if cluster == local_cluster:
-        raise UsageError(f"{cluster} is this cluster itself; name the other one")
+        raise UsageError(f"{cluster} is the local cluster; specify the cluster to link to")
     if len(role := LINK_ROLE_PREFIX + cluster) > limits.word_chars_max:
-        longest = limits.word_chars_max - len(LINK_ROLE_PREFIX)
+        max_chars = limits.word_chars_max - len(LINK_ROLE_PREFIX)
         raise UsageError(
-            f"{cluster} cannot be linked: its name is longer than {longest} characters"
+            f"{cluster} cannot be linked: its name is longer than {max_chars} characters"
         )
     return role
 
 
 def _check_steward_exists(catalog: DocumentCatalog, cluster: str, name: str) -> None:
-    """UsageError where no steward of the root, or of a delegation in force, has this name."""
+    """Raise UsageError unless the root or an effective delegation names this steward."""
     if name not in _list_steward_names(catalog, cluster):
         raise UsageError(
-            f"no steward is called {name}; a mailbox has the name of its steward, as"
-            " `peer network show` lists them"
+            f"there is no steward named {name}; a mailbox must have the name of a steward listed "
+            "by `peer network show`"
         )
 
 
 def _list_steward_names(catalog: DocumentCatalog, cluster: str) -> set[str]:
-    """The names of the stewards who have a say in a cluster."""
+    """Return the names of the stewards whose authority covers a cluster."""
     keys = [
         key
         for grant in catalog.trust.grants

@@ -1,7 +1,8 @@
-"""Who has joined and waits for a steward: keys on cards in the shared folder that no roster names.
+"""List the peers that have joined and are waiting for a steward to admit them.
 
-Anybody who can write there can ask under any name. So a card is told with its fingerprint, which a
-person compares with what the owner says, and of a crowd of them only the first are looked at.
+An applicant is a card in the shared folder whose key is not in the roster. Anyone with write access
+can apply under any name, so each applicant is listed with a fingerprint to confirm with its owner,
+and the number of cards examined is limited.
 """
 
 from __future__ import annotations
@@ -23,7 +24,14 @@ MAX_APPLICANTS = 50
 
 @record
 class Applicant:
-    """`member`: the name has another key already; `at` is the time on the card, ms."""
+    """A peer that is waiting to be admitted.
+
+    Attributes:
+        name: The name that it applied under.
+        fingerprint: The fingerprint of its key.
+        member: Whether the roster already lists this name with a different key.
+        at: The time on its card, in milliseconds since the Unix epoch.
+    """
 
     name: str
     fingerprint: str
@@ -32,14 +40,23 @@ class Applicant:
 
     @property
     def command(self) -> str:
-        """What a steward types once the owner has read out the same fingerprint."""
-        more = " --rekey" if self.member else ""
-        return f"peer admit {self.name}{more} --fingerprint {self.fingerprint}"
+        """The command that admits this peer, once its owner has confirmed the fingerprint."""
+        rekey_option = " --rekey" if self.member else ""
+        return f"peer admit {self.name}{rekey_option} --fingerprint {self.fingerprint}"
 
 
 def list_applicants(share: Share, identity: Identity, roster: Roster) -> list[Applicant]:
-    """By name; ShareError where the folder cannot be read."""
-    known = {member.name: {key.key for key in member.keys} for member in roster.members}
+    """Return up to `MAX_APPLICANTS` peers that are waiting for admission, sorted by name.
+
+    Args:
+        share: The shared folder.
+        identity: A local identity, which gives the network and cluster.
+        roster: The cluster's effective roster.
+
+    Raises:
+        ShareError: The shared folder cannot be read.
+    """
+    keys_by_name = {member.name: {key.key for key in member.keys} for member in roster.members}
     try:
         names = [
             name
@@ -49,21 +66,24 @@ def list_applicants(share: Share, identity: Identity, roster: Roster) -> list[Ap
     except MissingError:
         return []
     cards = share.read_many([layout.card_path(name) for name in names], limits.document_bytes_max)
-    found: list[Applicant] = []
+    applicants: list[Applicant] = []
     for name, data in zip(names, cards, strict=True):
-        if not isinstance(data, bytes) or _read_unverified_key(data) in known.get(name, ()):
+        if not isinstance(data, bytes) or _read_unverified_key(data) in keys_by_name.get(name, ()):
             continue
         try:
             card = verify_card(data, identity.network, name, identity.cluster)
         except RuleError:
-            continue  # nobody who could be admitted
-        found.append(Applicant(name, format_key_fingerprint(card.key), name in known, card.at))
-        if len(found) == MAX_APPLICANTS:
+            continue  # An invalid card cannot be admitted.
+        applicants.append(
+            Applicant(name, format_key_fingerprint(card.key), name in keys_by_name, card.at)
+        )
+        if len(applicants) == MAX_APPLICANTS:
             break
-    return found
+    return applicants
 
 
 def _is_valid_name(name: str) -> bool:
+    """Return whether a directory name is a valid peer name."""
     try:
         return bool(check_name(name))
     except RuleError:
@@ -71,6 +91,7 @@ def _is_valid_name(name: str) -> bool:
 
 
 def _read_unverified_key(data: bytes) -> object:
+    """Return the key that a card claims, without verifying it, or None if it is malformed."""
     try:
         return canonical.decode(data)["signed"]["key"]
     except (RuleError, KeyError, TypeError):

@@ -1,8 +1,11 @@
-"""What a steward knows: every document of home and share that verifies, and what waits there.
+"""Build a steward's view of all valid documents and of those that still need signatures.
 
-Rules: all is read, however much it is, one file after the other (`cache`), so that nobody's crowd
-keeps others from signing; what says who may sign comes first, until nothing new follows from it.
-Of what waits for more signatures each delegated steward has a quota (`quotas`).
+Every file in the steward's archive and the shared folder is read, one at a time and in bounded
+memory (`document_cache`), so that a flood from one steward cannot keep others from signing.
+Documents that change trust are evaluated first, until no more become valid.
+
+A *part* is a copy of a document with only some of the required signatures. Each delegated steward's
+parts are subject to a quota (`peer.governance.quotas`).
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ from soma_registry.interface import Share
 
 
 class _MergedParts(NamedTuple):
-    """What is signed by some who may and is not known as it is, put together."""
+    """Merged parts, split into those that lack signatures and those ready to be published."""
 
     incomplete: list[StewardDocument]
     ready: list[StewardDocument]
@@ -57,11 +60,16 @@ class _MergedParts(NamedTuple):
 
 @record
 class DocumentCatalog:
-    """What a steward knows: every document that verified, and what is in force of them.
+    """All verified steward documents available to a steward, and which of them are effective.
 
-    `files`: everything that can be read, documents and parts of them. `hearsay`: halts and pauses
-    that only former rights bear out, and that this steward never saw while they did: maybe peers
-    obey them, so that they can be lifted, but nobody may sign them again for that.
+    Attributes:
+        documents: The verified documents, by digest.
+        effective: The documents that are effective now.
+        files: Every readable file, including partially signed documents.
+        cache: The bytes of those files.
+        unconfirmed_halts: The digests of halts and pauses whose signers are no longer authorized,
+            and that this steward did not see while they were. Peers may be obeying them, so they
+            can be lifted, but they are never re-signed.
     """
 
     documents: VerifiedDocuments
@@ -75,72 +83,83 @@ class DocumentCatalog:
 
     @property
     def trust(self) -> Trust:
-        """Who may sign what now."""
+        """The stewards' current signing permissions."""
         return self.effective.trust
 
     @property
     def incomplete(self) -> list[StewardDocument]:
-        """Documents that too few have signed yet, each as far as it is signed."""
+        """The documents that still need more signatures, each with those collected so far."""
         return self.list_incomplete_under(self.trust)
 
     def list_incomplete_under(self, trust: Trust) -> list[StewardDocument]:
-        """The same as `trust` would have it, which is not in force yet.
+        """Return the documents that need more signatures under `trust`, which may be a future one.
 
-        Whoever can write the shared folder can name any key in a root: one that nobody of the root
-        before it has signed is nobody's proposal.
+        A new root is listed only if a steward of the previous root has signed it, because anyone
+        with write access can put any key into a root.
         """
         return self._get_merged_parts(trust).incomplete
 
     @property
     def ready(self) -> list[StewardDocument]:
-        """Documents whose parts are enough, and which nobody has put together yet."""
+        """The documents that have enough signatures in separate parts but are not assembled yet."""
         return self._get_merged_parts(self.trust).ready
 
     def get_effective(self, type_: str, scope: str) -> StewardDocument | None:
-        """What is in force of a type and scope, or None."""
+        """Return the effective document of a type and scope, or None if there is none."""
         digest = self.effective.newest.get((type_, scope))
         return None if digest is None else self.documents[digest]
 
     def iter_cluster_documents(self, cluster: str) -> Iterator[StewardDocument]:
-        """What was signed for all of a cluster."""
-        held = self.documents.list_summaries()
-        return (self.documents[one.digest] for one in held if scope_contains(one.scope, cluster))
+        """Iterate over the verified documents whose scope covers a whole cluster."""
+        summaries = self.documents.list_summaries()
+        return (
+            self.documents[summary.digest]
+            for summary in summaries
+            if scope_contains(summary.scope, cluster)
+        )
 
     def _get_merged_parts(self, trust: Trust) -> _MergedParts:
-        found = self._merged_by_trust.get(trust)
-        if found is None:
-            found = self._merged_by_trust[trust] = _classify_parts(self, trust)
-        return found
+        """Return the merged parts under `trust`, using a cache."""
+        merged = self._merged_by_trust.get(trust)
+        if merged is None:
+            merged = self._merged_by_trust[trust] = _classify_parts(self, trust)
+        return merged
 
 
 def _classify_parts(catalog: DocumentCatalog, trust: Trust) -> _MergedParts:
-    found = _MergedParts([], [])
+    """Merge all parts and sort the relevant ones into incomplete and ready documents."""
+    merged = _MergedParts([], [])
     quota = StewardQuota(trust)
-    signed = {one.digest: one.keys for one in catalog.documents.list_summaries()}
+    keys_by_digest = {
+        summary.digest: summary.keys for summary in catalog.documents.list_summaries()
+    }
     for part in _merge_parts(catalog, trust):
-        lacks = not _is_complete(part, trust)
-        if lacks:
-            of_interest = part.type != ROOT or any(
+        is_incomplete = not _is_complete(part, trust)
+        if is_incomplete:
+            is_relevant = part.type != ROOT or any(
                 trust.may_sign("root", "*", key) for key in part.keys
             )
         else:
-            of_interest = part.keys != signed.get(part.digest)
-        if of_interest and quota.try_charge(part.keys, len(part.data)):
-            (found.incomplete if lacks else found.ready).append(part)
-    found.incomplete.sort(key=signing_order_key)
-    found.ready.sort(key=signing_order_key)
-    return found
+            is_relevant = part.keys != keys_by_digest.get(part.digest)
+        if is_relevant and quota.try_charge(part.keys, len(part.data)):
+            (merged.incomplete if is_incomplete else merged.ready).append(part)
+    merged.incomplete.sort(key=signing_order_key)
+    merged.ready.sort(key=signing_order_key)
+    return merged
 
 
 def _merge_parts(catalog: DocumentCatalog, trust: Trust) -> Iterator[StewardDocument]:
-    """What is signed by some who may; also what was enough under a former root."""
-    sure = catalog.documents.get_files_verified_under(trust)
+    """Yield each document with all its authorized signatures, even those from earlier roots."""
+    verified_files = catalog.documents.get_files_verified_under(trust)
     by_digest: dict[str, dict[bytes, None]] = {}
     for file in catalog.files:
-        if file.key not in sure and (part := _try_open_part(catalog, file.key, trust)) is not None:
+        if (
+            file.key not in verified_files
+            and (part := _try_open_part(catalog, file.key, trust)) is not None
+        ):
             by_digest.setdefault(part.digest, {})[file.key] = None
     for file in catalog.files:
-        if file.key in sure and file.digest in by_digest:
+        if file.key in verified_files and file.digest in by_digest:
             by_digest[file.digest][file.key] = None
     for files in by_digest.values():
         parts = [part for key in files if (part := _try_open_part(catalog, key, trust)) is not None]
@@ -153,9 +172,10 @@ def _merge_parts(catalog: DocumentCatalog, trust: Trust) -> Iterator[StewardDocu
 def _try_open_part(
     catalog: DocumentCatalog, file_key: bytes, trust: Trust
 ) -> StewardDocument | None:
+    """Verify a cached file as a part, or return None if it is invalid or gone."""
     try:
         return verify_partial_document(catalog.cache.read(file_key), trust)
-    except (RuleError, ShareUnavailableError):  # a part that is complete meanwhile goes
+    except (RuleError, ShareUnavailableError):  # Parts are deleted once their document is complete.
         return None
 
 
@@ -166,127 +186,144 @@ def build_catalog(
     now_ms: int,
     files: Iterable[bytes] = (),
 ) -> DocumentCatalog:
-    """Every valid document of home, shared folder and `files`; `first`: root version 1.
+    """Verify all steward documents in an archive, the shared folder and extra files.
 
-    None: the shared folder is out of reach. What a steward's home keeps was verified when it came
-    there, maybe under a root that is over.
+    Args:
+        archived: The steward's own copies. They were verified when they were stored, so they are
+            accepted even if the root of that time has been replaced.
+        share: The shared folder, or None if it is unavailable.
+        first_root: Version 1 of the network's root.
+        now_ms: The wall-clock time.
+        files: Documents that arrived by other means, such as a USB stick.
     """
     cache = DocumentCache()
     paths = iter(()) if share is None else steward_documents.iter_document_paths(share)
-    own = cache.add(first_root.data)
-    assert own is not None
-    mine = {file.key: file for data in archived if (file := cache.add(data)) is not None}
-    others = {
+    root_file = cache.add(first_root.data)
+    assert root_file is not None
+    archived_files = {file.key: file for data in archived if (file := cache.add(data)) is not None}
+    shared_files = {
         file.key: file
         for file in (*_cache_shared_files(share, paths, cache), *_cache_files(files, cache))
     }
-    found = VerifiedDocuments(cache)
-    found.put(
+    documents = VerifiedDocuments(cache)
+    documents.put(
         first_root,
-        own,
+        root_file,
         build_root_trust(first_root.digest, _get_root_body(first_root), first_root.digest),
     )
-    left = sorted(
-        (file for file in {**mine, **others}.values() if file.changes_trust),
+    trust_files = sorted(
+        (file for file in {**archived_files, **shared_files}.values() if file.changes_trust),
         key=lambda file: (file.rank, file.version, file.digest, file.key),
     )
-    while True:  # once for each root, and for each delegation that hangs on another
-        ruling = _compute_effective(found, first_root.digest, now_ms)
-        fresh = _add_next_trust_documents(found, left, ruling.trust)
-        if not fresh:
+    while True:  # One round per root and per level of delegation.
+        effective = _compute_effective(documents, first_root.digest, now_ms)
+        added = _add_next_trust_documents(documents, trust_files, effective.trust)
+        if not added:
             break
-        left = [file for file in left if file.key not in fresh]
-    new = sorted((file for file in others.values() if file.key not in mine), key=_file_sort_key)
-    for file in new:
-        _add_if_valid(found, file, ruling.trust)
-    former = list_former_trusts(found, ruling)
-    # All that hold come first: of what was signed again both forms may be kept.
-    for file in [file for file in mine.values() if not _add_if_valid(found, file, ruling.trust)]:
-        _add_if_formerly_valid(found, file, former)
-    sure = found.keys() | set()
-    for file in new:
-        if file.is_halt:  # peers that saw it obey it, whatever became of who signed it
-            _add_if_formerly_valid(found, file, former)
-    ruling = _compute_effective(found, first_root.digest, now_ms)
-    waiting = (
+        trust_files = [file for file in trust_files if file.key not in added]
+    new_files = sorted(
+        (file for file in shared_files.values() if file.key not in archived_files),
+        key=_file_sort_key,
+    )
+    for file in new_files:
+        _add_if_valid(documents, file, effective.trust)
+    former_trusts = list_former_trusts(documents, effective)
+    # Valid copies go first, because a re-signed document may be archived in both forms.
+    for file in [
+        file
+        for file in archived_files.values()
+        if not _add_if_valid(documents, file, effective.trust)
+    ]:
+        _add_if_formerly_valid(documents, file, former_trusts)
+    confirmed = documents.keys() | set()
+    for file in new_files:
+        if file.is_halt:  # Peers that saw a halt obey it even after its signer lost authority.
+            _add_if_formerly_valid(documents, file, former_trusts)
+    effective = _compute_effective(documents, first_root.digest, now_ms)
+    part_files = (
         ()
         if share is None
         else _cache_shared_files(share, steward_documents.iter_partial_document_paths(share), cache)
     )
-    every = (*others.values(), *mine.values(), *waiting)
-    return DocumentCatalog(found, ruling, every, cache, frozenset(found.keys() - sure))
+    all_files = (*shared_files.values(), *archived_files.values(), *part_files)
+    return DocumentCatalog(
+        documents, effective, all_files, cache, frozenset(documents.keys() - confirmed)
+    )
 
 
 def _file_sort_key(file: CachedFile) -> tuple[str, bytes]:
+    """Order files deterministically by their claimed digest and content hash."""
     return file.digest, file.key
 
 
 def _cache_shared_files(
     share: Share | None, paths: Iterable[str], cache: DocumentCache
 ) -> Iterator[CachedFile]:
-    """What can be read of these files and is of a known type, valid or not."""
+    """Add the readable files of a known document type to the cache, without verifying them."""
     for path in paths:
         assert share is not None
-        again: Callable[[], bytes] = partial(steward_documents.fetch_document, share, path)
+        reload: Callable[[], bytes] = partial(steward_documents.fetch_document, share, path)
         with suppress(ShareError):
-            file = cache.add(again(), again)
+            file = cache.add(reload(), reload)
             if file is not None:
                 yield file
 
 
 def _cache_files(files: Iterable[bytes], cache: DocumentCache) -> Iterator[CachedFile]:
+    """Add the given files to the cache, skipping those of no known document type."""
     return (file for data in files if (file := cache.add(data)) is not None)
 
 
 def _compute_effective(
     documents: VerifiedDocuments, network: str, now_ms: int
 ) -> EffectiveDocuments:
-    ruling = compute_effective_documents(network, documents.list_summaries(), now_ms)
-    assert ruling is not None
-    return ruling
+    """Compute the effective documents among those verified so far."""
+    effective = compute_effective_documents(network, documents.list_summaries(), now_ms)
+    assert effective is not None
+    return effective
 
 
 def _add_next_trust_documents(
     documents: VerifiedDocuments, remaining: Iterable[CachedFile], trust: Trust
 ) -> set[bytes]:
-    """The next root; else the delegations that hold; else revocations, those of the root's first.
+    """Add the next root, or else all valid delegations, or else revocations; return their files.
 
-    Those of one kind are weighed together: neither is worth less because another was read first.
-    Returns the files that are known now.
+    Documents signed by the root's stewards go before the others. Documents of one type are added
+    together, so the result does not depend on the order of reading.
     """
-    of_root = {key for one in trust.grants if not one.depth for key in one.keys}
-    opened: dict[bytes, CachedFile] = {}
-    firm: set[bytes] = set()
+    root_keys = {key for grant in trust.grants if not grant.depth for key in grant.keys}
+    valid: dict[bytes, CachedFile] = {}
+    signed_by_root: set[bytes] = set()
     rank = None
     for file in remaining:
-        if opened and file.rank != rank:
+        if valid and file.rank != rank:
             break
         try:
             document = verify_document(documents.cache.read(file.key), trust)
         except RuleError:
-            continue  # peers quarantine and report it; a steward only must not build on it
+            continue  # Peers quarantine and report invalid files; a steward only skips them.
         rank = file.rank
-        opened[file.key] = file
-        if of_root.issuperset(document.keys):
-            firm.add(file.key)
+        valid[file.key] = file
+        if root_keys.issuperset(document.keys):
+            signed_by_root.add(file.key)
         if document.type == ROOT:
             break
-    chosen = firm or opened.keys()
+    chosen = signed_by_root or valid.keys()
     for key in chosen:
         document = verify_document(documents.cache.read(key), trust)
         if document.digest not in documents:
-            documents.put(document, opened[key], trust)
+            documents.put(document, valid[key], trust)
     return set(chosen)
 
 
 def _add_if_valid(documents: VerifiedDocuments, file: CachedFile, trust: Trust) -> bool:
-    """Whether a document verifies under `trust`; the form with more signatures is known."""
+    """Return whether a file verifies, and add it unless a copy has at least as many signatures."""
     try:
         document = verify_document(documents.cache.read(file.key), trust)
     except RuleError:
         return False
-    known = documents.get_entry(document.digest) if document.digest in documents else None
-    if known is None or len(document.keys) > len(known.summary.keys) or file == known.file:
+    existing = documents.get_entry(document.digest) if document.digest in documents else None
+    if existing is None or len(document.keys) > len(existing.summary.keys) or file == existing.file:
         documents.put(document, file, trust)
     return True
 
@@ -294,7 +331,7 @@ def _add_if_valid(documents: VerifiedDocuments, file: CachedFile, trust: Trust) 
 def _add_if_formerly_valid(
     documents: VerifiedDocuments, file: CachedFile, former_trusts: Iterable[Trust]
 ) -> None:
-    """Know a document by what stewards could sign once, unless one is known that holds now."""
+    """Add a document that verifies under an earlier trust, unless a copy is already present."""
     if file.digest in documents:
         return
     for trust in former_trusts:
@@ -305,6 +342,7 @@ def _add_if_formerly_valid(
 
 
 def _is_complete(part: StewardDocument, trust: Trust) -> bool:
+    """Return whether a merged document has all the signatures that it needs."""
     try:
         if part.type == ROOT:
             verify_next_root(part.data, trust)
@@ -316,28 +354,29 @@ def _is_complete(part: StewardDocument, trust: Trust) -> bool:
 
 
 def signing_order_key(document: StewardDocument) -> tuple[int, str, int, str]:
-    """Roots first, then what says who may sign, then the rest."""
-    rank = {type_: place for place, type_ in enumerate(TRUST_DOCUMENT_TYPES)}
+    """Return a sort key: roots, other trust documents, the rest, then orders and decisions."""
+    rank = {type_: position for position, type_ in enumerate(TRUST_DOCUMENT_TYPES)}
     last = len(rank) + (document.type in (ORDER, DECISION))
-    place = rank.get(document.type, last)
-    return (place, document.scope, document.number, document.digest)
+    position = rank.get(document.type, last)
+    return (position, document.scope, document.number, document.digest)
 
 
 def list_former_trusts(documents: VerifiedDocuments, effective: EffectiveDocuments) -> list[Trust]:
-    """What each root of the chain let its stewards do at any time, the last root first."""
-    signed = [
-        SignedDelegation(one.body, one.keys, one.digest)
-        for one in documents.iter_by_type(DELEGATION)
-        if isinstance(one.body, Delegation)
+    """Return every permission ever granted under each root in the chain, newest root first."""
+    delegations = [
+        SignedDelegation(document.body, document.keys, document.digest)
+        for document in documents.iter_by_type(DELEGATION)
+        if isinstance(document.body, Delegation)
     ]
     network = effective.roots[0]
     trusts = [
         build_root_trust(network, _get_root_body(documents[digest]), digest)
         for digest in effective.roots
     ]
-    return [build_historical_trust(trust, signed) for trust in reversed(trusts)]
+    return [build_historical_trust(trust, delegations) for trust in reversed(trusts)]
 
 
 def _get_root_body(document: StewardDocument) -> Root:
+    """Return the body of a root document."""
     assert isinstance(document.body, Root)
     return document.body

@@ -1,23 +1,23 @@
-"""A charter as TOML, for people to edit: `render` writes a draft, `read` reads one.
+"""Convert a charter to and from the TOML draft that stewards edit.
 
-Rules: what `render` writes `read` gives back, to the last character; nothing that is written into a
-file raises anything but UsageError, which says where, and what would be right. States and verdicts
-that this version does not know are refused, and so is a budget without a time: `"aprove"` must not
-become a rule. Nothing can act on a terminal: what is not printable stands as an escape.
-Not here: signing (`charters`).
+`parse_draft` returns exactly what `render_charter` wrote. Any invalid input raises UsageError with
+the location and the expected value. Unknown states and verdicts, and budgets without a period, are
+rejected, so that a typo such as `"aprove"` cannot become a rule. Unprintable characters are
+escaped, so a draft cannot control a terminal. Signing is in `charters`.
 """
 
 from __future__ import annotations
 
 import json
 import re
-import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, fields
 from typing import Annotated, Any, Final
 
-from peer.core.validation import UNITS_MS
-from peer.stewards.describe import format_exact_duration
+import tomlkit
+from tomlkit.exceptions import TOMLKitError
+
+from peer.core.text import UNITS_MS, format_exact_duration
 from soma_protocol import limits, wire
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.governance.documents import Budget, Charter, Goal, Rule, VotableKey
@@ -32,9 +32,12 @@ _MISSING: Final = object()
 
 @record(kw_only=True)
 class CharterDraft:
-    """What a person wrote. `scope` None: the file does not say; `replaces`: the version it changes.
+    """An unsigned charter as parsed from a steward's TOML file.
 
-    None as `replaces` is whatever is the newest; 0 is none yet.
+    Attributes:
+        scope: The scope that the charter applies to, or None if the file does not say.
+        replaces: The version that the draft is based on. 0 means that no charter exists yet, and
+            None means whichever version is newest.
     """
 
     scope: Scope | None = None
@@ -47,33 +50,38 @@ class CharterDraft:
 
     @property
     def sections(self) -> dict[str, Any]:
-        """The members of a charter that it says."""
+        """The draft's content as keyword arguments for `Charter`."""
         names = ("goals", "values", "policy", "budgets", "votable")
         return {name: getattr(self, name) for name in names}
 
 
-# ------------------------------------------------------------------------------------ writing
-
-_FILE_HEADER = """\
-# The charter: what the network is for, and what agents may do. Change it, then
-#   peer charter diff FILE    says in plain words what would change
-#   peer charter sign FILE    signs it, with a steward's key
-# A missing table says nothing: what no rule forbids is free.
-"""
+_FILE_HEADER = (
+    "The charter sets the network's goals and what agents may do. Edit this file, then run:",
+    "  peer charter diff FILE    to see what would change",
+    "  peer charter sign FILE    to sign it with a steward's key",
+    "Every section is optional. Anything that no rule restricts is allowed.",
+)
 _SECTION_COMMENTS = {
-    "values": "Why: one line each.",
-    "goals": "What is wanted. Agents name a goal by its id, so keep ids as they are; what is over\n"
-    '# has state = "retired", and may say because = "…".',
-    "policy": "What agents may do. effect: send, publish … or * for any; kind: note, insight …\n"
-    "# or *; verdict: free, notice (stewards are told), approve (one must agree), forbidden.\n"
-    "# effect run: what tasks do on their machine; its kind is a method: agent, shell …\n"
-    "# Of several rules that fit the first holds.",
-    "budgets": "At most `amount` in any time of `per` (30m, 1h, 7d). what: an effect, tokens, or\n"
-    "# money in millionths of a unit.",
-    "votable": "What the peers of a cluster may agree on by votes; roster: the version that votes.",
+    "values": ("The principles that guide the agents, one line each.",),
+    "goals": (
+        "The goals. Agents refer to a goal by its id, so do not change ids. A finished goal",
+        'has state = "retired" and may give a reason with because = "…".',
+    ),
+    "policy": (
+        "Rules for agents. The first matching rule applies.",
+        "effect: send, publish, … or * for any. kind: note, insight, … or * for any.",
+        "verdict: free (allowed), notice (reported to stewards), approve (needs approval) or",
+        "forbidden. The effect run covers tasks; its kind is a method such as agent or shell.",
+    ),
+    "budgets": (
+        "Rate limits: at most `amount` in any period of length `per` (30m, 1h, 7d).",
+        "what: an effect, tokens, or money (in millionths of a currency unit).",
+    ),
+    "votable": (
+        "Settings that a cluster's peers may vote on. roster: the roster version that votes.",
+    ),
 }
-
-# What stands, as a comment, where there is none: whoever sees it knows how to write one.
+# An empty section is written as a commented-out example of its syntax.
 _EXAMPLES: Final[dict[str, dict[str, Any]]] = {
     "goals": {"id": "clean-stock", "text": "Know what we have."},
     "policy": {"effect": "publish", "kind": "insight", "verdict": "approve"},
@@ -83,144 +91,128 @@ _EXAMPLES: Final[dict[str, dict[str, Any]]] = {
 
 
 def render_charter(charter: Charter) -> str:
-    """A draft that says what a charter says."""
+    """Write a charter as a commented TOML draft that a steward can edit and sign."""
+    replaces = tomlkit.item(charter.version).comment("The version that this draft is based on.")
+    values = tomlkit.array().multiline(bool(charter.values))
+    values.extend(charter.values)
     blocks = [
-        _FILE_HEADER,
-        f"scope = {_quote_string(charter.scope)}\n"
-        f"replaces = {charter.version}  # the version that this was made from\n",
-        _render_comment("values") + _render_array("values", charter.values),
+        _render_comment(_FILE_HEADER),
+        tomlkit.dumps({"scope": charter.scope, "replaces": replaces}),
+        _render_comment(_SECTION_COMMENTS["values"]) + tomlkit.dumps({"values": values}),
         _render_tables("goals", [_to_table(goal) for goal in charter.goals]),
         _render_tables("policy", [_to_table(rule) for rule in charter.policy]),
         _render_tables("budgets", [_budget_to_table(budget) for budget in charter.budgets]),
         _render_tables("votable", [_to_table(votable) for votable in charter.votable]),
     ]
-    return "\n".join(blocks)
+    return "".join(map(_escape_unprintable, "\n".join(blocks)))
 
 
-def _render_comment(name: str) -> str:
-    return f"# {_SECTION_COMMENTS[name]}\n"
+def _render_comment(lines: Iterable[str]) -> str:
+    """Format lines as a TOML comment."""
+    return "".join(f"# {line}\n" for line in lines)
 
 
-def _render_array(name: str, texts: tuple[str, ...]) -> str:
-    if not texts:
-        return f"{name} = []\n"
-    return f"{name} = [\n" + "".join(f"    {_quote_string(text)},\n" for text in texts) + "]\n"
-
-
-def _to_table(part: Goal | Rule | VotableKey) -> dict[str, Any]:
-    return {name: value for name, value in asdict(part).items() if value is not None}
+def _to_table(entry: Goal | Rule | VotableKey) -> dict[str, Any]:
+    """Return the fields of a charter entry that are set."""
+    return {name: value for name, value in asdict(entry).items() if value is not None}
 
 
 def _budget_to_table(budget: Budget) -> dict[str, Any]:
+    """Return a budget's fields, with its period as a duration such as `1h`."""
     return {"what": budget.what, "amount": budget.amount, "per": format_exact_duration(budget.ms)}
 
 
 def _render_tables(name: str, rows: list[dict[str, Any]]) -> str:
-    if not rows:
-        return _render_comment(name) + "".join(
-            f"# {line}\n" for line in _render_table(name, _EXAMPLES[name])
-        )
-    return _render_comment(name) + "\n".join(
-        "".join(f"{line}\n" for line in _render_table(name, row)) for row in rows
-    )
+    """Format a section as an array of tables, or as a commented-out example if it is empty."""
+    comment = _render_comment(_SECTION_COMMENTS[name])
+    if rows:
+        return comment + tomlkit.dumps({name: rows})
+    return comment + _render_comment(tomlkit.dumps({name: [_EXAMPLES[name]]}).splitlines())
 
 
-def _render_table(name: str, row: dict[str, Any]) -> Iterator[str]:
-    yield f"[[{name}]]"
-    yield from (f"{key} = {_render_value(value)}" for key, value in row.items())
-
-
-def _render_value(value: str | int) -> str:
-    return str(value) if isinstance(value, int) else _quote_string(value)
-
-
-def _quote_string(text: str) -> str:
-    """A basic string of TOML, in which everything that cannot be seen is an escape."""
-    return '"' + "".join(map(_escape_char, text)) + '"'
-
-
-def _escape_char(char: str) -> str:
-    if char in '"\\':
-        return "\\" + char
-    if char == "\n":
-        return "\\n"
-    if char.isprintable():
+def _escape_unprintable(char: str) -> str:
+    """Escape a character that TOML allows in a string but that could control a terminal."""
+    if char == "\n" or char.isprintable():
         return char
     return f"\\u{ord(char):04x}" if ord(char) < 0x10000 else f"\\U{ord(char):08x}"
 
 
-# ------------------------------------------------------------------------------------ reading
-
 _TABLES: Final = {"goals": Goal, "policy": Rule, "budgets": Budget, "votable": VotableKey}
 _WORD: Final = (
-    "a word of a-z, 0-9 and . _ / - that begins with a letter or digit, at most"
-    f" {limits.word_chars_max} long"
+    f"a word of at most {limits.word_chars_max} characters from a-z, 0-9 and . _ / - that starts "
+    "with a letter or digit"
 )
 _LINE: Final = f"one line of at most {limits.line_chars_max} characters"
-# What would be right, by the name of a member.
+# The expected value of each key, for error messages.
 _EXPECTED_VALUES: Final = {
     **dict.fromkeys(("id", "what", "key"), _WORD),
     **dict.fromkeys(("effect", "kind"), f"* or {_WORD}"),
     "because": _LINE,
     "values": f'a list of lines such as ["Honesty."], each {_LINE}',
-    **dict.fromkeys(("amount", "replaces"), "a whole number from 0 on"),
-    "roster": "a whole number from 1 on",
+    **dict.fromkeys(("amount", "replaces"), "an integer of at least 0"),
+    "roster": "an integer of at least 1",
     "text": f"a text of at most {limits.text_chars_max} characters",
     "state": f"one of {', '.join(GOAL_STATES)}",
     "verdict": f"one of {', '.join(STRICTNESS)}",
-    "per": 'a time such as "30m", "1h" or "7d"',
+    "per": 'a duration such as "30m", "1h" or "7d"',
     "cluster": "the address of a cluster, such as lab.eu",
     "scope": "*, a cluster or region such as lab.eu, or a peer such as core@lab.eu",
-    "goals": f"a list of at most {limits.goals_max} tables; each begins with [[goals]]",
+    "goals": f"at most {limits.goals_max} tables, each starting with [[goals]]",
     **{
-        name: f"a list of at most {limits.rules_max} tables; each begins with [[{name}]]"
+        name: f"at most {limits.rules_max} tables, each starting with [[{name}]]"
         for name in ("policy", "budgets", "votable")
     },
 }
 
 
 def parse_draft(text: str) -> CharterDraft:
-    """What a draft says; UsageError, with the line or the key, where it cannot be understood."""
+    """Parse and validate the TOML text of a charter draft.
+
+    Raises:
+        UsageError: The draft is invalid. The message gives the line or key.
+    """
     if len(text) > limits.steward_bytes_max:
-        raise UsageError(f"it is longer than {limits.steward_bytes_max} characters")
+        raise UsageError(f"the draft is longer than {limits.steward_bytes_max} characters")
     try:
         text.encode()
-        value = tomllib.loads(text)
-        said = json.dumps(_to_wire_fields(value), default=lambda _: {})  # a date is never right
+        value = tomlkit.parse(text).unwrap()
+        encoded = json.dumps(_to_wire_fields(value), default=lambda _: {})  # Dates fail validation.
     except RecursionError as error:
-        raise UsageError("it is no TOML that anybody would write: nested too deep") from error
-    except ValueError as error:
-        raise UsageError(f"it is no TOML: {_sanitize_excerpt(str(error))}") from error
+        raise UsageError("invalid TOML: values are nested too deeply") from error
+    except (TOMLKitError, ValueError) as error:
+        raise UsageError(f"invalid TOML: {_sanitize_excerpt(str(error))}") from error
     try:
-        draft = wire.validate(CharterDraft, said.encode(), _RULE)
+        draft = wire.validate(CharterDraft, encoded.encode(), _RULE)
     except RuleError as error:
-        raise _explain_validation_error(json.loads(said), error) from error
-    fault = Charter(network="", version=1, at=0, **draft.sections).find_inconsistency()
-    if fault is not None:
-        raise UsageError(fault)
+        raise _explain_validation_error(json.loads(encoded), error) from error
+    inconsistency = Charter(network="", version=1, at=0, **draft.sections).find_inconsistency()
+    if inconsistency is not None:
+        raise UsageError(inconsistency)
     return draft
 
 
 def _to_wire_fields(value: Mapping[str, Any]) -> dict[str, Any]:
-    """As the protocol writes it; UsageError for what this version does not know."""
+    """Convert parsed TOML to the protocol's field names, rejecting unknown keys and values."""
     _check_keys("", value, [field.name for field in fields(CharterDraft)])
-    found = dict(value)
-    for name, form in _TABLES.items():
+    converted = dict(value)
+    for name, entry_type in _TABLES.items():
         rows = value.get(name)
-        known = [field.name for field in fields(form)]
+        allowed_keys = [field.name for field in fields(entry_type)]
         if isinstance(rows, list):
-            found[name] = [
-                _convert_table(f"{name}, entry {n}: ", row, known) for n, row in enumerate(rows, 1)
+            converted[name] = [
+                _convert_table(f"{name}, entry {number}: ", row, allowed_keys)
+                for number, row in enumerate(rows, 1)
             ]
-    return found
+    return converted
 
 
 def _convert_table(location: str, row: Any, allowed_keys: list[str]) -> Any:
+    """Check one table of a section, and convert its `per` duration to milliseconds."""
     if not isinstance(row, dict):
         return row
     _check_keys(location, row, ["per" if name == "ms" else name for name in allowed_keys])
-    for key, words in (("state", GOAL_STATES), ("verdict", STRICTNESS)):
-        if key in row and row[key] not in words:
+    for key, choices in (("state", GOAL_STATES), ("verdict", STRICTNESS)):
+        if key in row and row[key] not in choices:
             raise _make_value_error(location, key, row[key])
     if "per" not in row:
         return row
@@ -231,33 +223,38 @@ def _convert_table(location: str, row: Any, allowed_keys: list[str]) -> Any:
 
 
 def _check_keys(location: str, row: Mapping[str, Any], allowed_keys: list[str]) -> None:
+    """Raise UsageError if a table has a key that is not allowed."""
     for key in row:
         if key not in allowed_keys:
             raise UsageError(
-                f"{location}`{_sanitize_excerpt(key)}` is none of {', '.join(allowed_keys)}"
+                f"{location}unknown key `{_sanitize_excerpt(key)}`; expected one of "
+                f"{', '.join(allowed_keys)}"
             )
 
 
 def _explain_validation_error(value: Any, error: RuleError) -> UsageError:
-    """What the protocol refuses, with its place in the file, and what would be right there."""
-    place = error.reason.partition(": ")[0].split(".")
-    if error.rule != _RULE or place[0] not in value:
+    """Convert a protocol validation error to one that names the key and the expected value."""
+    path = error.reason.partition(": ")[0].split(".")
+    if error.rule != _RULE or path[0] not in value:
         return UsageError(_sanitize_excerpt(error.reason))
-    where = f"{place[0]}, entry {int(place[1]) + 1}: " if len(place) > 1 else ""
-    for step in place:
+    location = f"{path[0]}, entry {int(path[1]) + 1}: " if len(path) > 1 else ""
+    for step in path:
         value = value[int(step)] if isinstance(value, list) else value.get(step, _MISSING)
-    key = "per" if place[-1] == "ms" else place[-1]
-    return _make_value_error(where, key if key in _EXPECTED_VALUES else place[0], value)
+    key = "per" if path[-1] == "ms" else path[-1]
+    return _make_value_error(location, key if key in _EXPECTED_VALUES else path[0], value)
 
 
 def _make_value_error(location: str, key: str, value: Any) -> UsageError:
+    """Build the error for a key that is missing or has an invalid value."""
     if value is _MISSING:
         return UsageError(f"{location}`{key}` is missing")
     return UsageError(
-        f"{location}`{key}` is {_sanitize_excerpt(repr(value))}; it is {_EXPECTED_VALUES[key]}"
+        f"{location}invalid `{key}` {_sanitize_excerpt(repr(value))}; expected "
+        f"{_EXPECTED_VALUES[key]}"
     )
 
 
 def _sanitize_excerpt(text: str) -> str:
-    short = text if len(text) <= 120 else f"{text[:120]}…"
-    return "".join(char if char.isprintable() else f"<{ord(char):02x}>" for char in short)
+    """Shorten a text from the draft and escape its unprintable characters."""
+    excerpt = text if len(text) <= 120 else f"{text[:120]}…"
+    return "".join(char if char.isprintable() else f"<{ord(char):02x}>" for char in excerpt)

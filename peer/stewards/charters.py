@@ -1,7 +1,7 @@
-"""Charters as a steward sees them: which are in force, and the next version of one.
+"""List the effective charters, and build and sign new versions of them.
 
-Rules: a new version is made over the newest that share and home show, or not at all; an id that a
-goal had is never given to another one, because announcements name goals by their ids.
+A new version is always based on the newest one in the shared folder or the steward's archive. A
+goal id is never reused for a different goal, because announcements refer to goals by id.
 """
 
 from __future__ import annotations
@@ -21,25 +21,35 @@ from soma_protocol.governance.effective import build_policy
 from soma_protocol.governance.verify import StewardDocument, has_unknown_fields
 from soma_protocol.names import describe_scope
 
-_MAX_SIGNATURES_BYTES = 64 * 1024  # what signatures and the head may add to what is signed
+_MAX_SIGNATURES_BYTES = 64 * 1024  # Reserved for the signatures and the head.
 
 
 def list_charters(catalog: DocumentCatalog) -> list[Charter]:
-    """The charters in force that a steward knows, widest first."""
+    """Return the effective charters in a catalog, broadest scope first."""
     newest = catalog.effective.newest.items()
     bodies = [catalog.documents[digest].body for (type_, _), digest in newest if type_ == CHARTER]
     return list(build_policy([body for body in bodies if isinstance(body, Charter)]).charters)
 
 
 def read_charters(signing: SigningSession) -> list[Charter]:
-    """The charters in force as the shared folder shows them and the steward remembers them."""
+    """Load the effective charters from the shared folder and the steward's archive."""
     return list_charters(signing.load_catalog())
 
 
 def build_next_charter(
     signing: SigningSession, scope: str, sections: Mapping[str, Any], base: StewardDocument | None
 ) -> Charter:
-    """The charter that follows `base` (None: the first of its scope), and says these parts."""
+    """Build the unsigned charter version that follows `base`.
+
+    Args:
+        signing: The steward's session.
+        scope: The scope that the charter applies to.
+        sections: The goals, values, policy, budgets and votable keys.
+        base: The current charter, or None for the first one of this scope.
+
+    Raises:
+        UsageError: The charter is too large.
+    """
     version, prev = signing.get_next_version(base)
     body = Charter(
         network=signing.identity.network,
@@ -52,28 +62,45 @@ def build_next_charter(
     size = len(canonical.encode(wire.dump(body)))
     if size > limits.steward_bytes_max - _MAX_SIGNATURES_BYTES:
         raise UsageError(
-            f"the charter would have {size} bytes; a charter has at most"
-            f" {limits.steward_bytes_max - _MAX_SIGNATURES_BYTES}: shorten its texts"
+            f"the charter has {size} bytes but the limit is "
+            f"{limits.steward_bytes_max - _MAX_SIGNATURES_BYTES}; shorten its texts"
         )
     return body
 
 
 def get_base_charter(signing: SigningSession, scope: str) -> StewardDocument | None:
-    """The charter of a scope that the next version is made over.
+    """Return the charter on which the next version of a scope is based, or None if it has none.
 
-    It says what this steward signed already, where that waits for others.
+    Its body includes this steward's earlier changes that still await other signatures.
+
+    Raises:
+        UsageError: The charter has fields that this release does not know.
     """
-    known = signing.load_catalog()
-    found = signing.get_base_document(known, CHARTER, scope)
-    if found is None:
+    catalog = signing.load_catalog()
+    base = signing.get_base_document(catalog, CHARTER, scope)
+    if base is None:
         return None
-    if has_unknown_fields(found):
-        raise UsageError("a newer version wrote the charter; upgrade soma-network before you sign")
-    return replace(found, body=get_pending_draft(signing, known, found))
+    if has_unknown_fields(base):
+        raise UsageError(
+            "the charter was written by a newer release; upgrade soma-network before changing it"
+        )
+    return replace(base, body=get_pending_draft(signing, catalog, base))
 
 
 def sign_draft(signing: SigningSession, scope: str, draft: CharterDraft) -> tuple[Charter, bool]:
-    """Sign what a draft says as the next version; (charter in force, whether it changed)."""
+    """Sign a draft as the next charter version, unless it changes nothing.
+
+    Args:
+        signing: The steward's session.
+        scope: The scope that the charter applies to.
+        draft: The new content.
+
+    Returns:
+        The effective charter, and whether it changed.
+
+    Raises:
+        WaitingError: Other stewards must also sign.
+    """
     return _sign_if_changed(
         signing, scope, draft, get_base_charter(signing, scope), lambda charter: False
     )
@@ -86,17 +113,21 @@ def _sign_if_changed(
     base: StewardDocument | None,
     is_satisfied_by: Callable[[Charter], bool],
 ) -> tuple[Charter, bool]:
-    """`is_in`: whether another charter says what is asked for, although not all of the draft."""
+    """Sign a draft if it differs from `base`; return the effective charter and whether it changed.
+
+    `is_satisfied_by` tells whether a charter has the requested change, even if it lacks other
+    pending changes in the draft.
+    """
     body = build_charter_from_draft(signing, scope, draft, base)
     if body is None:
         signing.restore_missing()
         assert base is not None
-        in_force = signing.load_catalog().documents[base.digest].body
+        effective = signing.load_catalog().documents[base.digest].body
         assert isinstance(base.body, Charter)
-        assert isinstance(in_force, Charter)
-        if in_force != base.body and not is_satisfied_by(in_force):
+        assert isinstance(effective, Charter)
+        if effective != base.body and not is_satisfied_by(effective):
             raise signing.make_waiting_error(base.body)
-        return in_force, False
+        return effective, False
     signing.sign(body)
     return body, True
 
@@ -104,10 +135,16 @@ def _sign_if_changed(
 def build_charter_from_draft(
     signing: SigningSession, scope: str, draft: CharterDraft, base: StewardDocument | None
 ) -> Charter | None:
-    """The next version by a draft; None where the newest says it already.
+    """Build the next charter version from a draft, or return None if nothing would change.
 
-    UsageError where the draft was made from another version: it would take back what was signed
-    since.
+    Args:
+        signing: The steward's session.
+        scope: The scope that the charter applies to.
+        draft: The new content.
+        base: The current charter, or None if the scope has none.
+
+    Raises:
+        UsageError: The draft is based on another version and would undo later changes.
     """
     body = build_next_charter(signing, scope, draft.sections, base)
     if base is not None and _get_sections(base) == draft.sections:
@@ -115,80 +152,114 @@ def build_charter_from_draft(
     number = base.number if base else 0
     if draft.replaces is not None and draft.replaces != number:
         raise UsageError(
-            f"the draft was made from version {draft.replaces}, and version {number} is the newest;"
-            " make a new one with `peer charter show --toml`, or see what both say, and write"
-            f" replaces = {number}"
+            f"the draft is based on version {draft.replaces}, but the newest is version {number}; "
+            "start again from `peer charter show --toml`, or merge the changes and set replaces "
+            f"= {number}"
         )
     return body
 
 
 def make_empty_charter(scope: str) -> Charter:
-    """What stands for the charter of a scope that has none yet: version 0, which nobody signs."""
+    """Return an unsigned version 0 placeholder for a scope that has no charter yet."""
     return Charter(network="", scope=scope, version=0, at=0)
 
 
 def compare_charters(
     draft: CharterDraft, current: Charter | None, network: str, scope: str
 ) -> dict[str, Any]:
-    """What signing a draft would change, as `peer charter diff --json` has it."""
-    before = current or make_empty_charter(scope)
-    body = Charter(network=network, scope=scope, version=before.version + 1, at=0, **draft.sections)
+    """Describe what signing a draft would change, as printed by `peer charter diff --json`.
+
+    Args:
+        draft: The new content.
+        current: The effective charter, or None if the scope has none.
+        network: The network id.
+        scope: The scope that the charter applies to.
+    """
+    base = current or make_empty_charter(scope)
+    body = Charter(network=network, scope=scope, version=base.version + 1, at=0, **draft.sections)
     return {
         "scope": scope,
         "version": body.version,
         "changed": current is None
-        or any(getattr(current, n) != v for n, v in draft.sections.items()),
-        "stale": draft.replaces not in (None, before.version),
+        or any(getattr(current, name) != value for name, value in draft.sections.items()),
+        "stale": draft.replaces not in (None, base.version),
         "lines": describe_document(body, current),
     }
 
 
 def _get_sections(base: StewardDocument) -> dict[str, Any]:
+    """Return the editable sections of a signed charter."""
     assert isinstance(base.body, Charter)
     return {name: getattr(base.body, name) for name in CharterDraft().sections}
 
 
 def add_goal(signing: SigningSession, scope: str, goal_id: str, text: str) -> tuple[Charter, bool]:
-    """Put a goal in force, a new one or one that was retired; (charter in force, whether changed).
+    """Sign a charter that adds a goal, or reactivates a retired one.
 
-    UsageError where the id stands, or stood, for another goal.
+    Args:
+        signing: The steward's session.
+        scope: The scope of the charter.
+        goal_id: The id by which agents refer to the goal.
+        text: The description of the goal.
+
+    Returns:
+        The effective charter, and whether it changed.
+
+    Raises:
+        UsageError: The id belongs to a different goal, or the charter has too many goals.
     """
     base = get_base_charter(signing, scope)
     goals = _get_goals(base)
-    known = next((goal for goal in goals if goal.id == goal_id), None)
-    if known is not None and known.text != text:
+    existing = next((goal for goal in goals if goal.id == goal_id), None)
+    if existing is not None and existing.text != text:
         raise UsageError(
-            f"{goal_id} is the goal {' '.join(known.text.split())[:80]!r} ({known.state}); choose"
-            " another id, because announcements name goals by their ids"
+            f"the id {goal_id} already belongs to the {existing.state} goal "
+            f"{' '.join(existing.text.split())[:80]!r}; choose another id, because announcements "
+            "refer to goals by id"
         )
-    if known is None and len(goals) >= limits.goals_max:
+    if existing is None and len(goals) >= limits.goals_max:
         raise UsageError(
-            f"a charter has at most {limits.goals_max} goals, retired ones included; take those out"
-            " that are over with `peer charter show --toml` and `peer charter sign`"
+            f"a charter can have at most {limits.goals_max} goals, including retired ones; remove "
+            "some with `peer charter show --toml` and `peer charter sign`"
         )
     goal = Goal(id=goal_id, text=text)
-    changed = tuple(goal if one.id == goal_id else one for one in goals)
-    return _sign_goals(signing, scope, base, changed if known else (*goals, goal), goal)
+    changed = tuple(goal if other.id == goal_id else other for other in goals)
+    return _sign_goals(signing, scope, base, changed if existing else (*goals, goal), goal)
 
 
 def retire_goal(
     signing: SigningSession, scope: str, goal_id: str, reason: str
 ) -> tuple[Charter, bool]:
-    """Say that a goal is over; NotFoundError where the charter of the scope has none of this id."""
+    """Sign a charter that marks a goal as retired.
+
+    Args:
+        signing: The steward's session.
+        scope: The scope of the charter.
+        goal_id: The goal to retire.
+        reason: Why it is retired. If empty, an earlier reason is kept.
+
+    Returns:
+        The effective charter, and whether it changed.
+
+    Raises:
+        NotFoundError: The charter has no such goal.
+    """
     base = get_base_charter(signing, scope)
     goals = _get_goals(base)
-    known = next((goal for goal in goals if goal.id == goal_id), None)
-    if known is None:
-        whose = describe_scope(scope)
+    existing = next((goal for goal in goals if goal.id == goal_id), None)
+    if existing is None:
+        scope_name = describe_scope(scope)
         raise NotFoundError(
-            f"no goal {goal_id} in the charter of {whose}; `peer goal list` names them"
+            f"the charter of {scope_name} has no goal {goal_id}; list the goals with `peer goal "
+            "list`"
         )
-    over = replace(known, state="retired", because=reason or known.because)
-    changed = tuple(over if one.id == goal_id else one for one in goals)
-    return _sign_goals(signing, scope, base, changed, over)
+    retired = replace(existing, state="retired", because=reason or existing.because)
+    changed = tuple(retired if other.id == goal_id else other for other in goals)
+    return _sign_goals(signing, scope, base, changed, retired)
 
 
 def _get_goals(base: StewardDocument | None) -> tuple[Goal, ...]:
+    """Return a charter's goals, or none if there is no charter."""
     if base is None:
         return ()
     assert isinstance(base.body, Charter)
@@ -202,5 +273,6 @@ def _sign_goals(
     goals: tuple[Goal, ...],
     goal: Goal,
 ) -> tuple[Charter, bool]:
+    """Sign a charter with these goals, of which `goal` is the one being changed."""
     draft = CharterDraft(**((_get_sections(base) if base else {}) | {"goals": goals}))
     return _sign_if_changed(signing, scope, draft, base, lambda charter: goal in charter.goals)

@@ -1,6 +1,8 @@
-"""Who has heard what stewards signed: heartbeats carry its signed head, and so confirm it.
+"""Find out which peers have received a steward document.
 
-A steward cannot make anybody listen who deletes files for ever, but must know who has not heard.
+A peer confirms a document by listing its signed head in its heartbeat. A steward cannot force
+delivery while an attacker keeps deleting files, but must be able to see which peers were not
+reached.
 """
 
 from __future__ import annotations
@@ -16,65 +18,88 @@ from soma_protocol.records import record
 from soma_registry import peer_folder
 from soma_registry.interface import Share
 
+_MAX_LISTED_NAMES = 5
+
 
 @record
 class ConfirmationStatus:
-    """The bare names of who has confirmed a document, and of who has not; ascending."""
+    """The sorted short names of the peers that have, and have not, confirmed a steward document."""
 
     confirmed: tuple[str, ...]
     missing: tuple[str, ...]
 
     def to_json(self) -> dict[str, list[str]]:
-        """For `--json`."""
+        """Return both lists of names for `--json` output."""
         return {"confirmed": [*self.confirmed], "missing": [*self.missing]}
 
 
 def collect_confirmations(
     share: Share, cluster: str, roster: Roster, scopes: Mapping[str, str]
 ) -> dict[str, ConfirmationStatus]:
-    """Who has heard each of these documents (digest → scope): of the peers there with a key."""
-    names = [one.name for one in roster.members if one.active and STEWARD_ROLE not in one.roles]
-    heard = {
+    """Check the heartbeats to see which peers have received each of some steward documents.
+
+    Only active members within a document's scope are checked, and steward mailboxes are left out.
+
+    Args:
+        share: The shared folder.
+        cluster: The cluster's address.
+        roster: The cluster's effective roster.
+        scopes: The scope of each document, by digest.
+
+    Returns:
+        The status of each document, by digest.
+    """
+    names = [
+        member.name
+        for member in roster.members
+        if member.active and STEWARD_ROLE not in member.roles
+    ]
+    hashes_by_name = {
         name: {head.hash for head in heads}
         for name, heads in read_member_heads(share, roster, names).items()
     }
-    found = {}
+    statuses = {}
     for digest, scope in scopes.items():
-        bound = [name for name in names if scope_contains(scope, f"{name}@{cluster}")]
-        yes = tuple(name for name in bound if digest in heard[name])
-        found[digest] = ConfirmationStatus(yes, tuple(sorted(set(bound) - set(yes))))
-    return found
+        in_scope = [name for name in names if scope_contains(scope, f"{name}@{cluster}")]
+        confirmed = tuple(name for name in in_scope if digest in hashes_by_name[name])
+        statuses[digest] = ConfirmationStatus(
+            confirmed, tuple(sorted(set(in_scope) - set(confirmed)))
+        )
+    return statuses
 
 
 def read_member_heads(
     share: Share, roster: Roster, names: list[str]
 ) -> dict[str, list[DocumentHead]]:
-    """What each of these members holds in force, as far as its own heartbeat there says so."""
-    heard: dict[str, list[DocumentHead]] = {name: [] for name in names}
-    beats = peer_folder.fetch_heartbeats(share, names, [None] * len(names))
-    for name, data in zip(names, beats, strict=True):
+    """Return the document heads that each member lists in its heartbeat, by member name.
+
+    Args:
+        share: The shared folder.
+        roster: The roster against which the heartbeats are verified.
+        names: The members to check. One without a valid heartbeat gets an empty list.
+    """
+    heads_by_name: dict[str, list[DocumentHead]] = {name: [] for name in names}
+    heartbeats = peer_folder.fetch_heartbeats(share, names, [None] * len(names))
+    for name, data in zip(names, heartbeats, strict=True):
         if not isinstance(data, bytes):
             continue
         try:
-            beat = verify_heartbeat(data, roster.network, f"{name}@{roster.cluster}")
+            heartbeat = verify_heartbeat(data, roster.network, f"{name}@{roster.cluster}")
         except RuleError:
-            continue  # somebody else wrote it
+            continue  # The heartbeat is forged or corrupt.
         member = roster.get_member(name)
-        if member is not None and member.get_key_state(beat.key) == "active":
-            for head in beat.heads:
-                with suppress(RuleError):  # a member can write anything there
+        if member is not None and member.get_key_state(heartbeat.key) == "active":
+            for head in heartbeat.heads:
+                with suppress(RuleError):  # A member can put anything into its heads.
                     signed = canonical.encode_unchecked(head.get("signed"))
-                    heard[name].append(wire.validate(DocumentHead, signed, "HB-2"))
-    return heard
+                    heads_by_name[name].append(wire.validate(DocumentHead, signed, "HB-2"))
+    return heads_by_name
 
 
 def describe_confirmations(status: ConfirmationStatus) -> str:
-    """The same in a few words, for one line of a screen."""
+    """Summarize in one line which peers have not yet confirmed a document."""
     if not status.missing:
-        return "confirmed by all" if status.confirmed else "there is nobody to confirm it"
-    some = ", ".join(status.missing[:_MAX_LISTED_NAMES])
-    more = len(status.missing) - _MAX_LISTED_NAMES
-    return f"not confirmed yet by {some}" + (f" and {more} more" if more > 0 else "")
-
-
-_MAX_LISTED_NAMES = 5
+        return "confirmed by all" if status.confirmed else "no peers need to confirm it"
+    names = ", ".join(status.missing[:_MAX_LISTED_NAMES])
+    omitted = len(status.missing) - _MAX_LISTED_NAMES
+    return f"not confirmed yet by {names}" + (f" and {omitted} more" if omitted > 0 else "")

@@ -1,7 +1,8 @@
-"""Documents that wait for more signatures: which there are, who has to sign, and signing them.
+"""List and co-sign documents that need signatures from several stewards.
 
-A document waits in the shared folder as parts, or travels as a file. When a root waits, what has to
-be signed again under it waits with it, so that each steward signs once.
+A pending document is stored in the shared folder as separately signed parts, or is passed around as
+a file. While a new root is pending, the documents that must be re-signed under it are pending too,
+so each steward has to sign only once.
 """
 
 from __future__ import annotations
@@ -37,73 +38,85 @@ from soma_registry import steward_documents
 
 
 class PendingDocument(NamedTuple):
-    """A document that waits, as far as it is signed, what it lacks, and under which trust."""
+    """A steward document that still needs signatures.
+
+    Attributes:
+        document: The document with the signatures collected so far.
+        missing: How many signatures are missing, and which stewards can give them.
+        trust: The signing permissions that apply, which may be those of a pending root.
+    """
 
     document: StewardDocument
     missing: MissingSignatures
     trust: Trust
 
     def needs_signature_from(self, key: str) -> bool:
-        """Whether this key may sign it, and has not."""
+        """Return whether a key is authorized to sign this document and has not done so yet."""
         return key not in self.document.keys and may_sign(self.document, self.trust, key)
 
 
 class CosignResult(NamedTuple):
-    """What came of a signature; `waits_for`: what is still lacking, None where it holds now."""
+    """The outcome of adding a signature to a pending document.
+
+    Attributes:
+        document: The document that was signed.
+        waits_for: A message about the signatures still missing, or None if it is now effective.
+    """
 
     document: StewardDocument
     waits_for: str | None
 
 
 def list_pending_documents(catalog: DocumentCatalog, now_ms: int) -> list[PendingDocument]:
-    """Every document that waits, in the order of signing."""
-    soon = predict_next_trust(catalog, now_ms)
-    found = {
+    """Return the documents that need more signatures, in the order in which to sign them."""
+    next_trust = predict_next_trust(catalog, now_ms)
+    by_digest = {
         part.digest: PendingDocument(
             part, find_missing_signatures(part, catalog.trust), catalog.trust
         )
         for part in catalog.incomplete
         if not _is_stale(part, catalog, now_ms)
     }
-    begun = {part.digest: part for part in catalog.list_incomplete_under(soon)}
-    for document in list_documents_to_reissue(catalog, soon, now_ms):
-        part = begun.get(document.digest)
-        if part is not None or not _may_be_forged(document, catalog, soon):
+    started = {part.digest: part for part in catalog.list_incomplete_under(next_trust)}
+    for document in list_documents_to_reissue(catalog, next_trust, now_ms):
+        part = started.get(document.digest)
+        if part is not None or not _may_be_forged(document, catalog, next_trust):
             part = part or replace(document, keys=frozenset())
-            found[document.digest] = PendingDocument(
-                part, find_missing_signatures(part, soon), soon
+            by_digest[document.digest] = PendingDocument(
+                part, find_missing_signatures(part, next_trust), next_trust
             )
-    return sorted(found.values(), key=lambda one: signing_order_key(one.document))
+    return sorted(by_digest.values(), key=lambda pending: signing_order_key(pending.document))
 
 
 def _may_be_forged(document: StewardDocument, catalog: DocumentCatalog, next_trust: Trust) -> bool:
-    """Whether it may be a thief's, so that it waits only if some steward has begun to sign it.
+    """Return whether a document may be a thief's, and so is listed only once a steward signs it.
 
-    He goes on signing while the root waits that disowns him. Yet a command that was killed must
-    not leave a scope without any charter or roster that newcomers accept.
+    A thief can keep signing while the root that disowns the key is pending. Charters and rosters
+    are an exception unless another one is being re-signed, because an interrupted command must not
+    leave a scope without any that newcomers accept.
     """
-    before = catalog.documents.get(next_trust.root.prev or "")
-    former = before.body if before else None
+    previous_root = catalog.documents.get(next_trust.root.prev or "")
+    previous = previous_root.body if previous_root else None
     if (
         is_restrictive(document)
-        or not isinstance(former, Root)
-        or former.disowned == next_trust.root.disowned
+        or not isinstance(previous, Root)
+        or previous.disowned == next_trust.root.disowned
     ):
         return False
     if not any(
-        former.get_steward_name(key) and not next_trust.root.get_steward_name(key)
+        previous.get_steward_name(key) and not next_trust.root.get_steward_name(key)
         for key in document.keys
     ):
         return False
-    place = (document.type, document.scope)
-    is_begun = any(
-        (part.type, part.scope) == place for part in catalog.list_incomplete_under(next_trust)
+    slot = (document.type, document.scope)
+    is_started = any(
+        (part.type, part.scope) == slot for part in catalog.list_incomplete_under(next_trust)
     )
-    return is_begun or document.type not in (CHARTER, ROSTER)
+    return is_started or document.type not in (CHARTER, ROSTER)
 
 
 def _is_stale(part: StewardDocument, catalog: DocumentCatalog, now_ms: int) -> bool:
-    """Whether it would change nothing any more."""
+    """Return whether completing a pending document would have no effect any more."""
     body = part.body
     if isinstance(body, Order):
         return body.order == "resume" and not catalog.effective.halts.keys() & set(body.lifts)
@@ -113,7 +126,7 @@ def _is_stale(part: StewardDocument, catalog: DocumentCatalog, now_ms: int) -> b
     if not part.number or newest is None or newest.digest == part.digest:
         return False
     if catalog.trust.root.disowned and (part.type, part.scope) in catalog.effective.unauthorized:
-        return False  # the newest may be the thief's
+        return False  # The newest version may have been signed by the thief.
     return part.number <= newest.number
 
 
@@ -122,57 +135,64 @@ def cosign_pending(
     prefixes: Collection[str] = (),
     confirm: Callable[[StewardDocument], bool] = lambda document: True,
 ) -> list[CosignResult]:
-    """Sign what waits and this steward may sign; `only`: those whose hash begins so, if any.
+    """Sign the pending documents that this steward may sign, and publish those that are complete.
 
-    Each is told before it is signed, and `agree` is asked of it. What is enough with it is put into
-    the shared folder.
+    Args:
+        signing: The steward's session. Each document is previewed through it before signing.
+        prefixes: If given, sign only the documents whose digest starts with one of these.
+        confirm: Called for each document to ask the user whether to sign it.
+
+    Returns:
+        One result for each document that was signed.
     """
-    done: dict[str, CosignResult | None] = {}  # None: somebody did not agree
-    first = signing.load_catalog()
-    signing.archive_effective(first)
+    done: dict[str, CosignResult | None] = {}  # None means that the user declined.
+    initial_catalog = signing.load_catalog()
+    signing.archive_effective(initial_catalog)
     while True:
-        known = signing.load_catalog()
+        catalog = signing.load_catalog()
         now = signing.clock.wall_ms()
-        one = next(
+        pending = next(
             (
-                w
-                for w in list_pending_documents(known, now)
-                if can_cosign(signing, w, prefixes, done)
+                candidate
+                for candidate in list_pending_documents(catalog, now)
+                if can_cosign(signing, candidate, prefixes, done)
             ),
             None,
         )
-        if one is None:
+        if pending is None:
             break
-        document = one.document
+        document = pending.document
         waits_for = None
         _check_fully_understood(document)
-        # Under a root that came meanwhile former versions may count no more; they are compared.
-        if (former := known.documents.get(document.digest)) is not None:
-            signing.preview_reissue(former, known, first)
+        # Earlier versions may be invalid under a new root, so the initial catalog is compared too.
+        if (existing := catalog.documents.get(document.digest)) is not None:
+            signing.preview_reissue(existing, catalog, initial_catalog)
         else:
-            signing.preview(document.body, known, first)
+            signing.preview(document.body, catalog, initial_catalog)
         if not confirm(document):
             done[document.digest] = None
             continue
         try:
             signing.publish(
-                signing.sign_parts(document.body, one.trust, [signing.unlock()]), known, one.trust
+                signing.sign_parts(document.body, pending.trust, [signing.unlock()]),
+                catalog,
+                pending.trust,
             )
         except WaitingError as error:
             waits_for = str(error)
         done[document.digest] = CosignResult(document, waits_for)
-    complete_now = assemble_ready_documents(signing)
+    completed = assemble_ready_documents(signing)
     return [
-        one._replace(waits_for=None) if digest in complete_now else one
-        for digest, one in done.items()
-        if one is not None
+        result._replace(waits_for=None) if digest in completed else result
+        for digest, result in done.items()
+        if result is not None
     ]
 
 
 def _open_file_part(
     signing: SigningSession, catalog: DocumentCatalog, data: bytes
 ) -> tuple[StewardDocument, Trust]:
-    """A document that came as a file, and under whom it counts: the present root or the next."""
+    """Verify a part under the current root or the pending one, and return it with that trust."""
     try:
         return verify_partial_document(data, catalog.trust), catalog.trust
     except RuleError:
@@ -181,24 +201,34 @@ def _open_file_part(
 
 
 def cosign_file(signing: SigningSession, data: bytes) -> tuple[StewardDocument, MissingSignatures]:
-    """A document that came as a file, with this steward's signature; nothing is placed.
+    """Add this steward's signature to a document received as a file, without publishing it.
 
-    Raises RuleError where it is none, HumanNeededError where this steward may not sign it.
+    Returns:
+        The document with all known signatures, and the signatures still missing.
+
+    Raises:
+        RuleError: The data is not a valid document.
+        HumanNeededError: This steward may not sign it.
     """
     signing.files.append(data)
-    known = signing.load_catalog()
-    part, trust = _open_file_part(signing, known, data)
+    catalog = signing.load_catalog()
+    part, trust = _open_file_part(signing, catalog, data)
     _check_fully_understood(part)
-    signing.preview(part.body, known)
+    signing.preview(part.body, catalog)
     parts = signing.sign_parts(part.body, trust, [signing.unlock()])
-    others = [one for one in known.list_incomplete_under(trust) if one.digest == part.digest]
-    whole = verify_partial_document(merge_partial_documents([part, *others, *parts]), trust)
-    return whole, find_missing_signatures(whole, trust)
+    shared_parts = [
+        other for other in catalog.list_incomplete_under(trust) if other.digest == part.digest
+    ]
+    merged = verify_partial_document(merge_partial_documents([part, *shared_parts, *parts]), trust)
+    return merged, find_missing_signatures(merged, trust)
 
 
 def _check_fully_understood(document: StewardDocument) -> None:
+    """Raise UsageError if a document has fields that this release cannot show to the steward."""
     if has_unknown_fields(document):
-        raise UsageError("a newer version wrote what waits; upgrade soma-network to sign it")
+        raise UsageError(
+            "the pending document was written by a newer release; upgrade soma-network to sign it"
+        )
 
 
 def can_cosign(
@@ -207,7 +237,14 @@ def can_cosign(
     prefixes: Collection[str] = (),
     skip_digests: Collection[str] = (),
 ) -> bool:
-    """Whether this steward may sign it, and has not; `only` as in `cosign`, without `done`."""
+    """Return whether this steward may sign a pending document and has not done so yet.
+
+    Args:
+        signing: The steward's session.
+        pending: The pending document.
+        prefixes: If given, the document's digest must start with one of these.
+        skip_digests: The documents that were already handled.
+    """
     document = pending.document
     if document.digest in skip_digests:
         return False
@@ -217,60 +254,68 @@ def can_cosign(
 
 
 def assemble_ready_documents(signing: SigningSession) -> list[str]:
-    """Put together in the shared folder whatever has enough parts there; returns the digests."""
+    """Merge and publish every document whose parts have enough signatures; return the digests."""
     digests: list[str] = []
     while True:
-        known = signing.load_catalog()
-        ready = [part for part in known.ready if part.digest not in digests]
-        if any(part.type in TRUST_DOCUMENT_TYPES for part in known.incomplete):
-            # Joined now, what is signed again would keep the signature that is about to end.
-            ready = [part for part in ready if not _is_already_valid(part, known)]
+        catalog = signing.load_catalog()
+        ready = [part for part in catalog.ready if part.digest not in digests]
+        if any(part.type in TRUST_DOCUMENT_TYPES for part in catalog.incomplete):
+            # Assembling a re-signed document now would keep a signature that is about to be
+            # invalid.
+            ready = [part for part in ready if not _is_already_valid(part, catalog)]
         if not ready:
             return digests
         for part in ready:
-            signing.publish([part], known, known.trust)
+            signing.publish([part], catalog, catalog.trust)
             digests.append(part.digest)
             if part.type in TRUST_DOCUMENT_TYPES:
-                break  # what is enough is another thing now
+                break  # Trust has changed, so the remaining documents must be evaluated again.
 
 
 def _is_already_valid(part: StewardDocument, catalog: DocumentCatalog) -> bool:
-    whole = catalog.documents.get(part.digest)
-    return whole is not None and not has_lost_validity(whole, catalog.trust)
+    """Return whether a complete and currently valid copy of this document exists."""
+    existing = catalog.documents.get(part.digest)
+    return existing is not None and not has_lost_validity(existing, catalog.trust)
 
 
 def publish_signed_file(signing: SigningSession, data: bytes) -> tuple[StewardDocument, bool]:
-    """Place a document that came as a file: whole if it is enough, else its parts.
+    """Publish a document received as a file, as parts if it still needs signatures.
 
-    Raises RuleError where nobody would accept it.
+    Returns:
+        The document, and whether it is now complete.
+
+    Raises:
+        RuleError: Peers would reject the document.
     """
-    known = signing.load_catalog()
-    part, trust = _open_file_part(signing, known, data)
-    for one in split_by_signer(part, trust):
-        steward_documents.publish_partial_document(signing.share, one)
-    return part, part.digest in assemble_ready_documents(signing) or part.digest in known.documents
+    catalog = signing.load_catalog()
+    part, trust = _open_file_part(signing, catalog, data)
+    for single_part in split_by_signer(part, trust):
+        steward_documents.publish_partial_document(signing.share, single_part)
+    return part, part.digest in assemble_ready_documents(
+        signing
+    ) or part.digest in catalog.documents
 
 
 def list_pending_rows(signing: SigningSession) -> list[dict[str, Any]]:
-    """What waits, as `peer charter waiting --json` has it."""
-    known = signing.load_catalog()
-    signing.archive_effective(known)
+    """Return the documents that need signatures, as printed by `peer charter waiting --json`."""
+    catalog = signing.load_catalog()
+    signing.archive_effective(catalog)
     rows = []
-    for one in list_pending_documents(known, signing.clock.wall_ms()):
-        document = one.document
-        former = known.documents.get(one.document.digest)
+    for pending in list_pending_documents(catalog, signing.clock.wall_ms()):
+        document = pending.document
+        existing = catalog.documents.get(pending.document.digest)
         lines = (
-            describe_new_version(document.body, known.documents.values())
-            if former is None
-            else describe_reissue(former, known, known)
+            describe_new_version(document.body, catalog.documents.values())
+            if existing is None
+            else describe_reissue(existing, catalog, catalog)
         )
         rows.append(
             {
                 "document": format_title(document.body),
                 "hash": document.digest,
-                "signed": sorted(one.trust.get_steward_name(key) for key in document.keys),
-                "more": one.missing.more,
-                "missing": sorted(one.missing.names),
+                "signed": sorted(pending.trust.get_steward_name(key) for key in document.keys),
+                "more": pending.missing.more,
+                "missing": sorted(pending.missing.names),
                 "lines": lines,
             }
         )

@@ -1,16 +1,20 @@
-"""Founding a network: a steward's key, the first root, charter and roster, and last the marker."""
+"""Create a network or an additional cluster in an empty shared folder.
+
+A new network gets a steward's key and the first root, charter and roster. The NETWORK.json marker
+is written last, so that peers never see an incomplete network.
+"""
 
 from __future__ import annotations
 
 import os
 from contextlib import suppress
 from shlex import quote
-from typing import TYPE_CHECKING
 
 from peer.core import keys
 from peer.core.clock import Clock, Entropy
 from peer.core.shared_folder import create_share, fetch_marker, open_share
 from peer.governance.verify_documents import open_marker
+from peer.stewards.signing import SigningSession
 from peer.stewards.store import DocumentArchive, FolderArchive
 from peer.storage.drive_type import check_home_location
 from peer.storage.paths import (
@@ -43,13 +47,17 @@ from soma_protocol.signing import Signer
 from soma_registry import layout, steward_documents
 from soma_registry.interface import Share
 
-if TYPE_CHECKING:
-    from peer.stewards.signing import SigningSession
-
 
 @record
 class CreatedNetwork:
-    """A new network; `network` is the full id, 64 hex digits."""
+    """A newly created network.
+
+    Attributes:
+        network: The full network id, 64 hex digits.
+        cluster: The address of its first cluster.
+        steward: The name of its first steward.
+        folder: The directory that holds the steward's key.
+    """
 
     network: str
     cluster: str
@@ -69,21 +77,31 @@ def create_network(
     *,
     mailbox_seed: bytes | None = None,
 ) -> CreatedNetwork:
-    """Make a folder a network whose only steward's key lies in this home.
+    """Create a network in an empty folder, with a single steward whose key is stored in `home`.
 
-    `mailbox`: the seed of another key, an agent's, for a peer of the steward's name, which is a
-    member from the beginning and still has to join (`peer.membership.join.create_network_with_mailbox`).
+    Args:
+        home: The `PEER_HOME` directory.
+        share_path: The new or empty shared folder.
+        cluster: The address of the first cluster.
+        steward: The name of the first steward.
+        passphrase: The passphrase for the steward's key, or None to store the key unencrypted.
+        clock: The source of time.
+        entropy: The source of randomness.
+        seed: The seed of the steward's key, or None for a random one.
+        mailbox_seed: The key seed for a mailbox peer with the steward's name. The first roster
+            admits it, but it still has to join (see `peer.membership.join`).
 
-    Raises UsageError for bad names, or where the folder already holds something, MissingError
-    where it would lie in none.
+    Raises:
+        UsageError: A name is invalid, or the folder is not empty.
+        MissingError: The folder's parent directory does not exist.
     """
     _check_names(cluster, steward)
     path, share = _create_empty_share(home, share_path, steward, entropy)
     seed = seed or entropy.random_bytes(limits.seed_bytes)
     signer = Signer(seed)
     now = clock.wall_ms()
-    first = verify.sign_document(build_first_root(steward, signer, now), "", signer)
-    network = verify.verify_first_root(first).digest
+    signed_root = verify.sign_document(build_first_root(steward, signer, now), "", signer)
+    network = verify.verify_first_root(signed_root).digest
     identity = Identity(name=steward, cluster=cluster, network=network, share=path, key=signer.key)
     folder = get_identity_dir(home, "stewards", identity.address, network)
     make_private_folder(folder)
@@ -96,69 +114,86 @@ def create_network(
     if mailbox_seed is not None:
         _store_peer_key(home, identity.address, network, mailbox_seed)
         members = (_make_mailbox_member(steward, Signer(mailbox_seed)),)
-    initialize_share(share, FolderArchive(folder), cluster, first, signer, now, members)
+    initialize_share(share, FolderArchive(folder), cluster, signed_root, signer, now, members)
     return CreatedNetwork(network, cluster, steward, folder)
 
 
 def create_cluster(
     signing: SigningSession, share_path: str, cluster: str, mailbox_seed: bytes
 ) -> None:
-    """Make a folder the shared folder of one more cluster, under the root of the steward who signs.
+    """Add a cluster with its own shared folder to the signing steward's network.
 
-    Its members' list goes to the steward's own shared folder, too, so that nobody founds it again.
-    `mailbox` as in `create_network`. UsageError also where the cluster exists, HumanNeededError
-    where this steward alone may not say who its members are.
+    The new roster is also published in the steward's current shared folder, so that the same
+    cluster cannot be created twice.
+
+    Args:
+        signing: The steward's session.
+        share_path: The new or empty shared folder.
+        cluster: The address of the new cluster.
+        mailbox_seed: The key seed for the steward's mailbox peer in the new cluster.
+
+    Raises:
+        UsageError: The name is invalid or in use, or the folder is not empty.
+        HumanNeededError: This steward cannot sign the cluster's roster alone.
     """
     steward = signing.identity.name
     network = signing.identity.network
     _check_names(cluster, steward)
-    known = signing.load_catalog()
+    catalog = signing.load_catalog()
     now = signing.clock.wall_ms()
-    if known.get_effective(ROSTER, cluster) is not None:
-        raise UsageError(
-            f"there is a cluster {cluster} under this root already; choose another name"
-        )
+    if catalog.get_effective(ROSTER, cluster) is not None:
+        raise UsageError(f"this network already has a cluster named {cluster}; choose another name")
     members = (_make_mailbox_member(steward, Signer(mailbox_seed)),)
     body = Roster(network=network, cluster=cluster, version=1, at=now, members=members)
-    signing.preview(body, known)
-    parts = signing.sign_parts(body, known.trust, [signing.unlock()])
+    signing.preview(body, catalog)
+    parts = signing.sign_parts(body, catalog.trust, [signing.unlock()])
     try:
-        roster = verify.verify_document(parts[0].data, known.trust)
+        roster = verify.verify_document(parts[0].data, catalog.trust)
     except RuleError as error:
         raise HumanNeededError(
-            f"{steward} cannot found {cluster} alone ({error.reason}); with the others, delegate it"
-            " first: `peer steward delegate --help`"
+            f"{steward} cannot create {cluster} alone ({error.reason}); the stewards must first "
+            "delegate that cluster, see `peer steward delegate --help`"
         ) from error
     _, share = _create_empty_share(signing.home, share_path, steward, signing.entropy)
     _store_peer_key(signing.home, f"{steward}@{cluster}", network, mailbox_seed)
     steward_documents.create_network_folders(share)
     steward_documents.publish_document(share, roster)
-    steward_documents.publish_missing_documents(share, known.iter_cluster_documents(cluster))
-    share.write(layout.MARKER, build_marker(cluster, known.documents[network].data))
-    signing.publish(parts, known, known.trust)
+    steward_documents.publish_missing_documents(share, catalog.iter_cluster_documents(cluster))
+    share.write(layout.MARKER, build_marker(cluster, catalog.documents[network].data))
+    signing.publish(parts, catalog, catalog.trust)
 
 
 def prepare_new_location(signing: SigningSession, path: str) -> None:
-    """Make a folder ready to become the shared folder of the steward's cluster.
+    """Copy the marker and steward documents to the folder that the cluster will move to.
 
-    It may have been that before. UsageError where it holds anything else.
+    The folder may be one that the cluster has used before.
+
+    Raises:
+        UsageError: The folder contains anything else.
     """
-    me = signing.identity
-    known = signing.load_catalog()
-    share = open_share(path, me.name, signing.entropy)
+    steward = signing.identity
+    catalog = signing.load_catalog()
+    share = open_share(path, steward.name, signing.entropy)
     try:
-        open_marker(steward_documents.fetch_marker(share), me.network, me.cluster)
+        open_marker(steward_documents.fetch_marker(share), steward.network, steward.cluster)
     except ShareError:
         if _has_marker(path):
-            raise UsageError(f"{path} belongs to another team; name a new folder") from None
-        _, share = _create_empty_share(signing.home, path, me.name, signing.entropy)
-        # First, so that what an interrupted command left is known to be ours.
-        share.write(layout.MARKER, build_marker(me.cluster, known.documents[me.network].data))
+            raise UsageError(
+                f"{path} belongs to another network or cluster; choose a new folder"
+            ) from None
+        _, share = _create_empty_share(signing.home, path, steward.name, signing.entropy)
+        # The marker goes first, so that a retry recognizes the folder after an interruption.
+        share.write(
+            layout.MARKER, build_marker(steward.cluster, catalog.documents[steward.network].data)
+        )
     steward_documents.create_network_folders(share)
-    steward_documents.publish_missing_documents(share, known.iter_cluster_documents(me.cluster))
+    steward_documents.publish_missing_documents(
+        share, catalog.iter_cluster_documents(steward.cluster)
+    )
 
 
 def _check_names(cluster: str, steward: str) -> None:
+    """Raise UsageError if the cluster address or the steward name is invalid."""
     try:
         names.check_cluster(cluster)
         names.check_name(steward)
@@ -169,54 +204,62 @@ def _check_names(cluster: str, steward: str) -> None:
 def _create_empty_share(
     home: str, share_path: str, steward: str, entropy: Entropy
 ) -> tuple[str, Share]:
-    """An empty folder that can become the shared folder of a cluster; UsageError, MissingError."""
+    """Create or open an empty shared folder, and return its normalized path and the folder."""
     path = normalize_share_path(share_path)
     check_home_location(home, path)
-    if not is_nats_url(path) and not os.path.isdir(above := os.path.dirname(path)):
+    if not is_nats_url(path) and not os.path.isdir(parent := os.path.dirname(path)):
         raise MissingError(
-            f"there is no folder {above}, in which {os.path.basename(path)} would lie; make it, or"
-            " mount the drive that belongs there"
+            f"cannot create {os.path.basename(path)} because its parent folder {parent} does not "
+            "exist; create that folder or mount its drive"
         )
     share = create_share(path, steward, entropy)
     if share.list_names("", 1):
         check_not_a_network(path)
-        new = f"{path}-2" if is_nats_url(path) else f"{path}/soma_network"
-        raise UsageError(f"{path} is not empty; name a new folder, for instance {new}")
+        suggestion = f"{path}-2" if is_nats_url(path) else f"{path}/soma_network"
+        raise UsageError(f"{path} is not empty; choose a new folder, such as {suggestion}")
     return path, share
 
 
 def _make_mailbox_member(steward: str, agent: Signer) -> Member:
+    """Return the roster entry for a steward's mailbox."""
     key = MemberKey(key=agent.key, encryption=derive_decryption_key(agent).key)
     return Member(name=steward, keys=(key,), roles=(STEWARD_ROLE,))
 
 
 def _store_peer_key(home: str, address: str, network: str, seed: bytes) -> None:
-    """Keep the key of a peer that has yet to join."""
+    """Store the key of a peer that has not joined yet."""
     folder = get_identity_dir(home, "peers", address, network)
     make_private_folder(folder)
     keys.store_key(folder, seed)
 
 
 def check_not_a_network(path: str) -> None:
-    """UsageError, with how to join, where a folder is a network already."""
+    """Raise UsageError, with instructions for joining, if a folder already holds a network."""
     if _has_marker(path):
         raise UsageError(
-            f"{path} is a network already; to join it run `peer join {quote(path)} --code CODE`"
-            f" with the code that a steward's `peer invite NAME` prints, or ask to be admitted:"
-            f" `peer join {quote(path)} --name NAME`"
+            f"{path} is already a network; join it with `peer join {quote(path)} --code CODE`, "
+            "using a code from a steward's `peer invite NAME`, or apply for admission with `peer "
+            f"join {quote(path)} --name NAME`"
         )
 
 
 def _has_marker(path: str) -> bool:
+    """Return whether a folder or NATS stream has a NETWORK.json marker."""
     if not is_nats_url(path):
         return os.path.exists(os.path.join(path, layout.MARKER))
-    with suppress(ShareError):  # where the stream is still to be made
+    with suppress(ShareError):  # The stream may not exist yet.
         return bool(fetch_marker(path))
     return False
 
 
 def build_first_root(steward: str, signer: Signer, now_ms: int) -> Root:
-    """Root version 1: one steward whose key has every role."""
+    """Build version 1 of a root, in which a single steward holds every role.
+
+    Args:
+        steward: The steward's name.
+        signer: The steward's key.
+        now_ms: The time of signing.
+    """
     return Root(
         version=1,
         at=now_ms,
@@ -234,7 +277,17 @@ def initialize_share(
     now_ms: int,
     members: tuple[Member, ...] = (),
 ) -> None:
-    """Make an empty share the network whose signed first root this is; the marker comes last."""
+    """Write a new network's root, charter, roster and finally its marker to an empty folder.
+
+    Args:
+        share: The empty shared folder.
+        archive: The steward's archive, which receives a copy of each document.
+        cluster: The address of the first cluster.
+        signed_root: The encoded and signed first root.
+        signer: The steward's key.
+        now_ms: The time of signing.
+        members: The members of the first roster.
+    """
     root = verify.verify_first_root(signed_root)
     assert isinstance(root.body, Root)
     steward_documents.create_network_folders(share)
@@ -242,8 +295,10 @@ def initialize_share(
         Charter(network=root.digest, version=1, at=now_ms),
         Roster(network=root.digest, cluster=cluster, version=1, at=now_ms, members=members),
     )
-    encrypted = [signed_root] + [verify.sign_document(body, root.digest, signer) for body in bodies]
-    for data in encrypted:
+    signed_documents = [signed_root] + [
+        verify.sign_document(body, root.digest, signer) for body in bodies
+    ]
+    for data in signed_documents:
         document = verify.verify_document(
             data, build_root_trust(root.digest, root.body, root.digest)
         )

@@ -1,8 +1,8 @@
-"""Approvals: what a peer asked stewards for and, in a steward's mailbox, what peers ask.
+"""List approval requests, and sign a steward's approval or denial.
 
-Rules: what a steward says yes or no to is worked out from the item that a request carries, never
-from what the request claims of it. The words of others are kept apart from ours, so that whoever
-shows them can mark them as quoted. Not here: what an answer causes (`peer.governance.approval_requests`).
+The subject of a decision is derived from the item inside a request, never from the request's own
+claims about it. Text written by other peers is kept separate from generated text, so that it can be
+displayed as a quotation. The effects of a decision are in `peer.governance.approval_requests`.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from soma_protocol.governance.trust import EXPIRY_GRACE_MS
 from soma_protocol.messages import Encrypted, Item, Request, TaskOffer, load_stored_item
 from soma_protocol.records import record
 
-APPROVAL_TTL_DAYS = 7  # how long a yes permits what it names
+APPROVAL_TTL_DAYS = 7
 MIN_ID_CHARS = 4
-# Of an item; what nobody knows, who asks may fill with anything, and it would go out as well.
+# Any other field is shown to the steward, because the requester can hide data in it.
 _STANDARD_ITEM_FIELDS = frozenset(
     ("author", "kind", "salt", "at", "auto", "depth", "priority", "attachments", "body")
 )
@@ -36,10 +36,16 @@ _STANDARD_ATTACHMENT_FIELDS = frozenset(("name", "size", "sha256"))
 
 @record
 class DecisionSubject:
-    """Something that a steward can say yes or no to, in a decision over `hash` for `scope`.
+    """An approval request or a proposal that a steward can decide on.
 
-    `words` are ours, `quoted` those of who asks. `votes`: it is for peers to agree on, and a
-    steward can only say no. `message` is the row of the message that asked.
+    Attributes:
+        id: The id of the item or proposal.
+        hash: The hash that the decision must name.
+        scope: The peer or cluster that the decision applies to.
+        description: A locally generated summary.
+        quoted: The requester's own text, which is untrusted.
+        message_row_id: The database row of the message that carried the request, if any.
+        is_proposal: Whether this is a proposal for a vote, which a steward can only deny.
     """
 
     id: str
@@ -53,7 +59,14 @@ class DecisionSubject:
 
 @record
 class DecisionResult:
-    """What a steward said; `again`: that was said before. `digest` names the document."""
+    """The outcome of approving or denying a request.
+
+    Attributes:
+        subject: The request or proposal.
+        decision: `approve` or `deny`.
+        digest: The digest of the signed decision.
+        already_signed: Whether the same decision existed already.
+    """
 
     subject: DecisionSubject
     decision: str
@@ -62,32 +75,42 @@ class DecisionResult:
 
 
 def list_approval_requests(peer: Context) -> list[Row]:
-    """What waits for an answer, or got one, oldest first: of a mailbox what others ask of it."""
+    """Return open and decided approval requests as JSON rows, oldest first.
+
+    A steward's mailbox lists the requests that it has received. Any other peer lists those that it
+    has sent.
+    """
     if get_authorization(peer).is_mailbox:
         return [
-            _format_incoming_request(peer, message, body, asked)
-            for message, body, asked in _load_mailbox_requests(peer)
+            _format_incoming_request(peer, message, body, request)
+            for message, body, request in _load_mailbox_requests(peer)
         ]
-    return [_format_outgoing_request(peer, ask) for ask in peer.home.approvals.list_all()]
+    return [_format_outgoing_request(peer, approval) for approval in peer.home.approvals.list_all()]
 
 
 def list_incoming_request_notices(peer: Context) -> list[Row]:
-    """What waits for this steward's answer, in the form of `peer.views.status.list_notices`."""
+    """Return a notice row for each open request in a steward's mailbox; none for other peers.
+
+    The rows have the format of `peer.views.status.list_notices`.
+    """
     if not get_authorization(peer).is_mailbox:
         return []
     return _list_request_notices(
-        peer, "`peer approvals` shows it; `peer approve {}`, or `peer deny`"
+        peer, "review it with `peer approvals`, then run `peer approve {}` or `peer deny`"
     )
 
 
 def list_outgoing_request_notices(peer: Context) -> list[Row]:
-    """The same of a peer that is no steward's mailbox: what it has asked them for."""
+    """Return a notice row for each open request that this peer has sent; none for a mailbox."""
     if get_authorization(peer).is_mailbox:
         return []
-    return _list_request_notices(peer, "a steward says yes where the key is: `peer approve {}`")
+    return _list_request_notices(
+        peer, "a steward must run `peer approve {}` on the machine that has their key"
+    )
 
 
 def _list_request_notices(peer: Context, remedy: str) -> list[Row]:
+    """Return a notice row for each open request, with its short id inserted into `remedy`."""
     return [
         {
             "key": f"request:{row['id']}",
@@ -104,12 +127,17 @@ def _list_request_notices(peer: Context, remedy: str) -> list[Row]:
 
 
 def _summarize_request(row: Row) -> str:
+    """Summarize a request row in one line."""
     if row["effect"] == RUN_EFFECT:
-        return f"{row['from']} wants to run by {row['kind']}: {one_line(row['text'], 80)}"
-    return f"{row['from']} asks to {row['effect']} {row['kind']} to {row['to']}"
+        return (
+            f"{row['from']} requests approval to run a task ({row['kind']}): "
+            f"{one_line(row['text'], 80)}"
+        )
+    return f"{row['from']} requests approval to {row['effect']} {row['kind']} to {row['to']}"
 
 
 def _format_outgoing_request(peer: Context, approval: ApprovalRecord) -> Row:
+    """Return the JSON row for a request that the local peer has made."""
     stored = peer.home.messages.get(approval.item, cancelled=True)
     if stored.has_content:
         content = _describe_content(
@@ -138,6 +166,7 @@ def _format_outgoing_request(peer: Context, approval: ApprovalRecord) -> Row:
 def _format_incoming_request(
     peer: Context, message: Item, body: Request, request: ParsedRequest | RuleError
 ) -> Row:
+    """Return the JSON row for a request that a mailbox has received, even an invalid one."""
     row = {
         "request": message.id,
         "from": peer.short_name(message.head.author),
@@ -148,15 +177,15 @@ def _format_incoming_request(
         "until": format_timestamp(body.until),
     }
     if isinstance(request, RuleError):
-        nothing = _describe_missing_content("", body.item)
+        empty_content = _describe_missing_content("", body.item)
         return {"id": message.id, "state": "invalid", "because": str(request), "hash": None} | (
-            {"signed": None} | row | nothing
+            {"signed": None} | row | empty_content
         )
-    state, because = _get_request_state(peer, request, body)
+    state, reason = _get_request_state(peer, request, body)
     return {
         "id": request.item.id,
         "state": state,
-        "because": because,
+        "because": reason,
         "hash": request.hash,
         "signed": describe_decision_signers(peer, request.hash, request.author),
         **row,
@@ -165,166 +194,198 @@ def _format_incoming_request(
 
 
 def _describe_content(item: Item) -> Row:
-    said = canonical.decode(item.data)
-    body = said.get("body") or {}
-    files = [{"name": f.name, "size": f.size, "sha256": f.sha256} for f in item.head.attachments]
+    """Return the row fields that describe the item to be approved."""
+    fields = canonical.decode(item.data)
+    body = fields.get("body") or {}
+    files = [
+        {"name": file.name, "size": file.size, "sha256": file.sha256}
+        for file in item.head.attachments
+    ]
     return {
         "kind": get_policy_kind(item),
         "text": str(body.get("text") or body.get("because") or ""),
         "encrypted": item.head.kind == Encrypted.kind,
         "attachments": files,
-        "item": said,
+        "item": fields,
     }
 
 
 def _describe_missing_content(kind: str, item: object) -> Row:
-    """Return the fields of `_content` for an item that is invalid, cancelled or erased."""
+    """Return the fields of `_describe_content` for an invalid, cancelled or erased item."""
     return {"kind": kind, "text": "", "encrypted": False, "attachments": [], "item": item}
 
 
 def _get_request_state(peer: Context, request: ParsedRequest, body: Request) -> tuple[str, str]:
-    said = get_authorization(peer).get_decision(request.hash, request.author)
+    """Return a received request's state and the steward's reason, if any."""
+    decision = get_authorization(peer).get_decision(request.hash, request.author)
     now = peer.clock.wall_ms()
-    if said is not None and said.decision == "deny":
-        return "denied", said.because
-    if said is not None and (said.until is None or now < said.until):
-        return "approved", said.because
+    if decision is not None and decision.decision == "deny":
+        return "denied", decision.because
+    if decision is not None and (decision.until is None or now < decision.until):
+        return "approved", decision.because
     return ("open" if now < body.until else "expired"), ""
 
 
 def _load_mailbox_requests(peer: Context) -> list[tuple[Item, Request, ParsedRequest | RuleError]]:
-    """Every request that this mailbox holds: its message, its body, and what it really asks.
+    """Return the message, the body and the parsed content or error of each request in a mailbox.
 
-    First what runs for its own steward: that is asked for in no message.
+    The mailbox's own requests to run tasks come first; they are never sent as messages.
     """
-    found: list[tuple[Item, Request, ParsedRequest | RuleError]] = []
-    for ask in peer.home.approvals.list_all():
-        stored = peer.home.messages.get(ask.item, cancelled=True)
-        if ask.state in ("open", "approved", "denied") and stored.has_content:
+    requests: list[tuple[Item, Request, ParsedRequest | RuleError]] = []
+    for approval in peer.home.approvals.list_all():
+        stored = peer.home.messages.get(approval.item, cancelled=True)
+        if approval.state in ("open", "approved", "denied") and stored.has_content:
             item = load_stored_item(stored.data, understood=True)
             body = Request(
-                audience=ask.audience,
+                audience=approval.audience,
                 item=canonical.decode(item.data),
-                rule=ask.rule,
-                until=ask.deadline_ms,
+                rule=approval.rule,
+                until=approval.deadline_ms,
             )
-            mine = ParsedRequest(peer.address, ask.effect, ask.audience, item, ask.hash)
-            found.append((item, body, mine))
-    for matter in peer.home.escalations.list_topics(Request.kind):
-        stored = peer.home.messages.get(matter.item)
+            local_request = ParsedRequest(
+                peer.address, approval.effect, approval.audience, item, approval.hash
+            )
+            requests.append((item, body, local_request))
+    for topic in peer.home.escalations.list_topics(Request.kind):
+        stored = peer.home.messages.get(topic.item)
         message = load_stored_item(stored.data, understood=bool(stored.understood))
         if not isinstance(message.body, Request):
             continue
-        asked: ParsedRequest | RuleError
+        parsed: ParsedRequest | RuleError
         try:
-            asked = parse_request(message.body, peer.identity.network, message.head.author)
+            parsed = parse_request(message.body, peer.identity.network, message.head.author)
         except RuleError as error:
-            asked = error
-        found.append((message, message.body, asked))
-    return found
+            parsed = error
+        requests.append((message, message.body, parsed))
+    return requests
 
 
 def find_request(peer: Context, prefix: str) -> DecisionSubject | None:
-    """The request for the item, or in the message, whose id begins with `prefix`; None: no such.
+    """Find a received approval request by a prefix of its message id or item id.
 
-    UsageError where several fit, RuleError where it asks nothing that can be said yes to.
+    Returns:
+        The request, or None if none matches.
+
+    Raises:
+        UsageError: Several requests match.
+        RuleError: The matching request is invalid.
     """
-    found = [
-        (message, body, asked)
-        for message, body, asked in _load_mailbox_requests(peer)
+    matches = [
+        (message, body, request)
+        for message, body, request in _load_mailbox_requests(peer)
         if message.id.startswith(prefix)
-        or (isinstance(asked, ParsedRequest) and asked.item.id.startswith(prefix))
+        or (isinstance(request, ParsedRequest) and request.item.id.startswith(prefix))
     ]
-    if not found:
+    if not matches:
         return None
-    if len(found) > 1:
-        which = ", ".join(f"{message.id[:8]} of {message.head.author}" for message, _, _ in found)
-        raise UsageError(f"{prefix} fits several; name a request by its own id: {which}")
-    message, body, asked = found[0]
-    if isinstance(asked, RuleError):
-        raise asked
+    if len(matches) > 1:
+        choices = ", ".join(
+            f"{message.id[:8]} from {message.head.author}" for message, _, _ in matches
+        )
+        raise UsageError(
+            f"{prefix} matches several requests; use one of these request ids: {choices}"
+        )
+    message, body, request = matches[0]
+    if isinstance(request, RuleError):
+        raise request
     return DecisionSubject(
-        asked.item.id,
-        asked.hash,
-        asked.author,
-        _describe_request(peer, body, asked),
-        _quote_item(asked.item),
+        request.item.id,
+        request.hash,
+        request.author,
+        _describe_request(peer, body, request),
+        _quote_item(request.item),
         peer.home.messages.get(message.id).row_id,
     )
 
 
 def _describe_request(peer: Context, body: Request, request: ParsedRequest) -> tuple[str, ...]:
+    """Return the generated lines that tell a steward exactly what a request would allow."""
     kind = request.item.head.kind
     encrypted = request.item.head.kind == Encrypted.kind
-    to = "everybody" if request.effect == "publish" else request.audience
-    wish = f"asks to {request.effect} this {kind} to {to}"
+    recipient = "everybody" if request.effect == "publish" else request.audience
+    action = f"requests approval to {request.effect} this {kind} to {recipient}"
     if isinstance(request.item.body, TaskOffer):
-        wish = f"wants to run this on its own machine, by {request.item.body.method}"
-    words = [
-        f"{request.author} {wish}",
-        f"exactly these bytes, and once: item {request.item.id}, hash {request.hash}",
+        action = (
+            "requests approval to run this task on its own machine with method "
+            f"{request.item.body.method}"
+        )
+    lines = [
+        f"{request.author} {action}",
+        f"valid once, for exactly this content: item {request.item.id}, hash {request.hash}",
     ]
     if encrypted:
-        words.append("it is encrypted for its reader: what it says cannot be seen here")
-    words += [
-        f"with a file of {file.size} bytes, sha256 {file.sha256}"
+        lines.append("the item is encrypted for its recipient, so its content cannot be shown")
+    lines += [
+        f"with an attachment of {file.size} bytes, sha256 {file.sha256}"
         for file in request.item.head.attachments
     ]
     if peer.clock.wall_ms() >= body.until:
-        words.append("its term is over by the asker's clock, so a yes may change nothing any more")
-    return tuple(words)
+        lines.append(
+            "the request has expired by the requester's clock, so approving it may have no effect"
+        )
+    return tuple(lines)
 
 
 def _quote_item(item: Item) -> tuple[str, ...]:
-    """What the asker wrote: the text, and every other member of what would go out."""
-    said = canonical.decode(item.data)
-    body = said.get("body") or {}
+    """Return the requester's text and every other field that would be sent, as lines."""
+    fields = canonical.decode(item.data)
+    body = fields.get("body") or {}
     lines = str(body.get("text") or body.get("because") or "").split("\n")
-    # A list: a name that stands in two places hides neither.
-    rest = [(name, value) for name, value in body.items() if name not in ("text", "because")]
+    # This is a list, so that a name used in both the body and the item hides neither value.
+    extra_fields = [
+        (name, value) for name, value in body.items() if name not in ("text", "because")
+    ]
     if body.get("text") and body.get("because"):
-        rest.append(("because", body["because"]))
-    rest += [(name, value) for name, value in said.items() if name not in _STANDARD_ITEM_FIELDS]
-    files = said.get("attachments") or []
-    rest.append(
-        (
-            "files",
-            [
-                one.get("name", "") if one.keys() <= _STANDARD_ATTACHMENT_FIELDS else one
-                for one in files
-            ],
-        )
-    )
+        extra_fields.append(("because", body["because"]))
+    extra_fields += [
+        (name, value) for name, value in fields.items() if name not in _STANDARD_ITEM_FIELDS
+    ]
+    files = fields.get("attachments") or []
+    file_labels = [
+        file.get("name", "") if file.keys() <= _STANDARD_ATTACHMENT_FIELDS else file
+        for file in files
+    ]
+    extra_fields.append(("files", file_labels))
     lines += [
         f"{name}: {canonical.encode(value).decode()}"
-        for name, value in sorted(rest, key=itemgetter(0))
+        for name, value in sorted(extra_fields, key=itemgetter(0))
         if value
     ]
     return tuple(lines)
 
 
 def find_vetoable_proposal(peer: Context, prefix: str) -> DecisionSubject | None:
-    """The proposal whose id begins with `prefix`; None: no such, or it is another thing."""
+    """Return the proposal whose id starts with `prefix`, or None if no proposal matches."""
     try:
-        found = find_proposal(peer, prefix)
+        proposal = find_proposal(peer, prefix)
     except (NotFoundError, UsageError):
         return None
     return DecisionSubject(
-        found.id, found.hash, found.scope, (found.description,), found.quoted, is_proposal=True
+        proposal.id,
+        proposal.hash,
+        proposal.scope,
+        (proposal.description,),
+        proposal.quoted,
+        is_proposal=True,
     )
 
 
 def find_decision_subject(peer: Context, prefix: str) -> DecisionSubject:
-    """What the beginning of an id means in a mailbox; NotFoundError where it means nothing."""
+    """Find the approval request or proposal that an id prefix refers to in a steward's mailbox.
+
+    Raises:
+        UsageError: The prefix is too short or ambiguous.
+        NotFoundError: Nothing matches.
+    """
     if len(prefix) < MIN_ID_CHARS:
-        raise UsageError(f"give at least {MIN_ID_CHARS} characters of the id, not {prefix!r}")
-    found = find_request(peer, prefix) or find_vetoable_proposal(peer, prefix)
-    if found is None:
+        raise UsageError(f"the id {prefix!r} is too short; give at least {MIN_ID_CHARS} characters")
+    subject = find_request(peer, prefix) or find_vetoable_proposal(peer, prefix)
+    if subject is None:
         raise NotFoundError(
-            f"nothing called {prefix} waits for an answer; `peer tick --as {peer.name}` fetches"
-            " what peers ask, and `peer approvals` lists it"
+            f"no request or proposal matches {prefix}; fetch new requests with `peer tick --as "
+            f"{peer.name}` and list them with `peer approvals`"
         )
-    return found
+    return subject
 
 
 def sign_decision(
@@ -335,24 +396,39 @@ def sign_decision(
     approve: bool,
     reason: str = "",
 ) -> DecisionResult:
-    """Sign and place a decision over exactly this; what was said before is only placed again.
+    """Sign and publish an approval or a denial. An identical earlier one is only republished.
 
-    `peer` is the mailbox of the steward who signs. SomaError for a yes after a no: the no holds.
-    WaitingError where more stewards have to say it.
+    Args:
+        signing: The steward's session.
+        peer: The steward's mailbox.
+        subject: The request or proposal.
+        approve: True to approve, False to deny.
+        reason: An explanation for the requester.
+
+    Raises:
+        UsageError: The subject is a proposal, which cannot be approved.
+        SomaError: The request was already denied, which is final.
+        WaitingError: Other stewards must also sign.
     """
     if approve and subject.is_proposal:
-        raise UsageError("peers agree on this by vote; a steward can only say no (`peer deny`)")
-    word = "approve" if approve else "deny"
-    said = _find_existing_decisions(signing, subject)
-    if approve and "deny" in said:
-        raise SomaError("it was denied, and a no holds; let the asker ask again")
-    if word in said:
+        raise UsageError(
+            "proposals are decided by the peers' votes; a steward can only veto one with `peer "
+            "deny`"
+        )
+    verdict = "approve" if approve else "deny"
+    existing = _find_existing_decisions(signing, subject)
+    if approve and "deny" in existing:
+        raise SomaError(
+            "this request was denied, and a denial is final; the requester must submit a new "
+            "request"
+        )
+    if verdict in existing:
         signing.restore_missing()
-        return DecisionResult(subject, word, said[word], already_signed=True)
+        return DecisionResult(subject, verdict, existing[verdict], already_signed=True)
     now = signing.clock.wall_ms()
-    begun = _find_pending_decision(signing, subject, word)
+    pending = _find_pending_decision(signing, subject, verdict)
     document = signing.sign(
-        begun
+        pending
         or Decision(
             network=signing.identity.network,
             decision="approve" if approve else "deny",
@@ -368,18 +444,18 @@ def sign_decision(
         peer.home.documents.save(document, now)
         if subject.message_row_id is not None:
             peer.home.messages.mark_read([subject.message_row_id], now)
-    return DecisionResult(subject, word, document.digest, already_signed=False)
+    return DecisionResult(subject, verdict, document.digest, already_signed=False)
 
 
 def _find_pending_decision(
     signing: SigningSession, subject: DecisionSubject, verdict: str
 ) -> Decision | None:
-    """What another steward said of this already, and waits for more of them to say it.
+    """Return another steward's partially signed decision that this steward can co-sign.
 
-    Only what this steward would have said, too: for exactly who asks, and for no longer.
+    It must have the same verdict, name exactly the requester and not last longer than usual.
     """
     now = signing.clock.wall_ms()
-    longest = APPROVAL_TTL_DAYS * DAY_MS + EXPIRY_GRACE_MS
+    max_ttl_ms = APPROVAL_TTL_DAYS * DAY_MS + EXPIRY_GRACE_MS
     bodies = [
         part.body for part in signing.load_catalog().incomplete if isinstance(part.body, Decision)
     ]
@@ -388,24 +464,24 @@ def _find_pending_decision(
             body
             for body in bodies
             if (body.of, body.decision, body.scope) == (subject.hash, verdict, subject.scope)
-            and (verdict == "deny" or now < (body.until or 0) <= now + longest)
+            and (verdict == "deny" or now < (body.until or 0) <= now + max_ttl_ms)
         ),
         None,
     )
 
 
 def _find_existing_decisions(signing: SigningSession, subject: DecisionSubject) -> dict[str, str]:
-    """What was said of this and still permits or forbids it → the digest of the document.
+    """Return the digests of the decisions that currently apply to a subject, by verdict.
 
-    What was said of the same hash for somebody else is no answer here.
+    Decisions on the same hash for other peers are ignored.
     """
     now = signing.clock.wall_ms()
-    found = dict[str, str]()
+    digests = dict[str, str]()
     for document in signing.list_documents(DECISION):
         body = document.body
         assert isinstance(body, Decision)
-        no = body.decision == "deny" and scope_contains(body.scope, subject.scope)
-        yes = body.scope == subject.scope and (body.until is None or now < body.until)
-        if body.of == subject.hash and (no or yes):
-            found[body.decision] = document.digest
-    return found
+        is_denial = body.decision == "deny" and scope_contains(body.scope, subject.scope)
+        is_current = body.scope == subject.scope and (body.until is None or now < body.until)
+        if body.of == subject.hash and (is_denial or is_current):
+            digests[body.decision] = document.digest
+    return digests

@@ -1,8 +1,9 @@
-"""All files that a steward's program has seen, however many and large, in bounded memory.
+"""Hold any number of steward documents in bounded memory.
 
-Rules: a file is held by its SHA-256. So many bytes stay in memory; what is beyond is read again
-where it stands, and counts only if it is the same still. Of a document only what a ruling weighs is
-kept; the whole is opened again when somebody asks for it. Not here: what any of it is worth.
+Files are identified by their SHA-256. Up to a limit, their bytes stay in memory. The rest are read
+again on demand and are accepted only if they are unchanged. Beyond a second limit, only a summary
+of each verified document is kept, and the document is parsed again when it is needed. `catalog`
+decides which documents are valid.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from soma_protocol.governance.effective import TRUST_DOCUMENT_TYPES, StoredDocum
 from soma_protocol.governance.trust import BODY_TYPES, STOP_ACTIONS, Trust
 from soma_protocol.governance.verify import StewardDocument, verify_document
 
-# Opened documents take about six times their bytes.
+# A parsed document takes about six times its encoded size.
 MAX_CACHED_BYTES = 8 * 1024 * 1024
 MAX_PARSED_BYTES = 4 * 1024 * 1024
 
@@ -26,9 +27,15 @@ Reloader = Callable[[], bytes]
 
 
 class CachedFile(NamedTuple):
-    """What a file claims, so that most need not be read again; nothing of it is verified.
+    """Unverified metadata of a steward document file, which avoids reading most files again.
 
-    `rank`: of what says who may sign, by the order in which that is read; else the last one.
+    Attributes:
+        key: The SHA-256 of the file.
+        rank: The position of its type in `TRUST_DOCUMENT_TYPES`; other types rank last.
+        version: The claimed version if it changes trust, otherwise 0.
+        digest: The claimed document digest.
+        is_halt: Whether it claims to be a halt or a pause.
+        size: The file size in bytes.
     """
 
     key: bytes
@@ -40,12 +47,12 @@ class CachedFile(NamedTuple):
 
     @property
     def changes_trust(self) -> bool:
-        """Whether it would change who may sign."""
+        """Whether the file claims to be a root, a delegation or a revocation."""
         return self.rank < len(TRUST_DOCUMENT_TYPES)
 
 
 class DocumentCache:
-    """The bytes of files, each once."""
+    """A size-limited, deduplicating cache of the bytes of steward document files."""
 
     def __init__(self) -> None:
         self._contents: dict[bytes, bytes] = {}
@@ -53,7 +60,13 @@ class DocumentCache:
         self._size = 0
 
     def add(self, data: bytes, reload: Reloader | None = None) -> CachedFile | None:
-        """Take in a file; None where it is of no known type. `again` reads it another time."""
+        """Add a file and return its metadata, or None if it is not of a known document type.
+
+        Args:
+            data: The content of the file.
+            reload: A function that reads the file again. Without one, the bytes always stay in
+                memory.
+        """
         file = _read_unverified_metadata(data)
         if file is None or file.key in self._contents or file.key in self._reloaders:
             return file
@@ -65,19 +78,28 @@ class DocumentCache:
         return file
 
     def read(self, key: bytes) -> bytes:
-        """The bytes again; ShareUnavailableError where others stand there now."""
+        """Return the bytes of the file with this SHA-256, reading it again if necessary.
+
+        Raises:
+            ShareUnavailableError: The file has changed or disappeared since it was added.
+        """
         data = self._contents.get(key)
         if data is None:
             try:
                 data = self._reloaders[key]()
             except ShareError as error:
-                raise ShareUnavailableError(f"{error}; it was there before, try again") from error
+                raise ShareUnavailableError(
+                    f"{error}; the file was readable a moment ago, so try again"
+                ) from error
             if sha256(data).digest() != key:
-                raise ShareUnavailableError("a document changed while it was read; try again")
+                raise ShareUnavailableError(
+                    "a steward document changed while it was being read; try again"
+                )
         return data
 
 
 def _read_unverified_metadata(data: bytes) -> CachedFile | None:
+    """Extract a file's claimed metadata, or return None if it is not a steward document."""
     try:
         value = canonical.decode(data)
         signed = value["signed"]
@@ -88,11 +110,11 @@ def _read_unverified_metadata(data: bytes) -> CachedFile | None:
         return None
     if not isinstance(type_, str) or type_ not in BODY_TYPES:
         return None
-    changes = type_ in TRUST_DOCUMENT_TYPES
+    changes_trust = type_ in TRUST_DOCUMENT_TYPES
     return CachedFile(
         sha256(data).digest(),
-        TRUST_DOCUMENT_TYPES.index(type_) if changes else len(TRUST_DOCUMENT_TYPES),
-        version if changes and isinstance(version, int) else 0,
+        TRUST_DOCUMENT_TYPES.index(type_) if changes_trust else len(TRUST_DOCUMENT_TYPES),
+        version if changes_trust and isinstance(version, int) else 0,
         digest if isinstance(digest, str) else "",
         type_ == ORDER and signed.get("order") in STOP_ACTIONS,
         len(data),
@@ -100,7 +122,7 @@ def _read_unverified_metadata(data: bytes) -> CachedFile | None:
 
 
 class DocumentEntry(NamedTuple):
-    """What a ruling weighs of a document, which `file` is under `trust`."""
+    """A verified document's summary, its source file, and the trust under which it verified."""
 
     summary: StoredDocument
     file: CachedFile
@@ -108,7 +130,7 @@ class DocumentEntry(NamedTuple):
 
 
 class VerifiedDocuments(Mapping[str, StewardDocument]):
-    """Verified documents by their digest."""
+    """A mapping from digest to verified steward document that parses large sets on demand."""
 
     def __init__(self, cache: DocumentCache) -> None:
         self.cache = cache
@@ -117,24 +139,30 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
         self._size = 0
 
     def put(self, document: StewardDocument, file: CachedFile, trust: Trust) -> None:
-        """Know a document, which the file `file` is under `trust`; a former form of it goes."""
+        """Add a verified document, replacing any other copy with the same digest.
+
+        Args:
+            document: The document.
+            file: The cached file that it came from.
+            trust: The signing permissions under which it verified.
+        """
         digest = document.digest
-        if (former := self._parsed.pop(digest, None)) is not None:
-            self._size -= len(former.data)
+        if (replaced := self._parsed.pop(digest, None)) is not None:
+            self._size -= len(replaced.data)
         if self._size + len(document.data) <= MAX_PARSED_BYTES:
             self._parsed[digest] = document
             self._size += len(document.data)
-        place = document.type, document.scope, document.number
-        held = StoredDocument(*place, digest, document.keys, lambda: self[digest].body)
-        self._entries[digest] = DocumentEntry(held, file, trust)
+        slot = document.type, document.scope, document.number
+        summary = StoredDocument(*slot, digest, document.keys, lambda: self[digest].body)
+        self._entries[digest] = DocumentEntry(summary, file, trust)
 
     def __getitem__(self, digest: str) -> StewardDocument:
-        """ShareUnavailableError where it has to be read again, and is not there any more."""
-        found = self._parsed.get(digest)
-        if found is None:
+        """Return a document, raising ShareUnavailableError if its file is needed but gone."""
+        document = self._parsed.get(digest)
+        if document is None:
             entry = self._entries[digest]
-            found = verify_document(self.cache.read(entry.file.key), entry.trust)
-        return found
+            document = verify_document(self.cache.read(entry.file.key), entry.trust)
+        return document
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._entries)
@@ -146,19 +174,21 @@ class VerifiedDocuments(Mapping[str, StewardDocument]):
         return digest in self._entries
 
     def get_entry(self, digest: str) -> DocumentEntry:
-        """What is known of a document without opening it."""
+        """Return a document's summary and source file without parsing the document."""
         return self._entries[digest]
 
     def get_files_verified_under(self, trust: Trust) -> set[bytes]:
-        """The files of documents that verified under just this trust."""
-        same = {id(one.trust): one.trust for one in self._entries.values()}
-        equal = {key for key, other in same.items() if other == trust}
-        return {one.file.key for one in self._entries.values() if id(one.trust) in equal}
+        """Return the SHA-256 of each file that was verified under exactly this trust."""
+        trust_by_id = {id(entry.trust): entry.trust for entry in self._entries.values()}
+        matching_ids = {key for key, other in trust_by_id.items() if other == trust}
+        return {
+            entry.file.key for entry in self._entries.values() if id(entry.trust) in matching_ids
+        }
 
     def iter_by_type(self, *types: str) -> Iterator[StewardDocument]:
-        """Those of some types, one after the other."""
-        return (self[one.digest] for one in self.list_summaries() if one.type in types)
+        """Iterate over the documents of the given types, parsing one at a time."""
+        return (self[summary.digest] for summary in self.list_summaries() if summary.type in types)
 
     def list_summaries(self) -> list[StoredDocument]:
-        """What a ruling weighs, in the order in which the documents were put here."""
-        return [one.summary for one in self._entries.values()]
+        """Return the summaries of all documents, in the order in which they were added."""
+        return [entry.summary for entry in self._entries.values()]

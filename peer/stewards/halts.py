@@ -1,4 +1,4 @@
-"""Halting, pausing, resuming: a steward's orders to whoever is in a scope."""
+"""Sign orders that halt, pause or resume the peers within a scope."""
 
 from __future__ import annotations
 
@@ -10,33 +10,44 @@ from soma_protocol.governance.verify import StewardDocument
 
 
 def resolve_scope(signing: SigningSession, target: str | None) -> str:
-    """The scope that a person means: none is the network, a bare name a member or a cluster.
+    """Convert a peer, cluster or region name given by the user to the scope of an order.
 
-    `*.eu` is the region eu, also where a member has that name.
+    None and `*` mean the whole network. A short name means a member if there is one, and otherwise
+    a cluster or region. `*.eu` always means the region `eu`.
+
+    Raises:
+        NotFoundError: Nothing has this name.
     """
     cluster = signing.identity.cluster
     if target in (None, "*"):
         return "*"
     assert target is not None
-    body = load_current_roster(signing).body
-    assert isinstance(body, Roster)
-    name, at, rest = target.partition("@")
-    if body.get_member(name) is not None and rest in ("", cluster):
+    roster = load_current_roster(signing).body
+    assert isinstance(roster, Roster)
+    name, separator, target_cluster = target.partition("@")
+    if roster.get_member(name) is not None and target_cluster in ("", cluster):
         return f"{name}@{cluster}"
     region = target.removeprefix("*.")
-    if not at and (cluster == region or cluster.endswith("." + region)):
+    if not separator and (cluster == region or cluster.endswith("." + region)):
         return region
-    if not at and signing.load_catalog().get_effective(ROSTER, region) is not None:
-        return region  # another cluster under this root
-    raise NotFoundError(f"no peer, cluster or region {target} here; `peer peers` lists the peers")
+    if not separator and signing.load_catalog().get_effective(ROSTER, region) is not None:
+        return region  # Another cluster of this network.
+    raise NotFoundError(
+        f"there is no peer, cluster or region named {target}; list the peers with `peer peers`"
+    )
 
 
 def sign_halt(
     signing: SigningSession, scope: str, reason: str, duration_ms: int | None = None
 ) -> StewardDocument:
-    """Order everybody within `scope` to stop acting and sending.
+    """Sign and publish an order that stops all peers within a scope from acting and sending.
 
-    `ms`: to pause, and go on by themselves when they have lived so long; None: until `resume`.
+    Args:
+        signing: The steward's session.
+        scope: The peer, cluster or region to stop, or `*` for the whole network.
+        reason: An explanation that the peers show.
+        duration_ms: The length of a pause, which each peer measures by its own monotonic age. None
+            halts the peers until `sign_resume` is called.
     """
     body = Order(
         network=signing.identity.network,
@@ -51,22 +62,27 @@ def sign_halt(
 
 
 def _is_resume(document: StewardDocument) -> bool:
+    """Return whether a document is a resume order."""
     return isinstance(document.body, Order) and document.body.order == "resume"
 
 
 def sign_resume(signing: SigningSession, scope: str) -> list[StewardDocument]:
-    """Lift every halt and pause in force whose scope lies within `scope`.
+    """Sign and publish orders that lift every active halt and pause within a scope.
 
-    NotFoundError where none does; WaitingError where more stewards have to sign.
+    Raises:
+        NotFoundError: Nothing within the scope is halted.
+        WaitingError: Other stewards must also sign.
     """
     halts = signing.load_catalog().effective.halts
     lifts = sorted(digest for digest, halt in halts.items() if scope_contains(scope, halt.scope))
     if not lifts:
         signing.restore_missing()
         if signing.identity.former and (orders := signing.list_documents(ORDER)):
-            # Resumes first: where copying ends half-way, no lifted halt stands alone.
+            # Resume orders go first, so that an interrupted copy never leaves a lifted halt active.
             signing.copy_orders_to_other_locations(sorted(orders, key=_is_resume, reverse=True))
-        raise NotFoundError("nothing is halted there; `peer network show` lists what is")
+        raise NotFoundError(
+            "nothing is halted in that scope; list the active halts with `peer network show`"
+        )
     bodies = [
         Order(
             network=signing.identity.network,

@@ -1,13 +1,19 @@
-"""Invitations: a member whose first key travels to its machine in a code.
+"""Invite a peer with a code that contains its first key.
 
-Rules: who has the code is the peer, so the key in it counts until its holder has asked for one that
-nobody else saw (`peer.membership.join`). What a steward signs next admits that one, and calls the
-code's key compromised; it takes out who never came in time, and who came stays, however late that
-is. Where two came with one code nobody is believed: the key goes, and a person compares
-fingerprints. The steward's home remembers its open invitations, and no other one does: only a
-signature ends the key of a code, and a person has to be there for that. So a code that nobody used
-ends in two steps. `peer join` refuses it from its time on, which is part of its key; whoever would
-get around that is kept out by the next thing that the steward signs, and is reminded of (`due`).
+Anyone who has the code can act as the peer, so the invited peer immediately requests a private key
+of its own (`peer.membership.join`). The next time the steward signs anything,
+`finalize_invitations` settles each open invitation:
+
+- If the code was used once, however late, the new key is admitted and the code's key is marked as
+  compromised.
+- If it expired unused, the member is removed.
+- If it was used twice, neither user is trusted. The key is removed, and a human must compare
+  fingerprints.
+
+Only the inviting steward's home records open invitations, and only a signature can invalidate a
+code's key. An unused code therefore expires in two steps. `peer join` refuses it after its expiry
+time, which is part of the key. A modified client is locked out by the steward's next signature, and
+`list_invitation_reminders` prompts the steward to give it.
 """
 
 from __future__ import annotations
@@ -59,10 +65,13 @@ _EXPIRY_BYTES = 4
 
 @record
 class InvitationCode:
-    """What an invitation says: who one is in which network, with which key, up to when (ms).
+    """The content of an invitation code, which is short enough to fit on one line.
 
-    As short as it may be, so that it fits on a line: the start of the network's id, which is all of
-    its root's fingerprint, and 128 random bits for the key.
+    Attributes:
+        name: The invited peer's name.
+        network_prefix: The start of the network id, which is enough for the root fingerprint.
+        secret: 128 random bits from which the peer's first key is derived.
+        expires_ms: The expiry in milliseconds since the Unix epoch. It is encoded in whole minutes.
     """
 
     name: str
@@ -71,53 +80,69 @@ class InvitationCode:
     expires_ms: int
 
     def __str__(self) -> str:
-        return f"{self.name}.{canonical.encode_base64(self.network_prefix + self.secret + self._encoded_expiry)}"
+        payload = self.network_prefix + self.secret + self._encoded_expiry
+        return f"{self.name}.{canonical.encode_base64(payload)}"
 
     @property
     def root(self) -> str:
-        """The fingerprint of the network's root."""
+        """The root fingerprint of the network that the invitation is for."""
         return format_root_fingerprint(self.network_prefix.hex())
 
     @property
     def seed(self) -> bytes:
-        """What the member's first key is made of; a code with another time has another key."""
+        """The seed of the invited peer's first key; changing the expiry changes the key."""
         return sha256(b"soma/invitation/1" + self.secret + self._encoded_expiry).digest()
 
     @property
     def _encoded_expiry(self) -> bytes:
+        """The expiry as big-endian minutes since the Unix epoch."""
         return (self.expires_ms // _MINUTE_MS).to_bytes(_EXPIRY_BYTES, "big")
 
 
 def parse_code(text: str) -> InvitationCode:
-    """UsageError where it is no code, or not a whole one."""
-    name, _, rest = text.strip().partition(".")
+    """Parse an invitation code as printed by `peer invite`.
+
+    Raises:
+        UsageError: The code is malformed or incomplete.
+    """
+    name, _, encoded = text.strip().partition(".")
     try:
-        data = canonical.decode_base64(rest, _NETWORK_PREFIX_BYTES + _SECRET_BYTES + _EXPIRY_BYTES)
+        data = canonical.decode_base64(
+            encoded, _NETWORK_PREFIX_BYTES + _SECRET_BYTES + _EXPIRY_BYTES
+        )
         names.check_name(name)
     except RuleError as error:
         raise UsageError(
-            "that is no code, or not all of it; copy the whole line that `peer invite` printed"
+            "invalid or incomplete invitation code; copy the whole line printed by `peer invite`"
         ) from error
-    rest_at = _NETWORK_PREFIX_BYTES + _SECRET_BYTES
-    until = int.from_bytes(data[rest_at:], "big") * _MINUTE_MS
+    expiry_offset = _NETWORK_PREFIX_BYTES + _SECRET_BYTES
+    expires_ms = int.from_bytes(data[expiry_offset:], "big") * _MINUTE_MS
     return InvitationCode(
-        name, data[:_NETWORK_PREFIX_BYTES], data[_NETWORK_PREFIX_BYTES:rest_at], until
+        name, data[:_NETWORK_PREFIX_BYTES], data[_NETWORK_PREFIX_BYTES:expiry_offset], expires_ms
     )
 
 
 @record
 class CodeUsage:
-    """What the shared folder shows of a code's key: the card by it, and how many go on with it."""
+    """The evidence that an invitation code was used.
+
+    Attributes:
+        card: The card signed or endorsed by the code's key, if there is one.
+        epoch_count: The number of separate homes seen using the key.
+    """
 
     card: Card | None
     epoch_count: int
 
     def get_successor_card(self, key: str) -> Card | None:
-        """The card that asks for the key which follows the code's; None where there is none."""
+        """Return the card that requests a replacement for the code's `key`, or None."""
         return self.card if self.card is not None and self.card.key != key else None
 
     def is_disputed(self, key: str) -> bool:
-        """Whether two came: both go on, or one says so by taking its successor back."""
+        """Return whether two homes used the code's `key`.
+
+        Either both are active, or one has signalled the conflict by withdrawing its new key.
+        """
         return self.epoch_count > 1 or (self.card is not None and self.card.key == key)
 
 
@@ -137,73 +162,87 @@ def find_code_usage(share: Share, identity: Identity) -> CodeUsage | None:
     Raises:
         ShareError: The current shared folder cannot be read, so the key may have been used.
     """
-    use_by_location = [_read_usage(share, identity)]
+    usage_by_location = [_read_usage(share, identity)]
     for location in identity.former:
         with suppress(ShareError, UsageError):
             former_share = open_share(location, identity.name)
-            use_by_location.append(call_with_timeout(partial(_read_usage, former_share, identity)))
-    uses = [use for use in use_by_location if use is not None]
-    if not uses:
+            usage_by_location.append(
+                call_with_timeout(partial(_read_usage, former_share, identity))
+            )
+    usages = [usage for usage in usage_by_location if usage is not None]
+    if not usages:
         return None
-    cards = {use.card.key: use.card for use in uses if use.card is not None}
+    cards = {usage.card.key: usage.card for usage in usages if usage.card is not None}
     # Cards that request different keys come from different homes.
-    lives = max(len(cards), *(use.epoch_count for use in uses))
-    return CodeUsage(next(iter(cards.values()), None), lives)
+    epoch_count = max(len(cards), *(usage.epoch_count for usage in usages))
+    return CodeUsage(next(iter(cards.values()), None), epoch_count)
 
 
 def _read_usage(share: Share, identity: Identity) -> CodeUsage | None:
+    """Return how an invitation key was used in one location, or None if it was not."""
     card = None
     try:
         data = peer_folder.fetch_card(share, identity.name)
-        found = verify_card(data, identity.network, identity.name, identity.cluster)
-        card = found if identity.key in (found.key, find_predecessor_key(found)) else None
+        published = verify_card(data, identity.network, identity.name, identity.cluster)
+        card = (
+            published if identity.key in (published.key, find_predecessor_key(published)) else None
+        )
     except (MissingError, RuleError):
-        pass  # what somebody else put there says nothing about this key
-    lives = count_active_epochs(share, identity)
-    return CodeUsage(card, lives) if card is not None or lives else None
+        pass  # A missing or invalid card is no evidence about this key.
+    epoch_count = count_active_epochs(share, identity)
+    return CodeUsage(card, epoch_count) if card is not None or epoch_count else None
 
 
 def _find_invitation_usage(
     share: Share, home: str, identity: Identity, invitation: dict[str, Any]
 ) -> CodeUsage | None:
-    """`use_of` an invitation for `identity`; who was heard came, even if its folder is gone."""
-    use = find_code_usage(share, replace(identity, key=invitation["key"]))
-    if use is not None:
-        return use
-    since = _find_observed_epochs(home, identity).difference(invitation.get("before", ()))
-    return CodeUsage(None, 1) if since else None
+    """Return how an invitation was used, counting a heartbeat seen locally even if it is gone."""
+    usage = find_code_usage(share, replace(identity, key=invitation["key"]))
+    if usage is not None:
+        return usage
+    new_epochs = _find_observed_epochs(home, identity).difference(invitation.get("before", ()))
+    return CodeUsage(None, 1) if new_epochs else None
 
 
 def _find_observed_epochs(home: str, identity: Identity) -> set[str]:
-    """The epochs in which peers of a steward's home last heard who has the name of `identity`."""
-    found = set()
-    for folder, mine in list_identities(home, "peers", errors=[]):
-        if (mine.network, mine.cluster) != (identity.network, identity.cluster):
+    """Return the epochs in which the peers of a steward's home last saw the invited name."""
+    epochs = set()
+    for folder, local in list_identities(home, "peers", errors=[]):
+        if (local.network, local.cluster) != (identity.network, identity.cluster):
             continue
-        with suppress(HomeError), closing(open_home_in(folder)) as known:
-            row = known.neighbours.all().get(identity.name)
-            found |= {row.epoch} if row is not None else set()
-    return found
+        with suppress(HomeError), closing(open_home_in(folder)) as local_home:
+            neighbour = local_home.neighbours.all().get(identity.name)
+            epochs |= {neighbour.epoch} if neighbour is not None else set()
+    return epochs
 
 
 def create_invitation(
     signing: SigningSession, folder: str, name: str, ttl_ms: int, link: str | None = None
 ) -> tuple[InvitationCode, WaitingError | None]:
-    """Make `name` a member with a new key; who brings the code that has it, is that member.
+    """Add a member with a new key to the roster, and return the invitation code for that key.
 
-    `folder` is the steward's directory. UsageError where the name is in use. The code counts at
-    once, or where others have to sign, too, as the error says, as soon as they did. `link`: it may
-    bring knowledge from this cluster.
+    Args:
+        signing: The steward's session.
+        folder: The steward's directory, where open invitations are recorded.
+        name: The name of the new member.
+        ttl_ms: How long the code is valid.
+        link: A cluster from which the new member may forward knowledge.
+
+    Returns:
+        The code, and a WaitingError if it becomes valid only once other stewards have signed.
+
+    Raises:
+        UsageError: The name belongs to an active member.
     """
     role = None if link is None else make_link_role(link, signing.identity.cluster)
     network = signing.identity.network
     cluster = signing.identity.cluster
-    until = signing.clock.wall_ms() + ttl_ms + _MINUTE_MS  # the code says whole minutes
+    expires_ms = signing.clock.wall_ms() + ttl_ms + _MINUTE_MS  # The code rounds down to minutes.
     code = InvitationCode(
         name,
         bytes.fromhex(network)[:_NETWORK_PREFIX_BYTES],
         signing.entropy.random_bytes(_SECRET_BYTES),
-        until,
+        expires_ms,
     )
     signer = Signer(code.seed)
     card = Card(
@@ -214,48 +253,61 @@ def create_invitation(
         at=signing.clock.wall_ms(),
         encryption=derive_decryption_key(signer).key,
     )
-    # Remembered first: a key that was signed and forgotten would count for ever.
-    before = sorted(_find_observed_epochs(signing.home, replace(signing.identity, name=name)))
-    invitation = {"key": signer.key, "until": code.expires_ms, "before": before}
-    open_ = _load_invitations(folder, cluster) | {name: invitation}
-    _save_invitations(folder, cluster, open_)
+    # Record the invitation first, because a key that was signed but not recorded would stay valid
+    # forever.
+    earlier_epochs = sorted(
+        _find_observed_epochs(signing.home, replace(signing.identity, name=name))
+    )
+    invitation = {"key": signer.key, "until": code.expires_ms, "before": earlier_epochs}
+    invitations = _load_invitations(folder, cluster) | {name: invitation}
+    _save_invitations(folder, cluster, invitations)
 
-    def work() -> tuple[None, bool]:
-        known = signing.load_catalog()
-        current, draft = get_roster_and_draft(signing, known)
-        member = get_valid_member(known, draft, name)
+    def attempt() -> tuple[None, bool]:
+        catalog = signing.load_catalog()
+        current, draft = get_roster_and_draft(signing, catalog)
+        member = get_valid_member(catalog, draft, name)
         if member is not None and member.get_key_state(signer.key) == "active":
             return None, False
         if member is not None and member.active:
             raise UsageError(
-                f"{name} is a member already; invite another name. If its machine is lost, type"
-                f" `peer join DIR --name {name} --rekey` on the new one; `peer revoke {name}` takes"
-                " it out"
+                f"{name} is already a member; invite another name. If its machine was lost, run "
+                f"`peer join DIR --name {name} --rekey` on the new one, or remove it with `peer "
+                f"revoke {name}`"
             )
-        made = apply_card(member, card, None)
-        made = replace(made, roles=tuple(dict.fromkeys((*made.roles, INVITED_ROLE))))
-        made = made if role is None else add_role(made, role)
-        sign_member_changes(signing, current, draft, {name: made})
+        invited = apply_card(member, card, None)
+        invited = replace(invited, roles=tuple(dict.fromkeys((*invited.roles, INVITED_ROLE))))
+        invited = invited if role is None else add_role(invited, role)
+        sign_member_changes(signing, current, draft, {name: invited})
         return None, True
 
     try:
-        signing.retry_on_conflict(work)
+        signing.retry_on_conflict(attempt)
     except WaitingError as error:
         return code, error
     return code, None
 
 
 def get_active_fingerprint(signing: SigningSession, name: str) -> str | None:
-    """The fingerprint of the key with which `name` is a member; None where it is none."""
-    known = signing.load_catalog()
-    member = get_valid_member(known, get_roster_and_draft(signing, known)[1], name)
+    """Return the fingerprint of a member's active key, or None if it is not an active member."""
+    catalog = signing.load_catalog()
+    member = get_valid_member(catalog, get_roster_and_draft(signing, catalog)[1], name)
     keys = () if member is None else member.keys
-    return next((format_key_fingerprint(one.key) for one in keys if one.state == "active"), None)
+    return next(
+        (format_key_fingerprint(entry.key) for entry in keys if entry.state == "active"), None
+    )
 
 
 @record
 class InvitationReminder:
-    """An invitation whose code's key counts until something is signed; `level` as of a concern."""
+    """A reminder that an invitation key stays valid until the steward signs a new roster.
+
+    Attributes:
+        name: The invited peer's name.
+        text: A description of the situation.
+        remedy: What the steward should do.
+        level: The notice level, `info` or `human`.
+        since_ms: When the situation began, in milliseconds since the Unix epoch.
+    """
 
     name: str
     text: str
@@ -267,126 +319,162 @@ class InvitationReminder:
 def list_invitation_reminders(
     folder: str, share: Share, identity: Identity, roster: Roster, now_ms: int
 ) -> list[InvitationReminder]:
-    """What the steward of a directory should sign for; ShareError where that cannot be seen."""
-    found = []
-    for name, one in _load_invitations(folder, identity.cluster).items():
+    """Return a reminder for each used or expired invitation whose key is still active.
+
+    Args:
+        folder: The steward's directory.
+        share: The shared folder.
+        identity: The steward.
+        roster: The cluster's effective roster.
+        now_ms: The wall-clock time.
+
+    Raises:
+        ShareError: The shared folder cannot be read.
+    """
+    reminders = []
+    for name, invitation in _load_invitations(folder, identity.cluster).items():
         member = roster.get_member(name)
-        if member is None or member.get_key_state(one["key"]) != "active":
+        if member is None or member.get_key_state(invitation["key"]) != "active":
             continue
-        use = _find_invitation_usage(
-            share, get_home_root(folder), replace(identity, name=name), one
+        usage = _find_invitation_usage(
+            share, get_home_root(folder), replace(identity, name=name), invitation
         )
-        since = one["until"] if use is None else use.card.at if use.card else now_ms
+        since_ms = invitation["until"]
+        if usage is not None:
+            since_ms = usage.card.at if usage.card else now_ms
         level = "human"
-        if use is None and now_ms < since:
+        if usage is None and now_ms < since_ms:
             continue
-        if use is None:
-            text = f"nobody used the code for {name}, and its time is over"
-            mend = f"so that nobody ever can: `peer invite --cancel {name}`"
-        elif use.is_disputed(one["key"]):
-            text = f"the code for {name} was used twice"
-            mend = f"so that neither is {name}: `peer invite --cancel {name}`"
+        if usage is None:
+            text = f"the invitation code for {name} expired unused"
+            remedy = f"invalidate its key with `peer invite --cancel {name}`"
+        elif usage.is_disputed(invitation["key"]):
+            text = f"the invitation code for {name} was used twice"
+            remedy = f"lock out both users with `peer invite --cancel {name}`"
         else:
             level = "info"
-            text = f"{name} has joined; whoever saw the code can write as {name} until you sign"
-            mend = f"whatever you sign next ends that, such as `peer admit {name} --rekey`"
-        found.append(InvitationReminder(name, text, mend, level, since))
-    return found
+            text = (
+                f"{name} has joined; anyone who saw its invitation code can write as {name} until "
+                "you sign"
+            )
+            remedy = (
+                f"your next signature replaces that key; for example, run `peer admit {name} "
+                "--rekey`"
+            )
+        reminders.append(InvitationReminder(name, text, remedy, level, since_ms))
+    return reminders
 
 
 def finalize_invitations(
     signing: SigningSession, folder: str, cancelled: Collection[str] = ()
 ) -> list[str]:
-    """Sign what is due for the open invitations; what a person should know of it, a line each.
+    """Sign a roster that replaces or removes the keys of used, expired and cancelled invitations.
 
-    `over`: names whose codes end now, if nobody has used them.
+    Args:
+        signing: The steward's session.
+        folder: The steward's directory.
+        cancelled: The names whose codes are to expire now if they are unused.
+
+    Returns:
+        One message for the user about each changed member.
     """
-    said: dict[str, str] = {}
+    messages: dict[str, str] = {}
     ended: set[str] = set()
     cluster = signing.identity.cluster
 
-    def work() -> tuple[None, bool]:
-        known = signing.load_catalog()
-        current, draft = get_roster_and_draft(signing, known)
+    def attempt() -> tuple[None, bool]:
+        catalog = signing.load_catalog()
+        current, draft = get_roster_and_draft(signing, catalog)
         changed: dict[str, Member | None] = {}
         for name, invitation in _load_invitations(folder, cluster).items():
             key = invitation["key"]
-            member = get_valid_member(known, draft, name)
+            member = get_valid_member(catalog, draft, name)
             state = None if member is None else member.get_key_state(key)
             if member is None or state in (None, "compromised"):
                 assert isinstance(current.body, Roster)
-                now = get_valid_member(known, current.body, name)
-                if (
-                    now is None or now.get_key_state(key) != "active"
-                ):  # else others have yet to sign
+                effective_member = get_valid_member(catalog, current.body, name)
+                # If the key is still active, the change is waiting for other stewards.
+                if effective_member is None or effective_member.get_key_state(key) != "active":
                     ended.add(name)
-            elif state == "retired":  # a steward admitted the next key by hand
+            elif state == "retired":  # A steward admitted the next key manually.
                 changed[name] = compromise_former_keys(member)
             else:
-                is_over = name in cancelled or signing.clock.wall_ms() >= invitation["until"]
-                after, text = _resolve_invitation(signing, member, invitation, is_expired=is_over)
-                if after != member:
-                    changed[name] = after
-                    said[name] = text
+                is_expired = name in cancelled or signing.clock.wall_ms() >= invitation["until"]
+                updated, text = _resolve_invitation(
+                    signing, member, invitation, is_expired=is_expired
+                )
+                if updated != member:
+                    changed[name] = updated
+                    messages[name] = text
         if changed:
             sign_member_changes(signing, current, draft, changed)
             ended.update(changed)
         return None, bool(changed)
 
     if _load_invitations(folder, cluster):
-        signing.retry_on_conflict(work)
-        left = {n: one for n, one in _load_invitations(folder, cluster).items() if n not in ended}
-        _save_invitations(folder, cluster, left)
-    return list(said.values())
+        signing.retry_on_conflict(attempt)
+        remaining = {
+            name: invitation
+            for name, invitation in _load_invitations(folder, cluster).items()
+            if name not in ended
+        }
+        _save_invitations(folder, cluster, remaining)
+    return list(messages.values())
 
 
 def _resolve_invitation(
     signing: SigningSession, member: Member, invitation: dict[str, Any], *, is_expired: bool
 ) -> tuple[Member | None, str]:
-    """What becomes of a member that has the key of its code, and what a person is told of it."""
+    """Return the new roster entry of an invited member, or None to remove it, and a message."""
     name = member.name
     key = invitation["key"]
-    use = _find_invitation_usage(
+    usage = _find_invitation_usage(
         signing.share, signing.home, replace(signing.identity, name=name), invitation
     )
-    if use is None:
+    if usage is None:
         if not is_expired:
             return member, ""
-        return _remove_code_key(member, key), f"nobody used the code for {name}, and it has ended"
-    if use.is_disputed(key):
+        return _remove_code_key(
+            member, key
+        ), f"the invitation code for {name} was never used and is now invalid"
+    if usage.is_disputed(key):
         return _remove_code_key(member, key), (
-            f"the code for {name} was used twice, so nobody is {name} now; ask its owner which"
-            f" fingerprint `peer tick --as {name}` shows there, and admit that one"
+            f"the invitation code for {name} was used twice, so {name} is no longer admitted; ask "
+            f"its owner for the fingerprint shown by `peer tick --as {name}`, and admit that key"
         )
-    card = use.get_successor_card(key)
+    card = usage.get_successor_card(key)
     if card is None:
-        return member, ""  # its card is missing; its next tick puts it back
+        return member, ""  # The peer restores its missing card on its next tick.
     return apply_card(member, card, "compromised"), (
-        f"{name} has joined with its code, and now has a key that nobody else saw:"
-        f" {format_key_fingerprint(card.key)}"
+        f"{name} has joined with its invitation code and now has its own private key: "
+        f"{format_key_fingerprint(card.key)}"
     )
 
 
 def _remove_code_key(member: Member, key: str) -> Member | None:
-    """The member without the code's key; None where it never had another one."""
+    """Mark the code's key as compromised, or return None if it is the member's only key."""
     if len(member.keys) == 1:
         return None
-    lost = [replace(one, state="compromised") if one.key == key else one for one in member.keys]
-    return replace(member, keys=tuple(lost))
+    entries = [
+        replace(entry, state="compromised") if entry.key == key else entry for entry in member.keys
+    ]
+    return replace(member, keys=tuple(entries))
 
 
 def _get_invitations_path(folder: str, cluster: str) -> str:
+    """Return the path of the file that records a cluster's open invitations."""
     return os.path.join(folder, f"invitations.{cluster}.json")
 
 
 def _load_invitations(folder: str, cluster: str) -> dict[str, dict[str, Any]]:
-    """The open invitations to a cluster: name → the code's key, and until when it counts, ms."""
+    """Return the open invitations by name, each with its `key` and its expiry `until` in ms."""
     path = _get_invitations_path(folder, cluster)
-    found = canonical.decode(read_private(path)) if os.path.exists(path) else {}
-    assert isinstance(found, dict)
-    return found
+    invitations = canonical.decode(read_private(path)) if os.path.exists(path) else {}
+    assert isinstance(invitations, dict)
+    return invitations
 
 
 def _save_invitations(folder: str, cluster: str, invitations: dict[str, dict[str, Any]]) -> None:
+    """Write the open invitations if they have changed."""
     if invitations != _load_invitations(folder, cluster):
         write_private(_get_invitations_path(folder, cluster), canonical.encode(invitations))

@@ -1,7 +1,8 @@
-"""A steward's own keys: becoming one more steward, unlocking a key, changing it for a new one.
+"""Create, unlock, back up and rotate a steward's own key.
 
-Rules: a new key lies beside the present one before anybody signs for it, and takes its place once a
-root is in force that names it; so a death at any point loses neither. Not here: what keys may sign.
+A new key is stored next to the current one before anything is signed for it, and replaces it only
+once an effective root names it. A crash at any point therefore loses neither key. Signing
+permissions are in `delegation`.
 """
 
 from __future__ import annotations
@@ -40,7 +41,13 @@ from soma_registry import layout, steward_documents
 
 @record
 class CreatedSteward:
-    """A steward's key that signs nothing yet; `pinned`: the root's fingerprint was given."""
+    """A newly created steward key, which has no permissions yet.
+
+    Attributes:
+        identity: The new steward.
+        folder: The directory that holds the key.
+        pinned: Whether the user supplied the root fingerprint instead of trusting it on first use.
+    """
 
     identity: Identity
     folder: str
@@ -56,65 +63,95 @@ def create_steward(
     clock: Clock,
     entropy: Entropy,
 ) -> CreatedSteward:
-    """Make a steward's key in this home for the network of a shared folder.
+    """Generate a steward key for an existing network; other stewards must then authorize it.
 
-    Raises UsageError where this home has such a steward already, WrongShareError where the folder
-    is no network or its root has another fingerprint than `root`.
+    Args:
+        home: The `PEER_HOME` directory.
+        share_path: The network's shared folder.
+        name: The steward's name.
+        root: The expected root fingerprint, or None to trust the folder on first use.
+        passphrase: The passphrase for the key, or None to store it unencrypted.
+        clock: The source of time.
+        entropy: The source of randomness for the key.
+
+    Raises:
+        UsageError: This home already has a steward of that name in the network.
+        WrongShareError: The folder is not a network, or its root does not match `root`.
     """
     path = normalize_share_path(share_path)
     check_home_location(home, path)
     share = open_share(path, name, entropy)
-    cluster, first = open_marker(steward_documents.fetch_marker(share), None)
-    check_root_fingerprint(first.digest, root)
-    check_pinned_root(home, path, first.digest, root)
-    for _, known in list_identities(home, "stewards", name):
-        if known.network == first.digest:
+    cluster, first_root = open_marker(steward_documents.fetch_marker(share), None)
+    check_root_fingerprint(first_root.digest, root)
+    check_pinned_root(home, path, first_root.digest, root)
+    for _, existing in list_identities(home, "stewards", name):
+        if existing.network == first_root.digest:
             raise UsageError(
-                f"this home holds a key of the steward {name} already;"
-                " `peer steward rotate --new-key` changes it"
+                f"this home already has a key for the steward {name}; replace it with `peer "
+                "steward rotate --new-key`"
             )
     seed = entropy.random_bytes(limits.seed_bytes)
-    folder = get_identity_dir(home, "stewards", f"{name}@{cluster}", first.digest)
+    folder = get_identity_dir(home, "stewards", f"{name}@{cluster}", first_root.digest)
     make_private_folder(folder)
     signer = store_steward_key(folder, seed, passphrase, entropy)
     identity = Identity(
-        name=name, cluster=cluster, network=first.digest, share=path, key=signer.key
+        name=name, cluster=cluster, network=first_root.digest, share=path, key=signer.key
     )
     save_identity(home, "stewards", identity)
-    FolderArchive(folder).store(first)
+    FolderArchive(folder).store(first_root)
     return CreatedSteward(identity, folder, root is not None)
 
 
 def store_steward_key(
     folder: str, seed: bytes, passphrase: bytes | None, entropy: Entropy, name: str = keys.KEY_FILE
 ) -> Signer:
-    """Keep a steward's seed, encrypted where there is a passphrase."""
+    """Write a steward's key to disk and return its signer.
+
+    Args:
+        folder: The steward's directory.
+        seed: The private key seed.
+        passphrase: The passphrase to encrypt it with, or None to store it unencrypted.
+        entropy: The source of randomness for the encryption.
+        name: The name of the key file.
+    """
     if passphrase is None:
         return keys.store_key(folder, seed, name)
     return keys.store_encrypted_key(folder, seed, passphrase, entropy, name)
 
 
 def back_up_steward(folder: str, identity: Identity, destination: str | None) -> str | None:
-    """Copy a steward's directory into the folder `to`, as it is: where the copy is.
+    """Copy a steward's directory to a backup location, and record that the key is backed up.
 
-    Without `to` only note that there is a backup. The note is of this key: the next one needs
-    another backup. HomeError where it cannot be written.
+    The record applies only to the current key, so a new key needs a new backup.
+
+    Args:
+        folder: The steward's directory.
+        identity: The steward.
+        destination: The folder to copy into, or None to only record a backup made by other means.
+
+    Returns:
+        The path of the copy, or None if nothing was copied.
+
+    Raises:
+        HomeError: The copy cannot be written.
     """
     copy = None
     if destination is not None:
         copy = os.path.join(os.path.abspath(destination), os.path.basename(folder))
-        for at, _, files in os.walk(folder):
-            there = os.path.normpath(os.path.join(copy, os.path.relpath(at, folder)))
-            make_private_folder(there)
+        for source_dir, _, files in os.walk(folder):
+            target_dir = os.path.normpath(os.path.join(copy, os.path.relpath(source_dir, folder)))
+            make_private_folder(target_dir)
             for name in files:
                 if not name.endswith(".lock"):
-                    write_private(os.path.join(there, name), read_private(os.path.join(at, name)))
+                    write_private(
+                        os.path.join(target_dir, name), read_private(os.path.join(source_dir, name))
+                    )
     keys.record_backup(folder, identity.key)
     return copy
 
 
 class KeyRing:
-    """The keys of a steward's directory; `ask` gives the passphrase, and is asked once."""
+    """A steward's current and next signing keys, unlocked with at most one passphrase prompt."""
 
     def __init__(
         self, home: str, folder: str, identity: Identity, ask_passphrase: Callable[[], bytes]
@@ -127,13 +164,17 @@ class KeyRing:
         self._loaded: dict[str, Signer] = {}
 
     def unlock(self) -> Signer:
-        """The key that signs; HumanNeededError where the passphrase is wrong."""
+        """Return the steward's current signing key, asking for the passphrase if necessary.
+
+        Raises:
+            HumanNeededError: The passphrase is wrong.
+        """
         return self._load(keys.KEY_FILE)
 
     def ensure_next_key(self, entropy: Entropy) -> Signer:
-        """The key that follows this one, made where there is none yet."""
+        """Return the key that will replace the current one, generating it if there is none yet."""
         if not keys.has_next_key(self._folder):
-            self.unlock()  # the passphrase is the right one, and encrypts the new key, too
+            self.unlock()  # This verifies the passphrase, which also encrypts the new key.
             store_steward_key(
                 self._folder,
                 entropy.random_bytes(limits.seed_bytes),
@@ -144,19 +185,20 @@ class KeyRing:
         return self._load(keys.NEXT_KEY_FILE)
 
     def promote_next_key(self, root_keys: Collection[str]) -> Identity:
-        """The identity by the keys that the root in force names: the next key may be one now."""
+        """Make the next key the current one if it is among `root_keys`, and return the identity."""
         if not keys.has_next_key(self._folder):
             return self._identity
-        fresh = self._load(keys.NEXT_KEY_FILE)
-        if fresh.key in root_keys:
+        next_signer = self._load(keys.NEXT_KEY_FILE)
+        if next_signer.key in root_keys:
             keys.promote_next_key_file(self._folder)
-            self._identity = replace(self._identity, key=fresh.key)
-            own = read_identity(self._folder)  # it may sign for another cluster now
-            save_identity(self._home, "stewards", replace(own, key=fresh.key))
-            self._loaded = {keys.KEY_FILE: fresh}
+            self._identity = replace(self._identity, key=next_signer.key)
+            stored = read_identity(self._folder)  # The session may be acting for another cluster.
+            save_identity(self._home, "stewards", replace(stored, key=next_signer.key))
+            self._loaded = {keys.KEY_FILE: next_signer}
         return self._identity
 
     def _load(self, name: str) -> Signer:
+        """Load and cache a key file, decrypting it if necessary."""
         if name not in self._loaded:
             passphrase = self._get_passphrase()
             self._loaded[name] = (
@@ -167,6 +209,7 @@ class KeyRing:
         return self._loaded[name]
 
     def _get_passphrase(self) -> bytes | None:
+        """Return the passphrase, asking for it once, or None if the key is not encrypted."""
         if self._cached_passphrase is None and keys.is_key_encrypted(self._folder):
             self._cached_passphrase = self._ask_passphrase()
         return self._cached_passphrase
@@ -180,26 +223,43 @@ def rotate_root(
     *,
     new_key: bool,
 ) -> Root:
-    """Sign the next root, with documents by their file names, and perhaps a new key of one's own.
+    """Sign the next root, optionally replacing this steward's key and disowning documents.
 
-    NotFoundError where a file that is disowned is none in charter/ or orders/.
+    Args:
+        signing: The steward's session.
+        ring: The steward's keys.
+        change: The changes to stewards, thresholds and expiry.
+        disown: The file names or paths of the documents that a thief signed.
+        new_key: Whether to replace this steward's own key.
+
+    Raises:
+        NotFoundError: A file to disown is not a valid document.
+        HumanNeededError: `new_key` is set, but this steward is not part of the root.
     """
-    known = signing.load_catalog()
-    paths = {
-        layout.document_path(d.type, d.number, d.digest).rpartition("/")[2]: d.digest
-        for d in known.documents.values()
+    catalog = signing.load_catalog()
+    digest_by_file = {
+        layout.document_path(document.type, document.number, document.digest).rpartition("/")[
+            2
+        ]: document.digest
+        for document in catalog.documents.values()
     }
     names = [path.rpartition("/")[2] for path in disown]
-    if unknown := [name for name in names if name not in paths]:
-        raise NotFoundError(f"no document {unknown[0]} that verifies; see charter/ and orders/")
-    fresh = None
+    if unknown := [name for name in names if name not in digest_by_file]:
+        raise NotFoundError(
+            f"{unknown[0]} is not a valid steward document; check the file names in charter/ and "
+            "orders/"
+        )
+    new_signer = None
     if new_key:
-        if signing.identity.name not in {one.name for one in known.trust.root.stewards}:
+        if signing.identity.name not in {steward.name for steward in catalog.trust.root.stewards}:
             raise HumanNeededError(
-                "the root does not name you; who delegated to you has to name another key"
+                "you are not a steward of the root; the steward who delegated to you must "
+                "delegate to your new key"
             )
-        fresh = ring.ensure_next_key(signing.entropy)
-        change = replace(change, add={**change.add, signing.identity.name: fresh.key})
-    body = sign_next_root(signing, replace(change, disown={paths[one] for one in names}), fresh)
+        new_signer = ring.ensure_next_key(signing.entropy)
+        change = replace(change, add={**change.add, signing.identity.name: new_signer.key})
+    body = sign_next_root(
+        signing, replace(change, disown={digest_by_file[name] for name in names}), new_signer
+    )
     ring.promote_next_key([steward.key for steward in body.stewards])
     return body

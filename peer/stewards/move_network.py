@@ -1,4 +1,4 @@
-"""Moving a cluster to another shared folder: stewards sign where it is, and everybody follows."""
+"""Move a cluster to another shared folder by signing a roster with the new location."""
 
 from __future__ import annotations
 
@@ -17,7 +17,13 @@ from soma_registry.interface import Share
 
 @record
 class MoveResult:
-    """Where a cluster was and is, and whether that changed anything."""
+    """The outcome of moving a cluster's shared folder.
+
+    Attributes:
+        before: The previous location.
+        now: The current location.
+        changed: Whether a new roster was signed.
+    """
 
     before: str
     now: str
@@ -25,30 +31,35 @@ class MoveResult:
 
 
 def move_network(signing: SigningSession, destination: str) -> MoveResult:
-    """Sign that the shared folder is `to` from now on, once all is ready there; again is harmless.
+    """Prepare a new shared folder and sign a roster that tells all peers to use it. Idempotent.
 
-    UsageError where `to` holds anything but this network, WaitingError where others sign it, too.
+    Raises:
+        UsageError: The destination contains anything but this network, or is inside the current
+            folder.
+        WaitingError: Other stewards must also sign.
     """
     if not destination.isprintable():
         raise UsageError(
-            f"{destination!r} cannot be shown to everybody; name a folder with a plain name"
+            f"{destination!r} contains unprintable characters; choose a folder with a plain name"
         )
-    signing.load_catalog()  # it may have moved since this home looked
-    before = signing.identity.share
-    if destination != before and is_inside(destination, before):
+    signing.load_catalog()  # The cluster may have moved since this home last checked.
+    previous = signing.identity.share
+    if destination != previous and is_inside(destination, previous):
         raise UsageError(
-            f"{destination} would be deleted with {before}; name a folder outside of it"
+            f"{destination} is inside {previous} and would be deleted with it; choose a folder "
+            "outside it"
         )
     prepare_new_location(signing, destination)
     _, changed = signing.retry_on_conflict(lambda: (None, _sign_new_location(signing, destination)))
     if changed:
-        signing.load_catalog()  # follows, and leaves word in every place
+        signing.load_catalog()  # This follows the move and announces it in every location.
     else:
         signing.announce_move(signing.load_catalog())
-    return MoveResult(before, destination, changed)
+    return MoveResult(previous, destination, changed)
 
 
 def _sign_new_location(signing: SigningSession, destination: str) -> bool:
+    """Sign a roster with the new location unless it is current; return whether one was signed."""
     current, draft = get_roster_and_draft(signing, signing.load_catalog())
     assert isinstance(current.body, Roster)
     if destination in (current.body.share, signing.identity.share):
@@ -60,31 +71,37 @@ def _sign_new_location(signing: SigningSession, destination: str) -> bool:
 
 
 def have_all_followed(signing: SigningSession) -> bool:
-    """Whether it is certain that nobody looks into a former folder any more."""
+    """Return whether every active member is known to use the cluster's current shared folder."""
     try:
         roster = load_current_roster(signing).body
         assert isinstance(roster, Roster)
-        bodies = (one.body for one in reversed(signing.list_documents(ROSTER)))
-        earlier = (one for one in bodies if isinstance(one, Roster))
+        bodies = (entry.body for entry in reversed(signing.list_documents(ROSTER)))
+        earlier = (entry for entry in bodies if isinstance(entry, Roster))
         return not (roster.share and list_unmoved_members(signing.share, roster, earlier))
     except ShareError:
         return False
 
 
 def list_unmoved_members(share: Share, roster: Roster, earlier: Iterable[Roster]) -> list[str]:
-    """The bare names of members who have not followed a move; `earlier`: rosters, newest first.
+    """Return the short names of the active members that have not followed the latest move.
 
-    A heartbeat that knows nothing of the move is left from the last time that the team was here.
+    A heartbeat that does not list a roster from the move onwards is left over from an earlier use
+    of the same folder, and does not count.
+
+    Args:
+        share: The current shared folder.
+        roster: The effective roster.
+        earlier: The earlier rosters, newest first.
     """
-    since = roster.version
-    for one in earlier:
-        if one.cluster == roster.cluster and one.version == since - 1:
-            if one.share != roster.share:
+    moved_in_version = roster.version
+    for previous in earlier:
+        if previous.cluster == roster.cluster and previous.version == moved_in_version - 1:
+            if previous.share != roster.share:
                 break
-            since = one.version
-    names = [one.name for one in roster.members if one.active]
+            moved_in_version = previous.version
+    names = [member.name for member in roster.members if member.active]
     return [
         name
         for name, heads in read_member_heads(share, roster, names).items()
-        if not any(head.of == ROSTER and head.number >= since for head in heads)
+        if not any(head.of == ROSTER and head.number >= moved_in_version for head in heads)
     ]

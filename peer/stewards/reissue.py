@@ -1,9 +1,9 @@
-"""What has to be signed again, because those who signed it may not any more: by that newcomers go.
+"""Select the documents that must be re-signed because their signers lost their authority.
 
-Rules: only what somebody follows still. Of the halts of one scope one is enough, since who lets go
-lifts all that are known. Nobody makes others sign without end: of each delegated steward no more is
-signed again than the quota. What fell with a stolen key is not: that would finish the thief's work.
-Not here: signing (`delegation`).
+Newcomers accept only documents with currently valid signatures. Only documents that still matter
+are selected; one halt per scope is enough, because a resume lifts all known halts. The quota limits
+how much one delegated steward can make the others sign. Documents invalidated by a key theft are
+never selected, since that would finish the thief's work. The signing is in `delegation`.
 """
 
 from __future__ import annotations
@@ -44,37 +44,46 @@ from soma_protocol.governance.trust import (
 )
 from soma_protocol.governance.verify import StewardDocument
 
-MAX_VERSION = 2**32  # no steward counts that far: a thief has leapt, so that none can follow
+# Only a thief jumps to such a version, to keep others from signing a later one.
+MAX_VERSION = 2**32
 
 
 def may_sign(document: StewardDocument, trust: Trust, key: str) -> bool:
-    """Whether a key may be one of those who sign a document; of a root, by either root."""
-    act = get_document_action(document.body)
-    if trust.may_sign(act, document.scope, key):
+    """Return whether a key may sign a document; for a root, under the old or the new root."""
+    action = get_document_action(document.body)
+    if trust.may_sign(action, document.scope, key):
         return True
-    own = isinstance(document.body, Root) and build_root_trust(trust.network, document.body, "")
-    return bool(own and own.may_sign(act, document.scope, key))
+    new_trust = isinstance(document.body, Root) and build_root_trust(
+        trust.network, document.body, ""
+    )
+    return bool(new_trust and new_trust.may_sign(action, document.scope, key))
 
 
 def predict_next_trust(catalog: DocumentCatalog, now_ms: int) -> Trust:
-    """Who may sign what once the root that waits for signatures is there; else the present one.
+    """Return the trust after the pending root, or the current trust unless exactly one is pending.
 
-    Of several that wait nobody can tell which will come, and one may be a thief's.
+    With several pending roots the outcome is unknown, and one may be a thief's.
     """
-    waiting = [part for part in catalog.incomplete if part.type == ROOT]
-    return compute_trust_after(catalog, waiting[0], now_ms) if len(waiting) == 1 else catalog.trust
+    pending_roots = [part for part in catalog.incomplete if part.type == ROOT]
+    return (
+        compute_trust_after(catalog, pending_roots[0], now_ms)
+        if len(pending_roots) == 1
+        else catalog.trust
+    )
 
 
 def compute_trust_after(catalog: DocumentCatalog, part: StewardDocument, now_ms: int) -> Trust:
-    """Who may sign what once all have signed this root or delegation."""
-    every = {key for grant in catalog.trust.grants for key in grant.keys}
-    keys = frozenset(key for key in every if may_sign(part, catalog.trust, key))
-    whole = StoredDocument(part.type, part.scope, part.number, part.digest, keys, lambda: part.body)
-    ruling = compute_effective_documents(
-        catalog.trust.network, [*catalog.documents.list_summaries(), whole], now_ms
+    """Return the trust that will apply once a pending root or delegation is fully signed."""
+    all_keys = {key for grant in catalog.trust.grants for key in grant.keys}
+    keys = frozenset(key for key in all_keys if may_sign(part, catalog.trust, key))
+    completed = StoredDocument(
+        part.type, part.scope, part.number, part.digest, keys, lambda: part.body
     )
-    assert ruling is not None  # the first root is known
-    return ruling.trust
+    effective = compute_effective_documents(
+        catalog.trust.network, [*catalog.documents.list_summaries(), completed], now_ms
+    )
+    assert effective is not None  # The catalog has the first root.
+    return effective.trust
 
 
 def list_documents_to_reissue(
@@ -83,74 +92,88 @@ def list_documents_to_reissue(
     now_ms: int,
     done: Collection[str] = (),
 ) -> list[StewardDocument]:
-    """What holds and would not be accepted from its present signers under `trust`.
+    """Return the documents that still matter but whose signatures are invalid under `trust`.
 
-    What is in force, and what votes rest on, though something newer may be in force. `done`: what
-    was signed again already.
+    These are the effective documents and those that votes depend on, except the digests in `done`.
     """
     disowned = frozenset(trust.root.disowned or ())
-    kept = [
-        one
-        for one in catalog.documents.list_summaries()
-        if one.digest not in disowned or one.type == ROOT
+    remaining = [
+        entry
+        for entry in catalog.documents.list_summaries()
+        if entry.digest not in disowned or entry.type == ROOT
     ]
-    ruling = compute_effective_documents(catalog.trust.network, kept, now_ms)
-    assert ruling is not None
-    fallen, _ = _find_invalidated(catalog, ruling, disowned)
-    newest = [ruling.newest[place] for place in sorted(ruling.newest) if place[0] != ROOT]
-    votes = sorted(find_voting_dependencies(kept, ruling) - set(newest))
-    sure = [
-        one
-        for one in kept
-        if one.digest not in catalog.unconfirmed_halts and one.digest not in fallen
+    effective = compute_effective_documents(catalog.trust.network, remaining, now_ms)
+    assert effective is not None
+    invalidated, _ = _find_invalidated(catalog, effective, disowned)
+    newest = [effective.newest[slot] for slot in sorted(effective.newest) if slot[0] != ROOT]
+    votes = sorted(find_voting_dependencies(remaining, effective) - set(newest))
+    confirmed = [
+        entry
+        for entry in remaining
+        if entry.digest not in catalog.unconfirmed_halts and entry.digest not in invalidated
     ]
     chosen = (
-        *(digest for digest in (*newest, *votes) if digest not in fallen),
-        *_select_orders(catalog, [one.digest for one in sure if one.type == ORDER], trust),
-        *(one.digest for one in sure if one.type in (REVOCATION, DECISION)),
+        *(digest for digest in (*newest, *votes) if digest not in invalidated),
+        *_select_orders(
+            catalog, [entry.digest for entry in confirmed if entry.type == ORDER], trust
+        ),
+        *(entry.digest for entry in confirmed if entry.type in (REVOCATION, DECISION)),
     )
     documents = (catalog.documents[digest] for digest in chosen if digest not in done)
-    lost = (
-        one
-        for one in documents
-        if one.number < MAX_VERSION and not _is_approval(one) and has_lost_validity(one, trust)
+    unauthorized = (
+        entry
+        for entry in documents
+        if entry.number < MAX_VERSION
+        and not _is_approval(entry)
+        and has_lost_validity(entry, trust)
     )
     quota = StewardQuota(trust)
-    return [one for one in lost if one.number or quota.try_charge(one.keys, len(one.data))]
+    return [
+        entry
+        for entry in unauthorized
+        if entry.number or quota.try_charge(entry.keys, len(entry.data))
+    ]
 
 
 def _find_invalidated(
     catalog: DocumentCatalog, effective: EffectiveDocuments, disowned: frozenset[str]
 ) -> tuple[set[str], set[str]]:
-    """What counts no more since a key was stolen, and would count with another's signature.
+    """Return the digests invalidated by a key theft, and the keys that the thief appointed.
 
-    That is what is disowned, what a revoked key signed, and what those signed whom either made
-    stewards, whose keys are returned, too. `ruling`: what is in force without the disowned.
+    They cover disowned documents, those signed by revoked keys, and those signed by stewards whom
+    such documents appointed. `effective` must exclude the disowned documents.
     """
     trust = effective.trust
-    named = set[str]()
-    fallen = set[str]()
-    held = list(catalog.documents.list_summaries()) if trust.revoked or disowned else []
+    tainted_keys = set[str]()
+    invalidated = set[str]()
+    summaries = list(catalog.documents.list_summaries()) if trust.revoked or disowned else []
 
-    def falls(summary: StoredDocument) -> bool:
+    def is_invalidated(summary: StoredDocument) -> bool:
         is_stolen = any(
-            key in named or trust.is_revoked(key, summary.scope) for key in summary.keys
+            key in tainted_keys or trust.is_revoked(key, summary.scope) for key in summary.keys
         )
         return summary.digest in disowned or (
             is_stolen and not _remains_effective(summary, catalog, effective)
         )
 
-    while found := [one for one in held if one.digest not in fallen and falls(one)]:
-        fallen.update(one.digest for one in found)
-        given = (one.load_body() for one in found if one.type == DELEGATION)
-        named.update(s.key for body in given if isinstance(body, Delegation) for s in body.stewards)
-    return fallen, named
+    while batch := [
+        entry for entry in summaries if entry.digest not in invalidated and is_invalidated(entry)
+    ]:
+        invalidated.update(entry.digest for entry in batch)
+        bodies = (entry.load_body() for entry in batch if entry.type == DELEGATION)
+        tainted_keys.update(
+            steward.key
+            for body in bodies
+            if isinstance(body, Delegation)
+            for steward in body.stewards
+        )
+    return invalidated, tainted_keys
 
 
 def _remains_effective(
     summary: StoredDocument, catalog: DocumentCatalog, effective: EffectiveDocuments
 ) -> bool:
-    """Whether signing it again would change nothing for the peers that hold it."""
+    """Return whether re-signing a document would change nothing for the peers that have it."""
     body = summary.load_body()
     trust = effective.trust
     match body:
@@ -165,22 +188,25 @@ def _remains_effective(
                 newest == summary.digest
                 or summary.number < catalog.documents.get_entry(newest).summary.number
             )
-    return True  # a halt and a no stay, whoever signed them
+    return True  # Halts and denials stay in effect whoever signed them.
 
 
 def _select_orders(catalog: DocumentCatalog, digests: Iterable[str], trust: Trust) -> list[str]:
-    """Of the halts of one scope the longest, and of resumes that lift the same one: no more matter.
-
-    Of equal ones one that still holds, so that it need not be signed again.
-    """
+    """Choose the longest halt per scope and one resume per set of halts, preferring valid ones."""
     bodies = {
-        one: body for one in digests if isinstance(body := catalog.documents[one].body, Order)
+        digest: body
+        for digest in digests
+        if isinstance(body := catalog.documents[digest].body, Order)
     }
     halts = find_active_halts(bodies)
     chosen = dict[object, str]()
-    lost = {digest for digest in bodies if has_lost_validity(catalog.documents[digest], trust)}
-    ends = {digest: inf if body.ms is None else body.ms for digest, body in bodies.items()}
-    for digest in sorted(bodies, key=lambda one: (ends[one], one not in lost, one)):
+    unauthorized = {
+        digest for digest in bodies if has_lost_validity(catalog.documents[digest], trust)
+    }
+    durations = {digest: inf if body.ms is None else body.ms for digest, body in bodies.items()}
+    for digest in sorted(
+        bodies, key=lambda digest: (durations[digest], digest not in unauthorized, digest)
+    ):
         body = bodies[digest]
         if body.order == "resume":
             chosen[body.scope, body.lifts] = digest
@@ -190,27 +216,28 @@ def _select_orders(catalog: DocumentCatalog, digests: Iterable[str], trust: Trus
 
 
 def is_restrictive(document: StewardDocument) -> bool:
-    """Whether it halts, pauses or denies: that gives nobody a right, whoever signed it."""
+    """Return whether a document halts, pauses or denies, and so grants nothing to anyone."""
     return get_document_action(document.body) in (*STOP_ACTIONS, "deny")
 
 
 def is_signed_by_stolen_key(document: StewardDocument, catalog: DocumentCatalog) -> bool:
-    """Whether a revoked key signed it, or a steward whom a thief has named."""
-    _, named = _find_invalidated(
+    """Return whether a revoked key, or a steward appointed by a thief, signed a document."""
+    _, tainted_keys = _find_invalidated(
         catalog, catalog.effective, frozenset(catalog.trust.root.disowned or ())
     )
     return any(
-        key in named or catalog.trust.is_revoked(key, document.scope) for key in document.keys
+        key in tainted_keys or catalog.trust.is_revoked(key, document.scope)
+        for key in document.keys
     )
 
 
 def _is_approval(document: StewardDocument) -> bool:
-    """A no stays with those who know it, so newcomers must learn it, too; a yes ends."""
+    """Return whether a document is an approval, which unlike a denial is never re-signed."""
     return isinstance(document.body, Decision) and document.body.decision == "approve"
 
 
 def has_lost_validity(document: StewardDocument, trust: Trust) -> bool:
-    """Whether somebody who sees it for the first time would refuse it."""
+    """Return whether a peer that sees a document for the first time would reject its signatures."""
     if any(not may_sign(document, trust, key) for key in document.keys):
         return True
     return find_authorization_error(document.body, document.scope, document.keys, trust) is not None

@@ -1,9 +1,8 @@
-"""A steward at work: what is known, and the one place where a steward's key signs.
+"""Sign and publish documents with a steward's key.
 
-Rules: the key of a steward signs here and nowhere else; what is signed is told first, in words. A
-document that needs more signatures waits in the shared folder, and any steward's program puts the
-parts together once they are enough. Not here: whether a document holds at a peer
-(`peer.governance`).
+Once a network exists, a steward's key signs only here, and each document is described to the user
+first. A document that needs more signatures is published as parts; any steward's next command
+assembles them once there are enough. `peer.governance` decides whether a peer accepts a document.
 """
 
 from __future__ import annotations
@@ -57,10 +56,22 @@ _MAX_CONFLICT_RETRIES = 8
 
 @dataclass(slots=True)
 class SigningSession:
-    """A steward at work: identity, documents kept, shared folder, and how to unlock the key.
+    """The state that a steward needs in order to sign and publish documents.
 
-    `home` is the PEER_HOME whose peers are admitted without a fingerprint. `show` is told in plain
-    words what is about to be signed.
+    Attributes:
+        home: The `PEER_HOME` directory. Its own peers can be admitted without a fingerprint.
+        identity: The steward.
+        archive: The steward's own copies of documents.
+        share: The shared folder.
+        clock: The source of time.
+        unlock: Returns the steward's key, asking for the passphrase if necessary.
+        entropy: The source of randomness.
+        show: Called with a description of each document before it is signed.
+        files: Documents that arrived by other means than the shared folder.
+        allow_offline: Sign orders even if the shared folder is unavailable. Peers on this machine
+            obey them at once and publish them when the folder is back.
+        is_offline: Whether the last document may not have reached the cluster's shared folder.
+        unreachable_locations: Former shared folders to which an order could not be copied.
     """
 
     home: str
@@ -70,73 +81,75 @@ class SigningSession:
     clock: Clock
     unlock: Callable[[], Signer]
     entropy: Entropy
-    # Told in plain words what is about to be signed.
     show: Callable[[list[str]], None] | None = None
-    # Documents that came another way than over the shared folder.
     files: list[bytes] = field(default_factory=list)
-    # Orders are signed also while the shared folder is away: peers of this machine obey them at
-    # once, and place them as soon as it is back.
     allow_offline: bool = False
     is_offline: bool = field(default=False, init=False)
-    # Former places of the shared folder into which an order could not be put.
     unreachable_locations: set[str] = field(default_factory=set, init=False)
-    # Where the shared folder is or went, though no marker there says that it is this network.
+    # Current or new locations whose marker could not be verified.
     _unverified_locations: set[str] = field(default_factory=set, init=False, repr=False)
-    # What was placed last, and what others placed under the same number at the same time.
+    # The last document published, and one signed concurrently with the same version.
     _last_published: StewardDocument | None = field(default=None, init=False, repr=False)
     _conflicting: StewardDocument | None = field(default=None, init=False, repr=False)
-    # What was kept last, so that it is not compared again for each of many documents.
+    # The last catalog archived, so that it is not compared again for every document.
     _archived_catalog: DocumentCatalog | None = field(default=None, init=False, repr=False)
 
     @property
     def has_signed(self) -> bool:
-        """Whether this steward's key signed something here that is in force."""
+        """Whether this session has published a fully signed document."""
         return self._last_published is not None
 
     def load_catalog(self) -> DocumentCatalog:
-        """Every document that verifies; WrongShareError where the shared folder is another network.
+        """Read and verify all steward documents, following the shared folder if it has moved.
 
-        Where a file came another way, or the shared folder `may_be_away`, what is kept here is
-        enough.
+        If `files` or `allow_offline` is set, the archive is enough when the folder is unavailable.
+
+        Raises:
+            WrongShareError: The shared folder belongs to another network.
         """
-        found = self._read_catalog()
-        return self._read_catalog() if self._follow_relocation(found) else found
+        catalog = self._read_catalog()
+        return self._read_catalog() if self._follow_relocation(catalog) else catalog
 
     def _follow_relocation(self, catalog: DocumentCatalog) -> bool:
-        """What is signed belongs where the others look, also before this home has followed."""
+        """Switch to the roster's location, where peers will look; return whether it changed."""
         newest = catalog.get_effective(ROSTER, self.identity.cluster)
         roster = newest.body if newest else None
         assert roster is None or isinstance(roster, Roster)
         try:
-            found = find_new_location(self.identity, roster, self.entropy)
+            location = find_new_location(self.identity, roster, self.entropy)
         except ShareUnavailableError:
             if not self.allow_offline:
                 raise
             assert roster is not None
             self._unverified_locations.add(str(roster.share))
             return False
-        if found is not None:
-            before = self.identity
-            (self.identity, self.share) = found
+        if location is not None:
+            previous = self.identity
+            (self.identity, self.share) = location
             self.announce_move(catalog)
-            relocate_stewards(self.home, before, self.identity.share)
-        return found is not None
+            relocate_stewards(self.home, previous, self.identity.share)
+        return location is not None
 
     def announce_move(self, catalog: DocumentCatalog) -> None:
-        """Tell of a move in the new place, and in all former ones: some sleep through several."""
-        for place in (self.identity.share, *self.identity.former):
-            self._copy_documents(catalog.iter_cluster_documents(self.identity.cluster), place)
+        """Copy the cluster's documents to the new and every former shared folder.
+
+        A peer that was offline may have missed several moves.
+        """
+        for location in (self.identity.share, *self.identity.former):
+            self._copy_documents(catalog.iter_cluster_documents(self.identity.cluster), location)
 
     def copy_orders_to_other_locations(self, orders: Sequence[StewardDocument]) -> None:
-        """Put orders wherever else a peer may look: not all hear of a move, or can follow it."""
-        for place in sorted(self._unverified_locations):
-            self._copy_documents(orders, place)
+        """Copy orders to former and unverified shared folders, for peers that have not moved."""
+        for location in sorted(self._unverified_locations):
+            self._copy_documents(orders, location)
         self.unreachable_locations.update(
-            one for one in self.identity.former if not self._copy_documents(orders, one)
+            location
+            for location in self.identity.former
+            if not self._copy_documents(orders, location)
         )
 
     def _copy_documents(self, documents: Iterable[StewardDocument], location: str) -> bool:
-        """Whether they are there now; not where the first root is gone, as in a deleted folder."""
+        """Copy documents to a location that still has the first root; return whether it worked."""
         with suppress(ShareError, UsageError):
             share = open_share(location, self.identity.name, self.entropy)
             root = load_first_root(self.archive, self.identity.network)
@@ -146,10 +159,11 @@ class SigningSession:
         return False
 
     def _read_catalog(self) -> DocumentCatalog:
+        """Build the catalog from the archive, extra files and, if possible, the shared folder."""
         share: Share | None = self.share
         try:
             identity = self.identity
-            _, first = open_marker(self._read_marker(), identity.network, identity.cluster)
+            _, first_root = open_marker(self._read_marker(), identity.network, identity.cluster)
         except ShareError as error:
             is_wrong = isinstance(error, WrongShareError)
             if not self.allow_offline and (is_wrong or not self.files):
@@ -157,12 +171,12 @@ class SigningSession:
             if is_wrong:
                 self._unverified_locations.add(identity.share)
             share = None
-            first = load_first_root(self.archive, self.identity.network)
-        kept = self.archive.read_all()
-        return build_catalog(kept, share, first, self.clock.wall_ms(), self.files)
+            first_root = load_first_root(self.archive, self.identity.network)
+        archived = self.archive.read_all()
+        return build_catalog(archived, share, first_root, self.clock.wall_ms(), self.files)
 
     def _read_marker(self) -> bytes:
-        """The marker, put back where somebody deleted it and the first root still stands there."""
+        """Read the marker, restoring it if it was deleted but the first root is still there."""
         try:
             return steward_documents.fetch_marker(self.share)
         except WrongShareError:
@@ -174,63 +188,76 @@ class SigningSession:
             return data
 
     def list_documents(self, type_: str) -> list[StewardDocument]:
-        """The valid documents of a type, by scope, number and digest."""
+        """Return the valid documents of a type, sorted by scope, version and digest."""
         return sorted(
             self.load_catalog().documents.iter_by_type(type_),
-            key=lambda d: (d.scope, d.number, d.digest),
+            key=lambda document: (document.scope, document.number, document.digest),
         )
 
     def restore_missing(self) -> None:
-        """Place again what this home keeps and the shared folder does not show.
+        """Republish the archived documents that are missing from the shared folder.
 
-        A drive that lied, or lost power, may have dropped it before any peer saw it; so whoever
-        commands again what is done already by what is kept here, has a reason.
+        A drive may lose a write before any peer has seen it. Commands call this when the archive
+        says that their change was already made, since the user may be repeating them for that
+        reason.
         """
         documents = self.load_catalog().documents
-        mine = self._get_archived_hashes()
+        archived = self._get_archived_hashes()
         for digest in documents:
-            if documents.get_entry(digest).file.key in mine:
+            if documents.get_entry(digest).file.key in archived:
                 document = documents[digest]
                 if not steward_documents.is_published(self.share, document):
                     steward_documents.publish_document(self.share, document)
 
     def retry_on_conflict(self, attempt: Callable[[], tuple[T, bool]]) -> tuple[T, bool]:
-        """Do `work`, again where another machine signed something else under the same number.
+        """Run a signing step, repeating it if another machine signed the same version concurrently.
 
-        Of two such documents the lower hash holds, so the next one says what both say. `work` tells
-        whether it signed anything, and signs nothing where all is in force that it wants.
+        Of two such documents the lower hash wins, so the next version has to combine both changes.
+
+        Args:
+            attempt: Returns a result and whether it signed anything. It must not sign if its change
+                is already effective.
+
+        Returns:
+            The last result, and whether any attempt signed something.
+
+        Raises:
+            HomeError: Every attempt ran into a conflict.
         """
         changed = False
         for _ in range(_MAX_CONFLICT_RETRIES):
-            found, signed = attempt()
+            result, signed = attempt()
             changed |= signed
             if not (signed and self._detect_conflict()):
-                return found, changed
-        raise HomeError("others sign at the same time, again and again; try it once more")
+                return result, changed
+        raise HomeError(
+            "other stewards keep signing conflicting versions at the same time; try again"
+        )
 
     def _detect_conflict(self) -> bool:
-        """Whether somebody signed another document in the place of the one placed last."""
-        mine = self._last_published
-        if mine is None or not mine.number:
+        """Return whether another valid document has the same version as the last one published."""
+        published = self._last_published
+        if published is None or not published.number:
             return False
-        path = layout.document_path(mine.type, mine.number, mine.digest)
-        start = path.removesuffix(f"{mine.digest[:8]}.json")
+        path = layout.document_path(published.type, published.number, published.digest)
+        prefix = path.removesuffix(f"{published.digest[:8]}.json")
         try:
             names = steward_documents.iter_document_paths(self.share)
-            if not any(name.startswith(start) and name != path for name in names):
+            if not any(name.startswith(prefix) and name != path for name in names):
                 return False
-        except ShareError:  # it is signed all the same, and peers tell of rivals, too
+        except ShareError:  # The document is published anyway, and peers report conflicts too.
             return False
-        place = (mine.type, mine.scope, mine.number)
-        known = self.load_catalog()
+        slot = (published.type, published.scope, published.number)
+        catalog = self.load_catalog()
         self._conflicting = next(
             (
-                one
-                for one in known.documents.iter_by_type(mine.type)
-                if (one.type, one.scope, one.number) == place
-                and one.digest != mine.digest
-                # What a stolen key signed may lie there still, and counts no more.
-                and find_authorization_error(one.body, one.scope, one.keys, known.trust) is None
+                other
+                for other in catalog.documents.iter_by_type(published.type)
+                if (other.type, other.scope, other.number) == slot
+                and other.digest != published.digest
+                # A document signed with a stolen key may still be there, but is invalid.
+                and find_authorization_error(other.body, other.scope, other.keys, catalog.trust)
+                is None
             ),
             None,
         )
@@ -239,64 +266,90 @@ class SigningSession:
     def get_base_document(
         self, catalog: DocumentCatalog, type_: str, scope: str
     ) -> StewardDocument | None:
-        """What the next version is made over: what is in force, or its rival (see `settled`)."""
-        found = catalog.get_effective(type_, scope)
-        rival = self._conflicting
-        if found is None or rival is None:
-            return found
-        place = (found.type, found.scope, found.number)
-        return rival if (rival.type, rival.scope, rival.number) == place else found
+        """Return the document on which to base the next version, or None if there is none.
+
+        This is the effective document, or the conflicting one that `retry_on_conflict` found.
+
+        Args:
+            catalog: The verified documents.
+            type_: The document type.
+            scope: The document's exact scope.
+        """
+        effective = catalog.get_effective(type_, scope)
+        conflicting = self._conflicting
+        if effective is None or conflicting is None:
+            return effective
+        slot = (effective.type, effective.scope, effective.number)
+        return (
+            conflicting
+            if (conflicting.type, conflicting.scope, conflicting.number) == slot
+            else effective
+        )
 
     def get_next_version(self, base: StewardDocument | None) -> tuple[int, str | None]:
-        """`version` and `prev` of what follows `base`; UsageError where nothing can follow it."""
+        """Return the `version` and `prev` fields for the document that follows `base`.
+
+        Raises:
+            UsageError: An authorized steward has used up the version numbers.
+        """
         if base is not None and base.number < MAX_VERSION:
             return base.number + 1, base.digest
         if base is None or (base.type, base.scope) in self.load_catalog().effective.unauthorized:
-            return 1, None  # AUTH-17: numbers that a withdrawn key used up count no more
+            return 1, None  # Versions used up by a revoked key do not count (AUTH-17).
         raise UsageError(
-            f"whoever signed {format_title(base.body)} has used up all numbers; `peer audit` shows who:"
-            " revoke that key, or disown the document"
+            f"no version can follow {format_title(base.body)}; find its signer with `peer audit`, "
+            "then revoke that key or disown the document"
         )
 
     def sign(self, body: StewardBody) -> StewardDocument:
-        """Sign a document and place it; WaitingError where others have to sign it, too.
+        """Preview, sign and publish one steward document.
 
-        HumanNeededError where this steward has no right to sign it.
+        Raises:
+            WaitingError: Other stewards must also sign. This steward's part has been published.
+            HumanNeededError: This steward may not sign the document.
         """
         return self.sign_all([body])[0]
 
     def sign_all(
         self, bodies: Sequence[StewardBody], extra_signer: Signer | None = None
     ) -> list[StewardDocument]:
-        """Several at once, in this order, and all of them also where the first has to wait.
+        """Preview, sign and publish several documents in order.
 
-        `also` signs each beside this steward's key: the one that follows it.
+        Args:
+            bodies: The documents to sign.
+            extra_signer: This steward's next key, which signs each document as well.
+
+        Raises:
+            WaitingError: A document needs more signatures. All of them have still been signed.
         """
-        known = self.load_catalog()
-        placed = list[StewardDocument]()
-        waiting = list[WaitingError]()
+        catalog = self.load_catalog()
+        published = list[StewardDocument]()
+        waiting_errors = list[WaitingError]()
         for body in bodies:
-            self.preview(body, known)
+            self.preview(body, catalog)
             try:
                 signers = [self.unlock(), *([extra_signer] if extra_signer else [])]
-                parts = self.sign_parts(body, known.trust, signers)
-                placed.append(self.publish(parts, known, known.trust))
+                parts = self.sign_parts(body, catalog.trust, signers)
+                published.append(self.publish(parts, catalog, catalog.trust))
             except WaitingError as error:
-                waiting.append(error)
-        if waiting:
-            raise waiting[0]
-        return placed
+                waiting_errors.append(error)
+        if waiting_errors:
+            raise waiting_errors[0]
+        return published
 
     def preview(
         self, body: StewardBody, catalog: DocumentCatalog, before: DocumentCatalog | None = None
     ) -> None:
-        """Say in plain words what is about to be signed, and what is new in it.
+        """Show the user a description of a document that is about to be signed.
 
-        `before`: what was known when the command began, where others signed something since.
+        Args:
+            body: The document.
+            catalog: The verified documents, among which is the previous version.
+            before: The catalog from the start of the command, if trust may have changed since.
         """
         if self.show is not None:
-            also = () if before is None else before.documents.values()
-            self.show(describe_new_version(body, catalog.documents.values(), also))
+            earlier_documents = () if before is None else before.documents.values()
+            self.show(describe_new_version(body, catalog.documents.values(), earlier_documents))
 
     def preview_reissue(
         self,
@@ -305,18 +358,34 @@ class SigningSession:
         before: DocumentCatalog,
         disowned: str | None = None,
     ) -> None:
-        """The same of what was signed before; `disowned`: the hash of what gives way to it."""
+        """Show the user a description of an existing document that is about to be re-signed.
+
+        Args:
+            document: The document.
+            catalog: The verified documents.
+            before: The catalog from the start of the command.
+            disowned: The digest of the disowned document that it replaces, if any.
+        """
         if self.show is None:
             return
-        said = describe_reissue(document, catalog, before)
+        lines = describe_reissue(document, catalog, before)
         if disowned:
-            said.append(f"{WARNING}it takes the place of {disowned[:8]}, which is disowned")
-        self.show(said)
+            lines.append(f"{WARNING}this replaces the disowned document {disowned[:8]}")
+        self.show(lines)
 
     def sign_parts(
         self, body: StewardBody, trust: Trust, signers: Sequence[Signer]
     ) -> list[StewardDocument]:
-        """A document with one signature each; HumanNeededError where one may not sign it."""
+        """Return one separately signed copy of a document per signer, without publishing any.
+
+        Args:
+            body: The document to sign.
+            trust: The signing permissions to check against.
+            signers: The keys to sign with.
+
+        Raises:
+            HumanNeededError: A key may not sign this document.
+        """
         network = self.identity.network
         try:
             return [
@@ -325,35 +394,50 @@ class SigningSession:
             ]
         except RuleError as error:
             raise HumanNeededError(
-                f"{self.identity.name} may not sign that ({error.reason}); `peer network show`"
-                " lists who may"
+                f"{self.identity.name} is not authorized to sign this document ({error.reason}); "
+                "list the authorized stewards with `peer network show`"
             ) from error
 
     def publish(
         self, own_parts: Sequence[StewardDocument], catalog: DocumentCatalog, trust: Trust
     ) -> StewardDocument:
-        """Place a document that these parts, and those that wait there, make whole.
+        """Merge this steward's signatures with those in the shared folder and publish the result.
 
-        Under another trust than the present one, and where others have to sign, too, these parts
-        are put there, and WaitingError is raised.
+        Args:
+            own_parts: The copies of one document that this steward has signed.
+            catalog: The verified documents and pending parts.
+            trust: The permissions under which it is signed, current or pending.
+
+        Returns:
+            The complete document.
+
+        Raises:
+            WaitingError: Signatures are missing, or `trust` is still pending. The parts have been
+                published instead.
+            HumanNeededError: Peers would reject the document.
         """
         digest = own_parts[0].digest
-        others = [part for part in catalog.list_incomplete_under(trust) if part.digest == digest]
-        whole = verify_partial_document(merge_partial_documents([*others, *own_parts]), trust)
-        lacking = verify.find_missing_signatures(whole, trust)
-        if lacking.more or trust != catalog.trust:
+        shared_parts = [
+            part for part in catalog.list_incomplete_under(trust) if part.digest == digest
+        ]
+        merged = verify_partial_document(
+            merge_partial_documents([*shared_parts, *own_parts]), trust
+        )
+        missing = verify.find_missing_signatures(merged, trust)
+        if missing.more or trust != catalog.trust:
             for part in own_parts:
                 steward_documents.publish_partial_document(self.share, part)
                 self._withdraw_older_drafts(part, catalog)
             raise WaitingError(
-                f"signed by {self.identity.name}; it waits for {_describe_missing_signers(lacking)}:"
-                " `peer charter sign`"
+                f"signed by {self.identity.name}; waiting for "
+                f"{_describe_missing_signers(missing)}: `peer charter sign`"
             )
         try:
-            document = verify_document(whole.data, catalog.trust)
+            document = verify_document(merged.data, catalog.trust)
         except RuleError as error:
-            raise HumanNeededError(f"nobody would accept that: {error.reason}") from error
-        # Placed first: what never came to the shared folder was not signed as far as anybody knows.
+            raise HumanNeededError(f"peers would reject this document: {error.reason}") from error
+        # Publish before archiving, so that a document that never reached the shared folder counts
+        # as unsigned.
         self.is_offline = bool(self._unverified_locations)
         try:
             if self.identity.share not in self._unverified_locations:
@@ -364,14 +448,15 @@ class SigningSession:
             self.is_offline = True
         try:
             self._archive_signed(document, catalog)
-        finally:  # last, for a former folder may hang
+        finally:  # This comes last because a former folder may hang.
             if document.type == ORDER:
                 self.copy_orders_to_other_locations([document])
         return document
 
     def _archive_signed(self, document: StewardDocument, catalog: DocumentCatalog) -> None:
+        """Archive a newly signed document and remove its parts from the shared folder."""
         if self.is_offline:
-            self.archive.store(document)  # from here the peers of this machine know it
+            self.archive.store(document)  # Peers on this machine read it from the archive.
             return
         self._last_published = document
         steward_documents.remove_temporary_files(self.share, self.identity.name)
@@ -382,99 +467,126 @@ class SigningSession:
                 self._archived_catalog = catalog
             self.archive.store(document)
         except HomeError as error:
-            # It holds all the same: whoever believed that it failed would sign another one.
-            raise HomeError(
-                f"what was signed stands in the shared folder, and holds; yet {error}"
-            ) from error
+            # Say that it is effective, or the user would sign a second one.
+            raise HomeError(f"the document was published and is in effect, but {error}") from error
 
     def archive_effective(self, catalog: DocumentCatalog) -> None:
-        """Remember what is in force: whoever changes keys has to sign it again.
+        """Store the effective documents in the archive, so that they can be re-signed later.
 
-        Of each delegated steward no more than the quota, or one of them could fill the disk.
+        Each delegated steward's documents are limited by the quota, so that none can fill the disk.
         """
-        mine = self._get_archived_hashes()
+        archived = self._get_archived_hashes()
         documents = catalog.documents
-        votes = find_voting_dependencies(documents.list_summaries(), catalog.effective)
-        holds = {*catalog.effective.newest.values(), *catalog.effective.roots, *votes}
+        voting_digests = find_voting_dependencies(documents.list_summaries(), catalog.effective)
+        essential = {*catalog.effective.newest.values(), *catalog.effective.roots, *voting_digests}
         quota = StewardQuota(catalog.trust)
-        others = list[str]()
-        for one in documents.list_summaries():
-            file = documents.get_entry(one.digest).file
-            if file.key in mine:
-                quota.charge(one.keys, file.size)
-            elif one.digest in holds or not (one.number or one.digest in catalog.unconfirmed_halts):
-                others.append(one.digest)
-        for digest in sorted(others, key=lambda one: one not in holds):
-            held, file, _ = documents.get_entry(digest)
-            if quota.try_charge(held.keys, file.size):
+        candidates = list[str]()
+        for entry in documents.list_summaries():
+            file = documents.get_entry(entry.digest).file
+            if file.key in archived:
+                quota.charge(entry.keys, file.size)
+            elif entry.digest in essential or not (
+                entry.number or entry.digest in catalog.unconfirmed_halts
+            ):
+                candidates.append(entry.digest)
+        for digest in sorted(candidates, key=lambda candidate: candidate not in essential):
+            summary, file, _ = documents.get_entry(digest)
+            if quota.try_charge(summary.keys, file.size):
                 self.archive.store(documents[digest])
 
     def _get_archived_hashes(self) -> set[bytes]:
-        """The SHA-256 of every document kept here."""
+        """Return the SHA-256 of every archived document."""
         return {sha256(data).digest() for data in self.archive.read_all()}
 
     def make_waiting_error(self, body: StewardBody) -> WaitingError:
-        """What to raise where somebody asks again for what is signed already, but not by others."""
-        known = self.load_catalog()
-        more = [
-            verify.find_missing_signatures(part, known.trust)
-            for part in known.incomplete
+        """Build the error for a change that this steward has signed but other stewards have not."""
+        catalog = self.load_catalog()
+        missing = [
+            verify.find_missing_signatures(part, catalog.trust)
+            for part in catalog.incomplete
             if part.body == body
         ]
-        who = _describe_missing_signers(more[0]) if more else "others"
+        signers = _describe_missing_signers(missing[0]) if missing else "other stewards"
         return WaitingError(
-            f"{self.identity.name} signed that already; it waits for {who}: `peer charter sign`"
+            f"{self.identity.name} has already signed this; waiting for {signers}: `peer charter "
+            "sign`"
         )
 
     def _withdraw_older_drafts(self, newer: StewardDocument, catalog: DocumentCatalog) -> None:
-        """What this steward signed before for the same place, and nobody completed, is given up."""
+        """Delete this steward's earlier incomplete drafts of the same version."""
         for part in catalog.incomplete:
-            same = (part.type, part.scope, part.number) == (newer.type, newer.scope, newer.number)
-            if same and part.number and part.digest != newer.digest and part.keys == newer.keys:
+            is_same_version = (part.type, part.scope, part.number) == (
+                newer.type,
+                newer.scope,
+                newer.number,
+            )
+            if (
+                is_same_version
+                and part.number
+                and part.digest != newer.digest
+                and part.keys == newer.keys
+            ):
                 steward_documents.remove_partial_documents(self.share, part)
 
 
 def _describe_missing_signers(missing: verify.MissingSignatures) -> str:
+    """Describe the signatures that a document still needs."""
     if not missing.more:
         return "the next root"
-    who = ", ".join(sorted(missing.names)) or "others"
-    return f"{missing.more} more of {who}" if missing.more > 1 else f"one more of {who}"
+    names = ", ".join(sorted(missing.names)) or "other stewards"
+    return (
+        f"{missing.more} more signatures from {names}"
+        if missing.more > 1
+        else f"one more signature from {names}"
+    )
 
 
 def load_current_roster(signing: SigningSession) -> StewardDocument:
-    """The roster in force of the steward's cluster."""
+    """Load the effective roster of the steward's cluster.
+
+    Raises:
+        NotFoundError: The cluster has no roster.
+    """
     return _get_current_roster(signing, signing.load_catalog())
 
 
 def _get_current_roster(signing: SigningSession, catalog: DocumentCatalog) -> StewardDocument:
+    """Return the cluster's roster from a catalog, or raise NotFoundError."""
     cluster = signing.identity.cluster
-    found = signing.get_base_document(catalog, ROSTER, cluster)
-    if found is None:
+    roster = signing.get_base_document(catalog, ROSTER, cluster)
+    if roster is None:
         raise NotFoundError(
-            f"the members' list of {cluster} is missing in the shared folder; restore charter/"
+            f"the roster of {cluster} is missing from the shared folder; restore the charter/ "
+            "folder"
         )
-    return found
+    return roster
 
 
 def describe_reissue(
     document: StewardDocument, catalog: DocumentCatalog, before: DocumentCatalog
 ) -> list[str]:
-    """Lines for whoever signs what was signed before; `before` as in `Signing.tell`."""
-    head, *lines = describe_new_version(
+    """Describe an existing document that is about to be re-signed, warning if it may be forged.
+
+    Args:
+        document: The document.
+        catalog: The verified documents.
+        before: The catalog from the start of the command.
+    """
+    title, *lines = describe_new_version(
         document.body, catalog.documents.values(), before.documents.values()
     )
     if is_signed_by_stolen_key(document, catalog):
-        lines.append(f"{WARNING}it rests on a key that was withdrawn; a thief may have signed it")
-    return [head, "(unchanged; signed again so that newcomers accept it)", *lines]
+        lines.append(f"{WARNING}this depends on a revoked key and may have been signed by a thief")
+    return [title, "(unchanged; re-signed so that newcomers accept it)", *lines]
 
 
 def get_roster_and_draft(
     signing: SigningSession, catalog: DocumentCatalog
 ) -> tuple[StewardDocument, Roster]:
-    """The roster in force, and what the next one is made from.
+    """Return the effective roster document and the roster on which to base the next version.
 
-    That is what this steward signed already where it waits for others, so that two admissions are
-    one document to sign.
+    The latter is this steward's pending draft if there is one, so that other stewards co-sign
+    several admissions as one document.
     """
     current = _get_current_roster(signing, catalog)
     draft = get_pending_draft(signing, catalog, current)
@@ -485,7 +597,13 @@ def get_roster_and_draft(
 def get_pending_draft(
     signing: SigningSession, catalog: DocumentCatalog, current: StewardDocument
 ) -> StewardBody:
-    """What this steward made of the document in force already, where that waits; else itself."""
+    """Return this steward's partially signed next version of a document, or the current body.
+
+    Args:
+        signing: The steward's session.
+        catalog: The verified documents and pending parts.
+        current: The effective document.
+    """
     drafts = [
         part
         for part in catalog.incomplete

@@ -1,7 +1,7 @@
-"""What a steward's home remembers: every document its steward signed or saw in force.
+"""A steward's local archive of the documents that they signed or saw in effect.
 
-A steward who forgot the newest roster would sign over it, so the base of a new version is the
-newest of what the shared folder shows and what is kept here.
+Without it, a steward could overwrite a newer roster that was deleted from the shared folder. A new
+version is based on the newest one in either the shared folder or the archive.
 """
 
 from __future__ import annotations
@@ -17,39 +17,43 @@ from soma_registry import layout
 
 
 class DocumentArchive(Protocol):
-    """Where a steward keeps documents."""
+    """The interface to a steward's local copies of signed documents."""
 
     def store(self, document: StewardDocument) -> None:
-        """Remember a document; again is harmless."""
+        """Save a copy of a signed document. Idempotent."""
         ...
 
     def read_all(self) -> Iterable[bytes]:
-        """The bytes of every document kept, one after the other."""
+        """Iterate over the bytes of every archived document."""
         ...
 
 
 class FolderArchive:
-    """Documents in a steward's directory."""
+    """A document archive stored as files in a steward's directory."""
 
     def __init__(self, folder: str) -> None:
         self._folder = os.path.join(folder, DOCUMENTS_FOLDER)
 
     def store(self, document: StewardDocument) -> None:
-        """See `SignedDocuments.keep`."""
+        """Write a signed document to the archive directory. Idempotent."""
         make_private_folder(self._folder)
         path = layout.document_path(document.type, document.number, document.digest)
         write_private(os.path.join(self._folder, path.replace("/", ".")), document.data)
 
     def read_all(self) -> Iterator[bytes]:
-        """See `SignedDocuments.everything`."""
+        """Yield the bytes of every archived document, in order of file name.
+
+        Raises:
+            HomeError: The archive directory cannot be read.
+        """
         try:
             names = sorted(os.listdir(self._folder))
         except FileNotFoundError:
             return
         except OSError as error:
-            # Whoever signed without what stands here would sign over it.
+            # Signing without the archive could overwrite a newer version.
             raise HomeError(
-                f"{self._folder} cannot be read ({error.strerror}); check who owns it"
+                f"cannot read {self._folder} ({error.strerror}); check its owner and permissions"
             ) from error
         for name in names:
             if name.endswith(".json"):
@@ -57,12 +61,17 @@ class FolderArchive:
 
 
 def load_first_root(archive: DocumentArchive, network: str) -> StewardDocument:
-    """Root version 1 as it is kept; HomeError where it does not."""
+    """Return version 1 of a network's root from a steward's archive.
+
+    Raises:
+        HomeError: The archive does not contain it.
+    """
     for data in archive.read_all():
         try:
             return verify_first_root(data, network)
         except RuleError:
             continue
     raise HomeError(
-        "the first root is not remembered here; run the command beside the shared folder once"
+        "the network's first root is missing from this steward's archive; run the command once "
+        "while the shared folder is available"
     )

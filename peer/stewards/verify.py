@@ -1,8 +1,10 @@
-"""Whether a steward signed it: proof from a home alone, for whoever is told to obey something.
+"""Prove from a home's own data whether stewards signed something (`peer verify`).
 
-Rules: only a document that stewards signed is an order, a goal or an answer, and each signature
-from the pinned root on is checked again. What a text says of itself counts for nothing, whoever
-sent it. Not here: the history in the shared folder (`audit`).
+An order, goal or approval is genuine only if it is a steward-signed document. Every signature from
+the pinned root onwards is checked again. A message that claims to speak for the stewards proves
+nothing, even if it comes from a steward's mailbox. The history in the shared folder is in `audit`.
+
+Agent hooks load this module to list halts, so the verification code is imported only on demand.
 """
 
 from __future__ import annotations
@@ -53,7 +55,13 @@ MIN_ID_CHARS = 4
 
 @record
 class ChainLink(JsonModel):
-    """A document of a chain, and each steward who signed it, with the fingerprint of the key."""
+    """One document in the chain of signatures from the pinned root to a verified document.
+
+    Attributes:
+        document: The document's type, version and scope.
+        signed_by: The `name` and key `fingerprint` of each steward who signed it.
+        hash: The document's digest.
+    """
 
     document: str
     signed_by: tuple[Row, ...]
@@ -62,11 +70,15 @@ class ChainLink(JsonModel):
 
 @record
 class SignatureProof(JsonModel):
-    """What stands behind an id. `proven`: stewards signed it, and it is in force.
+    """The result of checking whether stewards signed a goal, order, approval or other document.
 
-    An item of this peer that needed a yes is proven by that, and never by a no. `says` is what they
-    signed, or why it is nothing of theirs. `chain` leads from the root that this home pinned, whose
-    fingerprint is `root`, to the document; it is empty where no steward signed anything.
+    Attributes:
+        id: The id that was checked.
+        proven: Whether stewards signed it and it is in effect. An item that needed approval is
+            proven by an approval, never by a denial.
+        says: A summary of what was signed, or the reason why it is not proven.
+        root: The fingerprint of the root that this home pinned.
+        chain: The documents from that root to the subject, or none if no steward signed it.
     """
 
     id: str
@@ -77,20 +89,29 @@ class SignatureProof(JsonModel):
 
 
 def describe_signers(peer: Context, digest: str, display_id: str = "") -> str:
-    """Who signed a document that this home holds, in a line to cite; `id` is what it is called."""
+    """Return one line that names a stored document's signers and the command that verifies it.
+
+    Args:
+        peer: The local peer.
+        digest: The document's digest.
+        display_id: The id to use in the command. Defaults to a prefix of the digest.
+    """
     stored = peer.home.documents.get(digest)
     assert stored is not None
     names = _map_steward_names(
         peer.home.documents.list_by_type(ROOT), get_effective_documents(peer).trust
     )
-    who = sorted(names.get(key, f"{key[:8]}…") for key in stored.keys.split())
+    signers = sorted(names.get(key, f"{key[:8]}…") for key in stored.keys.split())
     root = format_root_fingerprint(peer.identity.network)
-    by = f"steward{'s' * (len(who) > 1)} {', '.join(who)}"
-    return f"signed by {by} under root {root}; `peer verify {display_id or digest[:16]}` proves it"
+    attribution = f"steward{'s' * (len(signers) > 1)} {', '.join(signers)}"
+    return (
+        f"signed by {attribution} under root {root}; check with `peer verify "
+        f"{display_id or digest[:16]}`"
+    )
 
 
 def list_signed_goals(peer: Context) -> list[Row]:
-    """The goals in force for this peer, each with who `signed` it."""
+    """Return the local peer's active goals as JSON rows, with their signers under `signed`."""
     newest = get_effective_documents(peer).newest
     return [
         row | {"signed": describe_signers(peer, newest[CHARTER, row["scope"]], row["id"])}
@@ -99,73 +120,94 @@ def list_signed_goals(peer: Context) -> list[Row]:
 
 
 def list_signed_halts(peer: Context) -> list[Row]:
-    """The halts that stop this peer, each with who `signed` it."""
-    holds = get_authorization(peer)
+    """Return the halts that apply to the local peer as JSON rows, with their signers under
+    `signed`.
+    """
+    auth = get_authorization(peer)
     return [
         format_halt_row(halt) | {"id": digest, "signed": describe_signers(peer, digest)}
-        for digest, halt in holds.all_halts.items()
+        for digest, halt in auth.all_halts.items()
         if is_in_scope(peer.address, halt.scope)
     ]
 
 
 def format_halt_row(halt: Order) -> Row:
-    """A halt in force."""
+    """Return a halt's scope, reason and signing time as a JSON row."""
     return {"scope": halt.scope, "because": halt.because, "at": format_timestamp(halt.at)}
 
 
 def describe_decision_signers(peer: Context, request_hash: str, address: str) -> str | None:
-    """Who said yes or no to `address` of what has this hash; None where nobody did."""
-    said = get_authorization(peer).get_decision(request_hash, address)
-    return None if said is None else describe_signers(peer, _find_decision_digest(peer, said))
+    """Return a line naming the stewards who decided a request, or None if it is undecided.
+
+    Args:
+        peer: The local peer.
+        request_hash: The hash of the request.
+        address: The full address of the peer that made it.
+    """
+    decision = get_authorization(peer).get_decision(request_hash, address)
+    return (
+        None if decision is None else describe_signers(peer, _find_decision_digest(peer, decision))
+    )
 
 
 def verify_by_id(peer: Context, subject_id: str) -> SignatureProof:
-    """What a goal, a document of stewards, a request or a message is, by its id or its beginning.
+    """Check whether stewards signed the goal, document, approval or message with this id.
 
-    NotFoundError for what this home does not know, UsageError where several fit.
+    Args:
+        peer: The local peer.
+        subject_id: A goal id, or a prefix of a document digest or an item id.
+
+    Raises:
+        NotFoundError: The home has nothing with this id.
+        UsageError: The prefix is too short or ambiguous.
     """
     for row in list_goals(get_authorization(peer).policy.charters, include_inactive=True):
         if row["id"] == subject_id:
             digest = get_effective_documents(peer).newest[CHARTER, row["scope"]]
-            says = f"goal {subject_id}: {row['text']}"
+            summary = f"goal {subject_id}: {row['text']}"
             active = row["state"] == "active"
             return _build_proof(
-                peer, subject_id, digest, says if active else f"{says} (retired)", active
+                peer, subject_id, digest, summary if active else f"{summary} (retired)", active
             )
     if len(subject_id) < MIN_ID_CHARS:
-        raise UsageError(f"give at least {MIN_ID_CHARS} characters of the id, not {subject_id!r}")
+        raise UsageError(
+            f"the id {subject_id!r} is too short; give at least {MIN_ID_CHARS} characters"
+        )
     documents = sorted(
-        one for one in peer.home.documents.get_digests() if one.startswith(subject_id)
+        candidate
+        for candidate in peer.home.documents.get_digests()
+        if candidate.startswith(subject_id)
     )
     try:
         item = peer.home.messages.get(subject_id, cancelled=True)
     except NotFoundError:
         item = None
     if len(documents) + (item is not None) > 1:
-        raise UsageError(f"{subject_id} fits several; give more of the id")
+        raise UsageError(f"the id {subject_id} is ambiguous; give more characters")
     if documents:
         return _build_proof(peer, subject_id, documents[0])
     if item is None:
         raise NotFoundError(
-            f"nothing called {subject_id} is known here, so no steward is known to have signed it;"
-            " `peer tick` fetches what is new"
+            f"this home has nothing with the id {subject_id}, so no steward signature can be "
+            "verified; fetch new documents with `peer tick`"
         )
-    for ask in peer.home.approvals.list_all():
-        said = (
-            get_authorization(peer).get_decision(ask.hash, peer.address)
-            if ask.item == item.id
+    for approval in peer.home.approvals.list_all():
+        decision = (
+            get_authorization(peer).get_decision(approval.hash, peer.address)
+            if approval.item == item.id
             else None
         )
-        if said is not None:
-            found = _build_proof(peer, subject_id, _find_decision_digest(peer, said))
-            return replace(found, proven=found.proven and said.decision == "approve")
+        if decision is not None:
+            proof = _build_proof(peer, subject_id, _find_decision_digest(peer, decision))
+            return replace(proof, proven=proof.proven and decision.decision == "approve")
     author = to_short_name(item.author, peer.identity.cluster)
     return _make_negative_proof(
-        peer, subject_id, f"no steward signed this: it is text in a message of {author}"
+        peer, subject_id, f"no steward signed this: it is only a message from {author}"
     )
 
 
 def _make_negative_proof(peer: Context, subject_id: str, reason: str) -> SignatureProof:
+    """Return a result that says why the subject is not proven."""
     return SignatureProof(
         subject_id, False, reason, format_root_fingerprint(peer.identity.network), ()
     )
@@ -174,109 +216,130 @@ def _make_negative_proof(peer: Context, subject_id: str, reason: str) -> Signatu
 def _build_proof(
     peer: Context, subject_id: str, digest: str, summary: str | None = None, active: bool = True
 ) -> SignatureProof:
+    """Verify a stored document's chain of signatures and summarize the result."""
     from peer.stewards.audit import describe_decision_subjects
     from peer.stewards.describe import describe_document
 
     try:
         chain = _verify_chain(peer, digest)
         if chain[-1].digest != digest:
-            raise RuleError("AUTH-13", "another document stands in its place")
+            raise RuleError("AUTH-13", "a different document is stored under its digest")
     except RuleError as error:
         return _make_negative_proof(
-            peer, subject_id, f"the copy in this home is not what stewards signed ({error})"
+            peer,
+            subject_id,
+            f"the copy in this home does not match what the stewards signed ({error})",
         )
     body = chain[-1].body
     if summary is None:
-        about = (
+        subjects = (
             dict(describe_decision_subjects(peer.home, peer.identity))
             if isinstance(body, Decision)
             else {}
         )
-        summary = "; ".join(describe_document(body, None, about)[: 1 + isinstance(body, Decision)])
+        summary = "; ".join(
+            describe_document(body, None, subjects)[: 1 + isinstance(body, Decision)]
+        )
         active = _is_effective(peer, chain[-1])
-        summary += "" if active else " (no longer in force)"
+        summary += "" if active else " (no longer in effect)"
     trust = get_effective_documents(peer).trust
     names = _map_steward_names(peer.home.documents.list_by_type(ROOT), trust)
     root = format_root_fingerprint(peer.identity.network)
     return SignatureProof(
-        subject_id, active, summary, root, tuple(_make_chain_link(one, names) for one in chain)
+        subject_id,
+        active,
+        summary,
+        root,
+        tuple(_make_chain_link(document, names) for document in chain),
     )
 
 
 def _make_chain_link(document: StewardDocument, names: dict[str, str]) -> ChainLink:
+    """Describe one document of the chain and its signers."""
     from peer.stewards.describe import format_key_fingerprint
 
-    what = document.type.split("/")[1] + (f" {document.number}" if document.number else "")
-    whose = "" if document.scope == "*" else f" of {document.scope}"
-    by = [
+    title = document.type.split("/")[1] + (f" {document.number}" if document.number else "")
+    scope_suffix = "" if document.scope == "*" else f" of {document.scope}"
+    signers = [
         {"name": names.get(key, f"{key[:8]}…"), "fingerprint": format_key_fingerprint(key)}
         for key in sorted(document.keys)
     ]
-    return ChainLink(f"{what}{whose}", tuple(by), document.digest)
+    return ChainLink(f"{title}{scope_suffix}", tuple(signers), document.digest)
 
 
 def _is_effective(peer: Context, document: StewardDocument) -> bool:
+    """Return whether a verified document is currently in effect."""
     body = document.body
-    found = get_effective_documents(peer)
-    holds = get_authorization(peer)
+    effective = get_effective_documents(peer)
+    auth = get_authorization(peer)
     if isinstance(body, Order) and body.order != "resume":
-        return document.digest in holds.all_halts
+        return document.digest in auth.all_halts
     if isinstance(body, Decision):
-        over = body.until is not None and peer.clock.wall_ms() >= body.until
-        return not over and holds.get_decision(body.of, body.scope) == body
+        is_expired = body.until is not None and peer.clock.wall_ms() >= body.until
+        return not is_expired and auth.get_decision(body.of, body.scope) == body
     if isinstance(body, Order):
-        return find_authorization_error(body, document.scope, document.keys, found.trust) is None
+        return (
+            find_authorization_error(body, document.scope, document.keys, effective.trust) is None
+        )
     return (
         isinstance(body, Revocation)
-        or found.newest.get((document.type, document.scope)) == document.digest
+        or effective.newest.get((document.type, document.scope)) == document.digest
     )
 
 
 def _verify_chain(peer: Context, digest: str) -> list[StewardDocument]:
-    """The roots, the delegations by which its signers may sign, and the document: checked anew.
+    """Verify and return the roots, the authorizing delegations and the document itself.
 
-    RuleError where the home holds something else than was signed.
+    Raises:
+        RuleError: A stored document differs from what was signed.
     """
     from soma_protocol.governance.verify import verify_document
 
     roots = list(_verify_roots(peer))
-    known = [one.digest for one in roots]
-    if digest in known:
-        return roots[: known.index(digest) + 1]
+    root_digests = [root.digest for root in roots]
+    if digest in root_digests:
+        return roots[: root_digests.index(digest) + 1]
     stored = peer.home.documents.list_by_type(DELEGATION)
-    passed = [
-        SignedDelegation(parse_stored_body(Delegation, d.data), frozenset(d.keys.split()), d.digest)
-        for d in stored
+    delegations = [
+        SignedDelegation(
+            parse_stored_body(Delegation, entry.data), frozenset(entry.keys.split()), entry.digest
+        )
+        for entry in stored
     ]
     network = peer.identity.network
-    once = [
-        build_historical_trust(build_root_trust(network, _as_root(one.body), one.digest), passed)
-        for one in roots
+    former_trusts = [
+        build_historical_trust(
+            build_root_trust(network, _as_root(root.body), root.digest), delegations
+        )
+        for root in roots
     ]
     trust, document = _open_under_any_trust(
-        _load_bytes(peer, digest), [get_effective_documents(peer).trust, *reversed(once)]
+        _load_bytes(peer, digest), [get_effective_documents(peer).trust, *reversed(former_trusts)]
     )
     chain = [document]
-    while (above := _find_authorizing_delegation(chain[0], trust, passed, chain)) is not None:
-        chain.insert(0, verify_document(_load_bytes(peer, above), trust))
+    while (
+        delegation_digest := _find_authorizing_delegation(chain[0], trust, delegations, chain)
+    ) is not None:
+        chain.insert(0, verify_document(_load_bytes(peer, delegation_digest), trust))
     return [*roots, *chain]
 
 
 def _verify_roots(peer: Context) -> Iterator[StewardDocument]:
+    """Verify and yield each root, starting from the pinned one."""
     from soma_protocol.governance.verify import verify_first_root, verify_next_root
 
     network = peer.identity.network
-    last = verify_first_root(_load_bytes(peer, network), network)
-    yield last
+    root = verify_first_root(_load_bytes(peer, network), network)
+    yield root
     for digest in get_effective_documents(peer).roots[1:]:
-        last = verify_next_root(
-            _load_bytes(peer, digest), build_root_trust(network, _as_root(last.body), last.digest)
+        root = verify_next_root(
+            _load_bytes(peer, digest), build_root_trust(network, _as_root(root.body), root.digest)
         )
-        yield last
+        yield root
 
 
 def _open_under_any_trust(data: bytes, trusts: Sequence[Trust]) -> tuple[Trust, StewardDocument]:
-    """The document under what stewards may sign now, else under what they could sign once."""
+    """Verify a document under the first trust that accepts it, and return both."""
     from soma_protocol.governance.verify import verify_document
 
     for trust in trusts[:-1]:
@@ -293,7 +356,7 @@ def _find_authorizing_delegation(
     delegations: Iterable[SignedDelegation],
     chain: Sequence[StewardDocument],
 ) -> str | None:
-    """The delegation that lets them sign this; None where a root does."""
+    """Return the digest of the delegation that authorizes a document, or None if the root does."""
     grants = trust.list_grants(get_document_action(document.body), document.scope, document.keys)
     grant = min(grants, key=lambda grant: grant.depth, default=None)
     if grant is None or not grant.depth:
@@ -301,39 +364,43 @@ def _find_authorizing_delegation(
     used = {document.digest for document in chain}
     return next(
         (
-            d.digest
-            for d in delegations
-            if d.digest not in used
-            and d.delegation.scope == grant.scope
-            and grant.keys == {steward.key for steward in d.delegation.stewards}
+            candidate.digest
+            for candidate in delegations
+            if candidate.digest not in used
+            and candidate.delegation.scope == grant.scope
+            and grant.keys == {steward.key for steward in candidate.delegation.stewards}
         ),
         None,
     )
 
 
 def _find_decision_digest(peer: Context, decision: Decision) -> str:
-    """The digest of the document that says this."""
+    """Return the digest of the stored document that contains a decision."""
     return next(
-        one.digest
-        for one in peer.home.documents.list_by_type(DECISION)
-        if parse_stored_body(Decision, one.data) == decision
+        stored.digest
+        for stored in peer.home.documents.list_by_type(DECISION)
+        if parse_stored_body(Decision, stored.data) == decision
     )
 
 
 def _map_steward_names(roots: Iterable[StoredDocument], trust: Trust) -> dict[str, str]:
-    """What stewards are called, also those of roots that are over."""
-    found = [
-        (one.key, one.name) for root in roots for one in parse_stored_body(Root, root.data).stewards
+    """Return the name of each steward key, including the keys of earlier roots."""
+    pairs = [
+        (steward.key, steward.name)
+        for root in roots
+        for steward in parse_stored_body(Root, root.data).stewards
     ]
-    return dict([*trust.delegate_names, *reversed(found)])
+    return dict([*trust.delegate_names, *reversed(pairs)])
 
 
 def _as_root(body: StewardBody) -> Root:
+    """Narrow a document body to a root."""
     assert isinstance(body, Root)
     return body
 
 
 def _load_bytes(peer: Context, digest: str) -> bytes:
+    """Return the bytes of a stored document."""
     stored = peer.home.documents.get(digest)
     assert stored is not None
     return stored.data
