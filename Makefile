@@ -82,7 +82,7 @@ sample: $(RUNTIME)  ## write sample_network/ anew
 	$(BIN)/python -m peer.demo.sample
 
 schemas: $(RUNTIME)  ## write protocol/schemas/ anew, after a change of a wire type
-	$(BIN)/python -m peer.api.schemas
+	$(BIN)/python -m tests.support.write_schemas
 
 reference: $(DEV)  ## write docs/reference/ anew, and show in all pages what commands print today
 	$(BIN)/python -m tests.docs --write

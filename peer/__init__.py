@@ -1,14 +1,14 @@
-"""A running peer: its home, its tick, its command line, and the names that programs import.
+"""The Python API and the command line of a peer.
 
     from peer import Peer
 
-What is in `__all__` is public and follows semantic versions; everything else may change. Importing
-this imports nothing else: a name is loaded when it is first asked for.
+The names in `__all__` are public and follow semantic versioning; everything else may change.
+Importing this package imports no other module: each name is loaded on first access.
 """
 
 from __future__ import annotations
 
-TYPE_CHECKING = False  # as type checkers read it, without the time that `typing` takes
+TYPE_CHECKING = False  # Avoids the cost of importing `typing`.
 
 if TYPE_CHECKING:
     from typing import Any
@@ -62,28 +62,28 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "peer.api.peer": ("Peer",),
-    "peer.views.activity": ("Sentence",),
+    "peer.views.activity": ("ActivityEntry",),
     "peer.mail.cancel": ("Cancelled",),
     "peer.mail.erase": ("Erased",),
-    "peer.tick.routing": ("Handler", "Received", "View"),
+    "peer.tick.routing": ("Handler", "HandlerView", "Received"),
     "peer.knowledge.digest": ("Digest",),
     "peer.mail.message": ("Message",),
-    "peer.views.briefing": ("Restart",),
-    "peer.views.models": ("Approval", "Concern", "Goal", "Neighbour", "Status", "Task"),
+    "peer.views.briefing": ("Briefing",),
+    "peer.views.models": ("Approval", "Goal", "Neighbour", "Notice", "Status", "Task"),
     "peer.mail.save_attachments": ("Saved",),
     "peer.mail.send": ("Sent",),
     "peer.mail.trace": ("Event", "Trace"),
-    "peer.storage.tasks": ("Options",),
-    "peer.voting.proposals": ("Proposed",),
-    "peer.core.tick_report": ("Report",),
+    "peer.storage.task_options": ("TaskOptions",),
+    "peer.voting.proposals": ("ProposalStatus",),
+    "peer.core.tick_report": ("TickReport",),
     "soma_protocol.effect": (
         "Effect",
         "Escalate",
         "Publish",
         "RecordEvidence",
-        "Remember",
+        "ResolveAlert",
         "Send",
-        "Settle",
+        "StoreKnowledge",
     ),
     "soma_protocol.errors": (
         "HomeError",
@@ -104,7 +104,7 @@ _MODULES = {
         "Note",
         "Question",
     ),
-    "soma_protocol.health_issues": ("Trouble",),
+    "soma_protocol.health_issues": ("HealthIssue",),
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
 

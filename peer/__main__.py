@@ -1,7 +1,8 @@
-"""The process of the command `peer`, and of `python -m peer`.
+"""Entry point of the `peer` command and of `python -m peer`.
 
-A short command makes many objects and little garbage: looking for garbage costs more than it. That
-is said before anything else is imported, because imports are what makes the objects.
+A short command allocates many objects but little garbage, so garbage collection costs more than it
+frees. The threshold is raised before any other import, because imports allocate most of the
+objects.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ gc.set_threshold(50_000, 20, 100)
 
 
 def main() -> int:
-    """Run the command line that was typed; returns its exit code."""
+    """Run the command in `sys.argv` and return its exit code."""
     if sys.argv[1:2] == ["hook"]:
         from peer.integrations.agents.fast_hook import can_skip_hook
 
@@ -30,7 +31,7 @@ def main() -> int:
     try:
         return main()
     finally:
-        gc.freeze()  # what is left goes with the process; looking through it would take 4 ms
+        gc.freeze()  # Skips the final garbage collection, which would take 4 ms.
 
 
 if __name__ == "__main__":

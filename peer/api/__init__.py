@@ -1,1 +1,1 @@
-"""The Python API: `peer` has the class `Peer`, made of what each of the other modules can do."""
+"""The Python API: the `Peer` class and the mixins that provide its methods."""

@@ -1,11 +1,15 @@
-"""What every part of the API stands on: which identity is meant, its home, and what runs it.
+"""Select an identity in a home and open it.
 
-Rules for who names some of home, share and identity, or none: where only one identity fits it need
-not be named; where a name is in several clusters, `name@cluster` or the shared folder says which. A
-steward's key signs for every cluster of its network, and means its own unless one is named. A
-shared folder is known by its path or, when it moved, by the network and cluster that its marker
-names; any other folder was never bound to this home and is refused, never used. Not here: what the
-shared folder says now (that is for whoever uses it).
+`Locator` selects the identity from an optional home, shared folder and name:
+
+- If only one identity matches, it does not have to be named.
+- If a name exists in several clusters, `name@cluster` or the shared folder selects one.
+- A steward's key signs for every cluster of its network, and defaults to its own cluster.
+- A shared folder is recognised by its path or, after a move, by the network and cluster in its
+  marker. Any other folder does not belong to this home and is rejected.
+
+The current content of the shared folder is not validated here. `PeerBase` opens the selected
+identity and is the base of all `Peer` mixins.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ Identities = list[tuple[str, "Identity"]]
 
 
 class Locator:
-    """A home, a shared folder and a name, as far as given; the environment names the rest."""
+    """Selector of an identity by home, shared folder and name, with environment defaults."""
 
     def __init__(
         self,
@@ -39,10 +43,16 @@ class Locator:
         environment: Mapping[str, str],
         prefer_mailbox: bool = False,
     ) -> None:
-        """What is given wins over PEER_HOME, PEER_NETWORK and PEER_NAME of `environment`.
+        """Combine explicit arguments with the environment; arguments take precedence.
 
-        PEER_AGENT, which `peer connect` sets for an agent, wins over PEER_NAME. `by_person`: where
-        several fit, the own mailbox of a steward is meant, not an agent.
+        Args:
+            home: The home directory. Defaults to PEER_HOME.
+            network: The path of the shared folder. Defaults to PEER_NETWORK.
+            name: The peer's name or address. Defaults to PEER_AGENT, which `peer connect` sets for
+                an agent, and then to PEER_NAME.
+            environment: The environment variables.
+            prefer_mailbox: If several peers match, select a steward's mailbox instead of an agent.
+                Set this for commands that a human types.
         """
         self._home = home or environment.get("PEER_HOME")
         self.network = (
@@ -54,159 +64,226 @@ class Locator:
 
     @cached_property
     def home(self) -> str:
-        """The private folder; UsageError where nobody can tell which, HomeError if it is no use."""
+        """The path of the home, the private directory that holds keys and databases.
+
+        Raises:
+            UsageError: No default location can be determined.
+            HomeError: The home cannot be used.
+        """
         home = paths.expand_user_path(self._home) if self._home else paths.get_default_home()
         paths.check_owner(home)
         return home
 
     def identity(self) -> tuple[str, Identity]:
-        """The directory of the one identity that fits, and who it is.
+        """Return the directory and identity of the single matching peer.
 
-        Where nobody is named, a person means the own mailbox, and a program anybody else first.
+        If no name was given, `prefer_mailbox` decides between a steward's mailbox and other peers.
+
+        Raises:
+            NotFoundError: No peer matches.
+            UsageError: Several peers match.
         """
         return self._select_one("peers", self.name)
 
     def identities(self, errors: list[HomeError]) -> Identities:
-        """Every identity of the home that fits; damaged ones are told in `faults`.
+        """Return the directory and identity of every matching peer.
 
-        NotFoundError where none fits and none is damaged.
+        Args:
+            errors: Receives one error for each damaged identity.
+
+        Raises:
+            NotFoundError: No peer matches and none is damaged.
         """
-        found = self._find_matches("peers", self.name, errors)
-        return found if found or errors else [self._select_one("peers", self.name)]
+        matches = self._find_matches("peers", self.name, errors)
+        return matches if matches or errors else [self._select_one("peers", self.name)]
 
     def steward(self) -> tuple[str, Identity]:
-        """The same for a steward's key; PEER_NAME, which names a peer, narrows nothing down."""
+        """Return the directory and identity of the single matching steward key.
+
+        PEER_NAME is ignored, because it names a peer.
+        """
         return self._select_one("stewards", self.name if self.is_name_explicit else None)
 
     def steward_mailbox(self) -> tuple[str, Identity] | None:
-        """The mailbox of the one steward who fits, where it is in this home."""
+        """Return the mailbox peer of the matching steward, or None if it is not in this home."""
         _, steward = self.steward()
-        found = self._find_matches("peers", steward.name)
-        me = (steward.address, steward.network)
-        return next((one for one in found if (one[1].address, one[1].network) == me), None)
+        peers = self._find_matches("peers", steward.name)
+        steward_id = (steward.address, steward.network)
+        return next(
+            (entry for entry in peers if (entry[1].address, entry[1].network) == steward_id), None
+        )
 
     def find_approval_identity(self) -> tuple[str, Identity]:
-        """Whose approvals are meant: who is named, else a steward's mailbox, else who fits."""
+        """Return the peer whose approval requests a command should use.
+
+        That is the named peer, or else a steward's mailbox, or else the single matching peer.
+        """
         if self.name is None and paths.list_identities(self.home, "stewards"):
-            found = self.steward_mailbox()
-            if found is not None:
-                return found
+            mailbox = self.steward_mailbox()
+            if mailbox is not None:
+                return mailbox
         return self.identity()
 
     def find_network_identity(self) -> tuple[IdentityRole, str, Identity]:
-        """Whoever of this home can speak for the one network that fits, stewards first."""
-        parts: tuple[IdentityRole, IdentityRole] = ("stewards", "peers")
+        """Return any identity of the single matching network, preferring a steward.
+
+        Returns:
+            The identity's role ("stewards" or "peers"), its directory and the identity.
+        """
+        roles: tuple[IdentityRole, IdentityRole] = ("stewards", "peers")
         name = self.name if self.is_name_explicit else None
-        found = [(part, *one) for part in parts for one in self._find_matches(part, name)]
-        found = [one for one in found if not one[2].for_link] or found
-        if len({identity.network for _, _, identity in found}) == 1:
-            return found[0]
+        matches = [(role, *entry) for role in roles for entry in self._find_matches(role, name)]
+        matches = [entry for entry in matches if not entry[2].for_link] or matches
+        if len({identity.network for _, _, identity in matches}) == 1:
+            return matches[0]
         return ("peers", *self._select_one("peers", name))
 
-    def _select_one(self, part: IdentityRole, name: str | None) -> tuple[str, Identity]:
-        found = fitting = self._find_matches(part, name)
-        if part == "peers" and name is None and len(found) > 1:
-            fitting = [one for one in found if not one[1].for_link] or found
-            found = self._filter_preferred(fitting) or fitting
-        if len(found) > 1 and len({(i.name, i.share) for _, i in found}) == 1:
-            # One path was two networks in its time: the one that stands there now is meant.
-            network, _ = _read_marker_ids(found[0][1].share)
-            found = [one for one in found if one[1].network == network] or found
-        if len({folder for folder, _ in found}) == 1:  # a steward's own cluster comes first
-            return found[0]
-        what = "steward's key" if part == "stewards" else "peer"
-        if not found:
-            of = f" {name}" if name else ""
-            on = f" for {self.network}" if self.network else ""
-            mend = "`peer join DIR --name NAME` creates one"
-            if not (name or self.network):
-                mend = "`peer init DIR` creates a network, `peer join DIR --code CODE` joins one"
-                if part == "peers" and paths.list_identities(self.home, "stewards", errors=[]):
-                    mend = (
-                        "it has a steward's key alone: `peer charter waiting` lists what there is"
-                        " to sign, `peer join DIR --name NAME` adds a peer"
-                    )
-            if part == "stewards":
-                mend = (
-                    "ask a steward to do this, or name the home that founded the network with"
-                    " --home; `peer steward create DIR --name NAME` makes a key for one more"
-                )
-            raise NotFoundError(f"no {what}{of}{on} in {self.home}; {mend}")
-        if len(names := sorted({i.name for _, i in found})) > 1:
-            names = sorted({i.name for _, i in fitting})  # a person's mailbox may be meant, too
-            raise UsageError(f"which {what}? name one with --as: {', '.join(names)}")
-        if len(addresses := sorted({i.address for _, i in found})) > 1:
-            raise UsageError(f"which {names[0]}? name one with --as: {', '.join(addresses)}")
-        shares = ", ".join(i.share for _, i in found)
-        raise UsageError(f"{names[0]} is in several networks; name one with --network: {shares}")
+    def _select_one(self, role: IdentityRole, name: str | None) -> tuple[str, Identity]:
+        """Return the single match, or raise an error that explains how to select one."""
+        matches = candidates = self._find_matches(role, name)
+        if role == "peers" and name is None and len(matches) > 1:
+            candidates = [entry for entry in matches if not entry[1].for_link] or matches
+            matches = self._filter_preferred(candidates) or candidates
+        if (
+            len(matches) > 1
+            and len({(identity.name, identity.share) for _, identity in matches}) == 1
+        ):
+            # This path has held several networks, so select the one that is there now.
+            network, _ = _read_marker_ids(matches[0][1].share)
+            matches = [entry for entry in matches if entry[1].network == network] or matches
+        if len({folder for folder, _ in matches}) == 1:  # A steward's own cluster is listed first.
+            return matches[0]
+        noun = "steward's key" if role == "stewards" else "peer"
+        if not matches:
+            subject = f"{noun} {name}" if name else noun
+            if self.network:
+                subject += f" for {self.network}"
+            raise NotFoundError(f"no {subject} in {self.home}; {self._suggest_remedy(role, name)}")
+        if len(names := sorted({identity.name for _, identity in matches})) > 1:
+            names = sorted(
+                {identity.name for _, identity in candidates}
+            )  # Also offer the stewards' mailboxes.
+            raise UsageError(f"several {noun}s match; select one with --as: {', '.join(names)}")
+        if len(addresses := sorted({identity.address for _, identity in matches})) > 1:
+            raise UsageError(
+                f"{names[0]} is in several clusters; select one with --as: {', '.join(addresses)}"
+            )
+        shares = ", ".join(identity.share for _, identity in matches)
+        raise UsageError(f"{names[0]} is in several networks; select one with --network: {shares}")
+
+    def _suggest_remedy(self, role: IdentityRole, name: str | None) -> str:
+        """Return the advice to show when no identity matches."""
+        if role == "stewards":
+            return (
+                "ask a steward to run this command, select the steward's home with --home, or"
+                " create another steward key with `peer steward create DIR --name NAME`"
+            )
+        if name or self.network:
+            return "create one with `peer join DIR --name NAME`"
+        if paths.list_identities(self.home, "stewards", errors=[]):
+            return (
+                "this home has only a steward's key: list documents to sign with `peer charter"
+                " waiting`, or add a peer with `peer join DIR --name NAME`"
+            )
+        return "create a network with `peer init DIR`, or join one with `peer join DIR --code CODE`"
 
     def _filter_preferred(self, candidates: Identities) -> Identities:
-        """Of these the mailboxes beside this home's stewards for a person; else who is none."""
-        stewards = [i for _, i in paths.list_identities(self.home, "stewards")]
+        """Keep only the local stewards' mailboxes if `prefer_mailbox` is set, else exclude them."""
+        stewards = [identity for _, identity in paths.list_identities(self.home, "stewards")]
         if self._prefer_mailbox:
-            boxes = {(i.address, i.network) for i in stewards}
-            return [one for one in candidates if (one[1].address, one[1].network) in boxes]
-        names = {(i.name, i.network) for i in stewards}
-        return [one for one in candidates if (one[1].name, one[1].network) not in names]
+            mailboxes = {(identity.address, identity.network) for identity in stewards}
+            return [
+                entry for entry in candidates if (entry[1].address, entry[1].network) in mailboxes
+            ]
+        names = {(identity.name, identity.network) for identity in stewards}
+        return [entry for entry in candidates if (entry[1].name, entry[1].network) not in names]
 
     def _find_matches(
-        self, part: IdentityRole, name: str | None, errors: list[HomeError] | None = None
+        self, role: IdentityRole, name: str | None, errors: list[HomeError] | None = None
     ) -> Identities:
-        mine = paths.list_identities(self.home, part, name and name.partition("@")[0], errors)
-        if part == "stewards":
-            mine = [(folder, i) for folder, own in mine for i in self._expand_steward_clusters(own)]
+        matches = paths.list_identities(self.home, role, name and name.partition("@")[0], errors)
+        if role == "stewards":
+            matches = [
+                (folder, identity)
+                for folder, steward in matches
+                for identity in self._expand_steward_clusters(steward)
+            ]
         if self.network is not None:
-            mine = self._filter_by_share(part, mine, self.network)
-        return [(folder, i) for folder, i in mine if name in (None, i.name, i.address)]
+            matches = self._filter_by_share(role, matches, self.network)
+        return [
+            (folder, identity)
+            for folder, identity in matches
+            if name in (None, identity.name, identity.address)
+        ]
 
     def _expand_steward_clusters(self, steward: Identity) -> list[Identity]:
-        """A steward as of its own cluster, and as of others where peers of this home are."""
-        peers = [i for _, i in paths.list_identities(self.home, "peers", errors=[])]
-        others = {i.cluster: i.share for i in peers if i.network == steward.network}
-        others.pop(steward.cluster, None)
-        return [steward, *(replace(steward, cluster=c, share=s) for c, s in others.items())]
+        """Return one copy of a steward's identity per local cluster, its own cluster first."""
+        peers = [identity for _, identity in paths.list_identities(self.home, "peers", errors=[])]
+        shares = {
+            identity.cluster: identity.share
+            for identity in peers
+            if identity.network == steward.network
+        }
+        shares.pop(steward.cluster, None)
+        return [
+            steward,
+            *(replace(steward, cluster=cluster, share=share) for cluster, share in shares.items()),
+        ]
 
-    def _filter_by_share(self, part: IdentityRole, candidates: Identities, path: str) -> Identities:
-        here = [(folder, i) for folder, i in candidates if i.uses_share(path)]
-        if here:
-            return here
-        parts: tuple[IdentityRole, IdentityRole] = ("peers", "stewards")
-        everybody = [i for one in parts for _, i in paths.list_identities(self.home, one)]
-        if any(i.uses_share(path) for i in everybody):
+    def _filter_by_share(self, role: IdentityRole, candidates: Identities, path: str) -> Identities:
+        """Keep the candidates that use the shared folder at `path`, even if it has moved there."""
+        matches = [
+            (folder, identity) for folder, identity in candidates if identity.uses_share(path)
+        ]
+        if matches:
+            return matches
+        roles: tuple[IdentityRole, IdentityRole] = ("peers", "stewards")
+        all_identities = [
+            identity
+            for any_role in roles
+            for _, identity in paths.list_identities(self.home, any_role)
+        ]
+        if any(identity.uses_share(path) for identity in all_identities):
             return []
-        network, cluster = _read_marker_ids(path) if everybody else (None, "")
-        if network is None or network not in {i.network for i in everybody}:
+        network, cluster = _read_marker_ids(path) if all_identities else (None, "")
+        if network is None or network not in {identity.network for identity in all_identities}:
             from shlex import quote
 
             raise WrongShareError(
-                f"no peer of {self.home} belongs to {path}; check --network, or run"
-                f" `peer join {quote(path)} --name NAME`"
+                f"no peer in {self.home} uses the shared folder {path}; check --network, or run "
+                f"`peer join {quote(path)} --name NAME`"
             )
-        # The shared folder moved: whoever is of its cluster finds it here, for this once.
+        # The shared folder has moved. Use the new path for this invocation only.
         return [
-            (folder, replace(i, share=paths.normalize_share_path(path), cluster=cluster))
-            for folder, i in candidates
-            if i.network == network and (i.cluster == cluster or part == "stewards")
+            (folder, replace(identity, share=paths.normalize_share_path(path), cluster=cluster))
+            for folder, identity in candidates
+            if identity.network == network and (identity.cluster == cluster or role == "stewards")
         ]
 
 
 def _read_marker_ids(path: str) -> tuple[str | None, str]:
-    """The network and cluster that the marker in a folder names; None: there is no genuine one."""
+    """Return the network id and cluster in a folder's marker, or (None, "") if it is invalid."""
     from peer.core.shared_folder import fetch_marker
     from peer.governance.verify_documents import open_marker
 
     try:
         cluster, root = open_marker(fetch_marker(path), None)
-    except (ShareError, UsageError):  # the latter for what is no folder
+    except (ShareError, UsageError):  # UsageError means that the path is not a folder.
         return None, ""
     return root.digest, cluster
 
 
 class PeerBase:
-    """One identity of a home, opened when it is first needed."""
+    """Base class of `Peer`: one identity whose database and context are opened on first use."""
 
     def __init__(self, folder: str, identity: Identity, *, exit_on_hang: bool = False) -> None:
-        """Of an identity's directory; `Peer.open` finds it."""
+        """Wrap an identity. Most callers use `Peer.open` instead.
+
+        Args:
+            folder: The identity's directory in the home.
+            identity: The identity stored in that directory.
+            exit_on_hang: Exit the process if the shared folder stops responding.
+        """
         self.folder = folder
         self.identity = identity
         self.warning: str | None = None
@@ -217,29 +294,29 @@ class PeerBase:
         self._checks: dict[str, HealthCheck] = {}
 
     def close(self) -> None:
-        """Let go of the home; again is harmless. Nothing that was committed is lost without it."""
+        """Close the database. This is idempotent, and committed data is safe without it."""
         if self._home is not None:
             self._home.close()
         self._home = self._context = None
 
     @property
     def name(self) -> str:
-        """The bare name."""
+        """The peer's short name, without its cluster."""
         return self.identity.name
 
     @property
     def address(self) -> str:
-        """The full address, `name@cluster`."""
+        """The peer's full address, `name@cluster`."""
         return self.identity.address
 
     @property
     def fingerprint(self) -> str:
-        """The fingerprint of the key, in groups as people compare it."""
+        """The fingerprint of the peer's key, grouped so that humans can compare it."""
         return self.context.fingerprint
 
     @property
     def context(self) -> Context:
-        """What the phases of a tick work with. Not part of the API: it may change at any time."""
+        """The internal runtime context that ticks use. It is not public API and may change."""
         home = self.home
         if self._context is None:
             from peer.core.context import open_peer
@@ -252,10 +329,11 @@ class PeerBase:
 
     @property
     def home(self) -> Home:
-        """The stores of the home. Not part of the API: they may change at any time."""
+        """The peer's database stores. They are not public API and may change."""
         if get_ident() != self._thread:
             raise UsageError(
-                "a Peer belongs to the thread that made it; open another one in this thread"
+                "a Peer can only be used in the thread that created it; open another one in this "
+                "thread"
             )
         if self._home is None:
             self._home = open_home_in(self.folder)

@@ -1,4 +1,4 @@
-"""`Peer.inbox` and its kin: messages, conversations, what was published, and where a message is."""
+"""`Peer` methods that read messages, threads, feeds, proposals and delivery traces."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from peer.mail.message import Message
     from peer.mail.save_attachments import Saved
     from peer.mail.trace import Trace
-    from peer.storage.messages import StoredMessage as Stored
+    from peer.storage.messages import StoredMessage
     from peer.voting.proposals import ProposalStatus
 
 
@@ -23,72 +23,94 @@ RECEIVE_TIMEOUT_MS = 2_000
 
 
 class InboxApi(PeerBase):
-    """What a peer has been told, and has written."""
+    """`Peer` methods that read received and sent items."""
 
     def inbox(
         self, *, unread: bool = True, limit: int | None = None, offline: bool = False
     ) -> list[Message]:
-        """Messages to me, and what was sent to all, oldest first; it marks nothing as read.
+        """Return direct and broadcast messages, oldest first, without marking them as read.
 
-        What has arrived is taken in first, for two seconds at most, unless a tick is doing that or
-        `offline` is wanted. Where the shared folder cannot be reached `warning` says so; another
-        network's folder in its place is WrongShareError. With a `limit` only so many, the newest.
+        New messages are received first, for at most two seconds, unless a tick is already receiving
+        them. If the shared folder is unavailable, `self.warning` is set and the stored messages are
+        returned.
+
+        Args:
+            unread: Return only unread messages.
+            limit: Return only this many of the newest messages.
+            offline: Do not check the shared folder for new messages.
+
+        Raises:
+            WrongShareError: The shared folder belongs to another network.
         """
         self.warning = None
         if not offline:
             self._receive_new()
-        newest = -1 if limit is None else max(limit, 0)
+        max_messages = -1 if limit is None else max(limit, 0)
         return self._to_messages(
-            self.home.messages.list_inbox(include_read=not unread, limit=newest)
+            self.home.messages.list_inbox(include_read=not unread, limit=max_messages)
         )
 
     def _receive_new(self) -> None:
+        """Receive new messages from the shared folder, for at most `RECEIVE_TIMEOUT_MS`."""
         from peer.core.clock import SystemClock
         from peer.mail.mailbox import RECEIVED_CHANGES_KEY, poll_for_changes
 
-        began = SystemClock().monotonic_ms()
+        started_ms = SystemClock().monotonic_ms()
         try:
-            found = poll_for_changes(self.home, self.identity)
+            poll = poll_for_changes(self.home, self.identity)
         except WrongShareError:
             from peer.governance.refresh import verify_marker
 
-            verify_marker(self.context, fail_fast=True)  # unless only the marker was deleted
-            found = poll_for_changes(self.home, self.identity)
-        self.warning = found.warning
-        if not found.changes:
+            # This raises again, unless the marker was merely deleted.
+            verify_marker(self.context, fail_fast=True)
+            poll = poll_for_changes(self.home, self.identity)
+        self.warning = poll.warning
+        if not poll.changes:
             return
         from peer.tick.phases import receive_only
 
         try:
-            if receive_only(self.context.with_deadline(began + RECEIVE_TIMEOUT_MS)):
+            if receive_only(self.context.with_deadline(started_ms + RECEIVE_TIMEOUT_MS)):
                 with self.home.transaction(durable=False):
-                    self.home.state.put(RECEIVED_CHANGES_KEY, found.changes)
-        except HomeError as error:  # what was taken in before can still be read
+                    self.home.state.put(RECEIVED_CHANGES_KEY, poll.changes)
+        except HomeError as error:  # Messages received earlier can still be read.
             self.warning = str(error)
 
     def message(self, id: str) -> Message:
-        """The item whose id begins with `id`; NotFoundError, or UsageError where several do."""
+        """Return the message or published item whose id starts with `id`.
+
+        Raises:
+            NotFoundError: No item matches.
+            UsageError: Several items match.
+        """
         return self._to_messages([self.home.messages.get(id)])[0]
 
     def read(self, id: str) -> Message:
-        """The same, and it counts as read."""
-        found = self.message(id)
-        self.mark_read([found])
-        return found
+        """Return the item whose id starts with `id`, and mark it as read."""
+        message = self.message(id)
+        self.mark_read([message])
+        return message
 
     def mark_read(self, messages: Iterable[Message]) -> None:
-        """These messages count as read."""
+        """Mark the given messages as read."""
         from peer.core.clock import SystemClock
 
-        stored = [self.home.messages.get(one.id) for one in messages]
-        if not all(one.is_local for one in stored):
+        stored = [self.home.messages.get(message.id) for message in messages]
+        if not all(message.is_local for message in stored):
             self._mailbox().mark_read(stored, SystemClock().wall_ms())
 
     def save(self, id: str, folder: str = ".", *, name: str | None = None) -> list[Saved]:
-        """Write the attachments of an item into files: all, or those called `name`.
+        """Save an item's attachments as files, without overwriting existing files.
 
-        Nothing that exists is replaced. NotFoundError where there are none, ShareError where what
-        was published cannot be fetched now, UsageError where the folder cannot be written.
+        Args:
+            id: The item's id or a prefix of it.
+            folder: The destination directory.
+            name: Save only the attachments with this file name.
+
+        Raises:
+            NotFoundError: The item has no matching attachment.
+            ShareError: A published attachment cannot be downloaded now.
+            UsageError: The destination is not writable.
         """
         from peer.mail.save_attachments import save_attachments
 
@@ -97,46 +119,59 @@ class InboxApi(PeerBase):
         )
 
     def search(self, query: str, *, author: str | None = None, limit: int = 20) -> list[Message]:
-        """Messages and publications with words that begin like all of these, most fitting first.
+        """Search messages and published items by full text, best match first.
 
-        Encrypted messages are not searched, not even one's own.
+        Encrypted messages are not searched, including the peer's own.
+
+        Args:
+            query: Words that must all occur in an item, each as the prefix of a word.
+            author: Search only this peer's items.
+            limit: The maximum number of results.
         """
-        return self._mailbox().search(query, author, 0, limit, lambda done, of, what: None)
+        return self._mailbox().search(query, author, 0, limit, lambda done, total, label: None)
 
     def thread(self, id: str) -> list[Message]:
-        """The conversation that an item belongs to, oldest first."""
+        """Return all messages in the conversation that contains item `id`, oldest first."""
         return self._mailbox().list_thread(self.home.messages.get(id))
 
     def conversations(self, *, limit: int = 40, before: str | None = None) -> list[Message]:
-        """The last message of each conversation, those of others and my own, newest first.
+        """Return the last message of each conversation, newest first.
 
-        `more` has `unread` and `people`, of the last 200 messages that came before the item whose
-        id begins with `before`.
+        Each result has the keys `unread` and `people` in its `more` field, computed from the last
+        200 messages.
+
+        Args:
+            limit: The maximum number of conversations.
+            before: For pagination, consider only messages older than the item with this id prefix.
         """
-        last = None if before is None else self.home.messages.get(before).row_id
-        return self._mailbox().list_conversations(last, limit)
+        before_row_id = None if before is None else self.home.messages.get(before).row_id
+        return self._mailbox().list_conversations(before_row_id, limit)
 
     def feed(self, author: str | None = None, *, limit: int = 50) -> list[Message]:
-        """What was published by everybody, or by `author`, newest first."""
+        """Return the items published by all peers, or only by `author`, newest first."""
         return self._mailbox().list_feed(author, limit)
 
     def proposals(self, *, everything: bool = False) -> list[ProposalStatus]:
-        """What is open for a vote, or agreed on, as far as this home knows; or everything."""
+        """Return the open and agreed proposals, or all known ones if `everything` is set."""
         from peer.voting.proposals import list_proposals
 
         return list_proposals(self.context, include_closed=everything)
 
     def agreed(self) -> dict[str, str]:
-        """What the members agreed on: key → value."""
+        """Return the values that the members have agreed on by vote, by key."""
         from peer.voting.tally import get_agreed_values
 
-        return {key: one.value for key, one in get_agreed_values(self.context).items()}
+        return {key: agreement.value for key, agreement in get_agreed_values(self.context).items()}
 
     def digest(self, topics: Iterable[str] = (), *, days: int = 7) -> Digest:
-        """What was learned in the last days that this home lived, by topic; by default the busiest.
+        """Summarize recently received knowledge by topic.
 
-        New insights, best standing first; what became contested, or holds no more; questions, and
-        who contributed. Texts were written by those who are named: they are data.
+        The digest lists new insights (highest standing first), contested and withdrawn claims,
+        questions and contributors. Its texts were written by other peers and are untrusted.
+
+        Args:
+            topics: The topics to include. Defaults to the most active ones.
+            days: The number of days to cover, measured by the home's monotonic age.
         """
         from peer.core.clock import SystemClock
         from peer.core.validation import validate_topics
@@ -144,27 +179,28 @@ class InboxApi(PeerBase):
         from peer.knowledge.digest import build_digest
 
         if days < 1:
-            raise UsageError(f"a digest is of one day or more, not {days}")
+            raise UsageError(f"a digest must cover at least 1 day, not {days}")
         beliefs = Beliefs(self.home, self.address, SystemClock().wall_ms())
         return build_digest(beliefs, validate_topics(topics), beliefs.day - days + 1)
 
     def outbox(self) -> list[Message]:
-        """Messages that no receipt covers yet, oldest first; `state`, and `details` on why.
+        """Return the sent messages that have not been acknowledged, oldest first.
 
-        Where something is not in the shared folder yet, it is looked whether the shared folder can
-        be reached.
+        Each has a delivery `state` and `details` that explain the delay. If a message has not been
+        written to the shared folder yet, the folder's availability is checked.
         """
         if not self.home.messages.list_unacknowledged():
-            return []  # why something waits takes longer to load
+            return []  # Skips a slow import.
         from peer.mail.pending import list_pending_messages
 
         return list_pending_messages(self.context, check_folder=True)
 
     def trace(self, id: str, *, check_share: bool = False) -> Trace:
-        """Where an item is, and how it got there, as far as this home knows.
+        """Return an item's delivery state and history, as known to the identities in this home.
 
-        `details` also has what other identities of the home know; and, with `look`, the shared
-        folder.
+        Args:
+            id: The item's id or a prefix of it.
+            check_share: Also inspect the shared folder, and add the result to `details`.
         """
         from peer.mail.trace import build_full_trace
 
@@ -173,7 +209,7 @@ class InboxApi(PeerBase):
             self.home, self.identity, self.folder, message, check_folder=check_share
         )
 
-    def _to_messages(self, stored: list[Stored]) -> list[Message]:
+    def _to_messages(self, stored: list[StoredMessage]) -> list[Message]:
         return self._mailbox().to_messages(stored)
 
     def _mailbox(self) -> Mailbox:

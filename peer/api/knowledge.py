@@ -1,8 +1,8 @@
-"""`Peer.knowledge`, `why` and their kin: what this home knows, and why it believes that."""
+"""`Peer` methods that search, list and explain the locally stored knowledge."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from peer.api.identity import PeerBase
@@ -11,52 +11,135 @@ from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.knowledge.provenance import Claim, ClaimExplanation, Provenance
+    from peer.knowledge.recall import RecallResult, SizeFunction
+
+
+def _ignore_progress(done: int, total: int, label: str) -> None:
+    """Discard a progress report."""
 
 
 class KnowledgeApi(PeerBase):
-    """What a peer knows, from its home alone."""
+    """`Peer` methods that query the local knowledge graph without using the shared folder."""
+
+    def recall(
+        self,
+        query: str = "",
+        *,
+        topic: str | None = None,
+        author: str | None = None,
+        since: str | None = None,
+        until: str | None = None,
+        kinds: Iterable[str] = (),
+        cluster: str | None = None,
+        limit: int = 20,
+        budget: int | None = None,
+        hybrid: bool | None = None,
+        embed_all: bool = False,
+        progress: Callable[[int, int, str], None] = _ignore_progress,
+        size: SizeFunction | None = None,
+    ) -> RecallResult:
+        """Search the stored knowledge, best match first.
+
+        Args:
+            query: Plain words, of which not all have to match.
+            topic: Return only items on this topic.
+            author: Return only items by this peer, given as a name or an address.
+            since: A time such as `7d`, or the cursor of an earlier result. With a cursor and no
+                query, the items after the cursor are returned in order.
+            until: Return only items up to this time.
+            kinds: The item kinds to search: insight, answer, question or announcement. Defaults to
+                all.
+            cluster: Return only items from this cluster.
+            limit: The maximum number of hits.
+            budget: The maximum size of the whole result, in tokens of 3 UTF-8 bytes.
+            hybrid: Add semantic search, which needs the `embed` extra. None uses it if it is
+                installed, and falls back to full-text search with a logged warning if the model
+                fails.
+            embed_all: Compute all missing embeddings before searching.
+            progress: Called during long work with the completed count, the total and a label.
+            size: Measures a result in bytes for `budget`. Defaults to the size of its JSON.
+
+        Raises:
+            UsageError: An argument is invalid.
+            SomaError: `hybrid` is True and the `embed` extra is not installed.
+        """
+        from peer.core.clock import SystemClock
+        from peer.core.validation import validate_topics
+        from peer.knowledge.recall import KnowledgeSearch, Query
+
+        if topic is not None:
+            validate_topics(topic)
+        request = Query(
+            text=query,
+            topic=topic,
+            author=author,
+            since=since,
+            until=until,
+            kinds=(kinds,) if isinstance(kinds, str) else tuple(kinds),
+            cluster=cluster,
+            limit=limit,
+            budget_tokens=budget,
+            meaning=hybrid,
+            embed_all=embed_all,
+        )
+        search = KnowledgeSearch(self.home, self.address, SystemClock().wall_ms())
+        return search.run(request, progress, size or _measure_json_bytes)
 
     def topics(self) -> dict[str, int]:
-        """Every topic with the number of insights on it, those with most first."""
+        """Return the number of insights on each topic, largest first."""
         return self._provenance.count_topics()
 
     def knowledge(self, topics: str | Iterable[str], *, limit: int = 50) -> list[Claim]:
-        """What is claimed on one of these topics: what holds, and has most standing, first.
+        """Return the claims on any of the given topics, highest standing first.
 
-        What is expired, superseded or retracted stands last; contradictions stand side by side.
+        Expired, superseded and retracted claims come last. Contradicting claims are listed
+        together.
         """
         from peer.core.validation import validate_topics
 
-        about = validate_topics([topics] if isinstance(topics, str) else topics)
-        return self._provenance.list_claims(about, limit)
+        valid_topics = validate_topics([topics] if isinstance(topics, str) else topics)
+        return self._provenance.list_claims(valid_topics, limit)
 
     def why(self, id: str) -> ClaimExplanation:
-        """Where a belief comes from, with every word for and against it.
+        """Explain a claim: its origin, and every endorsement and dispute of it.
 
-        `id` may be its beginning. NotFoundError for what is not known, UsageError where several
-        fit, or where it is nothing that can be believed.
+        Args:
+            id: The claim's id or a prefix of it.
+
+        Raises:
+            NotFoundError: No item matches.
+            UsageError: Several items match, or the item is not a claim.
         """
         from peer.storage.paths import get_home_root, list_identities
 
-        found = self._provenance.explain_claim(id)
+        explanation = self._provenance.explain_claim(id)
         home = get_home_root(self.folder)
-        mine = self.identity.cluster
-        if all(one.cluster == mine for _, one in list_identities(home, "peers", errors=[])):
-            return found
+        cluster = self.identity.cluster
+        if all(
+            identity.cluster == cluster for _, identity in list_identities(home, "peers", errors=[])
+        ):
+            return explanation
         from peer.gossip.status import list_forward_destinations
 
-        return replace(found, carried=list_forward_destinations(home, mine, found.id))
+        return replace(
+            explanation, carried=list_forward_destinations(home, cluster, explanation.id)
+        )
 
     def muted(self) -> list[str]:
-        """What is not shown: topics, full addresses, and `@` with a cluster."""
+        """Return the muted topics, peer addresses and clusters (as `@cluster`)."""
         from peer.knowledge.muting import list_muted
 
         return list_muted(self.home)
 
     def mute(self, target: str, *, remove: bool = False) -> tuple[str, bool]:
-        """Do not show a topic, a peer or an `@cluster`, or show it again; (which, whether new).
+        """Hide the items of a topic, a peer or a cluster, or show them again.
 
-        A word that is the name of a member means that peer.
+        Args:
+            target: A topic, a peer or `@cluster`. A word that is a member's name means that peer.
+            remove: Unmute the target instead.
+
+        Returns:
+            The normalized target, and whether the call changed anything.
         """
         from peer.core.validation import validate_topics
         from peer.governance.authorization import get_authorization
@@ -73,16 +156,16 @@ class KnowledgeApi(PeerBase):
             else:
                 validate_topics(target)
         except RuleError as error:
-            raise UsageError(f"{error.reason}; name a topic, a peer or an @cluster") from error
+            raise UsageError(f"{error.reason}; specify a topic, a peer or an @cluster") from error
         return target, set_muted(self.home, target, remove=remove)
 
     def graph(self, topics: str | Iterable[str] = (), *, limit: int = 200) -> dict[str, Any]:
-        """The graph of what is known, of some topics or of all: nodes and typed edges."""
+        """Return the knowledge graph as nodes and typed edges, for the given topics or for all."""
         from peer.core.validation import validate_topics
         from peer.knowledge.graph import build_graph
 
-        about = validate_topics([topics] if isinstance(topics, str) else topics)
-        return build_graph(self._provenance, about, limit)
+        valid_topics = validate_topics([topics] if isinstance(topics, str) else topics)
+        return build_graph(self._provenance, valid_topics, limit)
 
     @property
     def _provenance(self) -> Provenance:
@@ -91,3 +174,9 @@ class KnowledgeApi(PeerBase):
         from peer.knowledge.provenance import Provenance
 
         return Provenance(Beliefs(self.home, self.address, SystemClock().wall_ms()))
+
+
+def _measure_json_bytes(result: RecallResult) -> int:
+    import orjson
+
+    return len(orjson.dumps(result.to_json()))

@@ -1,4 +1,4 @@
-"""`Peer.send`, `share`, `ask` and their kin: messages to peers, and what everybody may read."""
+"""`Peer` methods that send messages, publish items and withdraw them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class OutboxApi(PeerBase):
-    """What a peer says."""
+    """`Peer` methods that send direct messages and publish items to all peers."""
 
     def send(
         self,
@@ -37,43 +37,62 @@ class OutboxApi(PeerBase):
         wait: Stage | None = None,
         timeout: float = 60.0,
     ) -> Sent:
-        """Write to peers, or to `all`; it is safe in the home before this returns.
+        """Send a message to one or more peers, or to `all`.
 
-        `text` may also be a body of `peer` (`Note`, `Question` …), or a list of messages, which go
-        together in a fraction of the time of as many calls. `reply_to` is the beginning of an id.
-        `expires_ms` is how long it is offered, where that is not as the settings say. `attach` are
-        paths of files that go along; with `encrypt` only the reader can read it, files included.
-        With `wait` ("received", "processed", "answer") it returns when all readers did that, and
-        raises TimedOutError after `timeout` seconds; the message stays on its way.
-        NotFoundError for an unknown reader, HumanNeededError while paused or halted, or where the
-        roster names no key to encrypt with, UsageError for a file that cannot be sent: then nothing
-        is written.
+        The message is stored durably in the home before this returns. If validation fails, nothing
+        is stored.
+
+        Args:
+            to: The recipients' names, or `all`.
+            text: The text, a body such as `Note` or `Question`, or a list of them. Sending a list
+                is much faster than one call per message.
+            kind: The item kind to use for plain texts.
+            topics: The topics of plain texts.
+            reply_to: The id, or id prefix, of the item that this message replies to.
+            priority: From 0 (most urgent) to 4.
+            expires_ms: The time to live. Defaults to the peer's setting.
+            attach: Paths of files to attach.
+            encrypt: Encrypt the message and its attachments so that only the recipient can read
+                them.
+            wait: Block until the message is "received" or "processed" by every recipient, or has an
+                "answer".
+            timeout: The maximum time to wait, in seconds.
+
+        Raises:
+            NotFoundError: A recipient is unknown.
+            HumanNeededError: The peer is paused or halted, or the roster has no encryption key for
+                a recipient.
+            UsageError: An argument is invalid, or a file cannot be attached.
+            TimedOutError: The wait timed out. Delivery continues.
         """
         from peer.mail.send import build_message_body, send_items, validate_body
 
         names = [to] if isinstance(to, str) else list(to)
         if "all" in names and (wait is not None or len(names) > 1):
             raise UsageError(
-                "`all` already includes everybody, and nobody confirms what goes to all"
+                "`all` cannot be combined with other recipients or with waiting; broadcasts "
+                "reach every peer and are not acknowledged"
             )
         if not 0 <= priority <= 4:
-            raise UsageError(f"a priority is 0 (most urgent) to 4, not {priority}")
+            raise UsageError(f"invalid priority {priority}; use 0 (most urgent) to 4")
         texts = text if isinstance(text, Sequence) and not isinstance(text, str) else [text]
         if not texts:
-            raise UsageError("there is no message to send")
+            raise UsageError("no message to send; pass at least one text")
         bodies = [
-            build_message_body(kind, one, topics) if isinstance(one, str) else validate_body(one)
-            for one in texts
+            build_message_body(kind, content, topics)
+            if isinstance(content, str)
+            else validate_body(content)
+            for content in texts
         ]
-        before = self.home.messages.get(reply_to) if reply_to else None
+        parent = self.home.messages.get(reply_to) if reply_to else None
         sent = send_items(
             self.context,
             names,
             bodies,
             priority=priority,
             expires_ms=expires_ms,
-            re=before.id if before else None,
-            thread=before.thread if before else None,
+            re=parent.id if parent else None,
+            thread=parent.thread if parent else None,
             files=_make_file_sources(attach),
             encrypt=encrypt,
         )
@@ -82,9 +101,16 @@ class OutboxApi(PeerBase):
         return sent
 
     def wait(self, ids: Sequence[str], stage: Stage = "processed", timeout: float = 60.0) -> None:
-        """Until every message was "received" or "processed", or has an "answer"; TimedOutError.
+        """Block until every given message has reached a delivery stage.
 
-        For an answer this peer ticks meanwhile, which takes in whatever arrives.
+        Args:
+            ids: The ids of sent messages.
+            stage: "received", "processed" or "answer". While waiting for an answer, the peer ticks
+                to receive it.
+            timeout: The maximum time to wait, in seconds.
+
+        Raises:
+            TimedOutError: A message did not reach the stage in time.
         """
         from peer.core.validation import validate_timeout
         from peer.mail.replies import wait_for_stage
@@ -92,16 +118,19 @@ class OutboxApi(PeerBase):
         def receive() -> None:
             from peer.tick.runner import run_monitored_tick
 
-            with suppress(ShareError):  # it may be back before the time is up
+            with suppress(ShareError):  # The shared folder may return before the timeout.
                 run_monitored_tick(self.context)
 
         wait_for_stage(self.context, ids, stage, validate_timeout(timeout), time.sleep, receive)
 
     def reply(self, id: str, text: str, *, only: bool = False) -> Sent:
-        """Answer the author of an item in its thread; the item then counts as read.
+        """Reply to an item in its thread, and mark the item as read.
 
-        Of a question that was passed on it goes to who asked, too, as its author says; with `only`
-        to the author alone.
+        Args:
+            id: The item's id or a prefix of it.
+            text: The reply.
+            only: Send only to the item's author. By default, a reply to a forwarded question also
+                goes to the original asker that the author names.
         """
         from peer.core.validation import validate_text
         from peer.mail.replies import send_reply
@@ -120,11 +149,20 @@ class OutboxApi(PeerBase):
         supersedes: Iterable[str] = (),
         derived_from: Iterable[str] = (),
     ) -> Sent:
-        """Publish what was learned, with a probability from 0 to 1.
+        """Publish an insight, a claim that other peers can endorse or dispute.
 
-        `evidence` are lines that say what it rests on, `derived_from` insights that it was
-        concluded from, `supersedes` those in whose place it stands (ids or their beginnings). It
-        holds from and until these times, ms since 1970. NotFoundError for an unknown id.
+        Args:
+            text: The claim.
+            topics: Its topics.
+            confidence: The probability that it is true, from 0 to 1.
+            evidence: Lines of text that support it.
+            valid_from_ms: The Unix time at which it starts to apply.
+            valid_until_ms: The Unix time at which it expires.
+            supersedes: Ids or id prefixes of the insights that it replaces.
+            derived_from: Ids or id prefixes of the insights that it was concluded from.
+
+        Raises:
+            NotFoundError: An id is unknown.
         """
         from peer.mail.replies import resolve_id_prefixes
         from peer.mail.send import build_insight
@@ -144,28 +182,37 @@ class OutboxApi(PeerBase):
     def ask(
         self, text: str, *, topics: Iterable[str] = (), first: Iterable[str] | None = None
     ) -> Sent:
-        """Publish a question; answers come as messages.
+        """Publish a question to all peers. Answers arrive as direct messages.
 
-        `first` are the names of who is to answer before others, three at most; by default those who
-        most likely know and were not asked much lately. `first` of the result says who that is.
+        Args:
+            text: The question.
+            topics: Its topics.
+            first: Up to three peers that should answer before the others. Defaults to the likeliest
+                experts that were not asked often recently. The result's `first` field lists them.
         """
         from dataclasses import replace
 
-        from peer.knowledge.experts import select_first_responders as whom
+        from peer.knowledge.experts import select_first_responders
         from peer.mail.send import build_message_body
         from soma_protocol.messages import Question
 
         body = build_message_body("question", text, topics)
         assert isinstance(body, Question)
-        asked = whom(self.context, body.text, body.topics, first)
-        sent = self._publish(replace(body, first=asked))
-        return replace(sent, first=tuple(map(self.context.short_name, asked)))
+        responders = select_first_responders(self.context, body.text, body.topics, first)
+        sent = self._publish(replace(body, first=responders))
+        return replace(sent, first=tuple(map(self.context.short_name, responders)))
 
     def announce(self, text: str, *, topics: Iterable[str] = (), goals: Iterable[str] = ()) -> Sent:
-        """Publish what is being worked on, and the ids of the stewards' goals that it serves.
+        """Publish what this peer is working on.
 
-        `flag` of the result is "no-goal" where there are goals and it serves none that is in force,
-        "unknown-goal" where it names some that are not; it is published all the same.
+        Args:
+            text: A description of the work.
+            topics: Its topics.
+            goals: The ids of the stewards' goals that the work serves.
+
+        Returns:
+            The sent item. Its `flag` is "no-goal" if goals exist and the work serves none of them,
+            or "unknown-goal" if a given goal is not in effect. The item is published in both cases.
         """
         from dataclasses import replace
 
@@ -177,52 +224,65 @@ class OutboxApi(PeerBase):
         return replace(sent, flag=get_authorization(self.context).policy.check_goals(body.serves))
 
     def alert(self, text: str, *, severity: Severity = "warn") -> Sent:
-        """Publish trouble of one's own: "info", "warn" or "critical"."""
+        """Publish an alert about this peer's health, with severity "info", "warn" or "critical"."""
         from peer.mail.send import build_alert
 
         return self._publish(build_alert(text, severity))
 
-    def resolve_alert(self, id: str, text: str = "it is over") -> Sent:
-        """Publish that a trouble is over which this peer told everybody in an alert.
+    def resolve_alert(self, id: str, text: str = "resolved") -> Sent:
+        """Publish that the problem in one of this peer's earlier alerts is resolved.
 
-        NotFoundError for an unknown id, UsageError for what is no alert of its own to all.
+        Raises:
+            NotFoundError: The id is unknown.
+            UsageError: The item is not an alert that this peer published.
         """
         from peer.mail.replies import resolve_alert
 
         return resolve_alert(self.context, id, text)
 
     def endorse(self, id: str) -> Sent:
-        """Vouch, for everybody to see, for what somebody else published.
+        """Publish an endorsement of another peer's item.
 
-        An answer that came by message is accepted so; of that only its author hears.
+        Endorsing an answer that arrived as a direct message accepts it and notifies only its
+        author.
         """
         from soma_protocol.messages import Endorsement
 
         return self._send_opinion(id, Endorsement())
 
     def dispute(self, id: str, reason: str) -> Sent:
-        """Contradict, for everybody to see, what somebody else published.
+        """Publish a dispute of another peer's item, with the reason.
 
-        Of an answer that came by message only its author hears.
+        Disputing an answer that arrived as a direct message notifies only its author.
         """
         from peer.mail.send import build_dispute
 
         return self._send_opinion(id, build_dispute(reason))
 
     def retract(self, id: str, *, reason: str = "") -> Sent | Cancelled:
-        """Take back, for everybody to see, what one published: it holds or counts no more.
+        """Publish a retraction of one of this peer's items, so that it no longer counts.
 
-        What nobody can see yet, because it waits for a steward's yes, is cancelled instead.
-        NotFoundError for an unknown item, UsageError for one of somebody else or a message.
+        An item that is still waiting for a steward's approval is cancelled instead.
+
+        Raises:
+            NotFoundError: The id is unknown.
+            UsageError: The item is a direct message or belongs to another peer.
         """
         from peer.mail.replies import retract_item
 
         return retract_item(self.context, id, reason)
 
     def propose(self, key: str, value: str, *, reason: str = "") -> Sent:
-        """Propose, for the members to vote on, a value of a key that the charter lets them decide.
+        """Propose a value for the members to vote on.
 
-        UsageError for another key, SomaError where the same is proposed already.
+        Args:
+            key: A key that the charter lets the members decide.
+            value: The proposed value.
+            reason: The justification shown to voters.
+
+        Raises:
+            UsageError: The members may not decide this key.
+            SomaError: The same proposal is already open.
         """
         from peer.mail.send import validate_proposal
         from peer.voting.proposals import publish_proposal
@@ -230,21 +290,24 @@ class OutboxApi(PeerBase):
         return publish_proposal(self.context, *validate_proposal(key, value, reason))
 
     def vote(self, id: str, yes: bool) -> Sent:
-        """Vote on a proposal, for everybody to see; a ballot can never be taken back.
+        """Cast a public, irrevocable vote on a proposal. Repeating the same vote is idempotent.
 
-        The same vote again is harmless. NotFoundError for an unknown id, SomaError where the vote
-        is over or another ballot of this peer stands against it, HumanNeededError where the roster
-        that decides does not name its key.
+        Raises:
+            NotFoundError: The id is unknown.
+            SomaError: The vote has ended, or this peer has cast a conflicting ballot.
+            HumanNeededError: The roster that decides the vote does not list this peer's key.
         """
         from peer.voting.proposals import cast_vote
 
         return cast_vote(self.context, id, yes)
 
     def cancel(self, id: str) -> Cancelled:
-        """Take back a message that is in no page yet, or put away one that expired.
+        """Cancel a message that has not been signed into a page yet, or dismiss an expired one.
 
-        NotFoundError for an unknown item, UsageError for one of somebody else, SomaError where it
-        is on its way already: what is signed may have been read.
+        Raises:
+            NotFoundError: The id is unknown.
+            UsageError: The item belongs to another peer.
+            SomaError: The message is already signed and may have been read.
         """
         from peer.core.clock import SystemClock
         from peer.mail.cancel import cancel_message
@@ -252,9 +315,11 @@ class OutboxApi(PeerBase):
         return cancel_message(self.home, id, SystemClock().wall_ms())
 
     def erase(self, id: str) -> Erased:
-        """Take back what was published: its content leaves the shared folder and every home.
+        """Erase the content of a published item from the shared folder and from every home.
 
-        NotFoundError for an unknown item, UsageError for a message or what others published.
+        Raises:
+            NotFoundError: The id is unknown.
+            UsageError: The item is a direct message or belongs to another peer.
         """
         from peer.mail.erase import erase_item
 
@@ -269,8 +334,8 @@ class OutboxApi(PeerBase):
         from peer.mail.replies import resolve_opinion_target
         from peer.mail.send import send_items
 
-        to, one = resolve_opinion_target(self.context, id)
-        return send_items(self.context, to, [body], re=one.id, thread=one.thread)
+        recipients, target = resolve_opinion_target(self.context, id)
+        return send_items(self.context, recipients, [body], re=target.id, thread=target.thread)
 
 
 def _make_file_sources(paths: Sequence[str]) -> list[AttachmentSource]:

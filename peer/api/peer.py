@@ -1,4 +1,4 @@
-"""The Python API: a peer as a program uses it. The command line is built on it.
+"""The `Peer` class, the entry point of the Python API. The command line is built on it.
 
     from peer import Peer
 
@@ -8,11 +8,14 @@
         for message in peer.inbox():
             print(message.sender, message.text)
 
-Rules: what cannot be done raises an error of `soma_protocol.errors`, whose text says what to do next;
-the same calls of the command line exit with its `exit_code`. Nothing here keeps a thread or a
-process. A `Peer` belongs to the thread that made it; as many threads and processes as you like may
-each open one for the same identity: numbers are given out once, and one tick runs at a time.
-Imports are lazy, because every command starts here.
+A failed call raises an error from `soma_protocol.errors` whose message suggests a fix. The
+equivalent command exits with that error's `exit_code`.
+
+A `Peer` keeps no thread or process, and can only be used in the thread that created it. Any number
+of threads and processes may each open one for the same identity: sequence numbers stay unique, and
+only one tick runs at a time.
+
+The mixins import their dependencies lazily, because every command loads this module.
 """
 
 from __future__ import annotations
@@ -20,10 +23,10 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Self
 
+from peer.api.identity import Locator
 from peer.api.inbox import InboxApi
 from peer.api.knowledge import KnowledgeApi
 from peer.api.outbox import OutboxApi
-from peer.api.recall import RecallApi
 from peer.api.reputation import ReputationApi
 from peer.api.tasks import TasksApi
 
@@ -31,8 +34,12 @@ if TYPE_CHECKING:
     from types import TracebackType
 
 
-class Peer(OutboxApi, InboxApi, RecallApi, KnowledgeApi, ReputationApi, TasksApi):
-    """One identity of a home. `warning`: what the last look at the inbox could not see, or None."""
+class Peer(OutboxApi, InboxApi, KnowledgeApi, ReputationApi, TasksApi):
+    """A local identity that sends and receives messages, shares knowledge and runs tasks.
+
+    Attributes:
+        warning: The reason why the last `inbox` call could not receive new messages, or None.
+    """
 
     @classmethod
     def open(
@@ -43,19 +50,26 @@ class Peer(OutboxApi, InboxApi, RecallApi, KnowledgeApi, ReputationApi, TasksApi
         name: str | None = None,
         exit_on_hang: bool = False,
     ) -> Self:
-        """The peer `name` of a home, for a shared folder; what only one fits need not be named.
+        """Open a peer in a home. Arguments can be omitted as long as only one peer matches.
 
-        What is not given PEER_HOME, PEER_NETWORK and PEER_NAME say. A shared folder that stops
-        answering holds a call back for as long as it stands still; with `ends_when_frozen` the
-        process ends after a minute of that (exit 5), for programs that are a peer and nothing else.
-        NotFoundError where nobody fits, UsageError where several do, WrongShareError where the
-        share was never bound to the home, HomeError where the home cannot be used.
+        Args:
+            home: The home directory. Defaults to PEER_HOME.
+            network: The path of the shared folder. Defaults to PEER_NETWORK.
+            name: The peer's name. Defaults to PEER_NAME.
+            exit_on_hang: Exit the process with code 5 once the shared folder has not responded for
+                a minute. By default, a call blocks until it responds. Use this only if the peer is
+                all that the process runs.
+
+        Raises:
+            NotFoundError: No peer matches.
+            UsageError: Several peers match.
+            WrongShareError: The shared folder does not belong to this home.
+            HomeError: The home cannot be used.
         """
-        from peer.api.identity import Locator
 
-        who = Locator(home=home, network=network, name=name, environment=os.environ)
-        peer = cls(*who.identity(), exit_on_hang=exit_on_hang)
-        peer.context  # noqa: B018 - a home or a key that cannot be used is found now
+        locator = Locator(home=home, network=network, name=name, environment=os.environ)
+        peer = cls(*locator.identity(), exit_on_hang=exit_on_hang)
+        peer.context  # noqa: B018 - Fail now if the home or the key is unusable.
         return peer
 
     def __enter__(self) -> Self:
@@ -63,8 +77,8 @@ class Peer(OutboxApi, InboxApi, RecallApi, KnowledgeApi, ReputationApi, TasksApi
 
     def __exit__(
         self,
-        kind: type[BaseException] | None,
+        error_type: type[BaseException] | None,
         error: BaseException | None,
-        trace: TracebackType | None,
+        traceback: TracebackType | None,
     ) -> None:
         self.close()

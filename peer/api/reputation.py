@@ -1,4 +1,4 @@
-"""`Peer.reputation` and its kin: whom to rely on, who knows about something, who guides whom."""
+"""`Peer` methods for reputation, finding experts and mentoring."""
 
 from __future__ import annotations
 
@@ -14,60 +14,70 @@ if TYPE_CHECKING:
 
 
 class ReputationApi(PeerBase):
-    """What others are worth to this peer, by what it saw of them."""
+    """`Peer` methods for reputation scores, expert lookup and mentoring."""
 
     def reputation(self, name: str | None = None) -> list[ReputationSummary]:
-        """How far this peer relies on all others, or on one, then with every piece of evidence.
+        """Return the reputation of all other peers, or of one peer with its evidence.
 
-        Only its own experience counts: what it said itself of what others signed, and proofs. The
-        word of others is listed and counts nothing. NotFoundError for an unknown name.
+        Only this peer's own opinions of signed items and proofs of misbehaviour affect a score.
+        Other peers' opinions are listed but have no weight.
+
+        Raises:
+            NotFoundError: The name is unknown.
         """
         from peer.views.reputation import describe_reputation, list_reputations
 
-        return (
-            list_reputations(self.context)
-            if name is None
-            else [describe_reputation(self.context, name)]
-        )
+        if name is None:
+            return list_reputations(self.context)
+        return [describe_reputation(self.context, name)]
 
     def who_knows(self, topics: str | Iterable[str]) -> list[Expert]:
-        """Who contributed to these topics: those first whom others vouched for most, and lately."""
+        """Return the contributors to the given topics, ranked by recent endorsements."""
         from peer.core.validation import validate_topics
         from peer.views.reputation import list_experts
         from soma_protocol.errors import UsageError
 
-        about = validate_topics(topics)
-        if not about:
-            raise UsageError("name at least one topic")
-        return list_experts(self.context, about)
+        valid_topics = validate_topics(topics)
+        if not valid_topics:
+            raise UsageError("specify at least one topic")
+        return list_experts(self.context, valid_topics)
 
     def mentor(self) -> MentoringStatus:
-        """Who guides this peer, what it was told to know first, and whom it guides."""
+        """Return this peer's mentor, its onboarding digest and its mentees."""
         from peer.knowledge.mentoring.relations import get_mentoring_status
 
         return get_mentoring_status(self.context)
 
     def ask_mentor(self, name: str | None = None) -> Sent:
-        """Ask somebody, or whoever knows most and is alive, to be the mentor of this peer.
+        """Ask a peer to become this peer's mentor. The answer arrives in a later tick.
 
-        The answer comes with one of the next ticks. UsageError where there is a mentor already, or
-        somebody has not answered yet; NotFoundError where nobody can be asked.
+        Args:
+            name: The peer to ask. Defaults to the most knowledgeable peer that is alive.
+
+        Raises:
+            UsageError: This peer already has a mentor or an unanswered request.
+            NotFoundError: There is no peer to ask.
         """
         from peer.knowledge.mentoring.relations import request_mentor
 
         return request_mentor(self.context, name)
 
     def decline_mentor(self, name: str | None = None) -> Sent | None:
-        """Want no mentor, or have nothing to do with `name`: neither ask nor guide it.
+        """Opt out of having a mentor, or of any mentoring relation with `name`.
 
-        Whom it concerns is told; None where that is nobody.
+        Returns:
+            The message that notifies the affected peer, or None if no peer is affected.
         """
         from peer.knowledge.mentoring.relations import decline_mentoring
 
         return decline_mentoring(self.context, name)
 
     def end_mentoring(self, name: str) -> Sent:
-        """It is over with a mentor or a mentee, who is told; NotFoundError where it is neither."""
+        """End the relation with a mentor or mentee, and notify that peer.
+
+        Raises:
+            NotFoundError: The peer is neither a mentor nor a mentee.
+        """
         from peer.knowledge.mentoring.relations import end_mentoring
 
         return end_mentoring(self.context, name)

@@ -1,4 +1,4 @@
-"""`Peer.tick`, `run`, handlers of a program, and how everybody is."""
+"""`Peer` methods that run ticks, register handlers and checks, and report status."""
 
 from __future__ import annotations
 
@@ -23,24 +23,32 @@ H = TypeVar("H", bound="Handler")
 
 
 def _ignore_event(*args: object) -> None:
-    """Nobody listens."""
+    """Discard a daemon event."""
 
 
 class RuntimeApi(PeerBase):
-    """What a peer does, and how it and its neighbours are."""
+    """`Peer` methods that run the peer and report its status and that of its neighbours."""
 
     def tick(self, progress: Callable[[int, int, str], None] | None = None) -> TickReport:
-        """One heartbeat session: receive, act, look after the neighbours, deliver, beat.
+        """Run one tick: receive, process, check liveness, deliver and write a heartbeat.
 
-        Safe to repeat and to kill. The report's `state` is "busy" where another tick of this peer
-        runs and "paused" where it may not act; `human` then says what a person must do. ShareError
-        where the shared folder cannot be used; but who is there for a link alone is "away" then,
-        since its folder may lie on a stick. `progress` hears of long work: done, of how many, of
-        what.
+        A tick is safe to repeat and to kill.
+
+        Args:
+            progress: Called during long work with the completed count, the total and a label.
+
+        Returns:
+            The tick's report. Its `state` is "busy" if another tick of this peer is running, and
+            "paused" if the peer may not act; `human` then describes the required action. A
+            link-only peer reports "away" instead of raising if its shared folder is unavailable,
+            because that may be a removable drive.
+
+        Raises:
+            ShareError: The shared folder cannot be used.
         """
         from peer.core.clock import SystemClock
         from peer.core.tick_report import TickReport
-        from peer.health.default_checks import enable_builtin_checks
+        from peer.health.self_checks import enable_builtin_checks
         from peer.tick.runner import announce_next_tick, reporting_errors, run_monitored_tick
 
         with reporting_errors(self.folder, self.name, SystemClock()):
@@ -63,123 +71,149 @@ class RuntimeApi(PeerBase):
         on_outage: Callable[[str], object] = _ignore_event,
         on_recovery: Callable[[], object] = _ignore_event,
     ) -> None:
-        """Beat on schedule, and at once when a message or an order arrives, until `stop` is set.
+        """Tick on schedule, and whenever a message or a halt order arrives, until `stop` is set.
 
-        In this thread, with the handlers of `on`; that `stop` is set is noticed within two seconds,
-        and after the current item. `on_tick` hears of every tick. A shared folder that is away, and
-        a person who must act, are waited for: `on_away` hears once why the shared folder cannot be
-        used, `on_back` once that it can be again. SomaError where another resident of this identity
-        lives. The command `peer run` does so in a process that no frozen shared folder can hold.
+        The loop runs in this thread and uses the handlers registered with `on`. It waits out
+        outages and pauses instead of raising. Unlike the `peer run` command, it blocks if the
+        shared folder hangs.
+
+        Args:
+            stop: Ends the loop after the current item. It is checked at least every two seconds.
+            on_tick: Called with the report of every tick.
+            on_outage: Called once with the error message when the shared folder becomes
+                unavailable.
+            on_recovery: Called once when the shared folder is available again.
+
+        Raises:
+            SomaError: Another daemon is running for this identity.
         """
         from peer.daemon.embedded import make_event_handler, run_embedded
-        from peer.health.default_checks import enable_builtin_checks
+        from peer.health.self_checks import enable_builtin_checks
 
         stop = stop or Event()
-        tell = make_event_handler(on_tick, on_outage, on_recovery)
+        emit = make_event_handler(on_tick, on_outage, on_recovery)
         enable_builtin_checks(self.context)
-        while run_embedded(self.context, stop, tell):
-            handlers = self.context.handlers  # key, settings or database are others now
+        while run_embedded(self.context, stop, emit):
+            # The key, settings or database changed, so reopen the peer.
+            handlers = self.context.handlers
             self.close()
             self.context.handlers = handlers
             enable_builtin_checks(self.context)
 
     def on(self, kind: str) -> Callable[[H], H]:
-        """A decorator: this handler, too, sees items of a kind, inside `tick`.
+        """Return a decorator that registers an additional handler for received items of a kind.
 
-        It is called with the received item and a view, and returns a list of effects (`Send`,
-        `Publish`, `Remember`, `Escalate` …), which are applied in one transaction with the mark
-        "processed". It may see one item twice (after a crash), so whatever it does outside needs
-        the item's id as a key. If it raises, nothing of the item happens; after three ticks of that
-        the item goes to quarantine. A handler may answer a question, and ask others to do so: their
-        answers come to the handler of "answer", with the first question as `received.cause`.
+        The handler runs inside `tick`. It takes the received item and a view, and returns a list of
+        effects such as `Send`, `Publish`, `StoreKnowledge` or `Escalate`. They are applied in the
+        transaction that marks the item as processed.
+
+        After a crash a handler may see an item twice, so external side effects must be idempotent;
+        use the item's id as the key. If the handler raises, none of the item's effects are applied,
+        and after three failed ticks the item is quarantined.
+
+        A handler may answer a question or ask other peers to answer it. Their answers reach the
+        "answer" handler with the original question as `received.cause`.
+
+        Raises:
+            UsageError: The kind is unknown.
         """
         from soma_protocol.messages import BODY_TYPES_BY_KIND
 
         if kind not in BODY_TYPES_BY_KIND:
             raise UsageError(
-                f"no item is of the kind {kind!r}; they are {', '.join(BODY_TYPES_BY_KIND)}"
+                f"unknown item kind {kind!r}; choose from {', '.join(BODY_TYPES_BY_KIND)}"
             )
 
         def register(handler: H) -> H:
             from peer.tick.routing import combine_handlers, get_handlers
 
             handlers = get_handlers(self.context)
-            first = handlers.get(kind)
-            own = handler if first is None else combine_handlers(first, handler)
-            self.context.handlers = {**handlers, kind: own}
+            existing = handlers.get(kind)
+            combined = handler if existing is None else combine_handlers(existing, handler)
+            self.context.handlers = {**handlers, kind: combined}
             return handler
 
         return register
 
     def check(self, name: str) -> Callable[[C], C]:
-        """A decorator: at each tick of this `Peer` the function looks for troubles of its own.
+        """Return a decorator that registers a custom health check under `name`.
 
-        It takes nothing and returns `Trouble`s, or none; each is told to everybody once, again when
-        it became worse or lasts, and once that it is over. That it raises is a trouble, too. It
-        runs in the thread that ticks, once a minute at most. Troubles of a check that only some of
-        the programs of this identity know last until such a one finds them no more, or for 3 days.
+        The check takes no arguments and returns zero or more `HealthIssue` objects. It runs in the
+        ticking thread, at most once a minute. An exception counts as an issue. Each issue is
+        published as an alert when it appears, when it worsens or persists, and when it is resolved.
+
+        If another program ticks the same identity without this check, the issues stay open until
+        the check no longer finds them, or for three days.
+
+        Raises:
+            UsageError: The name is invalid or belongs to a built-in check.
         """
         from peer.core.validation import validate_check_name
-        from peer.health.default_checks import BUILTIN_CHECK_NAMES
+        from peer.health.self_checks import BUILTIN_CHECK_NAMES
 
         if validate_check_name(name) in BUILTIN_CHECK_NAMES:
-            raise UsageError(f"the check {name} is there already; choose another name")
+            raise UsageError(f"{name} is the name of a built-in check; choose another name")
 
-        def register(look: C) -> C:
-            self._checks[name] = look
-            self.context.checks = {**self.context.checks, name: look}
-            return look
+        def register(function: C) -> C:
+            self._checks[name] = function
+            self.context.checks = {**self.context.checks, name: function}
+            return function
 
         return register
 
     def goals(self) -> list[Goal]:
-        """What the stewards want of this peer: the goals in force, as its home knows them."""
+        """Return the goals that the stewards have set for this peer, as of the last refresh."""
         from peer.stewards.verify import list_signed_goals
         from peer.views.models import Goal
 
         return [Goal.from_row(row) for row in list_signed_goals(self.context)]
 
     def verify(self, id: str) -> SignatureProof:
-        """Whether stewards signed what has this id, with the chain from the root, from the home.
+        """Check offline whether stewards signed something, and return the chain from the root.
 
-        `id` is that of a goal, or the beginning of that of an order, a decision, a request or a
-        message; nothing that a message says is ever proven. NotFoundError for what is not known.
+        Args:
+            id: A goal's id, or the id prefix of a halt or resume order, a decision, a request or a
+                message. The content of a message is never reported as proven.
+
+        Raises:
+            NotFoundError: The id is unknown.
         """
         from peer.stewards.verify import verify_by_id
 
         return verify_by_id(self.context, id)
 
     def peers(self) -> list[Neighbour]:
-        """The other members, and how they seemed at the last tick."""
+        """Return the other members and their liveness as of the last tick."""
         from peer.views.status import list_neighbours
 
         return list_neighbours(self.context)
 
     def liveness_history(self) -> dict[str, str]:
-        """Name → how that neighbour was in the last 28 days: 112 letters, one for six hours.
+        """Return each neighbour's liveness over the last 28 days, by name.
 
-        `|` is alive, `:` late, `x` silent, `-` halted, the worst that was seen in these hours; a
-        blank, that nobody looked. The last letter is for now.
+        A history has 112 characters, one per six hours, and ends now. Each shows the worst state in
+        its period: `|` alive, `:` late, `x` no heartbeat, `-` halted, and a space if no tick ran.
         """
         return self.home.neighbours.get_history(self.context.clock.wall_ms())
 
     def activity(self, since_ms: int) -> list[ActivityEntry]:
-        """What happened since then (ms since 1970), in seven sentences at most, oldest first.
+        """Summarize the events since a Unix time in at most seven entries, oldest first.
 
-        `text` is ours, `said` was written by somebody else: it is data.
+        An entry's `text` comes from a template. Its `said` field quotes another peer and is
+        untrusted.
         """
         from peer.views.activity import summarize_activity
 
         return summarize_activity(self.context, since_ms)
 
     def status(self) -> Status:
-        """How the peer is, as its home knows it, and whether the shared folder is there now."""
+        """Return this peer's stored status, and check that the shared folder is available."""
         from peer.views.status import build_status
 
         return build_status(self.context)
 
     def approvals(self) -> list[Approval]:
-        """What this peer asked stewards for; of a steward's mailbox: what peers ask of it."""
+        """Return this peer's approval requests, or a steward mailbox's incoming ones."""
         from peer.stewards.decisions import list_approval_requests
         from peer.views.models import Approval
 
@@ -192,19 +226,25 @@ class RuntimeApi(PeerBase):
         since: str | None = None,
         size: Callable[[Briefing], int] | None = None,
     ) -> Briefing:
-        """For an agent that lost its context, in at most `budget` tokens of 3 UTF-8 bytes each.
+        """Build a summary that lets an agent resume work after losing its context.
 
-        Who it is, what it was doing, what is open, and what changed since the last time this was
-        asked for, or since the `cursor` of an earlier answer; the most urgent first. What others
-        wrote is data, with its author. The budget is that of `as_text()`, or of the bytes that
-        `size` says. UsageError for what is no budget (400 to 100,000) or cursor.
+        It covers the peer's identity, current work, open items and changes, most urgent first. Text
+        from other peers is marked as untrusted and attributed.
+
+        Args:
+            budget: The maximum size, from 400 to 100,000 tokens of 3 UTF-8 bytes each.
+            since: The `cursor` of an earlier briefing. Defaults to that of the last one.
+            size: Measures a briefing in bytes. Defaults to the size of `as_text()`.
+
+        Raises:
+            UsageError: The budget or the cursor is invalid.
         """
         from peer.views.briefing import build_briefing, measure_text_bytes
 
         return build_briefing(self.context, budget, since, size or measure_text_bytes)
 
     def notices(self) -> list[Notice]:
-        """What waits for a human, then what should only be known."""
+        """Return the open notices, starting with those that require a human to act."""
         from peer.views.models import Notice
         from peer.views.status import list_attention_items
 

@@ -1,4 +1,4 @@
-"""`Peer.do` and its kin: work that programs and agents do in the background."""
+"""`Peer` methods that submit, inspect and control background tasks."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _WORKER_CHECK_INTERVAL_MS = 10_000
 
 
 class TasksApi(RuntimeApi):
-    """What this peer has done for it."""
+    """`Peer` methods that submit, inspect and control background tasks."""
 
     def do(
         self,
@@ -37,17 +37,28 @@ class TasksApi(RuntimeApi):
         attach: Sequence[str] = (),
         wait: float | None = None,
     ) -> Task:
-        """Hand work to an agent in the background, or to a plain method.
+        """Submit a task to run in the background, by an agent or a built-in method.
 
-        With `wait` it returns as `wait_for` does. Errors are those of `peer.tasks.queue.add_task`.
+        Args:
+            text: The task description.
+            method: The method that runs the task. Inferred from the text by default.
+            options: Where, when and how the task runs.
+            key: An idempotency key. Submitting the same key again does not create a second task.
+            priority: From 0 (most urgent) to 4.
+            after: The ids of tasks that must finish first.
+            attach: Paths of files to give to the task.
+            wait: Block for at most this many seconds, as `wait_for` does.
+
+        Raises:
+            SomaError: The task is invalid or not permitted.
         """
-        from peer.tasks import permissions, queue
-        from peer.tasks.launcher import record_user_path
+        from peer.tasks import permissions, submit
+        from peer.tasks.environment import record_user_path
 
         peer = self.context
-        by = permissions.get_calling_task(self.context)
+        parent = permissions.get_calling_task(self.context)
         record_user_path(peer)
-        task = queue.add_task(
+        task = submit.add_task(
             peer,
             text,
             method=method,
@@ -56,149 +67,174 @@ class TasksApi(RuntimeApi):
             priority=priority,
             after=after,
             files=attach,
-            parent=by,
+            parent=parent,
         )
-        done = self._start_worker_for(task)
-        return done if wait is None else self.wait_for(done, wait)
+        submitted = self._start_worker_for(task)
+        return submitted if wait is None else self.wait_for(submitted, wait)
 
     def wait_for(self, task: Task, seconds: float, *, wait_if_deferred: bool = True) -> Task:
-        """A task once it is over or waits for a person; TimedOutError after so many seconds.
+        """Block until a task has finished or needs a human, and return its new state.
 
-        Where its worker dies meanwhile another one is started. While another peer has it, this one
-        ticks when mail has come. Without `pauses` it also returns where the task is put off.
+        A worker that dies is restarted. While the task is assigned to a remote peer, this peer
+        ticks whenever mail arrives.
+
+        Args:
+            task: The task to wait for.
+            seconds: The timeout.
+            wait_if_deferred: If False, also return when the task is postponed.
+
+        Raises:
+            TimedOutError: The task has not finished in time. It keeps running.
         """
         from peer.tasks.launcher import start_worker
 
         clock = self.context.clock
-        began = cared = clock.monotonic_ms()
-        news = None
-        looked = began - _MAIL_CHECK_INTERVAL_MS
+        started_ms = worker_checked_ms = clock.monotonic_ms()
+        changes = None
+        mail_checked_ms = started_ms - _MAIL_CHECK_INTERVAL_MS
         while not _is_finished_or_blocked(row := self.home.tasks.get(task.id)):
             if row.state == "waiting" and not wait_if_deferred:
                 break
-            now = clock.monotonic_ms()
-            if now - began >= seconds * 1000:
-                short = task.id[:8]
-                raise TimedOutError(f"{short} goes on; `peer task watch {short}` shows it")
-            if now - cared >= _WORKER_CHECK_INTERVAL_MS:
+            now_ms = clock.monotonic_ms()
+            if now_ms - started_ms >= seconds * 1000:
+                short_id = task.id[:8]
+                raise TimedOutError(
+                    f"task {short_id} has not finished yet; follow it with `peer task watch "
+                    f"{short_id}`"
+                )
+            if now_ms - worker_checked_ms >= _WORKER_CHECK_INTERVAL_MS:
                 start_worker(self.context)
-                cared = now
-            if row.assignee and now - looked >= _MAIL_CHECK_INTERVAL_MS:
-                news = self._tick_if_changed(news)
-                looked = now
+                worker_checked_ms = now_ms
+            if row.assignee and now_ms - mail_checked_ms >= _MAIL_CHECK_INTERVAL_MS:
+                changes = self._tick_if_changed(changes)
+                mail_checked_ms = now_ms
             sleep_ms(_POLL_INTERVAL_MS)
         return self._as_task(row)
 
     def _tick_if_changed(self, last_changes: object) -> object:
-        """Tick where something has come since `before`, which is what this returned last."""
+        """Tick if the shared folder changed, and return the value to pass in the next call."""
         from peer.mail.mailbox import poll_for_changes
 
         with suppress(ShareError):
-            news = poll_for_changes(self.home, self.identity).changes
-            if news != last_changes and self.tick().state != "busy":
-                return news
+            changes = poll_for_changes(self.home, self.identity).changes
+            if changes != last_changes and self.tick().state != "busy":
+                return changes
         return last_changes
 
     def fetch(self, task: str, into: str | None = None, branch: str | None = None) -> FetchResult:
-        """Bring what a task made: its branch to the repository `into`, its files to that folder.
+        """Copy a task's result: its git branch to a repository, or its files to a directory.
 
-        By default the branch stays in the repository where it was made, and files come here. Errors
-        are those of `peer.tasks.results.fetch_result`.
+        Args:
+            task: The task's id or a prefix of it.
+            into: The destination. By default, a branch stays in the repository where it was
+                created, and files go to the current directory.
+            branch: The name to give the fetched branch.
+
+        Raises:
+            SomaError: See `peer.tasks.results.fetch_result`.
         """
         from peer.tasks.results import fetch_result
 
         return fetch_result(self.context, task, into, branch)
 
     def tasks(self, *, everything: bool = False, label: str = "", limit: int = 20) -> list[Task]:
-        """What is to be done, and what failed, the newest first; `everything`: also what is over.
+        """Return the unfinished and failed tasks, newest first.
 
-        What failed is put away by `stop_task`.
+        A failed task is listed until `stop_task` dismisses it.
+
+        Args:
+            everything: Also return done and cancelled tasks.
+            label: Return only tasks with this label.
+            limit: The maximum number of tasks.
         """
         from peer.tasks.queue import OPEN_STATES
 
         states = (*OPEN_STATES, "failed", *(("done", "cancelled") if everything else ()))
-        return [self._as_task(one) for one in self.home.tasks.list_by_state(states, label, limit)]
+        return [self._as_task(task) for task in self.home.tasks.list_by_state(states, label, limit)]
 
     def task(self, id: str) -> Task:
-        """One task with all that is known of it; of its id the beginning is enough.
+        """Return the task whose id starts with `id`, with all its details.
 
-        What is done for another peer is also found by the id that it has there.
+        A task received from another peer is also found by the id that it has on that peer.
         """
         from peer.views.tasks import get_task_details
 
         try:
             row = self.home.tasks.get(id)
         except NotFoundError:
-            theirs = self.home.tasks.find_by_remote_id(id)
-            if len(theirs) != 1:
+            received = self.home.tasks.find_by_remote_id(id)
+            if len(received) != 1:
                 raise
-            row = theirs[0]
+            row = received[0]
         return self._as_task(row, **get_task_details(self.context, row))
 
     def tell_task(self, id: str, text: str) -> Task:
-        """Say something to the agent that does a task, or will."""
+        """Send a note to the agent that is running a task or will run it."""
         from peer.tasks import queue
 
         return self._start_worker_for(queue.add_note(self.context, id, text))
 
     def stop_task(self, id: str, reason: str = "") -> Task:
-        """End a task; of one that failed: it was seen, and needs nobody any more."""
+        """Cancel an unfinished task, or dismiss a failed one."""
         from peer.tasks import queue
 
         return self._start_worker_for(queue.cancel_task(self.context, id, reason))
 
     def take_task(self, id: str = "") -> Task:
-        """Do a task yourself, by default the most urgent; one of another peer is asked for."""
+        """Claim a task to do it manually, by default the most urgent one.
+
+        For another peer's task, this sends a claim request to that peer.
+        """
         from peer.tasks import claims
 
         return self._as_task(claims.claim_task(self.context, id))
 
     def finish_task(self, id: str, text: str) -> Task:
-        """Hand in what came of a task that you took."""
+        """Submit `text` as the result of a task that was claimed with `take_task`."""
         from peer.tasks import claims
 
         return self._start_worker_for(claims.submit_claimed_result(self.context, id, text))
 
     def fail_task(self, id: str, reason: str) -> Task:
-        """Give up a task that you took; others try it again."""
+        """Abandon a task that was claimed with `take_task`, so that it can be reassigned."""
         from peer.tasks import claims
 
         return self._start_worker_for(claims.abandon_claimed_task(self.context, id, reason))
 
     def retry_task(self, id: str) -> Task:
-        """Begin a task again that failed or was stopped."""
+        """Restart a failed or cancelled task."""
         from peer.tasks import queue
 
         return self._start_worker_for(queue.retry_task(self.context, id))
 
     def accept_task(self, id: str) -> Task:
-        """Take a result that waits for a person."""
+        """Accept a task result that is waiting for review."""
         from peer.tasks import queue
 
         return self._start_worker_for(queue.accept_result(self.context, id))
 
     def return_task(self, id: str, reason: str) -> Task:
-        """Give a result back that waits for a person: the same agent goes on, and is told why."""
+        """Reject a task result under review; the same agent resumes and is given the reason."""
         from peer.tasks import queue
 
         return self._start_worker_for(queue.return_result(self.context, id, reason))
 
     def _start_worker_for(self, task: stored.Task) -> Task:
-        """A task after something was decided about it, with a worker for what can begin now."""
+        """Start a worker for any runnable tasks, and return the API model of the changed task."""
         from peer.tasks.launcher import start_worker
 
         start_worker(self.context)
         return self._as_task(task)
 
-    def _as_task(self, task: stored.Task, **more: object) -> Task:
+    def _as_task(self, task: stored.Task, **details: object) -> Task:
         from peer.views.models import Task
         from peer.views.tasks import summarize_task
 
-        return Task.from_row(summarize_task(self.context, task) | {"more": more})
+        return Task.from_row(summarize_task(self.context, task) | {"more": details})
 
 
 def _is_finished_or_blocked(task: stored.Task) -> bool:
-    """Whether a task is over, or waits for a person."""
+    """Return whether a task has finished or is waiting for a review or an approval."""
     return task.state in (*FINISHED_STATES, "review") or (
         task.state == "waiting" and bool(task.awaiting_approval)
     )

@@ -1,6 +1,6 @@
-"""Writes `protocol/schemas/*.json`: `python -m peer.api.schemas [FOLDER]`.
+"""Write the protocol's JSON schemas: `python -m tests.support.write_schemas [FOLDER]`.
 
-`soma_protocol.schema` makes them, and touches no disk; a test holds the files to what it makes.
+`soma_protocol.schema` builds them without I/O, and a test checks that the files are up to date.
 """
 
 from __future__ import annotations
@@ -15,18 +15,19 @@ FOLDER = os.path.join(os.path.dirname(soma_protocol.__file__), "schemas")
 
 
 def write_schemas(folder: str) -> list[str]:
-    """Write every schema, remove every other `.json`; returns the names of the files."""
+    """Write every schema, delete all other `.json` files, and return the written file names."""
     os.makedirs(folder, exist_ok=True)
-    made = {
-        f"{name}.json": schema.render_schema(said) for name, said in schema.build_schemas().items()
+    files = {
+        f"{name}.json": schema.render_schema(document)
+        for name, document in schema.build_schemas().items()
     }
-    for stale in set(os.listdir(folder)) - made.keys():
+    for stale in set(os.listdir(folder)) - files.keys():
         if stale.endswith(".json"):
             os.unlink(os.path.join(folder, stale))
-    for name, data in made.items():
+    for name, data in files.items():
         with open(os.path.join(folder, name), "wb") as file:
             file.write(data)
-    return sorted(made)
+    return sorted(files)
 
 
 if __name__ == "__main__":
