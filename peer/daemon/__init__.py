@@ -1,11 +1,13 @@
-"""`peer run`: a peer that stays, ticks on its schedule, and is woken by messages.
+"""The daemon behind `peer run`, which ticks on a schedule and when messages arrive.
 
-    supervisor   the parent: touches no drive, starts the resident, ends it when it gives no sign
-    __main__     the resident's process: its signs of life, its orders to stop
-    resident     the resident's loop: what comes next, and when
-    slots        which slots of the timetable are due
-    watching     which names are new in the shared folder; by the system's word, or by looking
+    supervisor   The parent process. It starts daemons and replaces unresponsive ones.
+    __main__     The entry point of a daemon process.
+    ipc          Keepalives, events and stop requests between daemon and supervisor.
+    loop         The main loop, which decides when to tick and applies backoff.
+    due_ticks    The scheduled ticks that are due.
+    watcher      Detection of new files, by change notifications or polling.
 
-Rules: only the resident touches the shared folder, so that whatever a frozen drive holds can be
-killed; a watcher's word is a hint, a listing is the truth; nothing is written between beats.
+Only the daemon process touches the shared folder, so a process that hangs on a drive can always be
+killed. A change notification is only a hint; a directory listing decides. Nothing is written
+between ticks.
 """

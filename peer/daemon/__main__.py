@@ -1,9 +1,12 @@
-"""The resident's process, started by a supervisor: `python -m peer.daemon '{"folder": …}'`.
+"""Entry point of a daemon process, started by the supervisor.
 
-`died` in that says why the resident before was killed, which nobody else can note in log and home.
+    python -m peer.daemon '{"folder": ..., "share": ..., "died": ...}'
 
-Its pipes are those of `peer.daemon.ipc`. It ends with 0 when asked to stop, `RENEW` to be begun
-anew at once, 5 when the drive is frozen, and otherwise with the exit code of what went wrong.
+`died` is the reason why the previous daemon was killed. This process records it, because the
+supervisor never opens a home. `peer.daemon.ipc` describes the pipes.
+
+The exit code is 0 after a stop request, `EXIT_RESTART` to be restarted immediately, 5 if the shared
+folder hangs, and otherwise that of the error.
 """
 
 from __future__ import annotations
@@ -23,45 +26,46 @@ from peer.daemon.outages import record_killed_daemon
 from peer.daemon.supervisor import EXIT_RESTART
 from peer.daemon.upgrade import is_installation_replaced
 from peer.daemon.waiter import EventWaiter
-from peer.health.default_checks import enable_builtin_checks
+from peer.health.self_checks import enable_builtin_checks
 from peer.storage.paths import read_identity
 from peer.tick.runner import reporting_errors
 from soma_protocol.errors import SomaError
 
 
-def main(job: str) -> int:
-    """Live as one resident peer; returns the exit code."""
-    orders, out = open_pipes()
+def main(spec_json: str) -> int:
+    """Run the daemon for the identity described by a JSON string, and return the exit code."""
+    commands, out = open_pipes()
     clock = SystemClock()
     waiter = EventWaiter()
-    signs = SupervisorPipe(out, waiter, clock)
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal tells the supervisor, who tells us
-    signal.signal(signal.SIGTERM, lambda *_: signs.stop())
-    signs.listen_for_stop(orders)
+    pipe = SupervisorPipe(out, waiter, clock)
+    # The supervisor handles Ctrl-C and closes the pipe.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    signal.signal(signal.SIGTERM, lambda *_: pipe.stop())
+    pipe.listen_for_stop(commands)
     try:
-        given = orjson.loads(job)
-        identity = read_identity(given["folder"])
-        if not identity.uses_share(given["share"]):  # for this once
-            identity = replace(identity, share=given["share"])
-        with reporting_errors(given["folder"], identity.name, clock):
-            peer = open_peer(given["folder"], identity, clock=clock)
+        spec = orjson.loads(spec_json)
+        identity = read_identity(spec["folder"])
+        if not identity.uses_share(spec["share"]):  # Override the path for this run only.
+            identity = replace(identity, share=spec["share"])
+        with reporting_errors(spec["folder"], identity.name, clock):
+            peer = open_peer(spec["folder"], identity, clock=clock)
             enable_builtin_checks(peer)
             peer.settings.schedule.build_timetable(peer.address)
         peer.share = share = WatchdogShare(peer.share, clock)
-        peer.should_continue = lambda: not signs.should_stop()
-        if given.get("died"):
-            record_killed_daemon(peer, given["died"])
-        signs.start_watchdog(share)
-        anew = run_daemon(
+        peer.should_continue = lambda: not pipe.should_stop()
+        if spec.get("died"):
+            record_killed_daemon(peer, spec["died"])
+        pipe.start_watchdog(share)
+        files_changed = run_daemon(
             peer,
             share,
             waiter,
-            lambda: signs.should_stop() or is_installation_replaced(),
-            signs.emit,
+            lambda: pipe.should_stop() or is_installation_replaced(),
+            pipe.emit,
         )
-        return EXIT_RESTART if anew or is_installation_replaced() else 0
+        return EXIT_RESTART if files_changed or is_installation_replaced() else 0
     except SomaError as error:
-        signs.emit("fault", error=str(error), code=error.exit_code)
+        pipe.emit("fault", error=str(error), code=error.exit_code)
         return error.exit_code
 
 

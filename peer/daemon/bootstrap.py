@@ -1,4 +1,4 @@
-"""A resident peer put together: its beats, how it notices messages, and its loop."""
+"""Build the daemon loop from its schedule and change notifier, and run it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 
 from peer.core.context import Context
-from peer.core.shared_folder import WatchdogShare, _ignore_message, watch_stream
+from peer.core.shared_folder import WatchdogShare, watch_stream
 from peer.daemon.due_ticks import TickSchedule
 from peer.daemon.loop import FALLBACK_SCAN_INTERVAL_MS, DaemonLoop, EmitEvent
 from peer.daemon.outages import record_hang
@@ -29,15 +29,24 @@ def run_daemon(
     should_stop: Callable[[], bool],
     emit: EmitEvent,
 ) -> bool:
-    """Until `stopped` says so; True: files of the identity changed, begin anew with them.
+    """Run the daemon loop in this thread until it is stopped or the identity's files change.
 
-    `share` is the peer's; `tell(what, **facts)` hears what a person may want to know.
+    Args:
+        peer: The local peer.
+        share: The peer's shared folder, wrapped in a watchdog.
+        waiter: The sleep that change notifications and stop requests interrupt.
+        should_stop: Returns True once the loop must end.
+        emit: Called as `emit(event, **fields)` for ticks, outages and other events.
+
+    Returns:
+        True if the identity's files changed and the caller must reopen the peer.
     """
+    previous_handler = share.on_fatal_stall
     share.on_fatal_stall = partial(record_hang, peer)
     try:
         return _run_loop(peer, share, waiter, should_stop, emit)
     finally:
-        share.on_fatal_stall = _ignore_message
+        share.on_fatal_stall = previous_handler
 
 
 def _run_loop(
@@ -48,59 +57,61 @@ def _run_loop(
     emit: EmitEvent,
 ) -> bool:
     timetable = peer.settings.schedule.build_timetable(peer.address)
-    beats = TickSchedule(timetable, peer.home, peer.clock)
-    how = _select_watch_mode(peer, share)
+    schedule = TickSchedule(timetable, peer.home, peer.clock)
+    watch_mode = _select_watch_mode(peer, share)
     poll_ms = _get_poll_interval_ms(peer, share)
 
-    def hint() -> None:
-        resident.change_notified = True
+    def on_change() -> None:
+        loop.change_notified = True
         waiter.wake()
 
-    hints: ChangeNotifier = NullNotifier()
-    if how == "native":
+    notifier: ChangeNotifier = NullNotifier()
+    if watch_mode == "native":
         try:
             root = peer.identity.share
-            native = not is_nats_url(root)
-            hints = (
-                NativeNotifier(root, hint, share.run_operation)
-                if native
-                else watch_stream(root, hint)
-            )
+            if is_nats_url(root):
+                notifier = watch_stream(root, on_change)
+            else:
+                notifier = NativeNotifier(root, on_change, share.run_operation)
         except OSError as error:
-            how = describe_polling_fallback(error)
-    resident = DaemonLoop(
+            watch_mode = describe_polling_fallback(error)
+    loop = DaemonLoop(
         peer,
-        beats,
+        schedule,
         waiter,
-        hints,
-        scan_interval_ms=FALLBACK_SCAN_INTERVAL_MS if how == "native" else poll_ms,
+        notifier,
+        scan_interval_ms=FALLBACK_SCAN_INTERVAL_MS if watch_mode == "native" else poll_ms,
         poll_interval_ms=poll_ms,
         should_stop=should_stop,
         emit=emit,
     )
-    how = resident.update_watches() or how
-    emit("ready", watch=how, look_ms=resident.scan_interval_ms, next_ms=beats.next_due_ms)
+    watch_mode = loop.update_watches() or watch_mode
+    emit("ready", watch=watch_mode, look_ms=loop.scan_interval_ms, next_ms=schedule.next_due_ms)
     try:
-        return resident.run()
+        return loop.run()
     finally:
-        hints.close()
+        notifier.close()
 
 
 def _select_watch_mode(peer: Context, share: WatchdogShare) -> str:
-    """How to notice messages: as the settings say, else as fits the drive."""
+    """Return the configured watch mode, or the one that suits the drive if it is "auto"."""
     watch = peer.settings.run.watch
     root = peer.identity.share
-    found = [watch]
+    modes = [watch]
     if watch == "auto":
         share.run_operation(
-            "look",
+            "inspect",
             "",
-            lambda: found.append(classify_drive(get_filesystem_type(root), root).watch_mode),
+            lambda: modes.append(classify_drive(get_filesystem_type(root), root).watch_mode),
         )
-    return found[-1]
+    return modes[-1]
 
 
 def _get_poll_interval_ms(peer: Context, share: WatchdogShare) -> int:
-    """Between two looks; not below what network drives need to show what is new."""
-    found = share.run_operation("look", "", lambda: get_network_drive_type(peer.identity.share))
-    return max(peer.settings.run.poll_s, MIN_NETWORK_POLL_S if found is not None else 1) * 1000
+    """Return the polling interval, raised to the minimum that network drives need."""
+    network_type = share.run_operation(
+        "inspect", "", lambda: get_network_drive_type(peer.identity.share)
+    )
+    return (
+        max(peer.settings.run.poll_s, MIN_NETWORK_POLL_S if network_type is not None else 1) * 1000
+    )

@@ -1,4 +1,4 @@
-"""A resident in the process of somebody else: for programs that have handlers of their own."""
+"""Run the daemon loop inside another program, which can register its own handlers."""
 
 from __future__ import annotations
 
@@ -16,24 +16,30 @@ from soma_protocol.errors import SomaError
 
 
 def run_embedded(peer: Context, stop: Event, emit: EmitEvent) -> bool:
-    """Live in this thread until `stop` is set, which is noticed within two seconds.
+    """Run the daemon loop in the calling thread while holding the identity's daemon lock.
 
-    True: files of the identity changed; open it again and go on. SomaError where another resident
-    of the identity lives.
+    Args:
+        peer: The local peer.
+        stop: Ends the loop within two seconds of being set.
+        emit: Called as `emit(event, **fields)` for each daemon event.
+
+    Returns:
+        True if the identity's files changed and the caller must reopen the peer and call again.
+
+    Raises:
+        SomaError: Another daemon is running for this identity.
     """
     if not isinstance(peer.share, WatchdogShare):
         peer.share = WatchdogShare(peer.share, peer.clock)
-    goes_on = peer.should_continue
-    with lock.try_acquire(peer.folder, lock.DAEMON_LOCK) as mine:
-        if not mine:
-            raise SomaError(
-                f"{peer.name} is kept by another `peer run` already; end that one first"
-            )
+    previous_callback = peer.should_continue
+    with lock.try_acquire(peer.folder, lock.DAEMON_LOCK) as acquired:
+        if not acquired:
+            raise SomaError(f"another `peer run` is already running for {peer.name}; stop it first")
         peer.should_continue = lambda: not stop.is_set()
         try:
             return run_daemon(peer, peer.share, EventWaiter(), stop.is_set, emit)
         finally:
-            peer.should_continue = goes_on
+            peer.should_continue = previous_callback
 
 
 def make_event_handler(
@@ -41,19 +47,25 @@ def make_event_handler(
     on_outage: Callable[[str], object],
     on_recovery: Callable[[], object],
 ) -> EmitEvent:
-    """What a resident tells, as a program wants to hear it: of an outage once, not of every try."""
-    away = False
+    """Return a daemon event handler that dispatches to a program's callbacks.
 
-    def tell(what: str, **facts: object) -> None:
-        nonlocal away
-        if what == "away" and not away:
-            away = True
-            on_outage(str(facts["error"]))
-        said = facts.get("report")
-        if what == "tick" and isinstance(said, dict):
-            if away:
-                away = False
+    Args:
+        on_tick: Called with the report of every tick.
+        on_outage: Called with the error message once per outage, not for every retry.
+        on_recovery: Called at the first tick after an outage.
+    """
+    in_outage = False
+
+    def handle_event(event: str, **fields: object) -> None:
+        nonlocal in_outage
+        if event == "away" and not in_outage:
+            in_outage = True
+            on_outage(str(fields["error"]))
+        report = fields.get("report")
+        if event == "tick" and isinstance(report, dict):
+            if in_outage:
+                in_outage = False
                 on_recovery()
-            on_tick(TickReport.from_json(said))
+            on_tick(TickReport.from_json(report))
 
-    return tell
+    return handle_event

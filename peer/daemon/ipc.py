@@ -1,8 +1,11 @@
-"""The resident's side of its pipes: facts and signs of life out, the order to stop in.
+"""The daemon's end of the pipes to its supervisor.
 
-Out, on stdout, one JSON object a line: `{"what": "sign"}` every few seconds while there is
-progress, and whatever the resident tells. In, on stdin: any line, or its end, means stop. Who is
-held fast by the drive gives no sign; it ends itself if it still can, and is killed otherwise.
+The daemon writes one JSON object per line to stdout: its events, and the keepalive `{"what":
+"sign"}` every few seconds while it makes progress. Any line on stdin, or the end of stdin, is a
+stop request.
+
+A daemon that hangs on the shared folder stops sending keepalives. It exits if it still can;
+otherwise the supervisor kills it.
 """
 
 from __future__ import annotations
@@ -14,19 +17,20 @@ from typing import BinaryIO
 
 import orjson
 
-from peer.core import shared_folder as share_module
+from peer.core import shared_folder
 from peer.core.clock import Clock
 from peer.core.shared_folder import WatchdogShare
 from peer.daemon.waiter import Waiter
 
 KEEPALIVE_INTERVAL_S = 5.0
-MAX_NO_PROGRESS_MS = 600_000  # without a call of the shared folder, an item, or a turn of the loop
+# Progress is a shared-folder operation, a processed item or a loop iteration.
+MAX_NO_PROGRESS_MS = 600_000
 EXIT_SHARE_HUNG = 5
 SHUTDOWN_GRACE_S = 10.0
 
 
 class SupervisorPipe:
-    """What a resident and its supervisor say to each other."""
+    """The daemon's channel to its supervisor, for events, keepalives and stop requests."""
 
     def __init__(self, out: BinaryIO, waiter: Waiter, clock: Clock) -> None:
         self._out = out
@@ -38,7 +42,7 @@ class SupervisorPipe:
         self._completed_calls = 0
 
     def emit(self, event: str, **fields: object) -> None:
-        """Say something to the supervisor; where it is gone, the resident is to end, too."""
+        """Send an event to the supervisor, or stop the daemon if the supervisor is gone."""
         line = orjson.dumps({"what": event, **fields}) + b"\n"
         try:
             with self._lock:
@@ -48,28 +52,28 @@ class SupervisorPipe:
             self.stop()
 
     def stop(self) -> None:
-        """The resident is to end after the current item; safe in a signal handler."""
+        """Ask the daemon to stop after the current item. This is safe in a signal handler."""
         self._stop.set()
         self._waiter.wake()
 
     def should_stop(self) -> bool:
-        """Whether it is to end; that somebody asks is a sign of life, too."""
+        """Return whether a stop was requested. Each call also counts as progress of the loop."""
         self._last_progress_ms = self._clock.monotonic_ms()
         return self._stop.is_set()
 
     def listen_for_stop(self, commands: BinaryIO) -> None:
-        """Stop at the first line, or when the supervisor is gone."""
+        """Start a thread that stops the daemon at the first line or the end of `commands`."""
 
         def wait() -> None:
             commands.readline()
             self.stop()
 
-        threading.Thread(target=wait, name="orders", daemon=True).start()
+        threading.Thread(target=wait, name="stop-listener", daemon=True).start()
 
     def start_watchdog(self, share: WatchdogShare) -> None:
-        """Give signs of life from now on, while there is progress."""
+        """Start a thread that sends keepalives while the daemon makes progress."""
         threading.Thread(
-            target=self._run_watchdog, args=(share,), name="signs", daemon=True
+            target=self._run_watchdog, args=(share,), name="keepalive", daemon=True
         ).start()
 
     def _run_watchdog(self, share: WatchdogShare) -> None:
@@ -79,17 +83,25 @@ class SupervisorPipe:
                 return
             pause.wait(KEEPALIVE_INTERVAL_S)
         pause.wait(SHUTDOWN_GRACE_S)
-        os._exit(0)  # the loop had its time; whatever it hangs in, all that counts is committed
+        os._exit(0)  # The grace period has passed. All important state is already committed.
 
     def check_progress(
         self, share: WatchdogShare, exit_process: Callable[[int], object] = os._exit
     ) -> bool:
-        """One look at whether there is progress, and the sign; False: the drive is frozen."""
-        if share.stalled_ms() >= share_module.MAX_STALL_MS:
-            seconds = share_module.MAX_STALL_MS // 1000
+        """Send a keepalive if the daemon is making progress, or exit if the shared folder hangs.
+
+        Args:
+            share: The shared folder, which tracks how long its current operation has taken.
+            exit_process: Called with the exit code if the shared folder hangs.
+
+        Returns:
+            False if the shared folder hangs.
+        """
+        if share.stalled_ms() >= shared_folder.MAX_STALL_MS:
+            seconds = shared_folder.MAX_STALL_MS // 1000
             self.emit("frozen", doing=share.current_operation, seconds=seconds)
             share.on_fatal_stall(
-                f"the shared folder has not answered for {seconds} s ({share.current_operation})"
+                f"the shared folder has not responded for {seconds} s ({share.current_operation})"
             )
             exit_process(EXIT_SHARE_HUNG)
             return False
@@ -102,8 +114,8 @@ class SupervisorPipe:
 
 
 def open_pipes() -> tuple[BinaryIO, BinaryIO]:
-    """stdin and stdout of this process for `Signs`; what else is printed goes to stderr."""
-    orders = os.fdopen(os.dup(0), "rb")
+    """Return stdin and stdout for a `SupervisorPipe`, and redirect other output to stderr."""
+    commands = os.fdopen(os.dup(0), "rb")
     out = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
-    return orders, out
+    return commands, out

@@ -1,11 +1,12 @@
-"""The loop of a resident peer: it waits for a slot, a wake or the end, and ticks.
+"""The daemon's main loop: sleep until a tick is due, a file arrives or a stop is requested.
 
-Rules: one tick at a time, all in this thread. The first wake acts at once; the next tick comes no
-sooner than the last one took, and later where wakes brought nothing, so that no flood can make a
-peer tick without end. What failed is told, not raised: the shared folder comes back, or a person
-helps. `HomeError` and what nobody expected end the loop; whoever started it begins anew. A shared
-folder that is away costs each slot that comes one failed tick, told once, and no more for all the
-tries between.
+Ticks run one at a time in the calling thread. The first change triggers a tick immediately. A
+cooldown at least as long as that tick follows, with exponential backoff if the changes bring no
+work, so a flood of files cannot keep the peer ticking.
+
+Shared-folder errors are emitted as events and retried with backoff. During an outage, each
+scheduled slot is recorded as one failed tick, and the retries in between are not recorded.
+`HomeError` and unexpected errors end the loop, and the caller restarts it.
 """
 
 from __future__ import annotations
@@ -25,13 +26,9 @@ from soma_protocol.errors import ShareError
 EmitEvent = Callable[..., None]
 MIN_COOLDOWN_MS = 20
 MAX_IDLE_BACKOFF_MS = 5_000
-FALLBACK_SCAN_INTERVAL_MS = (
-    30_000  # between two looks that nobody hinted at, where the system tells of changes
-)
-MIN_SCAN_INTERVAL_MS = (
-    5  # between two looks on hints: names that are none of mine may come in floods
-)
-HOME_POLL_INTERVAL_MS = 2_000  # between two looks at the own home
+FALLBACK_SCAN_INTERVAL_MS = 30_000  # Catches changes for which no notification arrived.
+MIN_SCAN_INTERVAL_MS = 5  # Rate limit for scans, because unrelated files may arrive in floods.
+HOME_POLL_INTERVAL_MS = 2_000
 BUSY_RETRY_MS = 1_000
 MIN_SEND_BACKOFF_MS = 1_000
 MAX_SEND_BACKOFF_MS = 600_000
@@ -40,7 +37,7 @@ MAX_OUTAGE_BACKOFF_MS = 30_000
 
 
 class DaemonLoop:
-    """One peer that stays. `tell(what, **facts)` hears of all that a person may want to know."""
+    """The main loop of `peer run`, which decides when to tick and backs off after failures."""
 
     def __init__(
         self,
@@ -54,9 +51,17 @@ class DaemonLoop:
         should_stop: Callable[[], bool],
         emit: EmitEvent,
     ) -> None:
-        """`look_ms`: between two looks at the shared folder that nobody hinted at.
+        """Create the loop without starting it.
 
-        `poll_ms`: the same where hints were promised, and the system cannot keep that.
+        Args:
+            peer: The local peer.
+            schedule: The scheduled ticks.
+            waiter: The interruptible sleep between ticks.
+            notifier: The source of change notifications for the shared folder.
+            scan_interval_ms: The time between scans that no notification triggered.
+            poll_interval_ms: Replaces `scan_interval_ms` while notifications are unavailable.
+            should_stop: Returns True once the loop must end.
+            emit: Called as `emit(event, **fields)` for ticks, outages and changes of watch mode.
         """
         self._peer = peer
         self._schedule = schedule
@@ -66,58 +71,59 @@ class DaemonLoop:
         self._poll_interval_ms = poll_interval_ms
         self._should_stop = should_stop
         self._emit = emit
-        self._polling_reason: str | None = (
-            None  # why the system tells of no changes, where it should
-        )
+        self._polling_reason: str | None = None  # Set if change notifications have failed.
         self._scanner = FolderScanner(peer)
         self._unsent = UnsentMonitor(peer.home.db)
         self._identity_files = stat_identity_files(self._peer.folder)
-        self.change_notified = False  # set by whoever hints, before the waiter is woken
-        self._next_scan_ms = self._earliest_scan_ms = 0  # looks of its own accord; those on a hint
+        self.change_notified = False  # Set by the notifier's callback before it wakes the waiter.
+        self._next_scan_ms = 0  # The next periodic scan.
+        self._earliest_scan_ms = 0  # The earliest scan that a notification may trigger.
         self._cooldown_until_ms = 0
         self._idle_backoff_ms = 0
-        self._document_count = 0  # how many documents of stewards the home holds
-        self._outage_backoff_ms = (
-            0  # how long to wait between two tries; 0: the shared folder is there
-        )
-        self._has_unreported_slot = (
-            False  # a slot came after the last word of an outage and before my time
-        )
-        self._deferred_reason: str | None = (
-            None  # why a tick was wanted that found another one running
-        )
-        self._send_backoff_ms = self._send_retry_at_ms = (
-            0  # when to try again what could not be sent; 0: never
-        )
+        self._document_count = 0  # Steward documents stored in the home.
+        self._outage_backoff_ms = 0  # Zero while the shared folder is available.
+        # Set if a slot passed between the last report of an outage and this daemon's start.
+        self._has_unreported_slot = False
+        self._deferred_reason: str | None = None  # Set if another tick was holding the lock.
+        self._send_backoff_ms = 0
+        self._send_retry_at_ms = 0  # Zero if no retry is scheduled.
         self._required_action: str | None = None
 
     def run(self) -> bool:
-        """Until the end is asked for; True: my files changed, begin anew with them."""
-        why: str | None = "start"
+        """Run ticks until a stop is requested or the identity's files change.
+
+        Returns:
+            True if the files changed and the caller must reopen the peer.
+        """
+        reason: str | None = "start"
         outage = outages.get_outage(self._peer.home.state)
-        if outage is not None:  # whoever was here before told of it, and of slots up to then
+        if outage is not None:  # A previous process reported the outage and the slots until then.
             self._outage_backoff_ms = MIN_OUTAGE_BACKOFF_MS
             self._has_unreported_slot = self._schedule.was_due_since(
                 outage.reported_ms or outage.since_ms
             )
-            why = self._get_tick_reason()
+            reason = self._get_tick_reason()
         while not self._should_stop():
             if stat_identity_files(self._peer.folder) != self._identity_files:
                 return True
-            if why is not None:
-                self._tick(why)
-            elif (wait := self._get_wait_ms()) > 0:
-                self._waiter.wait(wait)
-            why = self._get_tick_reason()
+            if reason is not None:
+                self._tick(reason)
+            elif (wait_ms := self._get_wait_ms()) > 0:
+                self._waiter.wait(wait_ms)
+            reason = self._get_tick_reason()
         return False
 
     @property
     def scan_interval_ms(self) -> int:
-        """Between two looks at the shared folder that nobody hinted at, as it is now."""
+        """The current time between periodic scans of the shared folder."""
         return self._scan_interval_ms if self._polling_reason is None else self._poll_interval_ms
 
     def update_watches(self) -> str | None:
-        """Be told of changes in the folders that matter now; why not, where that cannot be."""
+        """Subscribe to changes in the folders that are currently relevant.
+
+        Returns:
+            The reason for falling back to polling, or None if there is no fallback.
+        """
         self._polling_reason = self._notifier.watch_folders(self._scanner.folders)
         return self._polling_reason
 
@@ -125,14 +131,12 @@ class DaemonLoop:
         return self._peer.clock.monotonic_ms()
 
     def _get_wait_ms(self) -> int:
-        """Until something is to be done that nobody will wake me for."""
+        """Return the time until the next action that no notification will trigger."""
         if self._outage_backoff_ms or self._now_ms() < self._cooldown_until_ms:
-            rest = max(self._cooldown_until_ms - self._now_ms(), 1)
-            return (
-                max(min(rest, self._schedule.wait_ms()), 1)
-                if self._slot_overrides_backoff()
-                else rest
-            )
+            cooldown_ms = max(self._cooldown_until_ms - self._now_ms(), 1)
+            if self._slot_overrides_backoff():
+                return max(min(cooldown_ms, self._schedule.wait_ms()), 1)
+            return cooldown_ms
         waits = [
             self._schedule.wait_ms(),
             self._next_scan_ms - self._now_ms(),
@@ -145,9 +149,9 @@ class DaemonLoop:
         return max(min(waits), 0 if self._schedule.wait_ms() == 0 else 1)
 
     def _get_tick_reason(self) -> str | None:
-        """Why to tick now; None: there is no reason."""
-        slot = self._slot_overrides_backoff() and self._schedule.wait_ms() == 0
-        if self._now_ms() < self._cooldown_until_ms and not slot:
+        """Return the reason to tick now, or None if no tick is needed."""
+        is_slot_due = self._slot_overrides_backoff() and self._schedule.wait_ms() == 0
+        if self._now_ms() < self._cooldown_until_ms and not is_slot_due:
             return None
         if self._deferred_reason is not None:
             return self._deferred_reason
@@ -157,60 +161,65 @@ class DaemonLoop:
                 return "share"
             if self._schedule.wait_ms() == 0:
                 return "schedule"
-            look_at = self._earliest_scan_ms if self.change_notified else self._next_scan_ms
-            if self._now_ms() >= look_at and self._scan():
+            scan_at_ms = self._earliest_scan_ms if self.change_notified else self._next_scan_ms
+            if self._now_ms() >= scan_at_ms and self._scan():
                 return "news"
         except ShareError as error:
             self._handle_outage(error)
             return None
+        return self._get_send_reason()
+
+    def _get_send_reason(self) -> str | None:
+        """Return a reason to tick if the home changed or a send retry is due, otherwise None."""
         if self._unsent.has_external_write():
             self._send_backoff_ms = 0
             if self._required_action or self._unsent.has_unsent():
                 return "home"
-        return (
-            "retry" if self._send_retry_at_ms and self._now_ms() >= self._send_retry_at_ms else None
-        )
+        if self._send_retry_at_ms and self._now_ms() >= self._send_retry_at_ms:
+            return "retry"
+        return None
 
     def _slot_overrides_backoff(self) -> bool:
-        """Whether a slot is not to wait for the next try: the shared folder is away."""
+        """Return whether a due slot ends the cooldown early, which it does during an outage."""
         return bool(self._outage_backoff_ms) and self._deferred_reason is None
 
     def _scan(self) -> bool:
-        """Whether the shared folder has news; a folder that takes long is looked at less."""
+        """Return whether the shared folder has new files. A slow folder is scanned less often."""
         self.change_notified = False
-        began = self._now_ms()
+        started_ms = self._now_ms()
         self._refresh_watches()
-        found = self._scanner.has_new_files()
-        rest = 4 * (self._now_ms() - began)
-        self._earliest_scan_ms = self._now_ms() + max(MIN_SCAN_INTERVAL_MS, rest)
-        self._next_scan_ms = self._now_ms() + max(self.scan_interval_ms, rest)
-        return found
+        has_new_files = self._scanner.has_new_files()
+        pause_ms = 4 * (self._now_ms() - started_ms)
+        self._earliest_scan_ms = self._now_ms() + max(MIN_SCAN_INTERVAL_MS, pause_ms)
+        self._next_scan_ms = self._now_ms() + max(self.scan_interval_ms, pause_ms)
+        return has_new_files
 
     def _refresh_watches(self) -> None:
-        """`follow`; where it is another way than before, that is told."""
-        before = self._polling_reason
-        if self.update_watches() != before:
+        """Update the watches, and emit an event if the watch mode changed."""
+        previous_reason = self._polling_reason
+        if self.update_watches() != previous_reason:
             self._emit(
                 "watch", watch=self._polling_reason or "native", look_ms=self.scan_interval_ms
             )
 
     def _tick(self, reason: str) -> None:
-        """One tick, and what it means for the next."""
+        """Run one tick, then update the schedule, the watches and the backoffs."""
         peer = self._peer
-        began = self._now_ms()
-        at = peer.clock.wall_ms()
-        peer.next_beat_ms = peer.settings.schedule.announced_interval_ms(peer.address, at)
-        again = bool(self._outage_backoff_ms)
-        began_tick = False
+        started_ms = self._now_ms()
+        wall_ms = peer.clock.wall_ms()
+        peer.next_beat_ms = peer.settings.schedule.announced_interval_ms(peer.address, wall_ms)
+        is_retry = bool(self._outage_backoff_ms)
+        has_started = False
         try:
             if reason != "news":
-                self._scanner.has_new_files()  # what comes while the tick reads is news afterwards
-            began_tick = True
-            report = run_monitored_tick(peer, wait=False, is_retry=again)
+                # Take a baseline, so that files arriving during the tick count as new.
+                self._scanner.has_new_files()
+            has_started = True
+            report = run_monitored_tick(peer, wait=False, is_retry=is_retry)
         except ShareError as error:
-            self._handle_outage(error, is_reported=began_tick and not again)
+            self._handle_outage(error, is_reported=has_started and not is_retry)
             return
-        took = self._now_ms() - began
+        duration_ms = self._now_ms() - started_ms
         if report.state == "busy":
             self._cooldown_until_ms = self._now_ms() + BUSY_RETRY_MS
             self._deferred_reason = reason
@@ -222,16 +231,16 @@ class DaemonLoop:
         self._outage_backoff_ms = 0
         self._scanner.select_folders()
         self._refresh_watches()
-        self._update_backoffs(report, reason, took)
-        self.change_notified = True  # something may have come meanwhile
-        self._emit_tick(report, reason, at, took)
+        self._update_backoffs(report, reason, duration_ms)
+        self.change_notified = True  # Files may have arrived during the tick.
+        self._emit_tick(report, reason, wall_ms, duration_ms)
 
     def _update_backoffs(self, report: TickReport, reason: str, duration_ms: int) -> None:
-        """How long to be deaf for wakes after a tick."""
-        signed = self._document_count
+        """Set the cooldown after a tick, and schedule a retry if transfers are pending."""
+        previous_count = self._document_count
         self._document_count = len(self._peer.home.documents.get_digests())
-        fruitful = report.received or report.processed or report.delivered or report.published
-        if fruitful or reason != "news" or self._document_count != signed:
+        did_work = report.received or report.processed or report.delivered or report.published
+        if did_work or reason != "news" or self._document_count != previous_count:
             self._idle_backoff_ms = 0
         else:
             self._idle_backoff_ms = min(
@@ -243,7 +252,7 @@ class DaemonLoop:
         if report.delivered or report.published or report.fetched:
             self._send_backoff_ms = 0
         self._send_retry_at_ms = 0
-        # It waits for a receipt, or the drive refused it; or a message waits for its files.
+        # Retry if a message awaits a receipt, could not be written, or is missing its attachments.
         if report.fetching or self._unsent.has_unsent():
             self._send_backoff_ms = min(
                 max(2 * self._send_backoff_ms, MIN_SEND_BACKOFF_MS), MAX_SEND_BACKOFF_MS
@@ -264,19 +273,20 @@ class DaemonLoop:
         )
 
     def _handle_outage(self, error: ShareError, *, is_reported: bool = False) -> None:
-        """The shared folder cannot be used; it is looked for again, ever more seldom.
+        """Record that the shared folder is unavailable, and double the retry backoff.
 
-        `told`: as a tick that failed, which also stands for the slot that is due.
+        Args:
+            error: The error from the shared folder.
+            is_reported: The outage was already recorded as a failed tick, which also covers the due
+                slot.
         """
         self._emit("away", error=str(error))
-        slot = (
-            self._schedule.skip_slot(self._peer.next_beat_ms)
-            if self._schedule.wait_ms() == 0
-            else None
-        )
-        gap = self._has_unreported_slot
+        slot = None
+        if self._schedule.wait_ms() == 0:
+            slot = self._schedule.skip_slot(self._peer.next_beat_ms)
+        has_unreported_slot = self._has_unreported_slot
         self._has_unreported_slot = False
-        if (slot is not None or gap) and not is_reported:
+        if (slot is not None or has_unreported_slot) and not is_reported:
             record_failed_tick(self._peer, type(error).__name__, str(error), slot=slot)
         elif not is_reported and not self._outage_backoff_ms:
             record_outage(self._peer, str(error))

@@ -1,8 +1,8 @@
-"""Reports a resident that hung on a frozen shared folder: once, then for each tick that it costs.
+"""Record a daemon that hung on the shared folder as a failed tick.
 
-The slots that pass while a resident lives are told by its loop (`peer.daemon.loop`). Who
-freezes is no longer in that loop: another thread has the last words, or the next one says it when
-it starts.
+The loop (`peer.daemon.loop`) records ordinary outages, but cannot run once the daemon hangs. Then
+the watchdog thread records the failure before the process exits, or the next daemon does so at
+startup. An outage is recorded once, and again for each scheduled tick that it prevents.
 """
 
 from __future__ import annotations
@@ -14,22 +14,22 @@ from peer.tick import runner
 
 
 def record_hang(peer: Context, text: str) -> None:
-    """The shared folder is frozen and this process ends itself at once; from whatever thread."""
+    """Record from any thread that the shared folder hangs and the process is about to exit."""
     runner.record_hang(peer, text, _should_report_outage)
 
 
 def record_killed_daemon(peer: Context, text: str) -> None:
-    """The resident before this one was killed and could not say so."""
+    """Record a failed tick for the previous daemon, which the supervisor had to kill."""
     if _should_report_outage(peer):
         runner.record_failed_tick(peer, "Silent", text)
 
 
 def _should_report_outage(peer: Context) -> bool:
-    """Whether no failed tick was told of this outage yet, or none since a slot came."""
+    """Return whether the outage is unreported, or a tick has been due since its last report."""
     outage = outages.get_outage(peer.home.state)
-    now = peer.clock.wall_ms()
+    now_ms = peer.clock.wall_ms()
     if outage is None or not outage.reported_ms:
         return True
     return was_tick_due(
-        peer.settings.schedule.build_timetable(peer.address), outage.reported_ms, now
+        peer.settings.schedule.build_timetable(peer.address), outage.reported_ms, now_ms
     )

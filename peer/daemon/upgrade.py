@@ -1,7 +1,8 @@
-"""Noticing that the installation was replaced under a process; `peer run` goes on as the new one.
+"""Detect an upgrade of the installation, and restart `peer run` with the new code.
 
-Rules: old code must not go on. It would import new modules beside its own, and misread a home that
-a new command has brought up to date. Nothing of ours is imported from then on.
+Old code must not keep running: it would mix new modules with its own and misread a home that a
+newer command has migrated. After an upgrade is detected, none of the project's modules are
+imported.
 """
 
 from __future__ import annotations
@@ -25,30 +26,38 @@ _IMPORT_PROBE = (
 
 def _read_install_stamp() -> tuple[int, int] | None:
     try:
-        found = os.stat(version.__file__)
+        status = os.stat(version.__file__)
     except OSError:
         return None
-    return found.st_ino, found.st_mtime_ns
+    return status.st_ino, status.st_mtime_ns
 
 
 _STARTUP_STAMP = _read_install_stamp()
 
 
 def is_installation_replaced() -> bool:
-    """Whether an installer has written or removed our files since this process began."""
+    """Return whether the package was upgraded or removed since this process started."""
     return _read_install_stamp() != _STARTUP_STAMP
 
 
 def restart_after_upgrade(should_stop: Callable[[], bool]) -> None:
-    """Become the same command of the new installation, once that is whole; returns when stopped."""
+    """Wait until the new installation works, then replace this process with the same command.
+
+    Returns only if `should_stop` returns True first.
+
+    Raises:
+        SomaError: The new installation did not become usable in time.
+    """
     probe = [*version.ISOLATED_PYTHON, "-c", _IMPORT_PROBE, version.PACKAGE_ROOT]
     for _ in range(MAX_RESTART_ATTEMPTS):
-        whole = os.path.exists(sys.executable) and not subprocess.call(
+        is_usable = os.path.exists(sys.executable) and not subprocess.call(
             probe, stderr=subprocess.DEVNULL
         )
-        sleep_ms(RESTART_RETRY_MS)  # also for the installer's last files
+        sleep_ms(RESTART_RETRY_MS)  # This also gives the installer time to write its last files.
         if should_stop():
             return
-        if whole:
+        if is_usable:
             os.execv(sys.executable, [*version.PEER_COMMAND, *sys.argv[1:]])
-    raise SomaError("soma-network was removed, or does not start; install it, then `peer run`")
+    raise SomaError(
+        "soma-network was removed or fails to start; reinstall it, then start `peer run` again"
+    )

@@ -1,4 +1,4 @@
-"""Waiting that somebody else can end: the resident's one way to let time pass."""
+"""Interruptible sleep, which is the only way in which the daemon loop waits."""
 
 from __future__ import annotations
 
@@ -7,26 +7,26 @@ from typing import Protocol
 
 
 class Waiter(Protocol):
-    """Lets time pass."""
+    """Interface for a sleep that another thread or a signal handler can interrupt."""
 
     def wait(self, ms: int) -> None:
-        """Return after so long, or as soon as `wake` was called since the last return."""
+        """Sleep for `ms` milliseconds, or less if `wake` was called since the last wait ended."""
 
     def wake(self) -> None:
-        """End the wait, from whatever thread or signal handler."""
+        """Interrupt the current or next sleep. Any thread or signal handler may call this."""
 
 
 class EventWaiter:
-    """By a lock that wakes are counted on: safe in threads and in signal handlers."""
+    """An interruptible sleep based on `threading.Event`."""
 
     def __init__(self) -> None:
         self._awake = threading.Event()
 
     def wait(self, ms: int) -> None:
-        """See `Waiter.wait`."""
+        """Sleep for `ms` milliseconds, or until `wake` is called."""
         self._awake.wait(ms / 1000)
         self._awake.clear()
 
     def wake(self) -> None:
-        """See `Waiter.wake`."""
+        """Interrupt the current or next sleep."""
         self._awake.set()

@@ -1,9 +1,11 @@
-"""New names in the shared folder that should wake a peer: messages, and what stewards sign.
+"""Detect new messages and steward documents in the shared folder.
 
-Rules: only names of the exact form count, and only in folders where they are news for a peer: its
-inbox, the outboxes of neighbours that keep mail for it, `charter/` and `orders/`. Heartbeats and
-feeds of neighbours are none: each tick writes one, and everybody would wake everybody for ever.
-Whatever the system tells is a hint, after which the folders are listed; so is its silence.
+Only well-formed file names count, and only in the peer's inbox, in neighbours' outboxes that hold
+mail for it, and in `charter/` and `orders/`. Neighbours' heartbeats and feeds are excluded: every
+tick writes them, so peers would wake each other forever.
+
+A change notification only triggers a directory listing. Notifications can be lost, so the folders
+are also listed periodically.
 """
 
 from __future__ import annotations
@@ -16,29 +18,34 @@ from typing import TYPE_CHECKING, Any, Protocol
 from peer.core.context import Context
 from soma_protocol.errors import MissingError, WrongShareError
 from soma_registry import inbox, layout
+from soma_registry.probe import silence_watchdog_logging
 
 if TYPE_CHECKING:
     from watchdog.observers.api import ObservedWatch
 
 RunWithWatchdog = Callable[[str, str, Callable[[], None]], None]
-NameFilter = Callable[[str], object]  # whether a name is of the form: None, or False, is "no"
+NameFilter = Callable[[str], object]  # Returns a true value for a well-formed file name.
 
 
 class ChangeNotifier(Protocol):
-    """Who tells when something may have changed."""
+    """Interface for a source of notifications that a watched folder may have changed."""
 
     def watch_folders(self, folders: Iterable[str]) -> str | None:
-        """From now on these folders of the shared folder; some may not exist.
+        """Replace the set of watched folders.
 
-        Returns why nobody tells of all of them, where somebody should.
+        Args:
+            folders: Paths relative to the shared folder. Some may not exist.
+
+        Returns:
+            The reason why notifications failed for a folder, or None.
         """
 
     def close(self) -> None:
-        """No more hints."""
+        """Stop sending notifications."""
 
 
 class FolderScanner:
-    """What a peer has seen of the names that matter to it."""
+    """Detector of new files in the folders from which a peer receives mail and documents."""
 
     def __init__(self, peer: Context) -> None:
         self._peer = peer
@@ -47,32 +54,35 @@ class FolderScanner:
         self.select_folders()
 
     def select_folders(self) -> None:
-        """Which folders matter, by what the newest heartbeats say."""
-        me = self._peer.name
-        rows = self._peer.home.neighbours.all().values()
+        """Choose the folders to scan, based on which neighbours' heartbeats announce mail."""
+        own_name = self._peer.name
+        neighbours = self._peer.home.neighbours.all().values()
         self.folders = {
-            layout.inbox_folder(me): layout.parse_inbox_file_name,
+            layout.inbox_folder(own_name): layout.parse_inbox_file_name,
             layout.CHARTER: layout.is_document_file,
             layout.ORDERS: layout.is_order_file,
         }
-        for row in rows:
-            if row.mail:
-                self.folders[layout.mail_folder(row.name, me)] = _make_page_filter(row.name)
+        for neighbour in neighbours:
+            if neighbour.mail:
+                self.folders[layout.mail_folder(neighbour.name, own_name)] = _make_page_filter(
+                    neighbour.name
+                )
 
     def has_new_files(self) -> bool:
-        """Whether there are names that were not there at the last look.
+        """List the selected folders, and return whether a file appeared since the last call.
 
-        ShareError where the shared folder cannot be used, or another folder stands at its place.
+        Raises:
+            ShareError: The shared folder is unavailable or was replaced by another folder.
         """
-        known = self._known
+        previous = self._known
         self._known = {folder: self._list_names(folder) for folder in self.folders}
-        return any(names - known.get(folder, set()) for folder, names in self._known.items())
+        return any(names - previous.get(folder, set()) for folder, names in self._known.items())
 
     def _list_names(self, folder: str) -> set[str]:
-        form = self.folders[folder]
+        is_valid_name = self.folders[folder]
 
         def rank(name: str) -> str | None:
-            return name if form(name) else None
+            return name if is_valid_name(name) else None
 
         try:
             return set(self._peer.share.list_names(folder, inbox.MAX_PAGES_PER_TICK, rank))
@@ -81,12 +91,12 @@ class FolderScanner:
             return set()
 
     def _check_marker(self) -> None:
-        """An empty mount point lacks more than a folder."""
+        """Raise WrongShareError if the network marker is missing, as in an empty mount point."""
         if not self._peer.share.list_names(
             "", 1, lambda name: name if name == layout.MARKER else None
         ):
             raise WrongShareError(
-                "there is no network in the shared folder (an empty mount point?)"
+                "the shared folder contains no network; check that the drive is mounted"
             )
 
 
@@ -95,16 +105,23 @@ def _make_page_filter(author: str) -> NameFilter:
 
 
 class NativeNotifier:
-    """The system's own word, by watchdog, for drives where it hears of everybody's changes."""
+    """Change notifier that uses operating-system events, for drives that report all changes."""
 
     def __init__(
         self, root: str, on_change: Callable[[], None], run_with_watchdog: RunWithWatchdog
     ) -> None:
-        """`during` runs what may hang in the drive; OSError where the system gives no watches."""
+        """Start the `watchdog` library's observer thread.
+
+        Args:
+            root: The path of the shared folder.
+            on_change: Called from the observer thread for every file event.
+            run_with_watchdog: Runs an operation that may hang on the drive.
+
+        Raises:
+            OSError: The operating system provides no file watches.
+        """
         from watchdog.events import FileCreatedEvent, FileMovedEvent, FileSystemEventHandler
         from watchdog.observers import Observer
-
-        from soma_registry.probe import silence_watchdog_logging
 
         class Handler(FileSystemEventHandler):
             def on_any_event(self, event: object) -> None:
@@ -123,54 +140,54 @@ class NativeNotifier:
         self._observer.start()
 
     def watch_folders(self, folders: Iterable[str]) -> str | None:
-        """See `Hints.follow`: folders that vanished and came back are watched anew."""
+        """Watch these folders, including recreated ones, and return the reason for any failure."""
         self._run_with_watchdog("watch", "", lambda: self._sync_watches(folders))
         return self._polling_reason
 
     def _sync_watches(self, folders: Iterable[str]) -> None:
         wanted = {folder: _get_folder_id(os.path.join(self._root, folder)) for folder in folders}
-        for folder, (which, watch) in list(self._watches.items()):
-            if wanted.get(folder) != which:
+        for folder, (watched_id, watch) in list(self._watches.items()):
+            if wanted.get(folder) != watched_id:
                 del self._watches[folder]
                 with suppress(KeyError, OSError):
                     self._observer.unschedule(watch)
         self._polling_reason = None
-        for folder, found in wanted.items():
-            if found is None or folder in self._watches:
+        for folder, folder_id in wanted.items():
+            if folder_id is None or folder in self._watches:
                 continue
             path = os.path.join(self._root, folder)
             try:
                 watch = self._observer.schedule(self._handler, path, event_filter=self._events)
-            except FileNotFoundError:  # it is gone again; the next look tries
+            except FileNotFoundError:  # The folder was just deleted; the next scan retries.
                 continue
-            except OSError as error:  # editors and containers may have taken all there are
+            except OSError as error:  # Other programs may have used up the system's watches.
                 self._polling_reason = describe_polling_fallback(error)
             else:
-                self._watches[folder] = (found, watch)
+                self._watches[folder] = (folder_id, watch)
 
     def close(self) -> None:
-        """See `Hints.close`."""
+        """Stop the observer thread."""
         self._observer.stop()
 
 
 class NullNotifier:
-    """Where nobody tells: the folders are looked at instead."""
+    """Change notifier that never notifies, for drives that have to be polled."""
 
     def watch_folders(self, folders: Iterable[str]) -> str | None:
-        """See `Hints.follow`."""
+        """Ignore the folders, because the daemon polls them."""
         return None
 
     def close(self) -> None:
-        """See `Hints.close`."""
+        """Do nothing, because this notifier holds no resources."""
 
 
 def describe_polling_fallback(error: OSError) -> str:
-    """How folders are noticed whose changes the system does not tell, and why."""
-    return f"polling, because the system gives no watches ({error.strerror or error})"
+    """Return the watch-mode text that explains why the daemon fell back to polling."""
+    return f"polling, because file watches are unavailable ({error.strerror or error})"
 
 
 def _get_folder_id(path: str) -> tuple[int, int] | None:
-    """Which folder stands at a path; None where there is none."""
+    """Return the device and inode of a folder, or None if it does not exist."""
     try:
         status = os.stat(path)
     except OSError:
@@ -179,9 +196,9 @@ def _get_folder_id(path: str) -> tuple[int, int] | None:
 
 
 def _disable_rename_delay() -> None:
-    """watchdog holds half of a rename back for half a second, in case the other half follows.
+    """Turn off the half-second delay with which `watchdog` pairs up rename events.
 
-    Every message comes to be by a rename, and any half of it is hint enough.
+    Every message arrives by a rename, and either half of the pair is enough to trigger a scan.
     """
     with suppress(ImportError):
         from watchdog.observers.inotify_move_event_grouper import InotifyMoveEventGrouper
